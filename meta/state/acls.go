@@ -3,7 +3,7 @@ package state
 import (
 	"bytes"
 
-	"github.com/distrifs/distrifs/meta/acl"
+	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/proto"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/distrifs/distrifs/meta/acl"
+	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/proto"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/distrifs/distrifs/meta/acl"
+	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/proto"
 )
 
