@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -96,7 +97,7 @@ func (c *Client) cachedAttr(ino proto.InodeID) (Attr, bool) {
 // xattrSet is a set of extended attributes: bit i stands for oftenAsked[i].
 type xattrSet uint8
 
-var oftenAsked = []string{"security.capability", "security.selinux", "system.posix_acl_access", "system.posix_acl_default"}
+var oftenAsked = []string{proto.CapabilityXattr, "security.selinux", acl.AccessXattr, acl.DefaultXattr}
 
 func setOf(name string) xattrSet {
 	i := slices.Index(oftenAsked, name)
@@ -109,19 +110,15 @@ func setOf(name string) xattrSet {
 // ReadByAll tells the extended attributes that look the same to everybody: those that the kernel asks for by
 // itself, and the labels that ls asks for (xattr(7)).
 func ReadByAll(name string) bool {
-	return name == "system.posix_acl_access" || name == "system.posix_acl_default" ||
-		strings.HasPrefix(name, "security.") && len(name) > len("security.")
+	return acl.IsXattr(name) || strings.HasPrefix(name, "security.") && len(name) > len("security.")
 }
 
-// lacks tells whether an inode is known not to have an extended attribute.
+// lacks tells whether the master has said that an inode has not got an extended attribute.
 func (l *leases) lacks(ino proto.InodeID, name string) bool {
-	if !ReadByAll(name) {
-		return false
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h := l.usable(ino)
-	return h != nil && (h.hasAttr && h.attr.Plain || h.lacking&setOf(name) != 0)
+	return h != nil && h.lacking&setOf(name) != 0
 }
 
 // noteLack notes that an inode has not got an extended attribute. No grant comes with

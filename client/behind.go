@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/again"
@@ -34,6 +35,8 @@ const (
 type behind struct {
 	c    *Client
 	open func(context.Context) (behindStream, error)
+
+	masterFull atomic.Bool // it had no room for more metadata when it was last heard
 
 	mu       sync.Mutex // protects below; a leaf
 	changed  *sync.Cond
@@ -397,6 +400,7 @@ func (b *behind) advance(reply *pb.DurableBehind) {
 	}
 	b.received = max(b.received, b.durable, reply.Received)
 	b.sent = max(b.sent, b.durable)
+	b.masterFull.Store(reply.Full)
 	b.wake()
 }
 

@@ -16,8 +16,8 @@
 //   - lease: what makes right what is cached of an inode; see leases.go.
 //   - recall: the master wants a lease back; see recall.go.
 //   - behind: changes of names that were answered here and are not durable; see behind.go.
-//   - here: what is answered here, without the master; see localnames.go, openhere.go and
-//     lockshere.go.
+//   - here: what is answered here, without the master; see localnames.go, localxattrs.go,
+//     openhere.go and lockshere.go.
 //   - pool: inodes reserved at the master, which new names get; see pool.go.
 //   - row: files of one directory that are opened one behind the other; see filesahead.go.
 //   - pin: a writer's use of a lease, which a recall waits for.

@@ -126,6 +126,7 @@ type lease struct {
 	written bool      // but it has written to the file since (Client.Written)
 	attr    Attr
 
+	xattrs xattrs      // all there are, if they were set here: see knowsXattrs
 	row    row         // of a file
 	first  *firstChunk // of a file that was not opened since
 	target *string     // of a symlink
@@ -245,7 +246,7 @@ func (l *leases) distrust(inodes ...proto.InodeID) {
 
 // unlearn forgets all that is cached under a lease; l.mu is held.
 func (l *leases) unlearn(h *lease) {
-	h.hasAttr, h.loose, h.target, h.lacking = false, false, nil, 0
+	h.hasAttr, h.loose, h.target, h.lacking, h.xattrs = false, false, nil, 0, nil
 	l.dropNames(h)
 	l.clock++
 	h.since = l.clock

@@ -22,7 +22,7 @@ func (c *Client) setAttrHere(cred Cred, ino proto.InodeID, set SetAttr) (attr At
 	if !c.mayAnswer() || set.Size != nil || set.DropSetIDs || set.DropCapability {
 		return Attr{}, mark{}, false
 	}
-	h := l.owned(ino)
+	h := l.ownedWhole(ino)
 	if h == nil || !cred.maySet(&h.attr, &set) {
 		return Attr{}, mark{}, false
 	}

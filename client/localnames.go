@@ -16,19 +16,27 @@ import (
 // make, brings what is cached in line as the master will, and has the change sent. Where
 // it is not sure of anything it asks the master, who also finds the right error.
 
-// owned finds an exclusive lease under which all is known of an inode, and nobody else
+// owned finds an exclusive lease under which the attributes of an inode are known, and nobody else
 // works on it; l.mu is held.
 func (l *leases) owned(ino proto.InodeID) *lease {
 	h := l.usable(ino)
-	if h == nil || !h.writes() || h.recall != nil || h.busy > 0 || !h.hasAttr || !h.attr.Plain || l.distrusted.has(ino) {
+	if h == nil || !h.writes() || h.recall != nil || h.busy > 0 || !h.hasAttr || l.distrusted.has(ino) {
 		return nil
 	}
 	return h
 }
 
-// ownedDir is owned for a directory in which the caller may make and remove names; l.mu is held.
+// ownedWhole is owned for an inode whose extended attributes are known, too; l.mu is held.
+func (l *leases) ownedWhole(ino proto.InodeID) *lease {
+	if h := l.owned(ino); h != nil && h.knowsXattrs() {
+		return h
+	}
+	return nil
+}
+
+// ownedDir is ownedWhole for a directory in which the caller may make and remove names; l.mu is held.
 func (l *leases) ownedDir(ino proto.InodeID, cred Cred) *lease {
-	if h := l.owned(ino); h != nil && h.attr.isDir() && h.attr.Nlink > 0 && h.attr.Nlink < maxDirLinks && cred.mayChange(&h.attr) {
+	if h := l.ownedWhole(ino); h != nil && h.attr.isDir() && h.attr.Nlink > 0 && h.attr.Nlink < maxDirLinks && cred.mayChange(&h.attr) {
 		return h
 	}
 	return nil
@@ -120,6 +128,9 @@ func (l *leases) localMade(attr Attr) *lease {
 
 // mayAnswer tells whether changes are answered here at all; leases.mu is held.
 func (c *Client) mayAnswer() bool { return c.leases.reserve != nil && c.behind.hasRoom() }
+
+// mayAdd is mayAnswer for changes that take memory of the master which was not reserved.
+func (c *Client) mayAdd() bool { return c.mayAnswer() && !c.behind.masterFull.Load() }
 
 func newChange(kind pb.ChangeBehind_Kind, cred Cred, now time.Time) *pb.ChangeBehind {
 	return &pb.ChangeBehind{
@@ -241,7 +252,7 @@ func (c *Client) linkHere(cred Cred, ino, parent proto.InodeID, name string) (at
 	l := c.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !c.mayAnswer() || !validName(name) {
+	if !c.mayAdd() || !validName(name) {
 		return Attr{}, mark{}, false
 	}
 	dir, h := l.ownedDir(parent, cred), l.owned(ino)

@@ -69,7 +69,7 @@ func (l *leases) forgetAttr(ino proto.InodeID, modes bool) {
 	if h := l.held[ino]; h != nil {
 		l.clock++
 		if modes {
-			h.lacking = 0
+			h.lacking, h.xattrs = 0, nil
 		}
 		h.loose = (h.loose || h.hasAttr && h.attr.isDir()) && !modes
 		h.hasAttr, h.since = false, l.clock

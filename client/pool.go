@@ -70,7 +70,7 @@ func (l *leases) fillPool() {
 func (l *leases) awaitPool(ctx context.Context, dir proto.InodeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if p := &l.pool; !p.asking || len(p.files) > 0 && len(p.others) > 0 || l.owned(dir) == nil {
+	if p := &l.pool; !p.asking || len(p.files) > 0 && len(p.others) > 0 || l.ownedWhole(dir) == nil {
 		return false
 	}
 	defer context.AfterFunc(ctx, func() {

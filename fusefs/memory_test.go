@@ -183,7 +183,7 @@ func (m *memory) SetAttr(ctx context.Context, cred client.Cred, ino proto.InodeI
 		}
 	}
 	if set.DropCapability {
-		delete(n.xattrs, capabilityXattr)
+		delete(n.xattrs, proto.CapabilityXattr)
 	}
 	setTime(&n.attr.Atime, set.Atime)
 	setTime(&n.attr.Mtime, set.Mtime)
@@ -205,7 +205,7 @@ func (n *memInode) resize(size uint64) {
 		n.data = append(n.data, make([]byte, grow)...)
 	}
 	n.data = n.data[:size]
-	delete(n.xattrs, capabilityXattr)
+	delete(n.xattrs, proto.CapabilityXattr)
 	n.attr.Size = size
 	n.attr.Blocks = (size + 511) / 512
 }

@@ -18,9 +18,6 @@ import (
 // any writer drops the capabilities of an executable. What chown and truncate take
 // away is the master's affair.
 
-// capabilityXattr holds the capabilities of an executable.
-const capabilityXattr = "security.capability"
-
 // incapable is what an open file knows: it had no capabilities when somebody looked.
 type incapable struct {
 	sets  uint64    // fileSystem.capabilitySets then
@@ -62,7 +59,7 @@ func (s *fileSystem) killPrivileges(ctx context.Context, h *fileHandle, caller *
 		}
 	}
 	if !isIncapable {
-		_, err := s.getXattr(ctx, privileged, attr.Inode, capabilityXattr)
+		_, err := s.getXattr(ctx, privileged, attr.Inode, proto.CapabilityXattr)
 		if err != nil && !errors.Is(err, proto.NoAttr) {
 			return err
 		}

@@ -439,11 +439,11 @@ func TestWritesTakePrivileges(t *testing.T) {
 	arm := func(mode uint32) {
 		now = now.Add(time.Minute) // long enough for another mount to have done this
 		n.attr.Mode = unix.S_IFREG | mode
-		n.xattrs[capabilityXattr] = []byte("caps")
+		n.xattrs[proto.CapabilityXattr] = []byte("caps")
 	}
 	expect := func(what string, mode uint32) {
 		t.Helper()
-		if _, ok := n.xattrs[capabilityXattr]; ok || n.attr.Mode != unix.S_IFREG|mode {
+		if _, ok := n.xattrs[proto.CapabilityXattr]; ok || n.attr.Mode != unix.S_IFREG|mode {
 			t.Errorf("%s left mode %o, capabilities %v", what, n.attr.Mode, ok)
 		}
 	}
@@ -463,7 +463,7 @@ func TestWritesTakePrivileges(t *testing.T) {
 	f.write(fh, 0, "x", 0, 0)
 	in := &fuse.SetXAttrIn{}
 	in.NodeId = node
-	f.want("set capabilities", f.SetXAttr(nil, in, capabilityXattr, []byte("caps")), 0)
+	f.want("set capabilities", f.SetXAttr(nil, in, proto.CapabilityXattr, []byte("caps")), 0)
 	f.write(fh, 0, "x", 0, 0)
 	expect("a write after this mount gave capabilities", 0o755)
 	arm(0o755)
@@ -511,7 +511,7 @@ func TestPlainInodesAreKnown(t *testing.T) {
 		f.want("getattr", f.GetAttr(nil, &fuse.GetAttrIn{InHeader: h}, &out), 0)
 	}
 	const list = "system.posix_acl_access"
-	get(capabilityXattr, syscall.ENODATA, 0) // a new file
+	get(proto.CapabilityXattr, syscall.ENODATA, 0) // a new file
 	get(list, syscall.ENODATA, 0)
 	get("user.a", syscall.ENODATA, 1) // its permissions are the master's to check
 	f.write(fh, 0, "x", 0, 0)
@@ -523,7 +523,7 @@ func TestPlainInodesAreKnown(t *testing.T) {
 	get(list, 0, 1)
 	stat()
 	get(list, 0, 1)
-	get(capabilityXattr, syscall.ENODATA, 1)
+	get(proto.CapabilityXattr, syscall.ENODATA, 1)
 	f.want("remove", f.RemoveXAttr(nil, &h, list), 0)
 	stat()
 	get(list, syscall.ENODATA, 0)

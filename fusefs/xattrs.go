@@ -68,7 +68,7 @@ func (s *fileSystem) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name 
 	err := s.backend.SetXattr(ctx, s.cred(&in.Caller, 0), ino, name, value, in.Flags)
 	result := s.changed(ctx, err, in.NodeId)
 	s.plain.set(ino)
-	if name == capabilityXattr {
+	if name == proto.CapabilityXattr {
 		s.capabilitySets.Add(1)
 	}
 	return result

@@ -51,6 +51,7 @@ type behindStream struct {
 	told     uint64     // the client knows that these are durable
 	awaited  uint64     // and waits for this one
 	later    bool       // a timer runs that will have told what nobody waits for
+	full     bool       // the state had no room left after the last change
 	failure  *pb.DurableBehind
 }
 
@@ -210,6 +211,7 @@ func (s *behindStream) done(sequence uint64, result any, err error) {
 	r, _ := result.(state.Result)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.full = r.Full
 	switch {
 	case s.failure != nil && s.failure.Failed < sequence:
 		return
@@ -271,7 +273,7 @@ func (s *behindStream) progress() *pb.DurableBehind {
 	defer s.mu.Unlock()
 	s.told = s.durable
 	s.tellLater()
-	now := &pb.DurableBehind{Received: max(s.received, s.durable), Durable: s.durable}
+	now := &pb.DurableBehind{Received: max(s.received, s.durable), Durable: s.durable, Full: s.full}
 	if s.failure != nil && s.durable+1 >= s.failure.Failed {
 		now.Failed, now.Kind, now.Detail = s.failure.Failed, s.failure.Kind, s.failure.Detail
 	}

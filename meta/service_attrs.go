@@ -100,7 +100,7 @@ func (m *Master) SetXattr(ctx context.Context, req *pb.SetXattrRequest) (*pb.Att
 		Header: m.header(r), Inode: proto.InodeID(req.Inode), Name: req.Name, Value: req.Value,
 		Create: req.Create, Replace: req.Replace,
 	}
-	if len(req.Name) > state.MaxXattrName {
+	if len(req.Name) > proto.MaxXattrName {
 		return nil, r.fail(proto.Range, "")
 	}
 	if len(req.Value) > state.MaxXattrValue {

@@ -108,6 +108,10 @@ func commandBehind(one *session, sequence uint64, change *pb.ChangeBehind) (stat
 		return &state.Rename{Header: h, Parent: parent, Name: change.Name, NewParent: proto.InodeID(change.NewParent), NewName: change.NewName}, nil
 	case pb.ChangeBehind_SET_ATTR:
 		return setAttrBehind(h, ino, change)
+	case pb.ChangeBehind_SET_XATTR:
+		return &state.SetXattr{Header: h, Inode: ino, Name: change.Name, Value: change.Value}, nil
+	case pb.ChangeBehind_REMOVE_XATTR:
+		return &state.RemoveXattr{Header: h, Inode: ino, Name: change.Name}, nil
 	case pb.ChangeBehind_COMMIT:
 		return commitBehind(h, ino, change)
 	}

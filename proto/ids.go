@@ -17,6 +17,12 @@ const MaxName = 255
 // MaxSymlink is the longest target of a symlink in bytes (PATH_MAX less the NUL).
 const MaxSymlink = 4095
 
+// MaxXattrName is the longest name of an extended attribute in bytes (XATTR_NAME_MAX).
+const MaxXattrName = 255
+
+// CapabilityXattr is the extended attribute that holds the capabilities of an executable.
+const CapabilityXattr = "security.capability"
+
 // Chunk sizes are powers of two within these bounds, in bytes.
 const (
 	MinChunkSize     = 1 << 20

@@ -20,6 +20,15 @@ const (
 	entryBytes  = 8
 )
 
+// The extended attributes under whose names Linux shows the lists of an inode.
+const (
+	AccessXattr  = "system.posix_acl_access"
+	DefaultXattr = "system.posix_acl_default" // of directories
+)
+
+// IsXattr tells whether an extended attribute is a list.
+func IsXattr(name string) bool { return name == AccessXattr || name == DefaultXattr }
+
 // NoID is the id of an entry that names nobody.
 const NoID = 1<<32 - 1
 

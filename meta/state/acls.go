@@ -11,12 +11,8 @@ import (
 // shows them, in the canonical form of package acl, so that a file without one costs
 // nothing. The nine permission bits of the mode always agree with the access ACL,
 // and a list that says no more than they do is not kept.
-const (
-	accessACL  = "system.posix_acl_access"
-	defaultACL = "system.posix_acl_default" // of directories
-)
 
-func isACL(name []byte) bool { return string(name) == accessACL || string(name) == defaultACL }
+func isACL(name []byte) bool { return acl.IsXattr(string(name)) }
 
 // acl reads one of the lists of an inode; nil: it has none.
 func (t *tables) acl(slot uint32, name string) acl.List {
@@ -53,7 +49,7 @@ func permitsACL(list acl.List, gid uint32, cred *Cred, mask uint32) bool {
 // away. An access ACL sets the permission bits.
 func (s *State) setACL(c *SetXattr, slot uint32) proto.Kind {
 	list, kind := acl.Parse(c.Value)
-	isAccess := string(c.Name) == accessACL
+	isAccess := string(c.Name) == acl.AccessXattr
 	switch {
 	case kind != proto.OK:
 		return kind
@@ -80,9 +76,9 @@ func (s *State) setACL(c *SetXattr, slot uint32) proto.Kind {
 
 // chmodACL brings the access ACL in line with permission bits that were set.
 func (t *tables) chmodACL(slot uint32) {
-	if list := t.acl(slot, accessACL); list != nil {
+	if list := t.acl(slot, acl.AccessXattr); list != nil {
 		list.SetMode(uint32(t.inodes.get(slot).mode))
-		t.putXattr(slot, []byte(accessACL), list.Encode(nil))
+		t.putXattr(slot, []byte(acl.AccessXattr), list.Encode(nil))
 	}
 }
 
@@ -99,13 +95,13 @@ func (t *tables) bequeath(dir, mode, umask uint32) (uint32, inheritance) {
 	if mode&typeMask == typeLink {
 		return mode, inheritance{}
 	}
-	access := t.acl(dir, defaultACL)
+	access := t.acl(dir, acl.DefaultXattr)
 	if access == nil {
 		return mode &^ (umask & modeRWX), inheritance{}
 	}
 	var l inheritance
 	if mode&typeMask == typeDir {
-		l.defaults = t.acl(dir, defaultACL)
+		l.defaults = t.acl(dir, acl.DefaultXattr)
 	}
 	access.Inherit(mode)
 	if !access.Minimal() {
@@ -117,10 +113,10 @@ func (t *tables) bequeath(dir, mode, umask uint32) (uint32, inheritance) {
 // receive gives a new inode what it inherits.
 func (t *tables) receive(slot uint32, l inheritance) {
 	if l.access != nil {
-		t.putXattr(slot, []byte(accessACL), l.access.Encode(nil))
+		t.putXattr(slot, []byte(acl.AccessXattr), l.access.Encode(nil))
 	}
 	if l.defaults != nil {
-		t.putXattr(slot, []byte(defaultACL), l.defaults.Encode(nil))
+		t.putXattr(slot, []byte(acl.DefaultXattr), l.defaults.Encode(nil))
 	}
 }
 
@@ -131,7 +127,7 @@ func (t *tables) isWhatACLsAre(slot uint32, name, value []byte) bool {
 	switch {
 	case kind != proto.OK || list == nil || !bytes.Equal(list.Encode(nil), value) || n.kind() == typeLink:
 		return false
-	case string(name) == defaultACL:
+	case string(name) == acl.DefaultXattr:
 		return n.isDir()
 	}
 	return !list.Minimal() && list.Mode() == uint32(n.mode)&modeRWX

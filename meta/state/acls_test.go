@@ -47,27 +47,27 @@ func TestModeAndAccessACLAgree(t *testing.T) {
 	home := f.make(root, top, "home", typeDir|0o777)
 	ino := f.make(alice, home, "file", typeFile|0o644)
 
-	f.ok(f.setACL(alice, ino, accessACL, owner(7), user(1001, 6), owning(5), mask(6), other(0)))
+	f.ok(f.setACL(alice, ino, acl.AccessXattr, owner(7), user(1001, 6), owning(5), mask(6), other(0)))
 	f.wantMode("an ACL was set", ino, 0o760)
 	f.ok(&SetAttr{Header: f.header(alice), Inode: ino, Set: SetMode, Mode: 0o641})
-	f.wantACL("chmod", ino, accessACL, owner(6), user(1001, 6), owning(5), mask(4), other(1))
+	f.wantACL("chmod", ino, acl.AccessXattr, owner(6), user(1001, 6), owning(5), mask(4), other(1))
 	f.wantMode("chmod", ino, 0o641)
 	reload(t, f.State)
 
-	f.ok(f.setACL(alice, ino, accessACL, owner(7), owning(1), other(2)))
-	f.wantACL("an ACL that the mode can say", ino, accessACL)
+	f.ok(f.setACL(alice, ino, acl.AccessXattr, owner(7), owning(1), other(2)))
+	f.wantACL("an ACL that the mode can say", ino, acl.AccessXattr)
 	f.wantMode("an ACL that the mode can say", ino, 0o712)
 
 	// A mask alone is more than a mode can say.
-	f.ok(f.setACL(alice, ino, accessACL, owner(7), owning(7), mask(1), other(2)))
-	f.wantACL("a mask alone", ino, accessACL, owner(7), owning(7), mask(1), other(2))
-	f.ok(&RemoveXattr{Header: f.header(alice), Inode: ino, Name: []byte(accessACL)})
-	f.wantACL("removed", ino, accessACL)
+	f.ok(f.setACL(alice, ino, acl.AccessXattr, owner(7), owning(7), mask(1), other(2)))
+	f.wantACL("a mask alone", ino, acl.AccessXattr, owner(7), owning(7), mask(1), other(2))
+	f.ok(&RemoveXattr{Header: f.header(alice), Inode: ino, Name: []byte(acl.AccessXattr)})
+	f.wantACL("removed", ino, acl.AccessXattr)
 	f.wantMode("removed", ino, 0o712)
 
-	f.ok(f.setACL(alice, ino, accessACL, owner(7), owning(7), mask(1), other(2)))
-	f.ok(f.setACL(alice, ino, accessACL))
-	f.wantACL("set to an empty list", ino, accessACL)
+	f.ok(f.setACL(alice, ino, acl.AccessXattr, owner(7), owning(7), mask(1), other(2)))
+	f.ok(f.setACL(alice, ino, acl.AccessXattr))
+	f.wantACL("set to an empty list", ino, acl.AccessXattr)
 	reload(t, f.State)
 }
 
@@ -85,25 +85,25 @@ func TestWhoMaySetACLs(t *testing.T) {
 		name string
 		list []acl.Entry
 	}{
-		{proto.OK, alice, file, accessACL, good},
-		{proto.OK, root, file, accessACL, good},
-		{proto.OK, alice, dir, defaultACL, good},
-		{proto.NotPermitted, bob, file, accessACL, good}, // who may write may not do this
-		{proto.NotPermitted, bob, dir, defaultACL, good},
-		{proto.Access, alice, file, defaultACL, good},
-		{proto.NotSupported, root, link, accessACL, good},
+		{proto.OK, alice, file, acl.AccessXattr, good},
+		{proto.OK, root, file, acl.AccessXattr, good},
+		{proto.OK, alice, dir, acl.DefaultXattr, good},
+		{proto.NotPermitted, bob, file, acl.AccessXattr, good}, // who may write may not do this
+		{proto.NotPermitted, bob, dir, acl.DefaultXattr, good},
+		{proto.Access, alice, file, acl.DefaultXattr, good},
+		{proto.NotSupported, root, link, acl.AccessXattr, good},
 		{proto.NotSupported, root, file, "system.posix_acl", good},
-		{proto.Invalid, alice, file, accessACL, good[:3]},
-		{proto.Stale, root, 4711, accessACL, good},
+		{proto.Invalid, alice, file, acl.AccessXattr, good[:3]},
+		{proto.Stale, root, 4711, acl.AccessXattr, good},
 	} {
 		f.want(c.want, f.setACL(c.cred, c.ino, c.name, c.list...))
 	}
-	f.want(proto.NotPermitted, &RemoveXattr{Header: f.header(bob), Inode: file, Name: []byte(accessACL)})
-	f.want(proto.NoAttr, &RemoveXattr{Header: f.header(alice), Inode: dir, Name: []byte(accessACL)})
-	if _, kind := f.GetXattr(link, []byte(accessACL), root); kind != proto.NotSupported {
+	f.want(proto.NotPermitted, &RemoveXattr{Header: f.header(bob), Inode: file, Name: []byte(acl.AccessXattr)})
+	f.want(proto.NoAttr, &RemoveXattr{Header: f.header(alice), Inode: dir, Name: []byte(acl.AccessXattr)})
+	if _, kind := f.GetXattr(link, []byte(acl.AccessXattr), root); kind != proto.NotSupported {
 		t.Errorf("the ACL of a symlink: %v", kind)
 	}
-	again := f.setACL(alice, file, accessACL, good...)
+	again := f.setACL(alice, file, acl.AccessXattr, good...)
 	again.Create = true
 	f.want(proto.Exists, again)
 }
@@ -124,7 +124,7 @@ func TestSettingAnACLClearsSetGroupID(t *testing.T) {
 		ino := f.make(alice, home, what, typeFile|0o644)
 		f.ok(&SetAttr{Header: f.header(root), Inode: ino, Set: SetGID, GID: c.gid})
 		f.ok(&SetAttr{Header: f.header(root), Inode: ino, Set: SetMode, Mode: 0o6755})
-		f.ok(f.setACL(c.cred, ino, accessACL, list...))
+		f.ok(f.setACL(c.cred, ino, acl.AccessXattr, list...))
 		f.wantMode(what, ino, c.mode)
 	}
 }
@@ -145,8 +145,8 @@ func TestAccessByACL(t *testing.T) {
 	if _, kind := f.Lookup(dir, []byte("file"), bob); kind != proto.Access {
 		t.Errorf("lookup without an ACL: %v", kind)
 	}
-	f.ok(f.setACL(alice, dir, accessACL, owner(7), user(1001, 5), owning(0), group(300, 7), mask(7), other(0)))
-	f.ok(f.setACL(alice, file, accessACL, owner(0), user(1001, 6), owning(0), group(300, 6), mask(4), other(7)))
+	f.ok(f.setACL(alice, dir, acl.AccessXattr, owner(7), user(1001, 5), owning(0), group(300, 7), mask(7), other(0)))
+	f.ok(f.setACL(alice, file, acl.AccessXattr, owner(0), user(1001, 6), owning(0), group(300, 6), mask(4), other(7)))
 	if _, kind := f.Lookup(dir, []byte("file"), bob); kind != proto.OK {
 		t.Errorf("lookup by a named user: %v", kind)
 	}
@@ -198,7 +198,7 @@ func TestInheritance(t *testing.T) {
 		what := fmt.Sprintf("case %d", i)
 		dir := f.make(alice, home, what, typeDir|0o777)
 		if c.defaults != nil {
-			f.ok(f.setACL(alice, dir, defaultACL, c.defaults...))
+			f.ok(f.setACL(alice, dir, acl.DefaultXattr, c.defaults...))
 		}
 		f.wantMode("a default ACL does not concern the directory", dir, 0o777)
 		made := &Make{Header: f.header(bob), Parent: dir, Name: []byte("new"), Mode: c.mode, Umask: c.umask}
@@ -210,16 +210,16 @@ func TestInheritance(t *testing.T) {
 		if c.mode&typeMask == typeLink {
 			continue // has no ACL to read
 		}
-		f.wantACL(what, r.Inode, accessACL, c.access...)
+		f.wantACL(what, r.Inode, acl.AccessXattr, c.access...)
 		if c.mode&typeMask == typeDir {
-			f.wantACL(what, r.Inode, defaultACL, c.defaults...)
+			f.wantACL(what, r.Inode, acl.DefaultXattr, c.defaults...)
 		} else {
-			f.wantACL(what, r.Inode, defaultACL)
+			f.wantACL(what, r.Inode, acl.DefaultXattr)
 		}
 		if c.mode&typeMask == typeFile {
 			r := f.ok(&MakeUnnamed{Header: f.header(bob), Parent: dir, Mode: c.mode &^ typeMask, Umask: c.umask})
 			f.wantMode(what+", without a name", r.Inode, c.want)
-			f.wantACL(what+", without a name", r.Inode, accessACL, c.access...)
+			f.wantACL(what+", without a name", r.Inode, acl.AccessXattr, c.access...)
 		}
 		if r.Attr.Ctime != r.Attr.Btime {
 			t.Errorf("%s: made at %v, changed at %v", what, r.Attr.Btime, r.Attr.Ctime)
@@ -233,12 +233,12 @@ func TestDefaultACLRemoved(t *testing.T) {
 	f := newFixture(t)
 	dir := f.make(alice, f.make(root, top, "home", typeDir|0o777), "dir", typeDir|0o777)
 	list := []acl.Entry{owner(7), user(1001, 7), owning(5), mask(7), other(5)}
-	f.ok(f.setACL(alice, dir, defaultACL, list...))
+	f.ok(f.setACL(alice, dir, acl.DefaultXattr, list...))
 	sub := f.make(alice, dir, "sub", typeDir|0o777)
-	f.ok(&RemoveXattr{Header: f.header(alice), Inode: dir, Name: []byte(defaultACL)})
+	f.ok(&RemoveXattr{Header: f.header(alice), Inode: dir, Name: []byte(acl.DefaultXattr)})
 	r := f.ok(&Make{Header: f.header(alice), Parent: dir, Name: []byte("new"), Mode: 0o666, Umask: 0o022})
 	f.wantMode("made after that", r.Inode, 0o644)
-	f.wantACL("made before that", sub, defaultACL, list...)
+	f.wantACL("made before that", sub, acl.DefaultXattr, list...)
 	for _, name := range []string{"sub", "new"} {
 		f.ok(&Unlink{Header: f.header(root), Parent: dir, Name: []byte(name), Dir: name == "sub"})
 	}
@@ -294,17 +294,17 @@ func TestWrongACLsInACheckpointAreRefused(t *testing.T) {
 		list acl.List
 		want proto.Kind
 	}{
-		"right":                    {typeFile, accessACL, good, proto.OK},
-		"a file's default":         {typeFile, defaultACL, good, proto.Damaged},
-		"a directory's default":    {typeDir, defaultACL, good, proto.OK},
-		"minimal":                  {typeFile, accessACL, acl.FromMode(0o644), proto.Damaged},
-		"a minimal default":        {typeDir, defaultACL, acl.FromMode(0o644), proto.OK},
-		"another mode":             {typeFile, accessACL, acl.List{owner(7), user(1001, 4), owning(4), mask(4), other(4)}, proto.Damaged},
-		"not sorted":               {typeFile, accessACL, acl.List{owner(6), user(9, 4), user(8, 4), owning(4), mask(4), other(4)}, proto.Damaged},
-		"names without a mask":     {typeFile, accessACL, acl.List{owner(6), user(8, 4), owning(4), other(4)}, proto.Damaged},
-		"an empty list":            {typeFile, accessACL, nil, proto.Damaged},
-		"a symlink's":              {typeLink, accessACL, good, proto.Damaged},
-		"a default without others": {typeDir, defaultACL, good[:4], proto.Damaged},
+		"right":                    {typeFile, acl.AccessXattr, good, proto.OK},
+		"a file's default":         {typeFile, acl.DefaultXattr, good, proto.Damaged},
+		"a directory's default":    {typeDir, acl.DefaultXattr, good, proto.OK},
+		"minimal":                  {typeFile, acl.AccessXattr, acl.FromMode(0o644), proto.Damaged},
+		"a minimal default":        {typeDir, acl.DefaultXattr, acl.FromMode(0o644), proto.OK},
+		"another mode":             {typeFile, acl.AccessXattr, acl.List{owner(7), user(1001, 4), owning(4), mask(4), other(4)}, proto.Damaged},
+		"not sorted":               {typeFile, acl.AccessXattr, acl.List{owner(6), user(9, 4), user(8, 4), owning(4), mask(4), other(4)}, proto.Damaged},
+		"names without a mask":     {typeFile, acl.AccessXattr, acl.List{owner(6), user(8, 4), owning(4), other(4)}, proto.Damaged},
+		"an empty list":            {typeFile, acl.AccessXattr, nil, proto.Damaged},
+		"a symlink's":              {typeLink, acl.AccessXattr, good, proto.Damaged},
+		"a default without others": {typeDir, acl.DefaultXattr, good[:4], proto.Damaged},
 	} {
 		f := newFixture(t)
 		ino := f.make(root, top, "x", c.kind|0o644)

@@ -165,7 +165,7 @@ func (t *tables) setOwner(c *SetAttr, slot uint32) {
 }
 
 // capabilityName is the attribute that holds the capabilities of an executable.
-var capabilityName = []byte("security.capability")
+var capabilityName = []byte(proto.CapabilityXattr)
 
 // dropPrivileges takes privileges from a file whose content is changed: the set-id
 // bits if it is somebody other than root who does it, the capabilities in any case.

@@ -51,7 +51,6 @@ const (
 	MaxNodes      = 1<<16 - 1 // chunkservers ever registered
 	MaxSessions   = 1 << 16   // at a time
 	MaxLinks      = 65000     // names of a file
-	MaxXattrName  = 255       // bytes
 	MaxXattrValue = 1 << 16   // bytes
 	MaxXattrList  = 1 << 16   // bytes of all names of an inode, each with a NUL
 	MaxAddress    = 512       // bytes of a node's address and of a client's name

@@ -3,6 +3,7 @@ package state
 import (
 	"math"
 
+	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -220,7 +221,7 @@ func (t *tables) may(slot uint32, cred *Cred, mask uint32) bool {
 	if cred.UID == owner.uid {
 		return mode>>6&mask == mask
 	}
-	list := t.acl(slot, accessACL)
+	list := t.acl(slot, acl.AccessXattr)
 	switch {
 	case list != nil:
 		return permitsACL(list, owner.gid, cred, mask)

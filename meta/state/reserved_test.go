@@ -98,6 +98,27 @@ func TestStreamStopsAtAGap(t *testing.T) {
 	}
 }
 
+// What a client has answered finds room where nothing else does, and the client hears that it is to stop.
+func TestStreamIntoFullTables(t *testing.T) {
+	f := newFixture(t)
+	session := f.ok(&OpenSession{Client: "one"}).Session
+	set := func(origin Origin) *SetXattr {
+		c := &SetXattr{Header: f.header(root), Inode: top, Name: []byte("user.a")}
+		c.Origin = origin
+		return c
+	}
+	if f.ok(set(Origin{Session: session, Slot: StreamSlot, Sequence: 1})).Full {
+		t.Error("full from the start")
+	}
+	f.limits.pages = len(f.arena.pages)
+	f.want(proto.NoSpace, set(Origin{}))
+	if !f.ok(set(Origin{Session: session, Slot: StreamSlot, Sequence: 2})).Full {
+		t.Error("the client does not hear that the tables are full")
+	}
+	f.limits.pages -= sparePages / 2
+	f.want(proto.NoSpace, set(Origin{Session: session, Slot: StreamSlot, Sequence: 3}))
+}
+
 // outcome is what became of a command of a stream.
 type outcome struct {
 	Kind     proto.Kind

@@ -20,6 +20,7 @@ type Result struct {
 	Inodes   []proto.InodeID // reserved. Not kept for a repeated request
 	Freed    []Chunk         // lost their file: replicas are to be deleted. Not kept for a repeated request
 	Repeated bool            // answered from the slot: nothing was changed
+	Full     bool            // a command of a stream: there is no room for other commands that make something
 }
 
 // Attr is what stat(2) tells.

@@ -161,6 +161,7 @@ func (s *State) executeInOrder(o Origin, c Command) Result {
 	if r.Kind == proto.OK {
 		s.setSlot(session, StreamSlot, o.Sequence, nothing)
 	}
+	r.Full = !s.room(0)
 	return r
 }
 

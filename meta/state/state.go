@@ -24,10 +24,7 @@ func (s *State) Apply(index uint64, c Command) Result {
 		}
 		s.applied = index
 	}
-	var origin Origin
-	if fromClient, ok := c.(interface{ origin() Origin }); ok {
-		origin = fromClient.origin()
-	}
+	origin := originOf(c)
 	switch {
 	case origin.Sequence == 0:
 		return s.execute(c)
@@ -41,6 +38,14 @@ func (s *State) Apply(index uint64, c Command) Result {
 	s.scratch = encodeResult(s.scratch[:0], &r)
 	s.setSlot(s.session(origin.Session), origin.Slot, origin.Sequence, s.scratch)
 	return r
+}
+
+// originOf is zero for a command that no client has sent.
+func originOf(c Command) Origin {
+	if fromClient, ok := c.(interface{ origin() Origin }); ok {
+		return fromClient.origin()
+	}
+	return Origin{}
 }
 
 func (h *Header) origin() Origin { return h.Origin }
@@ -90,7 +95,11 @@ func (s *State) execute(c Command) Result {
 
 // executeGrowing carries out the commands that make something, if there is room.
 func (s *State) executeGrowing(c Command) Result {
-	if !s.room() {
+	spare := 0
+	if originOf(c).Slot == StreamSlot { // it was answered before its client heard of Result.Full
+		spare = sparePages / 2
+	}
+	if !s.room(spare) {
 		return Result{Kind: proto.NoSpace}
 	}
 	switch c := c.(type) {

@@ -87,10 +87,11 @@ const (
 )
 
 // room says whether any command that makes something can be carried out: slots of
-// 31 bits, since a trie's leaf may be no more, and pages for refs of 31 bits.
-func (t *tables) room() bool {
+// 31 bits, since a trie's leaf may be no more, and pages for refs of 31 bits, of which
+// it may take so many spare ones.
+func (t *tables) room(spare int) bool {
 	most := max(t.inodes.length, t.chunks.length, t.colds.length, t.dirs.length, t.maps.length, t.slots.length)
-	return most < t.limits.slots && len(t.arena.pages) < t.limits.pages
+	return most < t.limits.slots && len(t.arena.pages) < t.limits.pages+spare
 }
 
 // counts are kept by Apply, so that Stats need not count.

@@ -112,7 +112,7 @@ func (t *tables) freeXattrs(r ref) {
 // checkXattr says whether the caller may read (mayRead) or change (mayWrite) an
 // attribute of this name: xattr(7).
 func (t *tables) checkXattr(slot uint32, name []byte, cred *Cred, mask uint32) proto.Kind {
-	if len(name) == 0 || len(name) > MaxXattrName {
+	if len(name) == 0 || len(name) > proto.MaxXattrName {
 		return proto.Range
 	}
 	if bytes.IndexByte(name, 0) >= 0 {

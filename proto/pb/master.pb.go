@@ -234,14 +234,16 @@ func (Move) EnumDescriptor() ([]byte, []int) {
 type ChangeBehind_Kind int32
 
 const (
-	ChangeBehind_NONE     ChangeBehind_Kind = 0
-	ChangeBehind_MAKE     ChangeBehind_Kind = 1 // inode, parent, name, mode with type, umask, rdev, target
-	ChangeBehind_UNLINK   ChangeBehind_Kind = 2 // inode, parent, name
-	ChangeBehind_RMDIR    ChangeBehind_Kind = 3 // likewise
-	ChangeBehind_RENAME   ChangeBehind_Kind = 4 // inode, parent, name, new_parent, new_name, replaced
-	ChangeBehind_SET_ATTR ChangeBehind_Kind = 5 // inode, set, mode, uid, gid, atime, mtime
-	ChangeBehind_COMMIT   ChangeBehind_Kind = 6 // inode, size, chunks, mtime, growing
-	ChangeBehind_LINK     ChangeBehind_Kind = 7 // inode, parent, name
+	ChangeBehind_NONE         ChangeBehind_Kind = 0
+	ChangeBehind_MAKE         ChangeBehind_Kind = 1 // inode, parent, name, mode with type, umask, rdev, target
+	ChangeBehind_UNLINK       ChangeBehind_Kind = 2 // inode, parent, name
+	ChangeBehind_RMDIR        ChangeBehind_Kind = 3 // likewise
+	ChangeBehind_RENAME       ChangeBehind_Kind = 4 // inode, parent, name, new_parent, new_name, replaced
+	ChangeBehind_SET_ATTR     ChangeBehind_Kind = 5 // inode, set, mode, uid, gid, atime, mtime
+	ChangeBehind_COMMIT       ChangeBehind_Kind = 6 // inode, size, chunks, mtime, growing
+	ChangeBehind_LINK         ChangeBehind_Kind = 7 // inode, parent, name
+	ChangeBehind_SET_XATTR    ChangeBehind_Kind = 8 // inode, name, value
+	ChangeBehind_REMOVE_XATTR ChangeBehind_Kind = 9 // inode, name
 )
 
 // Enum value maps for ChangeBehind_Kind.
@@ -255,16 +257,20 @@ var (
 		5: "SET_ATTR",
 		6: "COMMIT",
 		7: "LINK",
+		8: "SET_XATTR",
+		9: "REMOVE_XATTR",
 	}
 	ChangeBehind_Kind_value = map[string]int32{
-		"NONE":     0,
-		"MAKE":     1,
-		"UNLINK":   2,
-		"RMDIR":    3,
-		"RENAME":   4,
-		"SET_ATTR": 5,
-		"COMMIT":   6,
-		"LINK":     7,
+		"NONE":         0,
+		"MAKE":         1,
+		"UNLINK":       2,
+		"RMDIR":        3,
+		"RENAME":       4,
+		"SET_ATTR":     5,
+		"COMMIT":       6,
+		"LINK":         7,
+		"SET_XATTR":    8,
+		"REMOVE_XATTR": 9,
 	}
 )
 
@@ -1577,6 +1583,7 @@ type ChangeBehind struct {
 	Size          uint64                 `protobuf:"varint,22,opt,name=size,proto3" json:"size,omitempty"`
 	Chunks        []uint64               `protobuf:"varint,23,rep,packed,name=chunks,proto3" json:"chunks,omitempty"`
 	Growing       bool                   `protobuf:"varint,24,opt,name=growing,proto3" json:"growing,omitempty"` // until the next commit the file ends where the replicas of its last chunk do
+	Value         []byte                 `protobuf:"bytes,25,opt,name=value,proto3" json:"value,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1779,6 +1786,13 @@ func (x *ChangeBehind) GetGrowing() bool {
 	return false
 }
 
+func (x *ChangeBehind) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
 // DurableBehind tells how far the changes of a session have come. It is sent when the client
 // waits for that, when one has failed, and otherwise some milliseconds later.
 type DurableBehind struct {
@@ -1788,6 +1802,7 @@ type DurableBehind struct {
 	Failed        uint64                 `protobuf:"varint,3,opt,name=failed,proto3" json:"failed,omitempty"`     // the one that was not carried out, nor is any behind it; 0: none
 	Kind          uint32                 `protobuf:"varint,4,opt,name=kind,proto3" json:"kind,omitempty"`         // why: a Kind of errors
 	Detail        string                 `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
+	Full          bool                   `protobuf:"varint,6,opt,name=full,proto3" json:"full,omitempty"` // there is no room for more metadata: LINK and SET_XATTR are not to be answered behind
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1855,6 +1870,13 @@ func (x *DurableBehind) GetDetail() string {
 		return x.Detail
 	}
 	return ""
+}
+
+func (x *DurableBehind) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
 }
 
 type LookupRequest struct {
@@ -6884,7 +6906,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x120\n" +
 	"\achanges\x18\x03 \x03(\v2\x16.distrifs.ChangeBehindR\achanges\x12#\n" +
 	"\rtell_received\x18\x04 \x01(\bR\ftellReceived\x12!\n" +
-	"\ftell_durable\x18\x05 \x01(\bR\vtellDurable\"\xed\x05\n" +
+	"\ftell_durable\x18\x05 \x01(\bR\vtellDurable\"\xa5\x06\n" +
 	"\fChangeBehind\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.distrifs.ChangeBehind.KindR\x04kind\x12\x1d\n" +
 	"\n" +
@@ -6913,7 +6935,8 @@ const file_master_proto_rawDesc = "" +
 	"\x05mtime\x18\x15 \x01(\v2\x14.distrifs.TimeChangeR\x05mtime\x12\x12\n" +
 	"\x04size\x18\x16 \x01(\x04R\x04size\x12\x16\n" +
 	"\x06chunks\x18\x17 \x03(\x04R\x06chunks\x12\x18\n" +
-	"\agrowing\x18\x18 \x01(\bR\agrowing\"a\n" +
+	"\agrowing\x18\x18 \x01(\bR\agrowing\x12\x14\n" +
+	"\x05value\x18\x19 \x01(\fR\x05value\"\x82\x01\n" +
 	"\x04Kind\x12\b\n" +
 	"\x04NONE\x10\x00\x12\b\n" +
 	"\x04MAKE\x10\x01\x12\n" +
@@ -6925,13 +6948,16 @@ const file_master_proto_rawDesc = "" +
 	"\bSET_ATTR\x10\x05\x12\n" +
 	"\n" +
 	"\x06COMMIT\x10\x06\x12\b\n" +
-	"\x04LINK\x10\a\"\x89\x01\n" +
+	"\x04LINK\x10\a\x12\r\n" +
+	"\tSET_XATTR\x10\b\x12\x10\n" +
+	"\fREMOVE_XATTR\x10\t\"\x9d\x01\n" +
 	"\rDurableBehind\x12\x1a\n" +
 	"\breceived\x18\x01 \x01(\x04R\breceived\x12\x18\n" +
 	"\adurable\x18\x02 \x01(\x04R\adurable\x12\x16\n" +
 	"\x06failed\x18\x03 \x01(\x04R\x06failed\x12\x12\n" +
 	"\x04kind\x18\x04 \x01(\rR\x04kind\x12\x16\n" +
-	"\x06detail\x18\x05 \x01(\tR\x06detail\"\x93\x01\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x12\n" +
+	"\x04full\x18\x06 \x01(\bR\x04full\"\x93\x01\n" +
 	"\rLookupRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +

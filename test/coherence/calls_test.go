@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
 )
@@ -90,6 +91,10 @@ func TestNamesBehindCostNoCalls(t *testing.T) {
 		must(err)
 		_, err = f.WriteAt([]byte("hello"), 0)
 		must(err)
+		must(own.SetXattr(ctx, cred, f.Inode(), "user.kept", []byte(name), 0))
+		must(own.SetXattr(ctx, cred, f.Inode(), acl.AccessXattr, acl.FromMode(0o640).Encode(nil), 0))
+		must(own.SetXattr(ctx, cred, dir.Inode, "user.gone", nil, unix.XATTR_CREATE))
+		must(own.RemoveXattr(ctx, cred, dir.Inode, "user.gone"))
 		must(f.Close())
 		linked, err := own.Link(ctx, cred, f.Inode(), dir.Inode, name+"-too")
 		must(err)
@@ -114,7 +119,7 @@ func TestNamesBehindCostNoCalls(t *testing.T) {
 		}
 	}
 	if calls, sum := count.take(); sum > names {
-		t.Errorf("%d calls for %d changes: %v", sum, 6*names, calls)
+		t.Errorf("%d calls for %d changes: %v", sum, 10*names, calls)
 	}
 	must(own.SyncDir(ctx, dir.Inode))
 	page, err := c.Client().ReadDir(ctx, cred, dir.Inode, 0, client.AllAttrs)
