@@ -1,2 +1,3 @@
-// Package incache copies bytes that somebody looks at next. It has no state, no locks, and nothing in it blocks.
+// Package incache brings bytes that somebody looks at next into the processor's cache.
+// It has no state, no locks, and nothing in it blocks.
 package incache
