@@ -287,10 +287,10 @@ func (f *File) PlaceAt(ctx context.Context, p []byte, off int64) (int, error) {
 	return f.write(ctx, p, nil, off, atOffset)
 }
 
-// HandOver is PlaceAt for all bytes of a piece, which is the file's from then on. If they go to where a piece of the file
-// begins, they are not copied.
+// HandOver is PlaceAt for all bytes of a piece, which is the file's from then on. If they fill a piece of the file
+// (FillsPiece), they are not copied.
 func (f *File) HandOver(ctx context.Context, piece *Piece, off int64) (int, error) {
-	if !isPiece(off, len(piece.Bytes)) {
+	if !FillsPiece(off, len(piece.Bytes)) {
 		defer piece.Release()
 		return f.PlaceAt(ctx, piece.Bytes, off)
 	}

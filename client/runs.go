@@ -24,8 +24,11 @@ type Piece = pipeline.Buffer
 // NewPiece gives one with undefined content.
 func NewPiece() *Piece { return pipeline.GetBuffer(pieceSize) }
 
-// isPiece tells whether n bytes at off are a piece of a file.
-func isPiece(off int64, n int) bool { return off%pieceSize == 0 && n == pieceSize }
+// FillsPiece tells whether n bytes at off are a piece of a file, or lack less than a block at its end: so the
+// kernel cuts a write whose bytes do not begin on a page of the program's memory.
+func FillsPiece(off int64, n int) bool {
+	return off%pieceSize == 0 && pieceSize-proto.BlockSize < n && n <= pieceSize
+}
 
 // run is a contiguous range of unwritten bytes, or of zeros to be written.
 type run struct {

@@ -141,8 +141,10 @@ func (i *inode) gather(ctx context.Context, p []byte, off int64) (int, error) {
 
 // take makes a piece of memory the run that is the piece of the file at off.
 func (i *inode) take(ctx context.Context, piece *Piece, off int64) error {
-	r := &run{off: off % i.c.chunkSize, n: pieceSize, buf: piece.Bytes, mem: piece}
-	r.sum(r.off, r.end())
+	r := &run{off: off % i.c.chunkSize, n: int64(len(piece.Bytes)), mem: piece}
+	piece.Bytes = piece.Bytes[:pieceSize]
+	r.buf = piece.Bytes
+	r.sum(r.off, r.end()/proto.BlockSize*proto.BlockSize)
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if err := i.reserve(ctx, pieceSize); err != nil {
@@ -150,8 +152,13 @@ func (i *inode) take(ctx context.Context, piece *Piece, off int64) error {
 	}
 	st := i.stream(uint64(off / i.c.chunkSize))
 	st.seal()
-	st.keep(r)
-	i.wrote(off + pieceSize)
+	if r.full() {
+		st.keep(r)
+	} else {
+		st.gathering = r
+		i.armDelay()
+	}
+	i.wrote(off + r.n)
 	return nil
 }
 

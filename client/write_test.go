@@ -92,6 +92,27 @@ func TestPiecesAreHandedOver(t *testing.T) {
 	}
 }
 
+// A piece that lacks a little is not copied either, whether the rest follows or not.
+func TestHandOverOfNearlyAPiece(t *testing.T) {
+	const most = pieceSize - 16
+	f := create(t, connect(t, clienttest.New(t, clienttest.Options{})), "/file")
+	want := noise(1, pieceSize+most)
+	handOver := func(off int64) {
+		piece := NewPiece()
+		piece.Bytes = piece.Bytes[:copy(piece.Bytes, want[off:off+most])]
+		if n, err := f.HandOver(t.Context(), piece, off); n != most || err != nil || !FillsPiece(off, most) {
+			t.Fatalf("at %d: %d, %v", off, n, err)
+		}
+	}
+	handOver(0)
+	mustWrite(t, f, want[most:pieceSize], most)
+	handOver(pieceSize)
+	must(t, f.Sync(t.Context()))
+	if !bytes.Equal(contents(t, f), want) {
+		t.Error("the file holds something else")
+	}
+}
+
 // Somebody changes a file's attributes while a write to it is on its way: what the chain has then is the file's.
 func TestAForeignChangeWhileAWriteIsOnItsWay(t *testing.T) {
 	for name, happens := range map[string]func(c *Client, i *inode){

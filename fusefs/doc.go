@@ -33,9 +33,10 @@
 //   - A directory that another mount has moved the kernel finds at its new place, whatever it renames meanwhile, unless
 //     somebody uses it (moved.go).
 //   - A READ gives what the WRITEs sent before it brought, or leaves no page behind (writing.go).
+//   - A WRITE past the page cache leaves no page with older bytes behind, and none undoes it (bypass.go).
 //   - Notifications to the kernel that may wait, for a page or a directory's lock, are sent
 //     by the notifier's goroutine and the client's, which hold no lock; and before the answer to a request for a
-//     lock (locks.go), or to a WRITE that a READ has overtaken (writing.go), when nothing is held either.
+//     lock (locks.go), or to a WRITE that a READ may have overtaken (writing.go, bypass.go), when nothing is held either.
 //     Where a lookup waits for one, which holds a directory's lock, it does not for long (moved.go).
 //   - Locks are the master's, unless the mount was told to leave them to the kernel;
 //     flock on a directory always is the kernel's, which passes it to no filesystem.
@@ -47,7 +48,7 @@
 // # Locks
 //
 // handleTable.mu, dirHandle.mu, lockOwners.mu, call.mu, notifier.mu, releasing.mu,
-// device.mu and groupCache.mu are leaves:
+// device.mu, writing.mu, bypasses.mu and groupCache.mu are leaves:
 // none is held while another is taken. Only dirHandle.mu is held during a call to
 // the client, so that a directory handle is read by one request at a time.
 //

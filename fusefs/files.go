@@ -14,8 +14,9 @@ import (
 
 // fileHandle is an open file.
 type fileHandle struct {
-	file  file
-	flags uint32 // of the open
+	file     file
+	flags    uint32 // of the open
+	bypasses bool   // the page cache, for it has made the file (bypass.go)
 
 	incapable atomic.Pointer[incapable] // nil: not known
 
@@ -91,6 +92,10 @@ func (s *fileSystem) created(ctx *call, f file, flags uint32, at entry, out *fus
 	}
 	h := &fileHandle{file: f, flags: flags}
 	attr := f.Attr()
+	if h.bypasses = s.mayBypass && at.dir != 0 && bypassSuits(flags); h.bypasses {
+		s.bypasses.open(s.node(attr.Inode))
+		out.OpenFlags |= fuse.FOPEN_DIRECT_IO
+	}
 	s.notePlain(ctx, &attr)
 	s.fillEntry(&out.EntryOut, at, &attr)
 	s.fillOpen(&out.OpenOut, h)
@@ -125,7 +130,11 @@ func (s *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (
 	defer ctx.end()
 	var n int
 	var err error
-	s.writing.read(ctx, in, (in.Flags|h.flags)&(unix.O_APPEND|unix.O_DIRECT) == 0, func() {
+	paged := in.ReadFlags&fuse.READ_LOCKOWNER == 0 // pages are nobody's own
+	if paged {
+		s.bypasses.pageIn(in.NodeId)
+	}
+	s.writing.read(ctx, in, paged, func() {
 		n, err = h.file.ReadAtContext(ctx, buf[:in.Size], int64(in.Offset))
 	})
 	s.keepPages(in.NodeId, h)
@@ -165,19 +174,14 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	if !ok {
 		return 0, fuse.EBADF
 	}
-	end := s.writing.begin(in, len(data))
-	defer func() {
-		if stale := end(); stale != (span{}) && in.WriteFlags&fuse.WRITE_CACHE == 0 { // a page that is written back was not dropped
-			s.waits(in.Unique)
-			s.kernel.InodeNotify(in.NodeId, int64(stale.start), int64(stale.end-stale.start))
-		}
-	}()
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	end, covers := s.beginWrite(ctx, h, in, data)
+	defer end()
 	if err := s.killPrivileges(ctx, h, &in.Caller, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0); err != nil {
 		return 0, status(err)
 	}
-	n, err := s.writeTo(ctx, h.file, in, data)
+	n, err := s.writeTo(ctx, h.file, in, data, !covers)
 	s.changes.Add(1)
 	s.keepPages(in.NodeId, h)
 	if err == nil && (in.Flags^h.flags)&unix.O_SYNC != 0 { // RWF_DSYNC, RWF_SYNC: the file itself was opened without
@@ -196,15 +200,15 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 }
 
 // writeTo goes by the flags that the file has now, not those it was opened with. What a
-// mapping changed comes through any handle of the file.
-func (s *fileSystem) writeTo(ctx context.Context, f file, in *fuse.WriteIn, data []byte) (int, error) {
+// mapping changed comes through any handle of the file. spare: the file may keep the memory of data.
+func (s *fileSystem) writeTo(ctx context.Context, f file, in *fuse.WriteIn, data []byte, spare bool) (int, error) {
 	switch {
 	case in.WriteFlags&fuse.WRITE_CACHE != 0:
 		return f.WriteMappedAt(ctx, data, int64(in.Offset))
 	case in.Flags&unix.O_APPEND != 0:
 		return f.AppendContext(ctx, data)
 	}
-	if len(data) == client.PieceSize {
+	if spare && client.FillsPiece(int64(in.Offset), len(data)) {
 		if piece := s.takes(in.Unique); piece != nil {
 			return f.HandOver(ctx, piece, int64(in.Offset))
 		}
@@ -258,6 +262,9 @@ func (s *fileSystem) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
 	defer s.unlocks.end(in.NodeId)
 	s.arrivals.come(in.Unique)
 	if h, ok := s.files.remove(in.Fh); ok {
+		if h.bypasses {
+			s.bypasses.close(in.NodeId)
+		}
 		s.unlockReleased(h, in)
 		s.release(h)
 	}

@@ -28,6 +28,7 @@ type fileSystem struct {
 	dying func(thread uint32) bool
 
 	localLocks bool // locks are the kernel's: it is not to ask for them
+	mayBypass  bool // new files are written past the page cache
 
 	groups groupCache
 	files  handleTable[*fileHandle]
@@ -35,6 +36,7 @@ type fileSystem struct {
 
 	arrivals arrivals
 	writing  writing // WRITEs under way
+	bypasses bypasses
 	plain    plainTable
 	told     toldTable
 	answered recipients

@@ -96,6 +96,7 @@ func connect(fs *fileSystem, fd int, opts *Options) (*device, error) {
 	}
 	fs.arrivals.come(step) // that request
 	fs.expires = major > 7 || major == 7 && minor >= 38
+	fs.mayBypass = !opts.CacheNewFiles && (major > 7 || major == 7 && minor >= bypassFrom)
 	fs.waits, fs.takes = d.waits, d.takes
 	fs.attach(d)
 	return d, nil

@@ -27,6 +27,9 @@ type Options struct {
 	// NoShortCircuit has everything go to the servers by TCP; for who dials, too.
 	NoShortCircuit bool
 
+	// CacheNewFiles has the descriptor that makes a file use the page cache like any other: see bypass.go.
+	CacheNewFiles bool
+
 	// Description is what the extended attribute DescriptionXattr of the mount's
 	// root holds.
 	Description string
@@ -93,6 +96,7 @@ var wordOptions = map[string]func(*Options){
 	"local_locks":         func(o *Options) { o.LocalLocks = true },
 	"no-leases":           func(o *Options) { o.NoLeases = true },
 	"dirsync":             func(o *Options) { o.DirSync = true },
+	"cache-new-files":     func(o *Options) { o.CacheNewFiles = true },
 	"no-short-circuit":    func(o *Options) { o.NoShortCircuit = true },
 	"default_permissions": func(o *Options) {}, // is always so
 	"debug":               func(o *Options) { o.Debug = true },

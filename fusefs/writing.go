@@ -45,6 +45,7 @@ func (s *span) overlaps(other *span) bool {
 
 type writeSpan struct {
 	span
+	back bool // of pages that a mapping has changed
 	done chan struct{}
 }
 
@@ -57,7 +58,7 @@ type readSpan struct {
 
 // begin notes a WRITE until end is called, which tells what of it READs have overtaken.
 func (w *writing) begin(in *fuse.WriteIn, size int) (end func() (overtaken span)) {
-	write := &writeSpan{spanOf(in.NodeId, in.Offset, size), make(chan struct{})}
+	write := &writeSpan{spanOf(in.NodeId, in.Offset, size), in.WriteFlags&fuse.WRITE_CACHE != 0, make(chan struct{})}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.writes == nil {
@@ -100,17 +101,34 @@ func (w *writing) overtaken(s *span, number uint64) (part span) {
 func (w *writing) read(ctx context.Context, in *fuse.ReadIn, paged bool, fn func()) {
 	read := &readSpan{span: spanOf(in.NodeId, in.Offset, int(in.Size)), number: in.Unique, paged: paged}
 	for tries := 0; ; tries++ {
-		for _, write := range w.beginRead(read) {
-			select {
-			case <-write.done:
-			case <-ctx.Done():
-			}
-		}
+		await(ctx, w.beginRead(read))
 		fn()
 		if !w.endRead(read, tries == maxDisturbed || ctx.Err() != nil) {
 			return
 		}
 	}
+}
+
+// await waits until WRITEs have ended, or ctx has.
+func await(ctx context.Context, writes []*writeSpan) {
+	for _, write := range writes {
+		select {
+		case <-write.done:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// writtenBack gives the WRITEs in a range that write pages back.
+func (w *writing) writtenBack(at *span) (writes []*writeSpan) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for write := range w.writes {
+		if write.back && write.overlaps(at) {
+			writes = append(writes, write)
+		}
+	}
+	return writes
 }
 
 // beginRead notes a READ, and gives the WRITEs in its range.

@@ -42,9 +42,10 @@ SIGINT: what was written is then saved first.
 
 Options for -o: ro, rw, noexec, exec, nosuid, suid, nodev, dev, relatime (which is
 usual), noatime, strictatime, allow_other, default_permissions, local_locks, no-leases, dirsync,
-no-short-circuit, fsname=NAME, subtype=NAME, debug, soft, hard, and the flags below as NAME=VALUE, for example
+no-short-circuit, cache-new-files, fsname=NAME, subtype=NAME, debug, soft, hard, and the flags below as NAME=VALUE, for example
 io-timeout=5m. Those for mount(8) alone (_netdev, nofail, x-...) are ignored, any
 other is refused. With local_locks, locks of files are valid within this mount alone.
+With cache-new-files, the descriptor that makes a file reads faster and writes slower.
 With dirsync, names are durable when the call that changes them returns. Permissions are always checked. A mount made by root is open to
 all users and honours set-id bits and device files unless they are refused; one of
 another user does not, and needs user_allow_other in /etc/fuse.conf to be open.

@@ -103,6 +103,9 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 	if opts.DirSync {
 		list = append(list, "dirsync")
 	}
+	if opts.CacheNewFiles {
+		list = append(list, "cache-new-files")
+	}
 	if opts.NoShortCircuit {
 		list = append(list, "no-short-circuit")
 	}
