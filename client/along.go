@@ -21,6 +21,7 @@ const (
 	alongFirst    = 1 << 6                 // entries that are read the first time
 	alongMost     = 1 << 10                // and at most, at a time
 	maxAlong      = 1 << 14                // entries of one directory: a quarter of all leases
+	maxAlone      = 3 * maxAlong           // and of an exclusive one, where each that is missing costs a sync of the master's log
 	alongPause    = alongMost / alongFirst // of so many entries that were read in vain, one question is not a sign
 )
 
@@ -39,6 +40,9 @@ type along struct {
 
 // removed notes that a name was removed here.
 func (a *along) removed() { a.read = max(a.read-1, 0) }
+
+// enough tells whether the directory has its share of the leases.
+func (a *along) enough() bool { return a.read >= maxAlone || !a.alone && a.read >= maxAlong }
 
 // readAlong is called when the master was asked about a name of a directory; to change it if alone.
 func (c *Client) readAlong(ctx context.Context, dir proto.InodeID, alone bool) {
@@ -93,30 +97,6 @@ func (l *leases) takesOver(dir proto.InodeID) bool {
 	return true
 }
 
-// takeOne is called before a name is taken away from an exclusive directory of which no more is read along: it asks for
-// this file alone. Then only that is waited for, and not the master's log.
-func (c *Client) takeOne(ctx context.Context, dir proto.InodeID, name string) (got bool) {
-	if ino := c.leases.oneOfMany(dir, name); ino != 0 {
-		_, got = c.acquireFree(ctx, ino)
-	}
-	return got
-}
-
-// oneOfMany finds what takeOne asks for; 0: nothing.
-func (l *leases) oneOfMany(dir proto.InodeID, name string) proto.InodeID {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	h := l.usable(dir)
-	if h == nil || !h.writes() || h.dir().along.read < maxAlong {
-		return 0
-	}
-	ino, _ := l.name(h, name)
-	if ino == 0 || l.attainable(ino) == nil {
-		return 0
-	}
-	return ino
-}
-
 // beginAlong gives what is to be read now; nil: nothing.
 func (l *leases) beginAlong(dir proto.InodeID, alone bool) *pb.ReadDirRequest {
 	l.mu.Lock()
@@ -129,7 +109,7 @@ func (l *leases) beginAlong(dir proto.InodeID, alone bool) *pb.ReadDirRequest {
 	if a.alone != h.writes() { // what was read in vain before tells nothing
 		*a = along{questions: max(a.questions, 0), alone: h.writes(), taken: a.taken}
 	}
-	if a.questions++; a.questions < alongFrom || a.over || a.read >= maxAlong {
+	if a.questions++; a.questions < alongFrom || a.over || a.enough() {
 		return nil
 	}
 	return l.nextAlong(dir, a)

@@ -146,19 +146,14 @@ func (c *Client) wantFiles(ctx context.Context, dir proto.InodeID) {
 	c.readAlong(ctx, dir, true)
 }
 
-// acquireDir asks for a directory that is wanted exclusively.
+// acquireDir asks for a directory that is wanted exclusively, unless others are at work in it.
 func (c *Client) acquireDir(ctx context.Context, dir proto.InodeID) (attr Attr, got bool) {
 	if !c.leases.wants(dir) {
 		return Attr{}, false
 	}
-	return c.acquireFree(ctx, dir)
-}
-
-// acquireFree asks for an inode exclusively, unless others are at work on it.
-func (c *Client) acquireFree(ctx context.Context, ino proto.InodeID) (attr Attr, got bool) {
 	began := c.leases.begin()
-	reply, err := ask(ctx, c, Cred{}, "acquire lease on", inodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
-		return c.master.Acquire(ctx, &pb.AcquireRequest{Caller: who, Inode: uint64(ino), Mode: pb.LeaseMode_LEASE_EXCLUSIVE, IfFree: true})
+	reply, err := ask(ctx, c, Cred{}, "acquire lease on", inodeName(dir), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
+		return c.master.Acquire(ctx, &pb.AcquireRequest{Caller: who, Inode: uint64(dir), Mode: pb.LeaseMode_LEASE_EXCLUSIVE, IfFree: true})
 	})
 	if err != nil {
 		return Attr{}, false

@@ -130,13 +130,13 @@ func TestNamesBehindCostNoCalls(t *testing.T) {
 }
 
 // Who removes all files of a directory that another client has filled does not wait for the master's log at each, however
-// many there are, and in whatever order.
+// many there are, and in whatever order. Any call waits for it: the removals before have to be durable.
 func TestRemovingManyFilesWaitsForFew(t *testing.T) {
-	const files = 20_000
+	const files = 30_000
 	cluster.NeedsLeases(t)
 	c := cluster.Start(t, cluster.Options{Memory: true})
 	ctx, cred := t.Context(), client.Cred{}
-	for _, order := range []string{"as listed", "as made"} {
+	for _, order := range []string{"as listed", "as made", "as made, beside the maker"} {
 		t.Run(order, func(t *testing.T) {
 			must := noError(t)
 			maker, _ := countedClient(t, c, client.Options{NamesBehind: true})
@@ -148,7 +148,11 @@ func TestRemovingManyFilesWaitsForFew(t *testing.T) {
 				_, err := maker.Mknod(ctx, cred, dir.Inode, made[i], unix.S_IFREG|0o644, 0)
 				must(err)
 			}
-			must(maker.Close())
+			if order == "as made, beside the maker" {
+				defer maker.Close()
+			} else {
+				must(maker.Close())
+			}
 			own, count := countedClient(t, c, client.Options{NamesBehind: true})
 			defer own.Close()
 			for cookie, end := uint64(0), false; !end; {
@@ -159,11 +163,14 @@ func TestRemovingManyFilesWaitsForFew(t *testing.T) {
 				}
 				end = page.End
 			}
-			names := map[string][]string{"as listed": listed, "as made": made}[order]
+			names := made
+			if order == "as listed" {
+				names = listed
+			}
 			for _, name := range names {
 				must(own.Unlink(ctx, cred, dir.Inode, name))
 			}
-			if calls, _ := count.take(); len(names) != files || calls[pb.Master_Unlink_FullMethodName] > files/100 {
+			if calls, sum := count.take(); len(names) != files || calls[pb.Master_Unlink_FullMethodName] > files/100 || sum > files/25 {
 				t.Errorf("%d of %d files: %v", len(names), files, calls)
 			}
 		})
