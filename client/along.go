@@ -44,6 +44,12 @@ func (a *along) removed() { a.read = max(a.read-1, 0) }
 // enough tells whether the directory has its share of the leases.
 func (a *along) enough() bool { return a.read >= maxAlone || !a.alone && a.read >= maxAlong }
 
+// worthWaiting tells whether entries that others have begun to give back are read once more: those that
+// still lack would cost more questions than the pause before that.
+func (a *along) worthWaiting(lacking int) bool {
+	return 0 < a.vain && a.vain < alongPatience && lacking > 2<<a.vain
+}
+
 // readAlong is called when the master was asked about a name of a directory; to change it if alone.
 func (c *Client) readAlong(ctx context.Context, dir proto.InodeID, alone bool) {
 	if req := c.leases.beginAlong(dir, alone); req != nil {
@@ -174,7 +180,7 @@ func (l *leases) endAlong(dir proto.InodeID, page *DirPage, err error) {
 	switch n := len(page.Entries); {
 	case err != nil:
 		a.over = true
-	case vain > n/2: // they have been asked for them, and may have given them back the next time
+	case vain > n/2 || a.worthWaiting(vain): // they have been asked for them, and may have given them back the next time
 		a.read, a.size = a.read-n, a.size/2
 		a.vain = min(a.vain+1, alongPatience)
 		a.questions = alongFrom - 1<<a.vain

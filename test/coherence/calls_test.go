@@ -148,7 +148,8 @@ func TestRemovingManyFilesWaitsForFew(t *testing.T) {
 				_, err := maker.Mknod(ctx, cred, dir.Inode, made[i], unix.S_IFREG|0o644, 0)
 				must(err)
 			}
-			if order == "as made, beside the maker" {
+			beside := order == "as made, beside the maker" // then some are removed by the master while it gives the others back
+			if beside {
 				defer maker.Close()
 			} else {
 				must(maker.Close())
@@ -170,7 +171,7 @@ func TestRemovingManyFilesWaitsForFew(t *testing.T) {
 			for _, name := range names {
 				must(own.Unlink(ctx, cred, dir.Inode, name))
 			}
-			if calls, sum := count.take(); len(names) != files || calls[pb.Master_Unlink_FullMethodName] > files/100 || sum > files/25 {
+			if calls, sum := count.take(); len(names) != files || sum > files/25 || !beside && calls[pb.Master_Unlink_FullMethodName] > files/100 {
 				t.Errorf("%d of %d files: %v", len(names), files, calls)
 			}
 		})
