@@ -21,7 +21,7 @@ const (
 	alongFirst    = 1 << 6                 // entries that are read the first time
 	alongMost     = 1 << 10                // and at most, at a time
 	maxAlong      = 1 << 14                // entries of one directory: a quarter of all leases
-	maxAlone      = 3 * maxAlong           // and of an exclusive one, where each that is missing costs a sync of the master's log
+	maxExclusive  = 3 * maxAlong           // and of an exclusive one, where each that is missing costs a sync of the master's log
 	alongPause    = alongMost / alongFirst // of so many entries that were read in vain, one question is not a sign
 )
 
@@ -42,7 +42,7 @@ type along struct {
 func (a *along) removed() { a.read = max(a.read-1, 0) }
 
 // enough tells whether the directory has its share of the leases.
-func (a *along) enough() bool { return a.read >= maxAlone || !a.alone && a.read >= maxAlong }
+func (a *along) enough() bool { return a.read >= maxExclusive || !a.alone && a.read >= maxAlong }
 
 // worthWaiting tells whether entries that others have begun to give back are read once more: those that
 // still lack would cost more questions than the pause before that.
