@@ -96,7 +96,7 @@ func (f *File) copyBytes(ctx context.Context, dst *File, off, dstOff, n int64) (
 		if k == 0 {
 			break
 		}
-		wrote, err := dst.ino.write(ctx, dst, buffer[:k], nil, dstOff+copied, atOffset)
+		wrote, err := dst.ino.write(ctx, dst, buffer[:k], nil, placement{off: dstOff + copied})
 		if copied += int64(wrote); err != nil {
 			return copied, err
 		}

@@ -270,21 +270,19 @@ func (f *File) WriteAt(p []byte, off int64) (int, error) {
 // not when it is written: errors of that come with a later write, Sync, Flush
 // or Close, once per File. With O_SYNC or O_DSYNC it includes a Sync.
 func (f *File) WriteAtContext(ctx context.Context, p []byte, off int64) (int, error) {
-	if f.flags&unix.O_APPEND != 0 {
-		return f.write(ctx, p, nil, 0, atEnd)
-	}
-	return f.write(ctx, p, nil, off, atOffset)
+	return f.write(ctx, p, nil, placement{off: off, atEnd: f.flags&unix.O_APPEND != 0})
 }
 
 // AppendContext and PlaceAt are WriteAtContext with O_APPEND and without, whatever the
-// file was opened with: fcntl(2) may have changed that since.
-func (f *File) AppendContext(ctx context.Context, p []byte) (int, error) {
-	return f.write(ctx, p, nil, 0, atEnd)
+// file was opened with: fcntl(2) may have changed that since. found, unless nil, is told the offset before
+// anybody can see the bytes; it must not wait.
+func (f *File) AppendContext(ctx context.Context, p []byte, found func(off int64)) (int, error) {
+	return f.write(ctx, p, nil, placement{atEnd: true, found: found})
 }
 
 // PlaceAt writes at off: see AppendContext.
 func (f *File) PlaceAt(ctx context.Context, p []byte, off int64) (int, error) {
-	return f.write(ctx, p, nil, off, atOffset)
+	return f.write(ctx, p, nil, placement{off: off})
 }
 
 // HandOver is PlaceAt for all bytes of a piece, which is the file's from then on. If they fill a piece of the file
@@ -294,7 +292,7 @@ func (f *File) HandOver(ctx context.Context, piece *Piece, off int64) (int, erro
 		defer piece.Release()
 		return f.PlaceAt(ctx, piece.Bytes, off)
 	}
-	n, err := f.write(ctx, piece.Bytes, piece, off, atOffset)
+	n, err := f.write(ctx, piece.Bytes, piece, placement{off: off})
 	if n == 0 {
 		piece.Release()
 	}
@@ -304,14 +302,14 @@ func (f *File) HandOver(ctx context.Context, piece *Piece, off int64) (int, erro
 // WriteMappedAt writes what was changed through a mapping of the file: like
 // PlaceAt, but it does not wait for a recall that has the kernel write mapped pages back.
 func (f *File) WriteMappedAt(ctx context.Context, p []byte, off int64) (int, error) {
-	return f.write(ctx, p, nil, off, fromMapping)
+	return f.write(ctx, p, nil, placement{off: off, mapped: true})
 }
 
-func (f *File) write(ctx context.Context, p []byte, piece *Piece, off int64, place placement) (int, error) {
+func (f *File) write(ctx context.Context, p []byte, piece *Piece, place placement) (int, error) {
 	if err := f.check("write", unix.O_RDONLY); err != nil {
 		return 0, err
 	}
-	n, err := f.ino.write(ctx, f, p, piece, off, place)
+	n, err := f.ino.write(ctx, f, p, piece, place)
 	if err == nil {
 		err = f.SyncAs(ctx, f.flags)
 	}

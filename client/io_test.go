@@ -348,6 +348,11 @@ func TestAppend(t *testing.T) {
 	if got := contents(t, f); !bytes.Equal(got, want) {
 		t.Errorf("%d bytes, want %d", len(got), len(want))
 	}
+	var at, size int
+	_, err := f.AppendContext(t.Context(), []byte("more"), func(off int64) { at, size = int(off), int(f.Attr().Size) })
+	if must(t, err); at != len(want) || size != at {
+		t.Errorf("an append to %d bytes was told to go to %d, when there were %d", len(want), at, size)
+	}
 }
 
 func TestAccessModes(t *testing.T) {

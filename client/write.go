@@ -15,24 +15,23 @@ const (
 )
 
 // placement says where a write goes.
-type placement uint8
-
-const (
-	atOffset placement = iota
-	atEnd
-	fromMapping // at its offset, and not to wait for a recall of pages
-)
+type placement struct {
+	off    int64
+	atEnd  bool            // not at off
+	mapped bool            // it is not to wait for a recall of pages
+	found  func(off int64) // is told where it goes before it comes into effect; may be nil
+}
 
 // write takes p over into runs. It blocks while there is no memory for it. n <
 // len(p) comes with an error. If p is a piece of the file, it may be all that is in a piece of memory: with n > 0 that
 // is the file's.
-func (i *inode) write(ctx context.Context, f *File, p []byte, piece *Piece, off int64, place placement) (n int, err error) {
-	release, held, err := i.c.exclusive(ctx, i.id, place == fromMapping)
+func (i *inode) write(ctx context.Context, f *File, p []byte, piece *Piece, place placement) (n int, err error) {
+	release, held, err := i.c.exclusive(ctx, i.id, place.mapped)
 	if err != nil {
 		return 0, err
 	}
 	defer release()
-	n, err = i.gatherAll(ctx, f, p, piece, off, place == atEnd)
+	n, err = i.gatherAll(ctx, f, p, piece, place)
 	if err == nil && !held {
 		err = i.flush(ctx, false)
 	}
@@ -40,13 +39,17 @@ func (i *inode) write(ctx context.Context, f *File, p []byte, piece *Piece, off 
 }
 
 // gatherAll is write under the lease.
-func (i *inode) gatherAll(ctx context.Context, f *File, p []byte, piece *Piece, off int64, appending bool) (n int, err error) {
+func (i *inode) gatherAll(ctx context.Context, f *File, p []byte, piece *Piece, place placement) (n int, err error) {
 	if err := i.beginChange(ctx, "write"); err != nil {
 		return 0, err
 	}
 	defer i.writing.release()
-	if off, err = i.beginWrite(ctx, f, p, off, appending); err != nil {
+	off, err := i.beginWrite(ctx, f, p, place.off, place.atEnd)
+	if err != nil {
 		return 0, err
+	}
+	if place.found != nil {
+		place.found(off)
 	}
 	if piece != nil {
 		if err := i.take(ctx, piece, off); err != nil {

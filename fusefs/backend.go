@@ -57,7 +57,7 @@ type file interface {
 	Attr() client.Attr
 	KeepCache() bool
 	ReadAtContext(ctx context.Context, p []byte, off int64) (int, error)
-	AppendContext(ctx context.Context, p []byte) (int, error)
+	AppendContext(ctx context.Context, p []byte, found func(off int64)) (int, error)
 	PlaceAt(ctx context.Context, p []byte, off int64) (int, error)
 	HandOver(ctx context.Context, piece *client.Piece, off int64) (int, error)
 	WriteMappedAt(ctx context.Context, p []byte, off int64) (int, error)

@@ -1,17 +1,17 @@
 package fusefs
 
 import (
-	"context"
+	"slices"
 	"sync"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 )
 
 // New files are written past the page cache. What a write leaves there is of no use: the next read finds that
 // the file has another mtime, and drops it (fuse_change_attributes of Linux). And to find pages for it is
 // a quarter of all that a large write costs. The price: FUSE has one flag for both ways, so reads of that
-// handle are not cached either. Mappings are, and so are reads of other handles.
+// handle are not cached either. Mappings are, and so are reads of other handles. Handles with O_APPEND or
+// O_DIRECT bypass the cache, too (fillOpen).
 //
 // The kernel drops the pages of a range before it sends a WRITE that bypasses them, but holds no lock on them:
 // a mapping may have the old bytes read in again before the WRITE has come into effect. Such a page is
@@ -35,8 +35,8 @@ type bypasses struct {
 
 type bypassed struct {
 	handles int
-	paged   bool             // pages have been read
-	writes  map[*span][]byte // under way, while there may be pages with older bytes
+	paged   bool         // pages have been read
+	writes  []*writeSpan // that are covered, the oldest first
 }
 
 // open notes a handle until close is called.
@@ -64,72 +64,76 @@ func (b *bypasses) close(node uint64) {
 func (b *bypasses) pageIn(node uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if n := b.nodes[node]; n != nil && !n.paged {
-		n.paged, n.writes = true, map[*span][]byte{}
+	if n := b.nodes[node]; n != nil {
+		n.paged = true
 	}
 }
 
-// cover has the bytes of a WRITE put into pages that are written back, until uncover is called.
-// That is nil if there are no pages.
-func (b *bypasses) cover(at *span, data []byte) (uncover func()) {
+// paged tells whether pages of an open node have been read.
+func (b *bypasses) paged(node uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	n := b.nodes[at.node]
-	if !n.paged {
-		return nil
-	}
-	n.writes[at] = data
-	return func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		delete(n.writes, at)
-	}
+	return b.nodes[node].paged
+}
+
+// cover has the bytes of a WRITE, which go to off, put into pages that are written back, until uncover is called.
+func (b *bypasses) cover(w *writeSpan, off int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	n := b.nodes[w.node]
+	w.covered = spanOf(w.node, uint64(off), len(w.data))
+	n.writes = append(n.writes, w)
+}
+
+func (b *bypasses) uncover(w *writeSpan) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	n := b.nodes[w.node]
+	n.writes = slices.DeleteFunc(n.writes, func(other *writeSpan) bool { return other == w })
 }
 
 // mend puts the bytes of the WRITEs under way into pages that are being written back.
-func (b *bypasses) mend(at *span, pages []byte) {
+func (b *bypasses) mend(pages *writeSpan) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	n := b.nodes[at.node]
+	n := b.nodes[pages.node]
 	if n == nil {
 		return
 	}
-	for write, data := range n.writes {
-		if write.overlaps(at) {
-			from := max(write.start, at.start)
-			copy(pages[from-at.start:], data[from-write.start:])
+	for _, w := range n.writes {
+		if pages.overlaps(&w.covered) {
+			from := max(w.covered.start, pages.start)
+			copy(pages.data[from-pages.start:], w.data[from-w.covered.start:])
 		}
 	}
 }
 
-// beginWrite puts a WRITE in order with what the kernel does to the pages of its range. end is called when it has
-// come into effect, before it is answered. covers: data is needed until then.
-func (s *fileSystem) beginWrite(ctx context.Context, h *fileHandle, in *fuse.WriteIn, data []byte) (end func(), covers bool) {
-	at := spanOf(in.NodeId, in.Offset, len(data))
-	ended := s.writing.begin(in, len(data)) // READs wait from now on
-	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
-		s.bypasses.mend(&at, data)
-		return func() { ended() }, false // a page that is written back was not dropped
+// endWrite is called when a WRITE has come into effect, before it is answered: no page with older bytes stays.
+func (s *fileSystem) endWrite(request uint64, w *writeSpan) {
+	s.writing.end(w)
+	switch {
+	case w.back: // a page that is written back was not dropped
+	case w.covered != span{}:
+		if s.bypasses.paged(w.node) {
+			s.dropPages(request, w.covered)
+		}
+		s.bypasses.uncover(w)
+	case w.overtaken != span{}:
+		s.dropPages(request, w.overtaken)
 	}
-	var uncover func()
-	if h.bypasses && in.Flags&unix.O_APPEND == 0 {
-		uncover = s.bypasses.cover(&at, data)
-	}
-	if uncover == nil {
-		return func() { s.dropPages(in.Unique, ended()) }, false
-	}
-	await(ctx, s.writing.writtenBack(&at)) // they were not mended
-	return func() {
-		ended()
-		s.dropPages(in.Unique, at)
-		uncover()
-	}, true
 }
 
-// dropPages has the kernel forget a range before a request is answered.
+// maxDropping WRITEs may wait for pages. An asynchronous one has one of the kernel's places for requests in the
+// background. To read a page or write it back takes one, too: if they had all, they would wait for ever.
+const maxDropping = maxBackground * 3 / 4
+
+// dropPages has the kernel forget a range before a request is answered; beyond maxDropping, soon after.
 func (s *fileSystem) dropPages(request uint64, stale span) {
-	if stale.start < stale.end {
-		s.waits(request)
-		s.kernel.InodeNotify(stale.node, int64(stale.start), int64(stale.end-stale.start))
+	defer s.dropping.Add(-1)
+	if s.dropping.Add(1) > maxDropping {
+		s.notifier.drop(stale.node)
+		return
 	}
+	s.waits(request)
+	s.kernel.InodeNotify(stale.node, int64(stale.start), int64(stale.end-stale.start))
 }

@@ -2,8 +2,10 @@ package fusefs
 
 import (
 	"encoding/binary"
+	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"unsafe"
@@ -75,34 +77,110 @@ func TestAnOlderPageDoesNotUndoABypassingWrite(t *testing.T) {
 	}
 }
 
-// One thread counts in a new file by write(2), another one in the same page by a mapping. Neither loses a step. G3
-func TestKernelWritesBesideAMapping(t *testing.T) {
-	f, err := os.Create(serving(t, "").join("counters"))
-	noError(t, err)
-	defer f.Close()
-	noError(t, f.Truncate(pageSize))
+// The kernel takes the file to be shorter than it is, as when another mount has appended. G3
+func TestAnOlderPageDoesNotUndoAnAppend(t *testing.T) {
+	f := newFixture(t)
+	node, fh := f.create("a", unix.O_RDWR|unix.O_APPEND)
+	f.write(fh, 0, "......", 0, 0)
+	page := make([]byte, 8)
+	in := &fuse.ReadIn{InHeader: header(node), Fh: fh, Size: 8}
+	f.Read(nil, in, page)
+	page[0] = 'S'
+	f.fileSystem.kernel = dirtyKernel{f.kernel, func() { f.write(fh, 0, string(page), 0, fuse.WRITE_CACHE) }}
+	f.write(fh, 3, "WW", unix.O_APPEND, 0)
+	if f.Read(nil, in, page); string(page) != "S.....WW" {
+		t.Errorf("after the append: %q", page)
+	}
+}
+
+// countInMapping maps the first page of a file, and counts in its first word until the test ends. No step may be lost.
+func countInMapping(t *testing.T, f *os.File) *[pageSize / 8]atomic.Uint64 {
 	page, err := unix.Mmap(int(f.Fd()), 0, pageSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	noError(t, err)
-	defer unix.Munmap(page)
-	written, stored := (*atomic.Uint64)(unsafe.Pointer(&page[0])), (*atomic.Uint64)(unsafe.Pointer(&page[64]))
-	var over atomic.Bool
+	words := (*[pageSize / 8]atomic.Uint64)(unsafe.Pointer(&page[0]))
 	stores := make(chan uint64)
 	go func() {
 		n := uint64(0)
-		for ; !over.Load(); n++ {
-			stored.Add(1)
+		for ; t.Context().Err() == nil; n++ {
+			words[0].Add(1)
 			runtime.Gosched()
 		}
 		stores <- n
 	}()
-	for n := uint64(1); n <= 5000 && !t.Failed(); n++ {
-		_, err := f.WriteAt(binary.NativeEndian.AppendUint64(nil, n), 0)
-		if got := written.Load(); got != n || err != nil {
-			t.Errorf("%d was written (%v), the mapping shows %d", n, err, got)
+	t.Cleanup(func() {
+		if want, got := <-stores, words[0].Load(); got != want {
+			t.Errorf("%d of %d stores are there", got, want)
+		}
+		noError(t, unix.Munmap(page))
+	})
+	return words
+}
+
+// One thread fills a page by write(2), another one counts in it by a mapping. Neither loses a step. G3
+func TestKernelWritesBesideAMapping(t *testing.T) {
+	m := serving(t, "")
+	for name, flags := range map[string]struct{ open, fcntl int }{
+		"new":              {},
+		"direct":           {unix.O_DIRECT, unix.O_DIRECT},
+		"appends":          {unix.O_APPEND, unix.O_APPEND},
+		"appends by fcntl": {0, unix.O_APPEND},
+	} {
+		for round := range 3 {
+			t.Run(name, func(t *testing.T) {
+				f, err := os.OpenFile(m.join(fmt.Sprint(name, round)), os.O_RDWR|os.O_CREATE|flags.open, 0o644)
+				noError(t, err)
+				defer f.Close()
+				_, err = unix.FcntlInt(f.Fd(), unix.F_SETFL, flags.fcntl)
+				noError(t, err)
+				_, err = f.Write(make([]byte, 8))
+				noError(t, err)
+				if flags.fcntl&unix.O_APPEND == 0 {
+					noError(t, f.Truncate(pageSize))
+				}
+				words := countInMapping(t, f)
+				for n := uint64(1); n < pageSize/8; n++ {
+					_, err := f.Write(binary.NativeEndian.AppendUint64(nil, n))
+					if got := words[n].Load(); got != n || err != nil {
+						t.Fatalf("%d was written (%v), the mapping shows %d", n, err, got)
+					}
+				}
+			})
 		}
 	}
-	over.Store(true)
-	if want, got := <-stores, stored.Load(); got != want {
-		t.Errorf("%d of %d stores are there", got, want)
+}
+
+// Asynchronous writes can take all the places that the kernel has for requests in the background. They must not
+// all wait for a page then, which needs one to be read or written back.
+func TestKernelEndsManyAsynchronousWritesBesideAMapping(t *testing.T) {
+	f, err := os.Create(serving(t, "").join("file"))
+	noError(t, err)
+	defer f.Close()
+	noError(t, f.Truncate(pageSize))
+	countInMapping(t, f)
+	for range 50 {
+		writeAtOnce(t, f, 4*maxBackground)
 	}
+}
+
+// writeAtOnce writes the second word of a file n times with one io_submit(2), and waits for all.
+func writeAtOnce(t *testing.T, f *os.File, n uintptr) {
+	type iocb struct { // aio_abi.h
+		_         [2]uint64
+		op, _     uint16
+		fd        uint32
+		data      *uint64
+		size, off uint64
+		_         [2]uint64
+	}
+	const pwrite = 1
+	var aio uintptr
+	if _, _, errno := unix.Syscall(unix.SYS_IO_SETUP, n, uintptr(unsafe.Pointer(&aio)), 0); errno != 0 {
+		t.Fatal(errno)
+	}
+	writes := slices.Repeat([]*iocb{{op: pwrite, fd: uint32(f.Fd()), data: new(uint64), size: 8, off: 8}}, int(n))
+	if sent, _, errno := unix.Syscall(unix.SYS_IO_SUBMIT, aio, n, uintptr(unsafe.Pointer(&writes[0]))); sent != n {
+		t.Errorf("%d of %d writes: %v", sent, n, errno)
+	}
+	unix.Syscall(unix.SYS_IO_DESTROY, aio, 0, 0) // it waits for them
+	runtime.KeepAlive(writes)
 }

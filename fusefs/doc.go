@@ -33,8 +33,8 @@
 //   - A directory that another mount has moved the kernel finds at its new place, whatever it renames meanwhile, unless
 //     somebody uses it (moved.go).
 //   - A READ gives what the WRITEs sent before it brought, or leaves no page behind (writing.go).
-//   - A WRITE of the handle that has made a file, unless it appends or was opened with O_DIRECT, leaves no page with
-//     older bytes behind, and none undoes it (bypass.go).
+//   - A WRITE of a handle that bypasses the page cache leaves no page with older bytes behind, and none
+//     undoes it, as long as no more than maxDropping wait for that at once (bypass.go).
 //   - Notifications to the kernel that may wait, for a page or a directory's lock, are sent
 //     by the notifier's goroutine and the client's, which hold no lock; and before the answer to a request for a
 //     lock (locks.go), or to a WRITE that a READ may have overtaken (writing.go, bypass.go), when nothing is held either.

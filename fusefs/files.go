@@ -16,7 +16,7 @@ import (
 type fileHandle struct {
 	file     file
 	flags    uint32 // of the open
-	bypasses bool   // the page cache, for it has made the file (bypass.go)
+	bypasses bool   // the page cache (bypass.go)
 
 	incapable atomic.Pointer[incapable] // nil: not known
 
@@ -46,7 +46,7 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 		}
 	}
 	s.refresh(in.NodeId, f)
-	s.fillOpen(out, h)
+	s.fillOpen(out, in.NodeId, h)
 	return fuse.OK
 }
 
@@ -90,20 +90,15 @@ func (s *fileSystem) created(ctx *call, f file, flags uint32, at entry, out *fus
 	if at.dir != 0 {
 		s.outdate(ctx.thread, s.node(at.dir))
 	}
-	h := &fileHandle{file: f, flags: flags}
+	h := &fileHandle{file: f, flags: flags, bypasses: s.mayBypass && at.dir != 0 && bypassSuits(flags)}
 	attr := f.Attr()
-	if h.bypasses = s.mayBypass && at.dir != 0 && bypassSuits(flags); h.bypasses {
-		s.bypasses.open(s.node(attr.Inode))
-		out.OpenFlags |= fuse.FOPEN_DIRECT_IO
-	}
 	s.notePlain(ctx, &attr)
 	s.fillEntry(&out.EntryOut, at, &attr)
-	s.fillOpen(&out.OpenOut, h)
+	s.fillOpen(&out.OpenOut, out.NodeId, h)
 }
 
 // fillOpen adds the handle and tells the kernel how to use it.
-func (s *fileSystem) fillOpen(out *fuse.OpenOut, h *fileHandle) {
-	out.Fh = s.files.add(h)
+func (s *fileSystem) fillOpen(out *fuse.OpenOut, node uint64, h *fileHandle) {
 	if h.file.KeepCache() {
 		out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
 	}
@@ -114,8 +109,14 @@ func (s *fileSystem) fillOpen(out *fuse.OpenOut, h *fileHandle) {
 	// its page cache would keep the bytes at the wrong place. And writes past the
 	// cache need not wait for each other.
 	if h.flags&(unix.O_APPEND|unix.O_DIRECT) != 0 {
-		out.OpenFlags |= fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
+		h.bypasses = true
+		out.OpenFlags |= fuse.FOPEN_PARALLEL_DIRECT_WRITES
 	}
+	if h.bypasses {
+		s.bypasses.open(node)
+		out.OpenFlags |= fuse.FOPEN_DIRECT_IO
+	}
+	out.Fh = s.files.add(h)
 }
 
 // Read implements fuse.RawFileSystem. The bytes go straight into the buffer of
@@ -137,7 +138,9 @@ func (s *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (
 	s.writing.read(ctx, in, paged, func() {
 		n, err = h.file.ReadAtContext(ctx, buf[:in.Size], int64(in.Offset))
 	})
-	s.keepPages(in.NodeId, h)
+	if paged {
+		s.keepPages(in.NodeId)
+	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, status(err)
 	}
@@ -176,14 +179,16 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
-	end, covers := s.beginWrite(ctx, h, in, data)
-	defer end()
+	w := s.writing.begin(in, data)
+	defer s.endWrite(in.Unique, w)
 	if err := s.killPrivileges(ctx, h, &in.Caller, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0); err != nil {
 		return 0, status(err)
 	}
-	n, err := s.writeTo(ctx, h.file, in, data, !covers)
+	n, err := s.writeTo(ctx, h, in, w)
 	s.changes.Add(1)
-	s.keepPages(in.NodeId, h)
+	if h.flags&unix.O_DIRECT == 0 {
+		s.keepPages(in.NodeId)
+	}
 	if err == nil && (in.Flags^h.flags)&unix.O_SYNC != 0 { // RWF_DSYNC, RWF_SYNC: the file itself was opened without
 		err = h.file.SyncAs(ctx, in.Flags)
 	}
@@ -200,26 +205,34 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 }
 
 // writeTo goes by the flags that the file has now, not those it was opened with. What a
-// mapping changed comes through any handle of the file. spare: the file may keep the memory of data.
-func (s *fileSystem) writeTo(ctx context.Context, f file, in *fuse.WriteIn, data []byte, spare bool) (int, error) {
+// mapping changed comes through any handle of the file.
+func (s *fileSystem) writeTo(ctx context.Context, h *fileHandle, in *fuse.WriteIn, w *writeSpan) (int, error) {
+	off := int64(in.Offset)
 	switch {
-	case in.WriteFlags&fuse.WRITE_CACHE != 0:
-		return f.WriteMappedAt(ctx, data, int64(in.Offset))
+	case w.back:
+		s.bypasses.mend(w)
+		return h.file.WriteMappedAt(ctx, w.data, off)
 	case in.Flags&unix.O_APPEND != 0:
-		return f.AppendContext(ctx, data)
-	}
-	if spare && client.FillsPiece(int64(in.Offset), len(data)) {
+		return h.file.AppendContext(ctx, w.data, func(end int64) {
+			if h.bypasses { // what is being written back by now goes no further than the file does
+				s.bypasses.cover(w, end)
+			}
+		})
+	case h.bypasses && s.bypasses.paged(w.node):
+		s.bypasses.cover(w, off)
+		await(ctx, s.writing.writtenBack(&w.span)) // they were not mended
+	case client.FillsPiece(off, len(w.data)):
 		if piece := s.takes(in.Unique); piece != nil {
-			return f.HandOver(ctx, piece, int64(in.Offset))
+			return h.file.HandOver(ctx, piece, off)
 		}
 	}
-	return f.PlaceAt(ctx, data, int64(in.Offset))
+	return h.file.PlaceAt(ctx, w.data, off)
 }
 
 // keepPages has the kernel forget the pages that it is about to be answered with, if
 // they are another client's to change already.
-func (s *fileSystem) keepPages(node uint64, h *fileHandle) {
-	if h.flags&unix.O_DIRECT == 0 && !s.backend.KeepsPages(s.inode(node)) {
+func (s *fileSystem) keepPages(node uint64) {
+	if !s.backend.KeepsPages(s.inode(node)) {
 		s.notifier.drop(node)
 	}
 }

@@ -35,7 +35,8 @@ type fileSystem struct {
 	dirs   handleTable[*dirHandle]
 
 	arrivals arrivals
-	writing  writing // WRITEs under way
+	writing  writing      // WRITEs under way
+	dropping atomic.Int32 // those of them that wait for pages to be dropped
 	bypasses bypasses
 	plain    plainTable
 	told     toldTable

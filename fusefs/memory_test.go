@@ -509,8 +509,10 @@ func (f *memFile) ReadAtContext(ctx context.Context, p []byte, off int64) (int, 
 	return n, nil
 }
 
-func (f *memFile) AppendContext(ctx context.Context, p []byte) (int, error) {
-	return f.WriteMappedAt(ctx, p, int64(f.Attr().Size))
+func (f *memFile) AppendContext(ctx context.Context, p []byte, found func(off int64)) (int, error) {
+	off := int64(f.Attr().Size)
+	found(off)
+	return f.WriteMappedAt(ctx, p, off)
 }
 
 func (f *memFile) PlaceAt(ctx context.Context, p []byte, off int64) (int, error) {

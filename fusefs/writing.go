@@ -45,8 +45,11 @@ func (s *span) overlaps(other *span) bool {
 
 type writeSpan struct {
 	span
-	back bool // of pages that a mapping has changed
-	done chan struct{}
+	data      []byte
+	back      bool // of pages that a mapping has changed
+	overtaken span // the part that READs have overtaken
+	covered   span // where data is put into pages that are written back (bypass.go); an append's is not where the kernel thinks
+	done      chan struct{}
 }
 
 type readSpan struct {
@@ -56,9 +59,9 @@ type readSpan struct {
 	disturbed bool   // a WRITE has begun in it
 }
 
-// begin notes a WRITE until end is called, which tells what of it READs have overtaken.
-func (w *writing) begin(in *fuse.WriteIn, size int) (end func() (overtaken span)) {
-	write := &writeSpan{spanOf(in.NodeId, in.Offset, size), in.WriteFlags&fuse.WRITE_CACHE != 0, make(chan struct{})}
+// begin notes a WRITE until end is called: READs wait so long.
+func (w *writing) begin(in *fuse.WriteIn, data []byte) *writeSpan {
+	write := &writeSpan{span: spanOf(in.NodeId, in.Offset, len(data)), data: data, back: in.WriteFlags&fuse.WRITE_CACHE != 0, done: make(chan struct{})}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.writes == nil {
@@ -68,14 +71,15 @@ func (w *writing) begin(in *fuse.WriteIn, size int) (end func() (overtaken span)
 	for read := range w.reads {
 		read.disturbed = read.disturbed || read.overlaps(&write.span)
 	}
-	overtaken := w.overtaken(&write.span, in.Unique)
-	return func() span {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		close(write.done)
-		delete(w.writes, write)
-		return overtaken
-	}
+	write.overtaken = w.overtaken(&write.span, in.Unique)
+	return write
+}
+
+func (w *writing) end(write *writeSpan) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	close(write.done)
+	delete(w.writes, write)
 }
 
 // overtaken gives the part of a range in which READs have been answered that were sent after a request, as

@@ -21,13 +21,13 @@ func TestAReadWaitsForWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w writing
 		reads := 0
-		end := w.begin(writeIn(1, 0, 0), 10)
+		write := w.begin(writeIn(1, 0, 0), make([]byte, 10))
 		go w.read(t.Context(), readIn(1, 5, 10, 0), true, func() { reads++ })
 		synctest.Wait()
 		if reads != 0 {
 			t.Error("it was read beside a WRITE")
 		}
-		end()
+		w.end(write)
 		synctest.Wait()
 		if reads != 1 || len(w.writes)+len(w.reads) != 0 {
 			t.Errorf("%d reads, %d spans are kept", reads, len(w.writes)+len(w.reads))
@@ -41,16 +41,16 @@ func TestAReadIsMadeAgainAfterAWriteThatCameLate(t *testing.T) {
 		reads := 0
 		w.read(t.Context(), readIn(1, 5, 10, 0), true, func() {
 			if reads++; reads == 1 {
-				w.begin(writeIn(1, 0, 0), 5)()   // before its range
-				w.begin(writeIn(2, 0, 0), 100)() // another file
-				end := w.begin(writeIn(1, 14, 0), 1)
-				go func() { synctest.Wait(); end() }()
+				w.end(w.begin(writeIn(1, 0, 0), make([]byte, 5)))   // before its range
+				w.end(w.begin(writeIn(2, 0, 0), make([]byte, 100))) // another file
+				write := w.begin(writeIn(1, 14, 0), make([]byte, 1))
+				go func() { synctest.Wait(); w.end(write) }()
 			}
 		})
 		if reads != 2 || len(w.writes)+len(w.reads) != 0 {
 			t.Errorf("%d reads, %d spans are kept", reads, len(w.writes)+len(w.reads))
 		}
-		w.read(t.Context(), readIn(1, 0, 1, 0), true, func() { reads++; w.begin(writeIn(1, 0, 0), 1)() })
+		w.read(t.Context(), readIn(1, 0, 1, 0), true, func() { reads++; w.end(w.begin(writeIn(1, 0, 0), make([]byte, 1))) })
 		if reads != 2+maxDisturbed+1 {
 			t.Errorf("a READ that is disturbed for ever is made %d times", reads-2)
 		}
@@ -59,7 +59,11 @@ func TestAReadIsMadeAgainAfterAWriteThatCameLate(t *testing.T) {
 
 func TestAWriteKnowsWhichReadsHaveOvertakenIt(t *testing.T) {
 	var w writing
-	write := func(node, off, number uint64) span { return w.begin(writeIn(node, off, number), 10)() }
+	write := func(node, off, number uint64) span {
+		write := w.begin(writeIn(node, off, number), make([]byte, 10))
+		w.end(write)
+		return write.overtaken
+	}
 	w.read(t.Context(), readIn(1, 100, 50, 20), true, func() {})
 	w.read(t.Context(), readIn(1, 300, 50, 20), false, func() {}) // not through the page cache
 	for _, c := range []struct {
