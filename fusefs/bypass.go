@@ -21,10 +21,10 @@ import (
 const bypassFrom = 44
 
 // bypassSuits tells whether a file that is made with these flags is better written past the page cache. Not
-// one of mkstemp(3), which is there to be read back; appends and O_DIRECT have their own rules (fillOpen).
+// one of mkstemp(3), which is there to be read back.
 func bypassSuits(flags uint32) bool {
 	mode := flags & unix.O_ACCMODE
-	return flags&(unix.O_APPEND|unix.O_DIRECT) == 0 && (mode == unix.O_WRONLY || mode == unix.O_RDWR && flags&unix.O_EXCL == 0)
+	return mode == unix.O_WRONLY || mode == unix.O_RDWR && flags&unix.O_EXCL == 0
 }
 
 // bypasses are the nodes that have handles which bypass the page cache.
