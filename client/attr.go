@@ -18,6 +18,9 @@ type Cred struct {
 	UID, GID uint32
 	Groups   []uint32 // supplementary
 	Umask    uint32   // taken off the mode of what is made
+
+	// Privileges are checks that the caller's kernel has waived. A mount sets them.
+	Privileges proto.Privileges
 }
 
 func (c Cred) isZero() bool { return c.UID == 0 && c.GID == 0 && c.Groups == nil && c.Umask == 0 }

@@ -132,9 +132,19 @@ func (c *Client) mayAnswer() bool { return c.leases.reserve != nil && c.behind.h
 // mayAdd is mayAnswer for changes that take memory of the master which was not reserved.
 func (c *Client) mayAdd() bool { return c.mayAnswer() && !c.behind.masterFull.Load() }
 
-func newChange(kind pb.ChangeBehind_Kind, cred Cred, now time.Time) *pb.ChangeBehind {
+// newChange starts a pending operation. Of the caller's supplementary groups it carries only those
+// that own one of the checked inodes, which have no ACL: the master reaches the same verdict, and
+// neither a message nor the queue grows with the number of groups. Privileges are left out, because
+// a master may decline them; the local checks ignore them too.
+func newChange(kind pb.ChangeBehind_Kind, cred Cred, now time.Time, checked ...*lease) *pb.ChangeBehind {
+	var groups []uint32
+	for _, h := range checked {
+		if h.attr.GID != cred.GID && slices.Contains(cred.Groups, h.attr.GID) {
+			groups = append(groups, h.attr.GID)
+		}
+	}
 	return &pb.ChangeBehind{
-		Kind: kind, CallerUid: cred.UID, CallerGid: cred.GID, CallerGroups: cred.Groups, Umask: cred.Umask,
+		Kind: kind, CallerUid: cred.UID, CallerGid: cred.GID, CallerGroups: groups, Umask: cred.Umask,
 		Sec: now.Unix(), Nsec: uint32(now.Nanosecond()),
 	}
 }
@@ -205,7 +215,7 @@ func (c *Client) makeHere(cred Cred, parent proto.InodeID, name string, n node) 
 	}
 	l.localNames(dir, now, 1, links)
 	l.putName(dir, name, ino, dir.attr.Change)
-	change := newChange(pb.ChangeBehind_MAKE, cred, now)
+	change := newChange(pb.ChangeBehind_MAKE, cred, now, dir)
 	change.Inode, change.Parent, change.Name = uint64(ino), uint64(parent), []byte(name)
 	change.Mode, change.Rdev, change.Target = n.mode, n.rdev, []byte(n.target)
 	m = made{attr: h.attr, first: first, mark: c.behind.add(change)}
@@ -267,7 +277,7 @@ func (c *Client) linkHere(cred Cred, ino, parent proto.InodeID, name string) (at
 	h.attr.Nlink++
 	l.localNames(dir, now, 1, 0)
 	l.putName(dir, name, ino, dir.attr.Change)
-	change := newChange(pb.ChangeBehind_LINK, cred, now)
+	change := newChange(pb.ChangeBehind_LINK, cred, now, dir)
 	change.Inode, change.Parent, change.Name = uint64(ino), uint64(parent), []byte(name)
 	at = c.behind.add(change)
 	return h.attr, at, true
@@ -315,7 +325,7 @@ func (c *Client) removeHere(cred Cred, parent proto.InodeID, name string, isDir 
 	}
 	l.putName(dir, name, 0, dir.attr.Change)
 	dir.dir().along.removed()
-	change := newChange(kind, cred, now)
+	change := newChange(kind, cred, now, dir)
 	change.Inode, change.Parent, change.Name = uint64(ino), uint64(parent), []byte(name)
 	c.behind.add(change)
 	return true
@@ -357,7 +367,7 @@ func (c *Client) renameHere(cred Cred, parent proto.InodeID, name string, newPar
 	l.putName(from, name, 0, from.attr.Change)
 	l.putName(to, newName, ino, to.attr.Change)
 	l.movedName(newParent, newName)
-	change := newChange(pb.ChangeBehind_RENAME, cred, now)
+	change := newChange(pb.ChangeBehind_RENAME, cred, now, from, to)
 	change.Inode, change.Parent, change.Name = uint64(ino), uint64(parent), []byte(name)
 	change.NewParent, change.NewName, change.Replaced = uint64(newParent), []byte(newName), uint64(old)
 	c.behind.add(change)

@@ -143,7 +143,7 @@ func (c *Client) changedXattr(kind pb.ChangeBehind_Kind, cred Cred, h *lease, na
 	now := c.leases.moment(h)
 	c.leases.localChange(h, now)
 	h.attr.Plain, h.lacking = len(h.xattrs) == 0, 0
-	change := newChange(kind, cred, now)
+	change := newChange(kind, cred, now, h)
 	change.Inode, change.Name, change.Value = uint64(h.ino), []byte(name), value
 	return c.behind.add(change)
 }

@@ -151,7 +151,10 @@ func answered(op, subject string, err error) error {
 }
 
 func (c *Client) caller(s *session, cred Cred) *pb.Caller {
-	return &pb.Caller{Session: uint64(s.id), Uid: cred.UID, Gid: cred.GID, Groups: cred.Groups, Umask: cred.Umask}
+	return &pb.Caller{
+		Session: uint64(s.id), Uid: cred.UID, Gid: cred.GID, Groups: cred.Groups, Umask: cred.Umask,
+		Privileges: uint32(cred.Privileges),
+	}
 }
 
 // ask makes a call that changes nothing, or that may be carried out twice.

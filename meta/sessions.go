@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	slots     = 256     // changes that a session may have under way at once
-	maxOpens  = 1 << 20 // open inodes of a session
-	maxGroups = 1 << 10 // supplementary groups of a caller
+	slots     = 256             // changes that a session may have under way at once
+	maxOpens  = 1 << 20         // open inodes of a session
+	maxGroups = proto.MaxGroups // supplementary groups of a caller
 )
 
 // sessions is the soft state of the sessions: who was heard of when, and which

@@ -109,6 +109,7 @@ type Caller struct {
 	Gid           uint32                 `protobuf:"varint,5,opt,name=gid,proto3" json:"gid,omitempty"`
 	Groups        []uint32               `protobuf:"varint,6,rep,packed,name=groups,proto3" json:"groups,omitempty"`
 	Umask         uint32                 `protobuf:"varint,7,opt,name=umask,proto3" json:"umask,omitempty"`
+	Privileges    uint32                 `protobuf:"varint,8,opt,name=privileges,proto3" json:"privileges,omitempty"` // proto.Privileges: what the caller may do beyond its ids
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -188,6 +189,13 @@ func (x *Caller) GetGroups() []uint32 {
 func (x *Caller) GetUmask() uint32 {
 	if x != nil {
 		return x.Umask
+	}
+	return 0
+}
+
+func (x *Caller) GetPrivileges() uint32 {
+	if x != nil {
+		return x.Privileges
 	}
 	return 0
 }
@@ -528,7 +536,7 @@ const file_common_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x18\n" +
 	"\asubject\x18\x03 \x01(\tR\asubject\x12\x16\n" +
-	"\x06detail\x18\x04 \x01(\tR\x06detail\"\xa4\x01\n" +
+	"\x06detail\x18\x04 \x01(\tR\x06detail\"\xc4\x01\n" +
 	"\x06Caller\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x1a\n" +
@@ -536,7 +544,10 @@ const file_common_proto_rawDesc = "" +
 	"\x03uid\x18\x04 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x05 \x01(\rR\x03gid\x12\x16\n" +
 	"\x06groups\x18\x06 \x03(\rR\x06groups\x12\x14\n" +
-	"\x05umask\x18\a \x01(\rR\x05umask\"\xc8\x03\n" +
+	"\x05umask\x18\a \x01(\rR\x05umask\x12\x1e\n" +
+	"\n" +
+	"privileges\x18\b \x01(\rR\n" +
+	"privileges\"\xc8\x03\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
