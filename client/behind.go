@@ -37,6 +37,7 @@ type behind struct {
 	open func(context.Context) (behindStream, error)
 
 	masterFull atomic.Bool // it had no room for more metadata when it was last heard
+	logFull    atomic.Bool // its disk is full, so new changes go to the master, which can refuse them
 
 	mu       sync.Mutex // protects below; a leaf
 	changed  *sync.Cond
@@ -110,7 +111,7 @@ func newBehind(c *Client) *behind {
 func (b *behind) hasRoom() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return len(b.pending) < maxBehind
+	return len(b.pending) < maxBehind && !b.logFull.Load()
 }
 
 // add appends a change; leases.mu is held, so that the order is that in which what is
@@ -401,6 +402,7 @@ func (b *behind) advance(reply *pb.DurableBehind) {
 	b.received = max(b.received, b.durable, reply.Received)
 	b.sent = max(b.sent, b.durable)
 	b.masterFull.Store(reply.Full)
+	b.logFull.Store(reply.LogFull)
 	b.wake()
 }
 

@@ -53,6 +53,9 @@ type behindStream struct {
 	later    bool       // a timer runs that will have told what nobody waits for
 	full     bool       // the state had no room left after the last change
 	failure  *pb.DurableBehind
+
+	acknowledged uint64 // last sequence reported as received
+	logFull      bool   // as last reported
 }
 
 // behindTeller is what behindStream needs of the stream to the client.
@@ -63,6 +66,9 @@ type behindTeller interface {
 // tellAfter is when a client hears at the latest that changes are durable that it does not
 // wait for. It keeps them until then.
 const tellAfter = 10 * time.Millisecond
+
+// tellFullEvery replaces tellAfter while the log's disk is full.
+const tellFullEvery = 500 * time.Millisecond
 
 // attach makes a stream the session's and waits for what the one before has submitted.
 func (b *changesBehind) attach(one *session, out behindTeller) *behindStream {
@@ -176,11 +182,15 @@ func (s *behindStream) took(count int, message *pb.ChangesBehind) (answer bool) 
 
 // tellLater sees to it that the client hears of what is not durable now; mu is held.
 func (s *behindStream) tellLater() {
-	if s.later || s.told >= s.received {
+	if s.later || s.told >= s.received && !s.logFull {
 		return
 	}
+	delay := tellAfter
+	if s.logFull {
+		delay = tellFullEvery
+	}
 	s.later = true
-	time.AfterFunc(tellAfter, func() {
+	time.AfterFunc(delay, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.later = false
@@ -221,7 +231,7 @@ func (s *behindStream) done(sequence uint64, result any, err error) {
 		s.fail(sequence, r.Kind, "")
 		s.wake()
 	default:
-		if s.durable = sequence; sequence <= s.awaited {
+		if s.durable = sequence; sequence <= s.awaited || s.logFull {
 			s.wake()
 		}
 	}
@@ -257,23 +267,26 @@ func (s *behindStream) start(durable uint64) {
 }
 
 // tell sends how far the changes have come.
-func (s *behindStream) tell() error {
+func (s *behindStream) tell(logFull bool) error {
 	s.telling.Lock()
 	defer s.telling.Unlock()
 	if s.ended {
 		return nil
 	}
-	return s.out.Send(s.progress())
+	return s.out.Send(s.progress(logFull))
 }
 
 // progress is what there is to tell. What was received before a change that failed comes
 // first: the client gives up what is behind that.
-func (s *behindStream) progress() *pb.DurableBehind {
+func (s *behindStream) progress(logFull bool) *pb.DurableBehind {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.told = s.durable
+	s.told, s.logFull = s.durable, logFull
+	if !logFull { // a full log may hold a change in memory for long, so close waits until it is durable
+		s.acknowledged = s.received
+	}
 	s.tellLater()
-	now := &pb.DurableBehind{Received: max(s.received, s.durable), Durable: s.durable, Full: s.full}
+	now := &pb.DurableBehind{Received: max(s.acknowledged, s.durable), Durable: s.durable, Full: s.full, LogFull: logFull}
 	if s.failure != nil && s.durable+1 >= s.failure.Failed {
 		now.Failed, now.Kind, now.Detail = s.failure.Failed, s.failure.Kind, s.failure.Detail
 	}

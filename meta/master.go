@@ -73,18 +73,20 @@ func Open(cfg Config) (*Master, error) {
 		return nil, err
 	}
 	machine := &machine{st: state.New()}
+	stopping, stop := context.WithCancel(context.Background())
 	group, err := wal.Open(wal.Options{
-		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger,
+		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Stopping: stopping.Done(),
 		CheckpointEvery: cfg.CheckpointEvery, CheckpointBytes: cfg.CheckpointBytes,
 	}, machine)
 	if err != nil {
+		stop()
 		return nil, err
 	}
 	m := &Master{
 		cfg: cfg, log: cfg.Logger, machine: machine, group: group, started: cfg.Now(),
 		kick: make(chan struct{}, 1), deletes: newDeletes(), renewals: newRenewals(), repairs: newRepairs(cfg.RepairStreams),
 	}
-	m.stopping, m.stop = context.WithCancel(context.Background())
+	m.stopping, m.stop = stopping, stop
 	if err := m.begin(); err != nil {
 		m.stop()
 		return nil, errors.Join(err, group.Close())

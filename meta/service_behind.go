@@ -41,7 +41,7 @@ func (m *Master) ChangeBehind(stream grpc.BidiStreamingServer[pb.ChangesBehind, 
 	for {
 		select {
 		case <-s.news:
-			if err := s.tell(); err != nil {
+			if err := s.tell(m.logFull()); err != nil {
 				return err
 			}
 		case err := <-broken:
@@ -75,7 +75,7 @@ func (m *Master) receiveBehind(stream grpc.BidiStreamingServer[pb.ChangesBehind,
 			return err
 		}
 		if m.takeBehind(s, message) {
-			err = s.tell()
+			err = s.tell(m.logFull())
 		}
 		if err != nil {
 			return err

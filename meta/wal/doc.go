@@ -23,8 +23,10 @@
 //     tells a torn tail, which it cuts off, from damage, which it refuses (G8).
 //   - After a failed write or sync of the log nothing more is written to it: the
 //     group fails for good, and a new start reads what is really there (L9).
-//   - A full disk is met before a batch is written (room.go): that one is refused, and
-//     the group goes on, and by itself when there is room again.
+//   - A full disk is met before a batch is written (room.go). Essential commands then use a
+//     reserve of prepared space, and wait in order when it is used up; others are refused.
+//     The group resumes by itself when there is room.
+//   - A lack of file descriptors delays the log and does not end it (descriptors.go).
 //   - The two newest checkpoints are kept, and the log from the older of them on;
 //     with one checkpoint or none, the whole log. So one checkpoint may be
 //     damaged and nothing is lost.

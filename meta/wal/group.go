@@ -7,7 +7,6 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/distrifs/distrifs/proto"
 )
@@ -88,6 +87,7 @@ func Open(opts Options, m Machine) (*Group, error) {
 			CheckpointIndex: r.newest.index, LogBytes: r.replayed,
 		},
 	}
+	g.log.fsys = waitingFS{opts.FS, g}
 	g.applied.Store(r.last)
 	g.nudge(r.replayed)
 	g.running.Go(g.appendAll)
@@ -119,7 +119,7 @@ func (g *Group) Propose(ctx context.Context, op uint8, data []byte) (any, error)
 // Submit is Propose without waiting for the answer: then is called with it, unless Submit
 // returns an error. What one goroutine submits is logged, applied and answered in that
 // order, with whatever is proposed next, or a moment later; Hurry ends that moment. then
-// must not block, nor propose anything.
+// must not block, nor propose anything. Submitted commands are essential: see Prioritizer.
 func (g *Group) Submit(ctx context.Context, op uint8, data []byte, then func(result any, err error)) error {
 	return g.propose(ctx, &proposal{op: op, data: data, then: then})
 }
@@ -134,6 +134,8 @@ func (g *Group) propose(ctx context.Context, p *proposal) error {
 	case len(p.data) > MaxData:
 		return proto.E(proto.TooLarge, "propose", fmt.Sprintf("op %d", p.op), fmt.Sprintf("%d bytes, and a record holds %d", len(p.data), MaxData))
 	}
+	prioritizer, ok := g.machine.(Prioritizer)
+	p.essential = p.then != nil || ok && prioritizer.Essential(p.op)
 	return g.queue.put(ctx, p)
 }
 
@@ -204,30 +206,33 @@ func (g *Group) failure() error {
 func (g *Group) appendAll() {
 	defer close(g.durable)
 	var buf []byte
+	var waiting []*proposal // taken from the queue and not yet logged
 	for {
-		batch := g.queue.take()
-		if len(batch) == 0 {
+		if len(waiting) == 0 {
+			if waiting = g.queue.take(); len(waiting) == 0 {
+				return
+			}
+		}
+		var count int
+		var err error
+		if waiting, count, err = g.admit(waiting); err != nil {
+			g.fail(err, waiting)
 			return
 		}
-		last := g.log.last
+		if count == 0 {
+			continue
+		}
+		batch, last := waiting[:count], g.log.last
 		buf = buf[:0]
 		for i, p := range batch {
 			r := Record{Op: p.op, Index: last + 1 + uint64(i), Term: g.term, Data: p.data}
 			buf = appendRecord(buf, r, last)
 		}
-		if !g.full.retry(time.Now()) {
-			g.refuse(batch)
-			continue
-		}
-		err := g.log.append(buf, last+uint64(len(batch)))
-		if g.noteRoom(err) {
-			g.refuse(batch)
-			continue
-		}
-		if err != nil {
-			g.fail(err, batch)
+		if err := g.log.append(buf, last+uint64(count)); err != nil {
+			g.fail(err, waiting)
 			return
 		}
+		waiting = waiting[count:]
 		g.mu.Lock()
 		g.status.LastIndex = g.log.last
 		g.status.Batches++
@@ -277,7 +282,7 @@ func (g *Group) applyAll() {
 func (g *Group) applyBatch(batch []*proposal) {
 	var bytes int64
 	for _, p := range batch {
-		bytes += recordHeader + int64(len(p.data))
+		bytes += p.size()
 	}
 	g.mu.Lock()
 	g.status.LogBytes += bytes

@@ -35,20 +35,28 @@ type segmentLog struct {
 	segments []uint64   // first index of each, oldest first; the last is file
 }
 
-// append writes a batch and makes it durable. last is the index of its last
-// record. A batch only overwrites zeros that are on disk already, so a full disk is met
-// before any of it is written: then the error is a noRoom, and all is as it was. After
-// any other error nothing may be appended ever again (L9).
-func (l *segmentLog) append(batch []byte, last uint64) error {
-	n := int64(len(batch))
+// reserveOf is how many prepared bytes a segment of the given size keeps for essential records.
+func reserveOf(segmentSize int64) int64 { return min(prepareStep/4, segmentSize/8) }
+
+// room is how many bytes can be appended without allocating disk space.
+func (l *segmentLog) room() int64 { return l.prepared - l.end }
+
+// makeRoom prepares space for n bytes and the reserve after them. After a noRoom the log is as
+// it was; after any other error nothing may be appended again (L9).
+func (l *segmentLog) makeRoom(n int64) error {
+	n += reserveOf(l.size)
 	if l.end > segmentHeader && l.end+n > l.size {
 		if err := l.rotate(); err != nil {
 			return err
 		}
 	}
-	if err := l.prepare(n); err != nil {
-		return err
-	}
+	return l.prepare(n)
+}
+
+// append writes a batch that fits into room and makes it durable. last is the index of its last
+// record. After an error nothing may be appended again (L9).
+func (l *segmentLog) append(batch []byte, last uint64) error {
+	n := int64(len(batch))
 	if _, err := l.file.WriteAt(batch, l.end); err != nil {
 		return err
 	}

@@ -19,6 +19,10 @@ type Options struct {
 	CheckpointBytes int64         // take a checkpoint after so many bytes of log; default 64 MiB
 	CheckpointEvery time.Duration // and after so much time, if anything changed; default 10 minutes; negative: never
 	CheckpointRate  int64         // bytes/s at which one is written while serving; default 256 MiB/s; negative: unlimited
+
+	// Stopping, once closed, makes the group fail where it would wait for disk space or a file
+	// descriptor. An owner that waits for its proposers before it calls Close needs it.
+	Stopping <-chan struct{}
 }
 
 func (o *Options) setDefaults() error {
@@ -58,6 +62,6 @@ type Status struct {
 	LogBytes        int64     // of records appended since the newest checkpoint
 	Segments        int       // files of log
 	Batches         uint64    // written and synced since the start
-	Full            error     // why nothing can be logged until there is room; nil: there is
+	Full            error     // why only essential commands are logged until there is room; nil: there is
 	Failure         error     // why the group has failed for good; nil while it works
 }

@@ -15,7 +15,12 @@ type proposal struct {
 	data []byte
 	done chan outcome     // of one place, so that answering never blocks
 	then func(any, error) // instead of done: nobody waits
+
+	essential bool // never refused for lack of space
 }
+
+// size is the length of the proposal's record.
+func (p *proposal) size() int64 { return recordHeader + int64(len(p.data)) }
 
 // gatherFor is how long proposals that nobody waits for are gathered at most, so that
 // they share the work of a batch.
@@ -122,6 +127,15 @@ func (q *queue) cut() []*proposal {
 	q.waiting = q.waiting[n:]
 	q.due = len(q.waiting) > 0
 	return batch
+}
+
+// takeInessential removes the waiting proposals that a full disk refuses.
+func (q *queue) takeInessential() (taken []*proposal) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.waiting, taken = splitEssential(q.waiting)
+	q.due = q.due && len(q.waiting) > 0
+	return taken
 }
 
 // close takes nothing more in, for the reason given, unless it is closed already.

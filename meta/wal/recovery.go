@@ -237,13 +237,17 @@ func (r *recovery) continueLog() error {
 		return err
 	}
 	end := r.tail.end
-	prepared := max(end, min(end+prepareStep, r.opts.SegmentSize))
-	err = f.Truncate(end)
+	prepared := max(end+reserveOf(r.opts.SegmentSize), min(end+prepareStep, r.opts.SegmentSize))
+	keep := prepared // a full disk may not give back space that is released here
+	if r.tail.bad != nil {
+		keep = end
+	}
+	err = f.Truncate(keep)
 	if err == nil {
 		err = rewrite(f, r.tail.tail, end)
 	}
 	if err == nil {
-		err = writeZeros(f, end, prepared)
+		prepared, err = r.prepareTail(f, end, prepared)
 	}
 	if err == nil {
 		err = f.Sync()
@@ -253,6 +257,24 @@ func (r *recovery) continueLog() error {
 	}
 	r.log.file, r.log.end, r.log.prepared = f, end, prepared
 	return nil
+}
+
+// prepareTail writes zeros after the last record and returns where they end. On a full disk it
+// makes do with less than usual, so that the master starts and serves reads.
+func (r *recovery) prepareTail(f disk.File, end, target int64) (prepared int64, err error) {
+	step := min(int64(len(zeros)), reserveOf(r.opts.SegmentSize))
+	for prepared = end; prepared < target; prepared += step {
+		switch err := writeZeros(f, prepared, min(prepared+step, target)); {
+		case disk.IsFull(err) && prepared > end:
+			return prepared, nil
+		case disk.IsFull(err):
+			return 0, &proto.Error{Kind: proto.NoSpace, Op: "continue log", Subject: r.log.path,
+				Detail: "free some space on the master's disk and start again", Err: err}
+		case err != nil:
+			return 0, err
+		}
+	}
+	return target, nil
 }
 
 // rewrite writes what stands from off to end once more.

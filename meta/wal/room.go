@@ -8,6 +8,15 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
+// Prioritizer is an optional interface of a Machine. While the disk is full, essential commands
+// are logged in space reserved for them, and wait in order once that is used up. All others are
+// refused with NoSpace.
+type Prioritizer interface {
+	// Essential reports whether refusing commands with this op code would lose accepted work.
+	// It is called concurrently with all other methods.
+	Essential(op uint8) bool
+}
+
 // noRoom is the failure of something that was only to make room for records: nothing
 // that counts was written.
 type noRoom struct{ error }
@@ -35,7 +44,73 @@ func (f *fullness) retry(now time.Time) bool {
 	return f.since.IsZero() || now.Sub(f.since) >= roomAgain
 }
 
-// noteRoom takes note of how an append ended, and tells whether it found the disk full.
+// admit refuses what a full disk requires. It returns the remaining proposals and how many of
+// them can be appended now, which is at least one if any remain. An error ends the log.
+func (g *Group) admit(batch []*proposal) (left []*proposal, count int, err error) {
+	for stopping := false; ; stopping = !g.pause(roomAgain) {
+		if stopping || g.full.retry(time.Now()) {
+			if err = g.makeRoom(batch); !g.noteRoom(err) {
+				return batch, len(batch), err
+			}
+		}
+		var refused []*proposal
+		batch, refused = splitEssential(batch)
+		g.refuse(append(refused, g.queue.takeInessential()...))
+		if count = fitting(batch, g.log.room()); count > 0 || len(batch) == 0 {
+			return batch, count, nil
+		}
+		if stopping {
+			return batch, 0, err
+		}
+	}
+}
+
+func (g *Group) makeRoom(batch []*proposal) error {
+	var bytes int64
+	for _, p := range batch {
+		bytes += p.size()
+	}
+	err := g.log.makeRoom(bytes)
+	if err == nil && !g.full.since.IsZero() {
+		// Space that was prepared earlier does not show that the disk has room again.
+		err = g.log.awaitAhead()
+	}
+	return err
+}
+
+// pause waits before a retry. It returns false, early, if the group is stopping.
+func (g *Group) pause(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-g.hurry:
+	case <-g.opts.Stopping:
+	}
+	return false
+}
+
+func splitEssential(all []*proposal) (essential, others []*proposal) {
+	for _, p := range all {
+		if p.essential {
+			essential = append(essential, p)
+		} else {
+			others = append(others, p)
+		}
+	}
+	return essential, others
+}
+
+// fitting is the length of the longest prefix of batch that fits into room bytes.
+func fitting(batch []*proposal, room int64) int {
+	for i, p := range batch {
+		if room -= p.size(); room < 0 {
+			return i
+		}
+	}
+	return len(batch)
+}
+
+// noteRoom takes note of how makeRoom ended, and tells whether it found the disk full.
 func (g *Group) noteRoom(err error) (full bool) {
 	full = errors.As(err, new(noRoom))
 	was := !g.full.since.IsZero()

@@ -92,3 +92,90 @@ func TestCrashWithAFullDisk(t *testing.T) {
 	}
 	_ = g.Close() // there is no room for a checkpoint
 }
+
+// fillDisk leaves no free space and proposes until the log refuses.
+func fillDisk(t *testing.T, m *disk.Mem, g *Group) {
+	t.Helper()
+	total, free, err := m.Usage("/meta")
+	must(t, err)
+	m.SetCapacity(total - free)
+	for err == nil {
+		_, err = g.Propose(t.Context(), 1, []byte("filler"))
+	}
+	if !errors.Is(err, proto.NoSpace) {
+		t.Fatal(err)
+	}
+}
+
+// submitMany submits more than the reserve of a tiny log holds.
+func submitMany(t *testing.T, g *Group) (entries []string, answers chan error) {
+	answers = make(chan error, 100)
+	for i := range cap(answers) {
+		entries = append(entries, fmt.Sprintf("%050d", i))
+		must(t, g.Submit(t.Context(), 1, []byte(entries[i]), func(_ any, err error) { answers <- err }))
+	}
+	time.Sleep(time.Minute)
+	if n := len(answers); n == 0 || n == len(entries) {
+		t.Errorf("%d of %d are answered, want those that fit into the reserve", n, len(entries))
+	}
+	return entries, answers
+}
+
+func TestSubmittedCommandsWaitForRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := disk.NewMem()
+		g, j := start(t, tiny(m))
+		defer g.Close()
+		fillDisk(t, m, g)
+		before := j.list(t)
+		entries, answers := submitMany(t, g)
+		if _, err := g.Propose(t.Context(), 1, []byte("refused")); !errors.Is(err, proto.NoSpace) {
+			t.Errorf("a proposal after waiting commands: %v", err)
+		}
+		m.SetCapacity(0)
+		for range entries {
+			must(t, <-answers)
+		}
+		equal(t, j.list(t), append(before, entries...))
+	})
+}
+
+func TestCloseWhileWaitingForRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := disk.NewMem()
+		g, j := start(t, tiny(m))
+		fillDisk(t, m, g)
+		want := j.list(t)
+		entries, answers := submitMany(t, g)
+		if err := g.Close(); !errors.Is(err, syscall.ENOSPC) {
+			t.Errorf("Close dropped commands and returned %v", err)
+		}
+		for _, entry := range entries {
+			if <-answers == nil {
+				want = append(want, entry)
+			}
+		}
+		m.SetCapacity(0)
+		g, j = start(t, tiny(m))
+		defer g.Close()
+		equal(t, j.list(t), want)
+	})
+}
+
+func TestLogWaitsForDescriptors(t *testing.T) {
+	for _, op := range []disk.Op{disk.OpOpen, disk.OpSyncDir} {
+		synctest.Test(t, func(t *testing.T) {
+			m := disk.NewMem()
+			g, _ := start(t, tiny(m))
+			defer g.Close()
+			began := time.Now()
+			time.AfterFunc(9*time.Second, m.Inject(disk.Fault{Op: op, Err: syscall.EMFILE}))
+			for i := range 10 {
+				propose(t, g, fmt.Sprintf("%01000d", i))
+			}
+			if time.Since(began) < 9*time.Second {
+				t.Errorf("the log never needed %s", op)
+			}
+		})
+	}
+}

@@ -102,7 +102,7 @@ func createSegment(fsys disk.FS, dir string, first uint64, prepared int64) (disk
 		return nil, roomFor(errors.Join(err, fsys.Remove(name+temporary)))
 	}
 	if err := fsys.Rename(name+temporary, name); err != nil {
-		return nil, err
+		return nil, roomFor(err)
 	}
 	if err := fsys.SyncDir(dir); err != nil {
 		return nil, err

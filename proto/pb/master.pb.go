@@ -1802,7 +1802,8 @@ type DurableBehind struct {
 	Failed        uint64                 `protobuf:"varint,3,opt,name=failed,proto3" json:"failed,omitempty"`     // the one that was not carried out, nor is any behind it; 0: none
 	Kind          uint32                 `protobuf:"varint,4,opt,name=kind,proto3" json:"kind,omitempty"`         // why: a Kind of errors
 	Detail        string                 `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`
-	Full          bool                   `protobuf:"varint,6,opt,name=full,proto3" json:"full,omitempty"` // there is no room for more metadata: LINK and SET_XATTR are not to be answered behind
+	Full          bool                   `protobuf:"varint,6,opt,name=full,proto3" json:"full,omitempty"`                      // there is no room for more metadata: LINK and SET_XATTR are not to be answered behind
+	LogFull       bool                   `protobuf:"varint,7,opt,name=log_full,json=logFull,proto3" json:"log_full,omitempty"` // the disk of the log is full: no change is to be answered locally until a message clears this
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1875,6 +1876,13 @@ func (x *DurableBehind) GetDetail() string {
 func (x *DurableBehind) GetFull() bool {
 	if x != nil {
 		return x.Full
+	}
+	return false
+}
+
+func (x *DurableBehind) GetLogFull() bool {
+	if x != nil {
+		return x.LogFull
 	}
 	return false
 }
@@ -6950,14 +6958,15 @@ const file_master_proto_rawDesc = "" +
 	"\x06COMMIT\x10\x06\x12\b\n" +
 	"\x04LINK\x10\a\x12\r\n" +
 	"\tSET_XATTR\x10\b\x12\x10\n" +
-	"\fREMOVE_XATTR\x10\t\"\x9d\x01\n" +
+	"\fREMOVE_XATTR\x10\t\"\xb8\x01\n" +
 	"\rDurableBehind\x12\x1a\n" +
 	"\breceived\x18\x01 \x01(\x04R\breceived\x12\x18\n" +
 	"\adurable\x18\x02 \x01(\x04R\adurable\x12\x16\n" +
 	"\x06failed\x18\x03 \x01(\x04R\x06failed\x12\x12\n" +
 	"\x04kind\x18\x04 \x01(\rR\x04kind\x12\x16\n" +
 	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x12\n" +
-	"\x04full\x18\x06 \x01(\bR\x04full\"\x93\x01\n" +
+	"\x04full\x18\x06 \x01(\bR\x04full\x12\x19\n" +
+	"\blog_full\x18\a \x01(\bR\alogFull\"\x93\x01\n" +
 	"\rLookupRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
