@@ -130,6 +130,7 @@ const (
 	FsckKind_FSCK_STALE            FsckKind = 3 // a replica that is not what the table says
 	FsckKind_FSCK_ORPHANED         FsckKind = 4 // a file or a replica that nothing leads to
 	FsckKind_FSCK_DAMAGED          FsckKind = 5 // the metadata contradict themselves
+	FsckKind_FSCK_MISPLACED        FsckKind = 6 // replicas of a chunk share a host while another host has none
 )
 
 // Enum value maps for FsckKind.
@@ -141,6 +142,7 @@ var (
 		3: "FSCK_STALE",
 		4: "FSCK_ORPHANED",
 		5: "FSCK_DAMAGED",
+		6: "FSCK_MISPLACED",
 	}
 	FsckKind_value = map[string]int32{
 		"FSCK_NONE":             0,
@@ -149,6 +151,7 @@ var (
 		"FSCK_STALE":            3,
 		"FSCK_ORPHANED":         4,
 		"FSCK_DAMAGED":          5,
+		"FSCK_MISPLACED":        6,
 	}
 )
 
@@ -4055,7 +4058,7 @@ func (x *StatFSRequest) GetCaller() *Caller {
 	return nil
 }
 
-// StatFSReply counts usable space: raw space divided by the number of replicas.
+// StatFSReply counts usable space: the file data whose replicas can be placed.
 type StatFSReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	TotalBytes    uint64                 `protobuf:"varint,1,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
@@ -6182,6 +6185,7 @@ type FsckSummary struct {
 	Stale           uint64                 `protobuf:"varint,6,opt,name=stale,proto3" json:"stale,omitempty"`
 	Orphaned        uint64                 `protobuf:"varint,7,opt,name=orphaned,proto3" json:"orphaned,omitempty"`
 	Healed          uint64                 `protobuf:"varint,8,opt,name=healed,proto3" json:"healed,omitempty"`
+	Misplaced       uint64                 `protobuf:"varint,9,opt,name=misplaced,proto3" json:"misplaced,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -6268,6 +6272,13 @@ func (x *FsckSummary) GetOrphaned() uint64 {
 func (x *FsckSummary) GetHealed() uint64 {
 	if x != nil {
 		return x.Healed
+	}
+	return 0
+}
+
+func (x *FsckSummary) GetMisplaced() uint64 {
+	if x != nil {
+		return x.Misplaced
 	}
 	return 0
 }
@@ -6401,6 +6412,7 @@ type ChunkStatus struct {
 	CorruptReplicas uint64                 `protobuf:"varint,4,opt,name=corrupt_replicas,json=corruptReplicas,proto3" json:"corrupt_replicas,omitempty"` // reported and not yet replaced
 	Assigned        uint64                 `protobuf:"varint,5,opt,name=assigned,proto3" json:"assigned,omitempty"`                                      // given to a writer, not committed
 	ToDelete        uint64                 `protobuf:"varint,6,opt,name=to_delete,json=toDelete,proto3" json:"to_delete,omitempty"`                      // waiting for chunkservers to remove them
+	Misplaced       uint64                 `protobuf:"varint,7,opt,name=misplaced,proto3" json:"misplaced,omitempty"`                                    // enough good replicas, but some share a host while another host has none
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -6473,6 +6485,13 @@ func (x *ChunkStatus) GetAssigned() uint64 {
 func (x *ChunkStatus) GetToDelete() uint64 {
 	if x != nil {
 		return x.ToDelete
+	}
+	return 0
+}
+
+func (x *ChunkStatus) GetMisplaced() uint64 {
+	if x != nil {
+		return x.Misplaced
 	}
 	return 0
 }
@@ -6556,6 +6575,10 @@ type DiskStatus struct {
 	ScrubFinished int64                  `protobuf:"varint,7,opt,name=scrub_finished,json=scrubFinished,proto3" json:"scrub_finished,omitempty"` // when the last pass ended, in seconds since 1970; 0: none has
 	LatencyUs     uint64                 `protobuf:"varint,8,opt,name=latency_us,json=latencyUs,proto3" json:"latency_us,omitempty"`             // how long a write of 4 KiB and its sync take, as a rule; 0: not known
 	Sick          bool                   `protobuf:"varint,9,opt,name=sick,proto3" json:"sick,omitempty"`                                        // slow or failing: its replicas are to be elsewhere
+	TotalInodes   uint64                 `protobuf:"varint,10,opt,name=total_inodes,json=totalInodes,proto3" json:"total_inodes,omitempty"`      // 0: unknown, or the filesystem has no fixed number
+	FreeInodes    uint64                 `protobuf:"varint,11,opt,name=free_inodes,json=freeInodes,proto3" json:"free_inodes,omitempty"`
+	Filesystem    string                 `protobuf:"bytes,12,opt,name=filesystem,proto3" json:"filesystem,omitempty"`                    // equal for data directories that share their free space; empty: unknown
+	CanReclaim    bool                   `protobuf:"varint,13,opt,name=can_reclaim,json=canReclaim,proto3" json:"can_reclaim,omitempty"` // the chunkserver honours DeleteFreed.reclaim
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6649,6 +6672,34 @@ func (x *DiskStatus) GetLatencyUs() uint64 {
 func (x *DiskStatus) GetSick() bool {
 	if x != nil {
 		return x.Sick
+	}
+	return false
+}
+
+func (x *DiskStatus) GetTotalInodes() uint64 {
+	if x != nil {
+		return x.TotalInodes
+	}
+	return 0
+}
+
+func (x *DiskStatus) GetFreeInodes() uint64 {
+	if x != nil {
+		return x.FreeInodes
+	}
+	return 0
+}
+
+func (x *DiskStatus) GetFilesystem() string {
+	if x != nil {
+		return x.Filesystem
+	}
+	return ""
+}
+
+func (x *DiskStatus) GetCanReclaim() bool {
+	if x != nil {
+		return x.CanReclaim
 	}
 	return false
 }
@@ -7335,7 +7386,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04kind\x18\x05 \x01(\x0e2\x12.distrifs.FsckKindR\x04kind\x12\x16\n" +
 	"\x06detail\x18\x06 \x01(\tR\x06detail\x12\x16\n" +
 	"\x06remedy\x18\a \x01(\tR\x06remedy\x12/\n" +
-	"\asummary\x18\b \x01(\v2\x15.distrifs.FsckSummaryR\asummary\"\xe6\x01\n" +
+	"\asummary\x18\b \x01(\v2\x15.distrifs.FsckSummaryR\asummary\"\x84\x02\n" +
 	"\vFsckSummary\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x04R\x05files\x12 \n" +
 	"\vdirectories\x18\x02 \x01(\x04R\vdirectories\x12\x16\n" +
@@ -7344,7 +7395,8 @@ const file_master_proto_rawDesc = "" +
 	"\x10under_replicated\x18\x05 \x01(\x04R\x0funderReplicated\x12\x14\n" +
 	"\x05stale\x18\x06 \x01(\x04R\x05stale\x12\x1a\n" +
 	"\borphaned\x18\a \x01(\x04R\borphaned\x12\x16\n" +
-	"\x06healed\x18\b \x01(\x04R\x06healed\"r\n" +
+	"\x06healed\x18\b \x01(\x04R\x06healed\x12\x1c\n" +
+	"\tmisplaced\x18\t \x01(\x04R\tmisplaced\"r\n" +
 	"\x0eOperateRequest\x12\"\n" +
 	"\x04move\x18\x01 \x01(\x0e2\x0e.distrifs.MoveR\x04move\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
@@ -7353,20 +7405,21 @@ const file_master_proto_rawDesc = "" +
 	"\fOperateReply\x12\x16\n" +
 	"\x06chunks\x18\x01 \x01(\x04R\x06chunks\x12\x1d\n" +
 	"\n" +
-	"only_there\x18\x02 \x01(\x04R\tonlyThere\"\xcc\x01\n" +
+	"only_there\x18\x02 \x01(\x04R\tonlyThere\"\xea\x01\n" +
 	"\vChunkStatus\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12)\n" +
 	"\x10under_replicated\x18\x02 \x01(\x04R\x0funderReplicated\x12\x18\n" +
 	"\amissing\x18\x03 \x01(\x04R\amissing\x12)\n" +
 	"\x10corrupt_replicas\x18\x04 \x01(\x04R\x0fcorruptReplicas\x12\x1a\n" +
 	"\bassigned\x18\x05 \x01(\x04R\bassigned\x12\x1b\n" +
-	"\tto_delete\x18\x06 \x01(\x04R\btoDelete\"\x84\x01\n" +
+	"\tto_delete\x18\x06 \x01(\x04R\btoDelete\x12\x1c\n" +
+	"\tmisplaced\x18\a \x01(\x04R\tmisplaced\"\x84\x01\n" +
 	"\rSessionStatus\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\tR\x06client\x12\"\n" +
 	"\rlast_heard_ms\x18\x03 \x01(\x04R\vlastHeardMs\x12\x1d\n" +
 	"\n" +
-	"open_files\x18\x04 \x01(\rR\topenFiles\"\x90\x02\n" +
+	"open_files\x18\x04 \x01(\rR\topenFiles\"\x95\x03\n" +
 	"\n" +
 	"DiskStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -7382,7 +7435,16 @@ const file_master_proto_rawDesc = "" +
 	"\x0escrub_finished\x18\a \x01(\x03R\rscrubFinished\x12\x1d\n" +
 	"\n" +
 	"latency_us\x18\b \x01(\x04R\tlatencyUs\x12\x12\n" +
-	"\x04sick\x18\t \x01(\bR\x04sick\"\xe5\x01\n" +
+	"\x04sick\x18\t \x01(\bR\x04sick\x12!\n" +
+	"\ftotal_inodes\x18\n" +
+	" \x01(\x04R\vtotalInodes\x12\x1f\n" +
+	"\vfree_inodes\x18\v \x01(\x04R\n" +
+	"freeInodes\x12\x1e\n" +
+	"\n" +
+	"filesystem\x18\f \x01(\tR\n" +
+	"filesystem\x12\x1f\n" +
+	"\vcan_reclaim\x18\r \x01(\bR\n" +
+	"canReclaim\"\xe5\x01\n" +
 	"\x10CopyRangeRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
@@ -7406,7 +7468,7 @@ const file_master_proto_rawDesc = "" +
 	"\bLockMode\x12\r\n" +
 	"\tLOCK_NONE\x10\x00\x12\x0f\n" +
 	"\vLOCK_SHARED\x10\x01\x12\x12\n" +
-	"\x0eLOCK_EXCLUSIVE\x10\x02*x\n" +
+	"\x0eLOCK_EXCLUSIVE\x10\x02*\x8c\x01\n" +
 	"\bFsckKind\x12\r\n" +
 	"\tFSCK_NONE\x10\x00\x12\r\n" +
 	"\tFSCK_LOST\x10\x01\x12\x19\n" +
@@ -7414,7 +7476,8 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"FSCK_STALE\x10\x03\x12\x11\n" +
 	"\rFSCK_ORPHANED\x10\x04\x12\x10\n" +
-	"\fFSCK_DAMAGED\x10\x05*V\n" +
+	"\fFSCK_DAMAGED\x10\x05\x12\x12\n" +
+	"\x0eFSCK_MISPLACED\x10\x06*V\n" +
 	"\x04Move\x12\r\n" +
 	"\tMOVE_NONE\x10\x00\x12\x15\n" +
 	"\x11MOVE_DECOMMISSION\x10\x01\x12\x14\n" +

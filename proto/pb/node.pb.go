@@ -941,9 +941,12 @@ func (x *DeleteChunk) GetReason() string {
 // DeleteFreed removes the replicas of many chunks that were freed, and is answered when it has tried each. What
 // became of them comes with the heartbeats.
 type DeleteFreed struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunks        []uint64               `protobuf:"varint,1,rep,packed,name=chunks,proto3" json:"chunks,omitempty"`
-	Versions      []uint64               `protobuf:"varint,2,rep,packed,name=versions,proto3" json:"versions,omitempty"` // at most; as many
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Chunks   []uint64               `protobuf:"varint,1,rep,packed,name=chunks,proto3" json:"chunks,omitempty"`
+	Versions []uint64               `protobuf:"varint,2,rep,packed,name=versions,proto3" json:"versions,omitempty"` // at most; as many
+	// A writer is waiting for space: finish deferred unlinks and measure the disks before
+	// answering. Busy: some unlinks remain.
+	Reclaim       bool `protobuf:"varint,3,opt,name=reclaim,proto3" json:"reclaim,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -990,6 +993,13 @@ func (x *DeleteFreed) GetVersions() []uint64 {
 		return x.Versions
 	}
 	return nil
+}
+
+func (x *DeleteFreed) GetReclaim() bool {
+	if x != nil {
+		return x.Reclaim
+	}
+	return false
 }
 
 type Acknowledge struct {
@@ -1442,10 +1452,11 @@ const file_node_proto_rawDesc = "" +
 	"\vDeleteChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"A\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"[\n" +
 	"\vDeleteFreed\x12\x16\n" +
 	"\x06chunks\x18\x01 \x03(\x04R\x06chunks\x12\x1a\n" +
-	"\bversions\x18\x02 \x03(\x04R\bversions\";\n" +
+	"\bversions\x18\x02 \x03(\x04R\bversions\x12\x18\n" +
+	"\areclaim\x18\x03 \x01(\bR\areclaim\";\n" +
 	"\vAcknowledge\x12,\n" +
 	"\x12typical_latency_us\x18\x01 \x01(\x04R\x10typicalLatencyUs\"\x0f\n" +
 	"\rRegisterAgain\"z\n" +
