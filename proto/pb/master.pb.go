@@ -6870,6 +6870,168 @@ func (x *CopyRangeReply) GetGrants() *Grants {
 	return nil
 }
 
+// ReclaimRequest is sent first without an inode, then for each inode, and last with done. A session
+// that uses leases gets the exclusive lease on the inode.
+type ReclaimRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Expired       uint64                 `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"`          // the session that accepted the work
+	Attempts      []uint64               `protobuf:"varint,3,rep,packed,name=attempts,proto3" json:"attempts,omitempty"` // sessions of this client that expired while reclaiming it
+	Inode         uint64                 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"`
+	Change        uint64                 `protobuf:"varint,5,opt,name=change,proto3" json:"change,omitempty"`        // Attr.change as that session left it; 0: unknown
+	Chunks        []uint64               `protobuf:"varint,6,rep,packed,name=chunks,proto3" json:"chunks,omitempty"` // that hold uncommitted data
+	Names         [][]byte               `protobuf:"bytes,7,rep,name=names,proto3" json:"names,omitempty"`           // if the work only adds entries to this directory: their names
+	Locked        bool                   `protobuf:"varint,8,opt,name=locked,proto3" json:"locked,omitempty"`        // it was written under a lock: refuse if another client has one
+	Open          bool                   `protobuf:"varint,9,opt,name=open,proto3" json:"open,omitempty"`            // count one open for writing
+	Done          bool                   `protobuf:"varint,10,opt,name=done,proto3" json:"done,omitempty"`           // the master may free what was not reclaimed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReclaimRequest) Reset() {
+	*x = ReclaimRequest{}
+	mi := &file_master_proto_msgTypes[83]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReclaimRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReclaimRequest) ProtoMessage() {}
+
+func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[83]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
+func (*ReclaimRequest) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{83}
+}
+
+func (x *ReclaimRequest) GetCaller() *Caller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *ReclaimRequest) GetExpired() uint64 {
+	if x != nil {
+		return x.Expired
+	}
+	return 0
+}
+
+func (x *ReclaimRequest) GetAttempts() []uint64 {
+	if x != nil {
+		return x.Attempts
+	}
+	return nil
+}
+
+func (x *ReclaimRequest) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *ReclaimRequest) GetChange() uint64 {
+	if x != nil {
+		return x.Change
+	}
+	return 0
+}
+
+func (x *ReclaimRequest) GetChunks() []uint64 {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
+func (x *ReclaimRequest) GetNames() [][]byte {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *ReclaimRequest) GetLocked() bool {
+	if x != nil {
+		return x.Locked
+	}
+	return false
+}
+
+func (x *ReclaimRequest) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
+}
+
+func (x *ReclaimRequest) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+type ReclaimReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Applied       uint64                 `protobuf:"varint,1,opt,name=applied,proto3" json:"applied,omitempty"` // sequence of the last ChangeBehind of the expired session that was applied
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReclaimReply) Reset() {
+	*x = ReclaimReply{}
+	mi := &file_master_proto_msgTypes[84]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReclaimReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReclaimReply) ProtoMessage() {}
+
+func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[84]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
+func (*ReclaimReply) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{84}
+}
+
+func (x *ReclaimReply) GetApplied() uint64 {
+	if x != nil {
+		return x.Applied
+	}
+	return 0
+}
+
 var File_master_proto protoreflect.FileDescriptor
 
 const file_master_proto_rawDesc = "" +
@@ -7459,7 +7621,21 @@ const file_master_proto_rawDesc = "" +
 	"\x0eCopyRangeReply\x12\"\n" +
 	"\x04from\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04from\x12\x1e\n" +
 	"\x02to\x18\x02 \x01(\v2\x0e.distrifs.AttrR\x02to\x12(\n" +
-	"\x06grants\x18\x03 \x01(\v2\x10.distrifs.GrantsR\x06grants*B\n" +
+	"\x06grants\x18\x03 \x01(\v2\x10.distrifs.GrantsR\x06grants\"\x8c\x02\n" +
+	"\x0eReclaimRequest\x12(\n" +
+	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x18\n" +
+	"\aexpired\x18\x02 \x01(\x04R\aexpired\x12\x1a\n" +
+	"\battempts\x18\x03 \x03(\x04R\battempts\x12\x14\n" +
+	"\x05inode\x18\x04 \x01(\x04R\x05inode\x12\x16\n" +
+	"\x06change\x18\x05 \x01(\x04R\x06change\x12\x16\n" +
+	"\x06chunks\x18\x06 \x03(\x04R\x06chunks\x12\x14\n" +
+	"\x05names\x18\a \x03(\fR\x05names\x12\x16\n" +
+	"\x06locked\x18\b \x01(\bR\x06locked\x12\x12\n" +
+	"\x04open\x18\t \x01(\bR\x04open\x12\x12\n" +
+	"\x04done\x18\n" +
+	" \x01(\bR\x04done\"(\n" +
+	"\fReclaimReply\x12\x18\n" +
+	"\aapplied\x18\x01 \x01(\x04R\aapplied*B\n" +
 	"\tLeaseMode\x12\x0e\n" +
 	"\n" +
 	"LEASE_NONE\x10\x00\x12\x10\n" +
@@ -7482,7 +7658,7 @@ const file_master_proto_rawDesc = "" +
 	"\tMOVE_NONE\x10\x00\x12\x15\n" +
 	"\x11MOVE_DECOMMISSION\x10\x01\x12\x14\n" +
 	"\x10MOVE_MAINTENANCE\x10\x02\x12\x12\n" +
-	"\x0eMOVE_REBALANCE\x10\x032\xc8\x12\n" +
+	"\x0eMOVE_REBALANCE\x10\x032\x85\x13\n" +
 	"\x06Master\x12?\n" +
 	"\aSession\x12\x18.distrifs.SessionRequest\x1a\x16.distrifs.SessionEvent(\x010\x01\x126\n" +
 	"\x06Lookup\x12\x17.distrifs.LookupRequest\x1a\x13.distrifs.AttrReply\x128\n" +
@@ -7510,6 +7686,7 @@ const file_master_proto_rawDesc = "" +
 	"\bTestLock\x12\x19.distrifs.TestLockRequest\x1a\x17.distrifs.TestLockReply\x12A\n" +
 	"\tHandLocks\x12\x1a.distrifs.HandLocksRequest\x1a\x18.distrifs.HandLocksReply\x12;\n" +
 	"\aAcquire\x12\x18.distrifs.AcquireRequest\x1a\x16.distrifs.AcquireReply\x12;\n" +
+	"\aReclaim\x12\x18.distrifs.ReclaimRequest\x1a\x16.distrifs.ReclaimReply\x12;\n" +
 	"\aReserve\x12\x18.distrifs.ReserveRequest\x1a\x16.distrifs.ReserveReply\x12D\n" +
 	"\fChangeBehind\x12\x17.distrifs.ChangesBehind\x1a\x17.distrifs.DurableBehind(\x010\x01\x12O\n" +
 	"\x10GetChunkLocation\x12!.distrifs.GetChunkLocationRequest\x1a\x18.distrifs.ChunkLocations\x12E\n" +
@@ -7536,7 +7713,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 85)
 var file_master_proto_goTypes = []any{
 	(LeaseMode)(0),                    // 0: distrifs.LeaseMode
 	(LockMode)(0),                     // 1: distrifs.LockMode
@@ -7626,10 +7803,12 @@ var file_master_proto_goTypes = []any{
 	(*DiskStatus)(nil),                // 85: distrifs.DiskStatus
 	(*CopyRangeRequest)(nil),          // 86: distrifs.CopyRangeRequest
 	(*CopyRangeReply)(nil),            // 87: distrifs.CopyRangeReply
-	(*Caller)(nil),                    // 88: distrifs.Caller
-	(*Attr)(nil),                      // 89: distrifs.Attr
-	(*ChunkLocation)(nil),             // 90: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 91: distrifs.Replica
+	(*ReclaimRequest)(nil),            // 88: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 89: distrifs.ReclaimReply
+	(*Caller)(nil),                    // 90: distrifs.Caller
+	(*Attr)(nil),                      // 91: distrifs.Attr
+	(*ChunkLocation)(nil),             // 92: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 93: distrifs.Replica
 }
 var file_master_proto_depIdxs = []int32{
 	6,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -7644,73 +7823,73 @@ var file_master_proto_depIdxs = []int32{
 	15,  // 9: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	0,   // 10: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	0,   // 11: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	88,  // 12: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	90,  // 12: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	0,   // 13: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	89,  // 14: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	91,  // 14: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	14,  // 15: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	88,  // 16: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	90,  // 17: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	90,  // 16: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	92,  // 17: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	14,  // 18: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	22,  // 19: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	4,   // 20: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
 	28,  // 21: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
 	28,  // 22: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	88,  // 23: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	88,  // 24: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	89,  // 25: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	90,  // 23: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	90,  // 24: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	91,  // 25: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	14,  // 26: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	90,  // 27: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	88,  // 28: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	92,  // 27: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	90,  // 28: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
 	28,  // 29: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
 	28,  // 30: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	88,  // 31: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	90,  // 31: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
 	31,  // 32: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
 	14,  // 33: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
 	32,  // 34: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
 	30,  // 35: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	91,  // 36: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	88,  // 37: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	93,  // 36: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	90,  // 37: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
 	14,  // 38: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	88,  // 39: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	88,  // 40: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	89,  // 41: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	90,  // 42: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	90,  // 39: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	90,  // 40: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	91,  // 41: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	92,  // 42: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
 	14,  // 43: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	88,  // 44: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	88,  // 45: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	88,  // 46: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	88,  // 47: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	88,  // 48: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	88,  // 49: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	88,  // 50: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	88,  // 51: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	88,  // 52: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	88,  // 53: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	88,  // 54: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	89,  // 55: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	90,  // 56: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	90,  // 44: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	90,  // 45: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	90,  // 46: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	90,  // 47: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	90,  // 48: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	90,  // 49: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	90,  // 50: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	90,  // 51: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	90,  // 52: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	90,  // 53: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	90,  // 54: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	91,  // 55: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	92,  // 56: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
 	14,  // 57: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	88,  // 58: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	90,  // 58: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
 	7,   // 59: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
 	56,  // 60: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
 	1,   // 61: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	88,  // 62: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	90,  // 62: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
 	58,  // 63: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	89,  // 64: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	88,  // 65: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	91,  // 64: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	90,  // 65: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
 	58,  // 66: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	88,  // 67: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	90,  // 67: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
 	58,  // 68: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
 	58,  // 69: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	88,  // 70: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	90,  // 71: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	90,  // 70: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	92,  // 71: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
 	14,  // 72: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	88,  // 73: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	88,  // 74: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	90,  // 73: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	90,  // 74: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
 	28,  // 75: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	88,  // 76: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	88,  // 77: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	88,  // 78: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	90,  // 76: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	90,  // 77: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	90,  // 78: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
 	77,  // 79: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
 	83,  // 80: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
 	84,  // 81: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
@@ -7720,91 +7899,94 @@ var file_master_proto_depIdxs = []int32{
 	2,   // 85: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
 	80,  // 86: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
 	3,   // 87: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	88,  // 88: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	89,  // 89: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	89,  // 90: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	90,  // 88: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	91,  // 89: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	91,  // 90: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
 	14,  // 91: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	5,   // 92: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	24,  // 93: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	25,  // 94: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	27,  // 95: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	29,  // 96: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	33,  // 97: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	35,  // 98: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	36,  // 99: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	38,  // 100: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	39,  // 101: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	40,  // 102: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	41,  // 103: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	42,  // 104: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	42,  // 105: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	44,  // 106: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	46,  // 107: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	25,  // 108: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	49,  // 109: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	50,  // 110: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	51,  // 111: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	53,  // 112: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	55,  // 113: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	59,  // 114: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	63,  // 115: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	61,  // 116: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	17,  // 117: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	19,  // 118: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	21,  // 119: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	65,  // 120: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	67,  // 121: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	68,  // 122: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	69,  // 123: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	70,  // 124: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	71,  // 125: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	73,  // 126: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	81,  // 127: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	78,  // 128: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	86,  // 129: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	9,   // 130: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	26,  // 131: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	26,  // 132: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	26,  // 133: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	30,  // 134: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	34,  // 135: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	37,  // 136: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	37,  // 137: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	26,  // 138: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	26,  // 139: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	26,  // 140: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	26,  // 141: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	43,  // 142: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	43,  // 143: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	45,  // 144: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	47,  // 145: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	48,  // 146: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	26,  // 147: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	26,  // 148: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	52,  // 149: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	54,  // 150: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	57,  // 151: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	60,  // 152: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	64,  // 153: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	62,  // 154: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	18,  // 155: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	20,  // 156: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	23,  // 157: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	66,  // 158: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	66,  // 159: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	26,  // 160: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	26,  // 161: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	90,  // 162: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	72,  // 163: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	74,  // 164: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	82,  // 165: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	79,  // 166: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	87,  // 167: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	130, // [130:168] is the sub-list for method output_type
-	92,  // [92:130] is the sub-list for method input_type
-	92,  // [92:92] is the sub-list for extension type_name
-	92,  // [92:92] is the sub-list for extension extendee
-	0,   // [0:92] is the sub-list for field type_name
+	90,  // 92: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	5,   // 93: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	24,  // 94: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	25,  // 95: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	27,  // 96: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	29,  // 97: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	33,  // 98: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	35,  // 99: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	36,  // 100: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	38,  // 101: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	39,  // 102: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	40,  // 103: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	41,  // 104: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	42,  // 105: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	42,  // 106: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	44,  // 107: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	46,  // 108: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	25,  // 109: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	49,  // 110: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	50,  // 111: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	51,  // 112: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	53,  // 113: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	55,  // 114: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	59,  // 115: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	63,  // 116: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	61,  // 117: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	17,  // 118: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	88,  // 119: distrifs.Master.Reclaim:input_type -> distrifs.ReclaimRequest
+	19,  // 120: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	21,  // 121: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	65,  // 122: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	67,  // 123: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	68,  // 124: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	69,  // 125: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	70,  // 126: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	71,  // 127: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	73,  // 128: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	81,  // 129: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	78,  // 130: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	86,  // 131: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	9,   // 132: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	26,  // 133: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	26,  // 134: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	26,  // 135: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	30,  // 136: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	34,  // 137: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	37,  // 138: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	37,  // 139: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	26,  // 140: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	26,  // 141: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	26,  // 142: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	26,  // 143: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	43,  // 144: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	43,  // 145: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	45,  // 146: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	47,  // 147: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	48,  // 148: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	26,  // 149: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	26,  // 150: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	52,  // 151: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	54,  // 152: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	57,  // 153: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	60,  // 154: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	64,  // 155: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	62,  // 156: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	18,  // 157: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	89,  // 158: distrifs.Master.Reclaim:output_type -> distrifs.ReclaimReply
+	20,  // 159: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	23,  // 160: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	66,  // 161: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	66,  // 162: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	26,  // 163: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	26,  // 164: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	92,  // 165: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	72,  // 166: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	74,  // 167: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	82,  // 168: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	79,  // 169: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	87,  // 170: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	132, // [132:171] is the sub-list for method output_type
+	93,  // [93:132] is the sub-list for method input_type
+	93,  // [93:93] is the sub-list for extension type_name
+	93,  // [93:93] is the sub-list for extension extendee
+	0,   // [0:93] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -7832,7 +8014,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   83,
+			NumMessages:   85,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

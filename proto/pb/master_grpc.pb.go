@@ -47,6 +47,7 @@ const (
 	Master_TestLock_FullMethodName           = "/distrifs.Master/TestLock"
 	Master_HandLocks_FullMethodName          = "/distrifs.Master/HandLocks"
 	Master_Acquire_FullMethodName            = "/distrifs.Master/Acquire"
+	Master_Reclaim_FullMethodName            = "/distrifs.Master/Reclaim"
 	Master_Reserve_FullMethodName            = "/distrifs.Master/Reserve"
 	Master_ChangeBehind_FullMethodName       = "/distrifs.Master/ChangeBehind"
 	Master_GetChunkLocation_FullMethodName   = "/distrifs.Master/GetChunkLocation"
@@ -103,6 +104,8 @@ type MasterClient interface {
 	HandLocks(ctx context.Context, in *HandLocksRequest, opts ...grpc.CallOption) (*HandLocksReply, error)
 	// Leases on inodes: the right to cache. Most are granted with other answers.
 	Acquire(ctx context.Context, in *AcquireRequest, opts ...grpc.CallOption) (*AcquireReply, error)
+	// Takes over uncommitted work of an expired session. Stale: it cannot be kept.
+	Reclaim(ctx context.Context, in *ReclaimRequest, opts ...grpc.CallOption) (*ReclaimReply, error)
 	// Names behind: what a session changes under exclusive leases it answers itself, with
 	// inodes that it has reserved, and sends here, in order, without waiting.
 	Reserve(ctx context.Context, in *ReserveRequest, opts ...grpc.CallOption) (*ReserveReply, error)
@@ -393,6 +396,16 @@ func (c *masterClient) Acquire(ctx context.Context, in *AcquireRequest, opts ...
 	return out, nil
 }
 
+func (c *masterClient) Reclaim(ctx context.Context, in *ReclaimRequest, opts ...grpc.CallOption) (*ReclaimReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReclaimReply)
+	err := c.cc.Invoke(ctx, Master_Reclaim_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *masterClient) Reserve(ctx context.Context, in *ReserveRequest, opts ...grpc.CallOption) (*ReserveReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReserveReply)
@@ -567,6 +580,8 @@ type MasterServer interface {
 	HandLocks(context.Context, *HandLocksRequest) (*HandLocksReply, error)
 	// Leases on inodes: the right to cache. Most are granted with other answers.
 	Acquire(context.Context, *AcquireRequest) (*AcquireReply, error)
+	// Takes over uncommitted work of an expired session. Stale: it cannot be kept.
+	Reclaim(context.Context, *ReclaimRequest) (*ReclaimReply, error)
 	// Names behind: what a session changes under exclusive leases it answers itself, with
 	// inodes that it has reserved, and sends here, in order, without waiting.
 	Reserve(context.Context, *ReserveRequest) (*ReserveReply, error)
@@ -671,6 +686,9 @@ func (UnimplementedMasterServer) HandLocks(context.Context, *HandLocksRequest) (
 }
 func (UnimplementedMasterServer) Acquire(context.Context, *AcquireRequest) (*AcquireReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Acquire not implemented")
+}
+func (UnimplementedMasterServer) Reclaim(context.Context, *ReclaimRequest) (*ReclaimReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Reclaim not implemented")
 }
 func (UnimplementedMasterServer) Reserve(context.Context, *ReserveRequest) (*ReserveReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Reserve not implemented")
@@ -1186,6 +1204,24 @@ func _Master_Acquire_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Master_Reclaim_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReclaimRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MasterServer).Reclaim(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Master_Reclaim_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MasterServer).Reclaim(ctx, req.(*ReclaimRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Master_Reserve_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ReserveRequest)
 	if err := dec(in); err != nil {
@@ -1490,6 +1526,10 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Acquire",
 			Handler:    _Master_Acquire_Handler,
+		},
+		{
+			MethodName: "Reclaim",
+			Handler:    _Master_Reclaim_Handler,
 		},
 		{
 			MethodName: "Reserve",
