@@ -301,7 +301,7 @@ func (x ChangeBehind_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeBehind_Kind.Descriptor instead.
 func (ChangeBehind_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{17, 0}
+	return file_master_proto_rawDescGZIP(), []int{19, 0}
 }
 
 type SessionRequest struct {
@@ -414,6 +414,8 @@ type Hello struct {
 	Leases        bool                   `protobuf:"varint,8,opt,name=leases,proto3" json:"leases,omitempty"`                                  // the client answers recalls: it may be granted leases
 	OpenedHere    []uint64               `protobuf:"varint,9,rep,packed,name=opened_here,json=openedHere,proto3" json:"opened_here,omitempty"` // with resume: inodes with opens that the master was not asked for
 	Epoch         uint64                 `protobuf:"varint,10,opt,name=epoch,proto3" json:"epoch,omitempty"`                                   // of the last Welcome: refused by a master that does not know of it
+	LogIndex      uint64                 `protobuf:"varint,11,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`             // highest that the master of that epoch announced
+	Levels        *LevelRange            `protobuf:"bytes,12,opt,name=levels,proto3" json:"levels,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -518,6 +520,127 @@ func (x *Hello) GetEpoch() uint64 {
 	return 0
 }
 
+func (x *Hello) GetLogIndex() uint64 {
+	if x != nil {
+		return x.LogIndex
+	}
+	return 0
+}
+
+func (x *Hello) GetLevels() *LevelRange {
+	if x != nil {
+		return x.Levels
+	}
+	return nil
+}
+
+// LevelRange is the feature levels that a program supports. Absent means level 1 only.
+type LevelRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Min           uint32                 `protobuf:"varint,1,opt,name=min,proto3" json:"min,omitempty"`
+	Max           uint32                 `protobuf:"varint,2,opt,name=max,proto3" json:"max,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LevelRange) Reset() {
+	*x = LevelRange{}
+	mi := &file_master_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LevelRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LevelRange) ProtoMessage() {}
+
+func (x *LevelRange) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LevelRange.ProtoReflect.Descriptor instead.
+func (*LevelRange) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *LevelRange) GetMin() uint32 {
+	if x != nil {
+		return x.Min
+	}
+	return 0
+}
+
+func (x *LevelRange) GetMax() uint32 {
+	if x != nil {
+		return x.Max
+	}
+	return 0
+}
+
+// LogPosition is a durable record of the master's log. Peers present the newest one they know, so
+// that a master can tell that it was started from a stale copy of its directory.
+type LogPosition struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogPosition) Reset() {
+	*x = LogPosition{}
+	mi := &file_master_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogPosition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogPosition) ProtoMessage() {}
+
+func (x *LogPosition) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogPosition.ProtoReflect.Descriptor instead.
+func (*LogPosition) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *LogPosition) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *LogPosition) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 type OpenCount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
@@ -528,7 +651,7 @@ type OpenCount struct {
 
 func (x *OpenCount) Reset() {
 	*x = OpenCount{}
-	mi := &file_master_proto_msgTypes[2]
+	mi := &file_master_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -540,7 +663,7 @@ func (x *OpenCount) String() string {
 func (*OpenCount) ProtoMessage() {}
 
 func (x *OpenCount) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[2]
+	mi := &file_master_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -553,7 +676,7 @@ func (x *OpenCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCount.ProtoReflect.Descriptor instead.
 func (*OpenCount) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{2}
+	return file_master_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *OpenCount) GetInode() uint64 {
@@ -579,7 +702,7 @@ type KeepAlive struct {
 
 func (x *KeepAlive) Reset() {
 	*x = KeepAlive{}
-	mi := &file_master_proto_msgTypes[3]
+	mi := &file_master_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -591,7 +714,7 @@ func (x *KeepAlive) String() string {
 func (*KeepAlive) ProtoMessage() {}
 
 func (x *KeepAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[3]
+	mi := &file_master_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -604,7 +727,7 @@ func (x *KeepAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAlive.ProtoReflect.Descriptor instead.
 func (*KeepAlive) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{3}
+	return file_master_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *KeepAlive) GetGoodbye() bool {
@@ -623,6 +746,7 @@ type SessionEvent struct {
 	//	*SessionEvent_Expired
 	//	*SessionEvent_LockTurn
 	//	*SessionEvent_Recall
+	//	*SessionEvent_Position
 	Event         isSessionEvent_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -630,7 +754,7 @@ type SessionEvent struct {
 
 func (x *SessionEvent) Reset() {
 	*x = SessionEvent{}
-	mi := &file_master_proto_msgTypes[4]
+	mi := &file_master_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -642,7 +766,7 @@ func (x *SessionEvent) String() string {
 func (*SessionEvent) ProtoMessage() {}
 
 func (x *SessionEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[4]
+	mi := &file_master_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -655,7 +779,7 @@ func (x *SessionEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionEvent.ProtoReflect.Descriptor instead.
 func (*SessionEvent) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{4}
+	return file_master_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SessionEvent) GetEvent() isSessionEvent_Event {
@@ -710,6 +834,15 @@ func (x *SessionEvent) GetRecall() *Recall {
 	return nil
 }
 
+func (x *SessionEvent) GetPosition() *LogPosition {
+	if x != nil {
+		if x, ok := x.Event.(*SessionEvent_Position); ok {
+			return x.Position
+		}
+	}
+	return nil
+}
+
 type isSessionEvent_Event interface {
 	isSessionEvent_Event()
 }
@@ -734,6 +867,10 @@ type SessionEvent_Recall struct {
 	Recall *Recall `protobuf:"bytes,5,opt,name=recall,proto3,oneof"` // leases are wanted back
 }
 
+type SessionEvent_Position struct {
+	Position *LogPosition `protobuf:"bytes,6,opt,name=position,proto3,oneof"` // follows changes of the session; only if Hello stated levels
+}
+
 func (*SessionEvent_Welcome) isSessionEvent_Event() {}
 
 func (*SessionEvent_Alive) isSessionEvent_Event() {}
@@ -743,6 +880,8 @@ func (*SessionEvent_Expired) isSessionEvent_Event() {}
 func (*SessionEvent_LockTurn) isSessionEvent_Event() {}
 
 func (*SessionEvent_Recall) isSessionEvent_Event() {}
+
+func (*SessionEvent_Position) isSessionEvent_Event() {}
 
 type Welcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -754,15 +893,17 @@ type Welcome struct {
 	ChunkSize     uint64                 `protobuf:"varint,6,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"` // bytes
 	Replicas      uint32                 `protobuf:"varint,7,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	MinReplicas   uint32                 `protobuf:"varint,8,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"`
-	Root          uint64                 `protobuf:"varint,9,opt,name=root,proto3" json:"root,omitempty"`                       // inode of "/"
-	LeaseMs       uint32                 `protobuf:"varint,10,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"` // how long leases outlive the last KeepAlive that was answered; 0: none are granted
+	Root          uint64                 `protobuf:"varint,9,opt,name=root,proto3" json:"root,omitempty"`                                      // inode of "/"
+	LeaseMs       uint32                 `protobuf:"varint,10,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`                // how long leases outlive the last KeepAlive that was answered; 0: none are granted
+	LogIndex      uint64                 `protobuf:"varint,11,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`             // of the newest durable record
+	FeatureLevel  uint32                 `protobuf:"varint,12,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"` // of the cluster; 0 means 1
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_master_proto_msgTypes[5]
+	mi := &file_master_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -774,7 +915,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[5]
+	mi := &file_master_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -787,7 +928,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{5}
+	return file_master_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Welcome) GetSession() uint64 {
@@ -860,6 +1001,20 @@ func (x *Welcome) GetLeaseMs() uint32 {
 	return 0
 }
 
+func (x *Welcome) GetLogIndex() uint64 {
+	if x != nil {
+		return x.LogIndex
+	}
+	return 0
+}
+
+func (x *Welcome) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
+
 type Alive struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -868,7 +1023,7 @@ type Alive struct {
 
 func (x *Alive) Reset() {
 	*x = Alive{}
-	mi := &file_master_proto_msgTypes[6]
+	mi := &file_master_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -880,7 +1035,7 @@ func (x *Alive) String() string {
 func (*Alive) ProtoMessage() {}
 
 func (x *Alive) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[6]
+	mi := &file_master_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -893,7 +1048,7 @@ func (x *Alive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alive.ProtoReflect.Descriptor instead.
 func (*Alive) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{6}
+	return file_master_proto_rawDescGZIP(), []int{8}
 }
 
 type Expired struct {
@@ -904,7 +1059,7 @@ type Expired struct {
 
 func (x *Expired) Reset() {
 	*x = Expired{}
-	mi := &file_master_proto_msgTypes[7]
+	mi := &file_master_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -916,7 +1071,7 @@ func (x *Expired) String() string {
 func (*Expired) ProtoMessage() {}
 
 func (x *Expired) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[7]
+	mi := &file_master_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -929,7 +1084,7 @@ func (x *Expired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expired.ProtoReflect.Descriptor instead.
 func (*Expired) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{7}
+	return file_master_proto_rawDescGZIP(), []int{9}
 }
 
 type LockTurn struct {
@@ -941,7 +1096,7 @@ type LockTurn struct {
 
 func (x *LockTurn) Reset() {
 	*x = LockTurn{}
-	mi := &file_master_proto_msgTypes[8]
+	mi := &file_master_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -953,7 +1108,7 @@ func (x *LockTurn) String() string {
 func (*LockTurn) ProtoMessage() {}
 
 func (x *LockTurn) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[8]
+	mi := &file_master_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -966,7 +1121,7 @@ func (x *LockTurn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockTurn.ProtoReflect.Descriptor instead.
 func (*LockTurn) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{8}
+	return file_master_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LockTurn) GetTicket() uint64 {
@@ -1000,7 +1155,7 @@ type Grants struct {
 
 func (x *Grants) Reset() {
 	*x = Grants{}
-	mi := &file_master_proto_msgTypes[9]
+	mi := &file_master_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1012,7 +1167,7 @@ func (x *Grants) String() string {
 func (*Grants) ProtoMessage() {}
 
 func (x *Grants) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[9]
+	mi := &file_master_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1025,7 +1180,7 @@ func (x *Grants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grants.ProtoReflect.Descriptor instead.
 func (*Grants) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{9}
+	return file_master_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Grants) GetRecalls() uint64 {
@@ -1070,7 +1225,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_master_proto_msgTypes[10]
+	mi := &file_master_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1082,7 +1237,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[10]
+	mi := &file_master_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1095,7 +1250,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{10}
+	return file_master_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Recall) GetNumber() uint64 {
@@ -1145,7 +1300,7 @@ type Returned struct {
 
 func (x *Returned) Reset() {
 	*x = Returned{}
-	mi := &file_master_proto_msgTypes[11]
+	mi := &file_master_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1157,7 +1312,7 @@ func (x *Returned) String() string {
 func (*Returned) ProtoMessage() {}
 
 func (x *Returned) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[11]
+	mi := &file_master_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1170,7 +1325,7 @@ func (x *Returned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Returned.ProtoReflect.Descriptor instead.
 func (*Returned) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{11}
+	return file_master_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Returned) GetNumber() uint64 {
@@ -1221,7 +1376,7 @@ type AcquireRequest struct {
 
 func (x *AcquireRequest) Reset() {
 	*x = AcquireRequest{}
-	mi := &file_master_proto_msgTypes[12]
+	mi := &file_master_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1233,7 +1388,7 @@ func (x *AcquireRequest) String() string {
 func (*AcquireRequest) ProtoMessage() {}
 
 func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[12]
+	mi := &file_master_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1246,7 +1401,7 @@ func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireRequest.ProtoReflect.Descriptor instead.
 func (*AcquireRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{12}
+	return file_master_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AcquireRequest) GetCaller() *Caller {
@@ -1287,7 +1442,7 @@ type AcquireReply struct {
 
 func (x *AcquireReply) Reset() {
 	*x = AcquireReply{}
-	mi := &file_master_proto_msgTypes[13]
+	mi := &file_master_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1299,7 +1454,7 @@ func (x *AcquireReply) String() string {
 func (*AcquireReply) ProtoMessage() {}
 
 func (x *AcquireReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[13]
+	mi := &file_master_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1312,7 +1467,7 @@ func (x *AcquireReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireReply.ProtoReflect.Descriptor instead.
 func (*AcquireReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{13}
+	return file_master_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AcquireReply) GetAttr() *Attr {
@@ -1343,7 +1498,7 @@ type ReserveRequest struct {
 
 func (x *ReserveRequest) Reset() {
 	*x = ReserveRequest{}
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1355,7 +1510,7 @@ func (x *ReserveRequest) String() string {
 func (*ReserveRequest) ProtoMessage() {}
 
 func (x *ReserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1368,7 +1523,7 @@ func (x *ReserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveRequest.ProtoReflect.Descriptor instead.
 func (*ReserveRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{14}
+	return file_master_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReserveRequest) GetCaller() *Caller {
@@ -1406,7 +1561,7 @@ type ReserveReply struct {
 
 func (x *ReserveReply) Reset() {
 	*x = ReserveReply{}
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1418,7 +1573,7 @@ func (x *ReserveReply) String() string {
 func (*ReserveReply) ProtoMessage() {}
 
 func (x *ReserveReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1431,7 +1586,7 @@ func (x *ReserveReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveReply.ProtoReflect.Descriptor instead.
 func (*ReserveReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{15}
+	return file_master_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReserveReply) GetFiles() []uint64 {
@@ -1495,7 +1650,7 @@ type ChangesBehind struct {
 
 func (x *ChangesBehind) Reset() {
 	*x = ChangesBehind{}
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1507,7 +1662,7 @@ func (x *ChangesBehind) String() string {
 func (*ChangesBehind) ProtoMessage() {}
 
 func (x *ChangesBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1520,7 +1675,7 @@ func (x *ChangesBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesBehind.ProtoReflect.Descriptor instead.
 func (*ChangesBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{16}
+	return file_master_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ChangesBehind) GetSession() uint64 {
@@ -1593,7 +1748,7 @@ type ChangeBehind struct {
 
 func (x *ChangeBehind) Reset() {
 	*x = ChangeBehind{}
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1605,7 +1760,7 @@ func (x *ChangeBehind) String() string {
 func (*ChangeBehind) ProtoMessage() {}
 
 func (x *ChangeBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1618,7 +1773,7 @@ func (x *ChangeBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeBehind.ProtoReflect.Descriptor instead.
 func (*ChangeBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{17}
+	return file_master_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ChangeBehind) GetKind() ChangeBehind_Kind {
@@ -1813,7 +1968,7 @@ type DurableBehind struct {
 
 func (x *DurableBehind) Reset() {
 	*x = DurableBehind{}
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1825,7 +1980,7 @@ func (x *DurableBehind) String() string {
 func (*DurableBehind) ProtoMessage() {}
 
 func (x *DurableBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1838,7 +1993,7 @@ func (x *DurableBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DurableBehind.ProtoReflect.Descriptor instead.
 func (*DurableBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{18}
+	return file_master_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DurableBehind) GetReceived() uint64 {
@@ -1903,7 +2058,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1915,7 +2070,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1928,7 +2083,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{19}
+	return file_master_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LookupRequest) GetCaller() *Caller {
@@ -1976,7 +2131,7 @@ type GetAttrRequest struct {
 
 func (x *GetAttrRequest) Reset() {
 	*x = GetAttrRequest{}
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +2143,7 @@ func (x *GetAttrRequest) String() string {
 func (*GetAttrRequest) ProtoMessage() {}
 
 func (x *GetAttrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +2156,7 @@ func (x *GetAttrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAttrRequest.ProtoReflect.Descriptor instead.
 func (*GetAttrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{20}
+	return file_master_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GetAttrRequest) GetCaller() *Caller {
@@ -2030,7 +2185,7 @@ type AttrReply struct {
 
 func (x *AttrReply) Reset() {
 	*x = AttrReply{}
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2042,7 +2197,7 @@ func (x *AttrReply) String() string {
 func (*AttrReply) ProtoMessage() {}
 
 func (x *AttrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2055,7 +2210,7 @@ func (x *AttrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttrReply.ProtoReflect.Descriptor instead.
 func (*AttrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{21}
+	return file_master_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AttrReply) GetAttr() *Attr {
@@ -2104,7 +2259,7 @@ type SetAttrRequest struct {
 
 func (x *SetAttrRequest) Reset() {
 	*x = SetAttrRequest{}
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2116,7 +2271,7 @@ func (x *SetAttrRequest) String() string {
 func (*SetAttrRequest) ProtoMessage() {}
 
 func (x *SetAttrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2129,7 +2284,7 @@ func (x *SetAttrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttrRequest.ProtoReflect.Descriptor instead.
 func (*SetAttrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{22}
+	return file_master_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SetAttrRequest) GetCaller() *Caller {
@@ -2213,7 +2368,7 @@ type TimeChange struct {
 
 func (x *TimeChange) Reset() {
 	*x = TimeChange{}
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2225,7 +2380,7 @@ func (x *TimeChange) String() string {
 func (*TimeChange) ProtoMessage() {}
 
 func (x *TimeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2238,7 +2393,7 @@ func (x *TimeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeChange.ProtoReflect.Descriptor instead.
 func (*TimeChange) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{23}
+	return file_master_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TimeChange) GetNow() bool {
@@ -2281,7 +2436,7 @@ type ReadDirRequest struct {
 
 func (x *ReadDirRequest) Reset() {
 	*x = ReadDirRequest{}
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2293,7 +2448,7 @@ func (x *ReadDirRequest) String() string {
 func (*ReadDirRequest) ProtoMessage() {}
 
 func (x *ReadDirRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2306,7 +2461,7 @@ func (x *ReadDirRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDirRequest.ProtoReflect.Descriptor instead.
 func (*ReadDirRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{24}
+	return file_master_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReadDirRequest) GetCaller() *Caller {
@@ -2402,7 +2557,7 @@ type ReadDirReply struct {
 
 func (x *ReadDirReply) Reset() {
 	*x = ReadDirReply{}
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2414,7 +2569,7 @@ func (x *ReadDirReply) String() string {
 func (*ReadDirReply) ProtoMessage() {}
 
 func (x *ReadDirReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2427,7 +2582,7 @@ func (x *ReadDirReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDirReply.ProtoReflect.Descriptor instead.
 func (*ReadDirReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{25}
+	return file_master_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReadDirReply) GetEntries() *Entries {
@@ -2528,7 +2683,7 @@ type Entries struct {
 
 func (x *Entries) Reset() {
 	*x = Entries{}
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2540,7 +2695,7 @@ func (x *Entries) String() string {
 func (*Entries) ProtoMessage() {}
 
 func (x *Entries) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2553,7 +2708,7 @@ func (x *Entries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entries.ProtoReflect.Descriptor instead.
 func (*Entries) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{26}
+	return file_master_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Entries) GetCount() uint32 {
@@ -2769,7 +2924,7 @@ type Chain struct {
 
 func (x *Chain) Reset() {
 	*x = Chain{}
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2781,7 +2936,7 @@ func (x *Chain) String() string {
 func (*Chain) ProtoMessage() {}
 
 func (x *Chain) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2794,7 +2949,7 @@ func (x *Chain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chain.ProtoReflect.Descriptor instead.
 func (*Chain) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{27}
+	return file_master_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Chain) GetReplicas() []*Replica {
@@ -2814,7 +2969,7 @@ type ReadLinkRequest struct {
 
 func (x *ReadLinkRequest) Reset() {
 	*x = ReadLinkRequest{}
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2826,7 +2981,7 @@ func (x *ReadLinkRequest) String() string {
 func (*ReadLinkRequest) ProtoMessage() {}
 
 func (x *ReadLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2839,7 +2994,7 @@ func (x *ReadLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLinkRequest.ProtoReflect.Descriptor instead.
 func (*ReadLinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{28}
+	return file_master_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReadLinkRequest) GetCaller() *Caller {
@@ -2866,7 +3021,7 @@ type ReadLinkReply struct {
 
 func (x *ReadLinkReply) Reset() {
 	*x = ReadLinkReply{}
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2878,7 +3033,7 @@ func (x *ReadLinkReply) String() string {
 func (*ReadLinkReply) ProtoMessage() {}
 
 func (x *ReadLinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2891,7 +3046,7 @@ func (x *ReadLinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLinkReply.ProtoReflect.Descriptor instead.
 func (*ReadLinkReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{29}
+	return file_master_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReadLinkReply) GetTarget() []byte {
@@ -2925,7 +3080,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2937,7 +3092,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2950,7 +3105,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{30}
+	return file_master_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CreateRequest) GetCaller() *Caller {
@@ -3030,7 +3185,7 @@ type CreateUnnamedRequest struct {
 
 func (x *CreateUnnamedRequest) Reset() {
 	*x = CreateUnnamedRequest{}
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3042,7 +3197,7 @@ func (x *CreateUnnamedRequest) String() string {
 func (*CreateUnnamedRequest) ProtoMessage() {}
 
 func (x *CreateUnnamedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3055,7 +3210,7 @@ func (x *CreateUnnamedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUnnamedRequest.ProtoReflect.Descriptor instead.
 func (*CreateUnnamedRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{31}
+	return file_master_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CreateUnnamedRequest) GetCaller() *Caller {
@@ -3099,7 +3254,7 @@ type CreateReply struct {
 
 func (x *CreateReply) Reset() {
 	*x = CreateReply{}
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3111,7 +3266,7 @@ func (x *CreateReply) String() string {
 func (*CreateReply) ProtoMessage() {}
 
 func (x *CreateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3124,7 +3279,7 @@ func (x *CreateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReply.ProtoReflect.Descriptor instead.
 func (*CreateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{32}
+	return file_master_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CreateReply) GetAttr() *Attr {
@@ -3174,7 +3329,7 @@ type MkdirRequest struct {
 
 func (x *MkdirRequest) Reset() {
 	*x = MkdirRequest{}
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3186,7 +3341,7 @@ func (x *MkdirRequest) String() string {
 func (*MkdirRequest) ProtoMessage() {}
 
 func (x *MkdirRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3199,7 +3354,7 @@ func (x *MkdirRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MkdirRequest.ProtoReflect.Descriptor instead.
 func (*MkdirRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{33}
+	return file_master_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *MkdirRequest) GetCaller() *Caller {
@@ -3243,7 +3398,7 @@ type MknodRequest struct {
 
 func (x *MknodRequest) Reset() {
 	*x = MknodRequest{}
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3255,7 +3410,7 @@ func (x *MknodRequest) String() string {
 func (*MknodRequest) ProtoMessage() {}
 
 func (x *MknodRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3268,7 +3423,7 @@ func (x *MknodRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MknodRequest.ProtoReflect.Descriptor instead.
 func (*MknodRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{34}
+	return file_master_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *MknodRequest) GetCaller() *Caller {
@@ -3318,7 +3473,7 @@ type SymlinkRequest struct {
 
 func (x *SymlinkRequest) Reset() {
 	*x = SymlinkRequest{}
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3330,7 +3485,7 @@ func (x *SymlinkRequest) String() string {
 func (*SymlinkRequest) ProtoMessage() {}
 
 func (x *SymlinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3343,7 +3498,7 @@ func (x *SymlinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymlinkRequest.ProtoReflect.Descriptor instead.
 func (*SymlinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{35}
+	return file_master_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SymlinkRequest) GetCaller() *Caller {
@@ -3386,7 +3541,7 @@ type LinkRequest struct {
 
 func (x *LinkRequest) Reset() {
 	*x = LinkRequest{}
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3398,7 +3553,7 @@ func (x *LinkRequest) String() string {
 func (*LinkRequest) ProtoMessage() {}
 
 func (x *LinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3411,7 +3566,7 @@ func (x *LinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkRequest.ProtoReflect.Descriptor instead.
 func (*LinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{36}
+	return file_master_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LinkRequest) GetCaller() *Caller {
@@ -3453,7 +3608,7 @@ type UnlinkRequest struct {
 
 func (x *UnlinkRequest) Reset() {
 	*x = UnlinkRequest{}
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3465,7 +3620,7 @@ func (x *UnlinkRequest) String() string {
 func (*UnlinkRequest) ProtoMessage() {}
 
 func (x *UnlinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3478,7 +3633,7 @@ func (x *UnlinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlinkRequest.ProtoReflect.Descriptor instead.
 func (*UnlinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{37}
+	return file_master_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *UnlinkRequest) GetCaller() *Caller {
@@ -3513,7 +3668,7 @@ type UnlinkReply struct {
 
 func (x *UnlinkReply) Reset() {
 	*x = UnlinkReply{}
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3525,7 +3680,7 @@ func (x *UnlinkReply) String() string {
 func (*UnlinkReply) ProtoMessage() {}
 
 func (x *UnlinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3538,7 +3693,7 @@ func (x *UnlinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlinkReply.ProtoReflect.Descriptor instead.
 func (*UnlinkReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{38}
+	return file_master_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *UnlinkReply) GetInode() uint64 {
@@ -3577,7 +3732,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3589,7 +3744,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3602,7 +3757,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{39}
+	return file_master_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RenameRequest) GetCaller() *Caller {
@@ -3666,7 +3821,7 @@ type RenameReply struct {
 
 func (x *RenameReply) Reset() {
 	*x = RenameReply{}
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3678,7 +3833,7 @@ func (x *RenameReply) String() string {
 func (*RenameReply) ProtoMessage() {}
 
 func (x *RenameReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3691,7 +3846,7 @@ func (x *RenameReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameReply.ProtoReflect.Descriptor instead.
 func (*RenameReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{40}
+	return file_master_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RenameReply) GetInode() uint64 {
@@ -3733,7 +3888,7 @@ type GetXattrRequest struct {
 
 func (x *GetXattrRequest) Reset() {
 	*x = GetXattrRequest{}
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3745,7 +3900,7 @@ func (x *GetXattrRequest) String() string {
 func (*GetXattrRequest) ProtoMessage() {}
 
 func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3758,7 +3913,7 @@ func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrRequest.ProtoReflect.Descriptor instead.
 func (*GetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{41}
+	return file_master_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetXattrRequest) GetCaller() *Caller {
@@ -3791,7 +3946,7 @@ type GetXattrReply struct {
 
 func (x *GetXattrReply) Reset() {
 	*x = GetXattrReply{}
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3803,7 +3958,7 @@ func (x *GetXattrReply) String() string {
 func (*GetXattrReply) ProtoMessage() {}
 
 func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3816,7 +3971,7 @@ func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrReply.ProtoReflect.Descriptor instead.
 func (*GetXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{42}
+	return file_master_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetXattrReply) GetValue() []byte {
@@ -3835,7 +3990,7 @@ type ListXattrReply struct {
 
 func (x *ListXattrReply) Reset() {
 	*x = ListXattrReply{}
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3847,7 +4002,7 @@ func (x *ListXattrReply) String() string {
 func (*ListXattrReply) ProtoMessage() {}
 
 func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3860,7 +4015,7 @@ func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListXattrReply.ProtoReflect.Descriptor instead.
 func (*ListXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{43}
+	return file_master_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListXattrReply) GetNames() [][]byte {
@@ -3884,7 +4039,7 @@ type SetXattrRequest struct {
 
 func (x *SetXattrRequest) Reset() {
 	*x = SetXattrRequest{}
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3896,7 +4051,7 @@ func (x *SetXattrRequest) String() string {
 func (*SetXattrRequest) ProtoMessage() {}
 
 func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3909,7 +4064,7 @@ func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattrRequest.ProtoReflect.Descriptor instead.
 func (*SetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{44}
+	return file_master_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SetXattrRequest) GetCaller() *Caller {
@@ -3965,7 +4120,7 @@ type RemoveXattrRequest struct {
 
 func (x *RemoveXattrRequest) Reset() {
 	*x = RemoveXattrRequest{}
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3977,7 +4132,7 @@ func (x *RemoveXattrRequest) String() string {
 func (*RemoveXattrRequest) ProtoMessage() {}
 
 func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3990,7 +4145,7 @@ func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveXattrRequest.ProtoReflect.Descriptor instead.
 func (*RemoveXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{45}
+	return file_master_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RemoveXattrRequest) GetCaller() *Caller {
@@ -4023,7 +4178,7 @@ type StatFSRequest struct {
 
 func (x *StatFSRequest) Reset() {
 	*x = StatFSRequest{}
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4035,7 +4190,7 @@ func (x *StatFSRequest) String() string {
 func (*StatFSRequest) ProtoMessage() {}
 
 func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4048,7 +4203,7 @@ func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSRequest.ProtoReflect.Descriptor instead.
 func (*StatFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{46}
+	return file_master_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *StatFSRequest) GetCaller() *Caller {
@@ -4071,7 +4226,7 @@ type StatFSReply struct {
 
 func (x *StatFSReply) Reset() {
 	*x = StatFSReply{}
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4083,7 +4238,7 @@ func (x *StatFSReply) String() string {
 func (*StatFSReply) ProtoMessage() {}
 
 func (x *StatFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4096,7 +4251,7 @@ func (x *StatFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSReply.ProtoReflect.Descriptor instead.
 func (*StatFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{47}
+	return file_master_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *StatFSReply) GetTotalBytes() uint64 {
@@ -4139,7 +4294,7 @@ type OpenRequest struct {
 
 func (x *OpenRequest) Reset() {
 	*x = OpenRequest{}
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4151,7 +4306,7 @@ func (x *OpenRequest) String() string {
 func (*OpenRequest) ProtoMessage() {}
 
 func (x *OpenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4164,7 +4319,7 @@ func (x *OpenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenRequest.ProtoReflect.Descriptor instead.
 func (*OpenRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{48}
+	return file_master_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *OpenRequest) GetCaller() *Caller {
@@ -4206,7 +4361,7 @@ type OpenReply struct {
 
 func (x *OpenReply) Reset() {
 	*x = OpenReply{}
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4218,7 +4373,7 @@ func (x *OpenReply) String() string {
 func (*OpenReply) ProtoMessage() {}
 
 func (x *OpenReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4231,7 +4386,7 @@ func (x *OpenReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenReply.ProtoReflect.Descriptor instead.
 func (*OpenReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{49}
+	return file_master_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *OpenReply) GetAttr() *Attr {
@@ -4266,7 +4421,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4278,7 +4433,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4291,7 +4446,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{50}
+	return file_master_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ReleaseRequest) GetCaller() *Caller {
@@ -4329,7 +4484,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4341,7 +4496,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4354,7 +4509,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{51}
+	return file_master_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Access) GetInode() uint64 {
@@ -4393,7 +4548,7 @@ type ReleaseReply struct {
 
 func (x *ReleaseReply) Reset() {
 	*x = ReleaseReply{}
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4405,7 +4560,7 @@ func (x *ReleaseReply) String() string {
 func (*ReleaseReply) ProtoMessage() {}
 
 func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4418,7 +4573,7 @@ func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseReply.ProtoReflect.Descriptor instead.
 func (*ReleaseReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{52}
+	return file_master_proto_rawDescGZIP(), []int{54}
 }
 
 // Lock is a lock on a range of bytes. Locks of flock(2) and of fcntl(2) do not see
@@ -4438,7 +4593,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4450,7 +4605,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4463,7 +4618,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{53}
+	return file_master_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Lock) GetInode() uint64 {
@@ -4532,7 +4687,7 @@ type SetLockRequest struct {
 
 func (x *SetLockRequest) Reset() {
 	*x = SetLockRequest{}
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4544,7 +4699,7 @@ func (x *SetLockRequest) String() string {
 func (*SetLockRequest) ProtoMessage() {}
 
 func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4557,7 +4712,7 @@ func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockRequest.ProtoReflect.Descriptor instead.
 func (*SetLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{54}
+	return file_master_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SetLockRequest) GetCaller() *Caller {
@@ -4608,7 +4763,7 @@ type SetLockReply struct {
 
 func (x *SetLockReply) Reset() {
 	*x = SetLockReply{}
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4620,7 +4775,7 @@ func (x *SetLockReply) String() string {
 func (*SetLockReply) ProtoMessage() {}
 
 func (x *SetLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4633,7 +4788,7 @@ func (x *SetLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockReply.ProtoReflect.Descriptor instead.
 func (*SetLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{55}
+	return file_master_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SetLockReply) GetQueued() bool {
@@ -4669,7 +4824,7 @@ type HandLocksRequest struct {
 
 func (x *HandLocksRequest) Reset() {
 	*x = HandLocksRequest{}
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4681,7 +4836,7 @@ func (x *HandLocksRequest) String() string {
 func (*HandLocksRequest) ProtoMessage() {}
 
 func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4694,7 +4849,7 @@ func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksRequest.ProtoReflect.Descriptor instead.
 func (*HandLocksRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{56}
+	return file_master_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *HandLocksRequest) GetCaller() *Caller {
@@ -4719,7 +4874,7 @@ type HandLocksReply struct {
 
 func (x *HandLocksReply) Reset() {
 	*x = HandLocksReply{}
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4731,7 +4886,7 @@ func (x *HandLocksReply) String() string {
 func (*HandLocksReply) ProtoMessage() {}
 
 func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4744,7 +4899,7 @@ func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksReply.ProtoReflect.Descriptor instead.
 func (*HandLocksReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{57}
+	return file_master_proto_rawDescGZIP(), []int{59}
 }
 
 type TestLockRequest struct {
@@ -4757,7 +4912,7 @@ type TestLockRequest struct {
 
 func (x *TestLockRequest) Reset() {
 	*x = TestLockRequest{}
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4769,7 +4924,7 @@ func (x *TestLockRequest) String() string {
 func (*TestLockRequest) ProtoMessage() {}
 
 func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4782,7 +4937,7 @@ func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockRequest.ProtoReflect.Descriptor instead.
 func (*TestLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{58}
+	return file_master_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *TestLockRequest) GetCaller() *Caller {
@@ -4810,7 +4965,7 @@ type TestLockReply struct {
 
 func (x *TestLockReply) Reset() {
 	*x = TestLockReply{}
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4822,7 +4977,7 @@ func (x *TestLockReply) String() string {
 func (*TestLockReply) ProtoMessage() {}
 
 func (x *TestLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4835,7 +4990,7 @@ func (x *TestLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockReply.ProtoReflect.Descriptor instead.
 func (*TestLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{59}
+	return file_master_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *TestLockReply) GetConflict() bool {
@@ -4872,7 +5027,7 @@ type GetChunkLocationRequest struct {
 
 func (x *GetChunkLocationRequest) Reset() {
 	*x = GetChunkLocationRequest{}
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4884,7 +5039,7 @@ func (x *GetChunkLocationRequest) String() string {
 func (*GetChunkLocationRequest) ProtoMessage() {}
 
 func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4897,7 +5052,7 @@ func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetChunkLocationRequest.ProtoReflect.Descriptor instead.
 func (*GetChunkLocationRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{60}
+	return file_master_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GetChunkLocationRequest) GetCaller() *Caller {
@@ -4946,7 +5101,7 @@ type ChunkLocations struct {
 
 func (x *ChunkLocations) Reset() {
 	*x = ChunkLocations{}
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4958,7 +5113,7 @@ func (x *ChunkLocations) String() string {
 func (*ChunkLocations) ProtoMessage() {}
 
 func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4971,7 +5126,7 @@ func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkLocations.ProtoReflect.Descriptor instead.
 func (*ChunkLocations) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{61}
+	return file_master_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ChunkLocations) GetChunks() []*ChunkLocation {
@@ -5003,7 +5158,7 @@ type AssignChunkRequest struct {
 
 func (x *AssignChunkRequest) Reset() {
 	*x = AssignChunkRequest{}
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5015,7 +5170,7 @@ func (x *AssignChunkRequest) String() string {
 func (*AssignChunkRequest) ProtoMessage() {}
 
 func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5028,7 +5183,7 @@ func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignChunkRequest.ProtoReflect.Descriptor instead.
 func (*AssignChunkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{62}
+	return file_master_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *AssignChunkRequest) GetCaller() *Caller {
@@ -5074,7 +5229,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5086,7 +5241,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5099,7 +5254,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{63}
+	return file_master_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *CommitRequest) GetCaller() *Caller {
@@ -5156,7 +5311,7 @@ type FallocateRequest struct {
 
 func (x *FallocateRequest) Reset() {
 	*x = FallocateRequest{}
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5168,7 +5323,7 @@ func (x *FallocateRequest) String() string {
 func (*FallocateRequest) ProtoMessage() {}
 
 func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5181,7 +5336,7 @@ func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FallocateRequest.ProtoReflect.Descriptor instead.
 func (*FallocateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{64}
+	return file_master_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *FallocateRequest) GetCaller() *Caller {
@@ -5244,7 +5399,7 @@ type ReportChainFailureRequest struct {
 
 func (x *ReportChainFailureRequest) Reset() {
 	*x = ReportChainFailureRequest{}
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5256,7 +5411,7 @@ func (x *ReportChainFailureRequest) String() string {
 func (*ReportChainFailureRequest) ProtoMessage() {}
 
 func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5269,7 +5424,7 @@ func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportChainFailureRequest.ProtoReflect.Descriptor instead.
 func (*ReportChainFailureRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{65}
+	return file_master_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ReportChainFailureRequest) GetCaller() *Caller {
@@ -5341,7 +5496,7 @@ type ReportCorruptRequest struct {
 
 func (x *ReportCorruptRequest) Reset() {
 	*x = ReportCorruptRequest{}
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5353,7 +5508,7 @@ func (x *ReportCorruptRequest) String() string {
 func (*ReportCorruptRequest) ProtoMessage() {}
 
 func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5366,7 +5521,7 @@ func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptRequest.ProtoReflect.Descriptor instead.
 func (*ReportCorruptRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{66}
+	return file_master_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ReportCorruptRequest) GetCaller() *Caller {
@@ -5412,7 +5567,7 @@ type ReportCorruptReply struct {
 
 func (x *ReportCorruptReply) Reset() {
 	*x = ReportCorruptReply{}
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5424,7 +5579,7 @@ func (x *ReportCorruptReply) String() string {
 func (*ReportCorruptReply) ProtoMessage() {}
 
 func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5437,7 +5592,7 @@ func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptReply.ProtoReflect.Descriptor instead.
 func (*ReportCorruptReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{67}
+	return file_master_proto_rawDescGZIP(), []int{69}
 }
 
 type StatusRequest struct {
@@ -5448,7 +5603,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5460,7 +5615,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5473,7 +5628,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{68}
+	return file_master_proto_rawDescGZIP(), []int{70}
 }
 
 type StatusReply struct {
@@ -5505,13 +5660,16 @@ type StatusReply struct {
 	Rebalancing     bool                   `protobuf:"varint,25,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`          // chunks move to where there is more room
 	LogFault        string                 `protobuf:"bytes,26,opt,name=log_fault,json=logFault,proto3" json:"log_fault,omitempty"` // why the master's log takes no changes at present; empty: it does
 	Refused         []*RefusedNode         `protobuf:"bytes,27,rep,name=refused,proto3" json:"refused,omitempty"`
+	FeatureLevel    uint32                 `protobuf:"varint,28,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`      // of the cluster; 0 means 1
+	Levels          *LevelRange            `protobuf:"bytes,29,opt,name=levels,proto3" json:"levels,omitempty"`                                       // of the master
+	StaleDirectory  string                 `protobuf:"bytes,30,opt,name=stale_directory,json=staleDirectory,proto3" json:"stale_directory,omitempty"` // why the master refuses to serve; empty: it serves
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5523,7 +5681,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5536,7 +5694,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{69}
+	return file_master_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *StatusReply) GetCluster() string {
@@ -5728,6 +5886,27 @@ func (x *StatusReply) GetRefused() []*RefusedNode {
 	return nil
 }
 
+func (x *StatusReply) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
+
+func (x *StatusReply) GetLevels() *LevelRange {
+	if x != nil {
+		return x.Levels
+	}
+	return nil
+}
+
+func (x *StatusReply) GetStaleDirectory() string {
+	if x != nil {
+		return x.StaleDirectory
+	}
+	return ""
+}
+
 // RefusedNode is a chunkserver that wants to register, and may not.
 type RefusedNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5739,7 +5918,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5751,7 +5930,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5764,7 +5943,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{70}
+	return file_master_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -5799,7 +5978,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5811,7 +5990,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5824,7 +6003,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{71}
+	return file_master_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -5905,13 +6084,14 @@ type NodeStatus struct {
 	ToMove         uint64                 `protobuf:"varint,11,opt,name=to_move,json=toMove,proto3" json:"to_move,omitempty"`   // which are so many chunks
 	Maintenance    int64                  `protobuf:"varint,12,opt,name=maintenance,proto3" json:"maintenance,omitempty"`       // until then, in seconds since 1970, it may be away; 0: it may not
 	Reporting      bool                   `protobuf:"varint,13,opt,name=reporting,proto3" json:"reporting,omitempty"`           // what it has is not known for sure: it has registered, and not reported all of it yet
+	Levels         *LevelRange            `protobuf:"bytes,14,opt,name=levels,proto3" json:"levels,omitempty"`                  // absent: it has not connected since the master started
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5923,7 +6103,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5936,7 +6116,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{72}
+	return file_master_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -6030,6 +6210,13 @@ func (x *NodeStatus) GetReporting() bool {
 	return false
 }
 
+func (x *NodeStatus) GetLevels() *LevelRange {
+	if x != nil {
+		return x.Levels
+	}
+	return nil
+}
+
 type FsckRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Repair        bool                   `protobuf:"varint,1,opt,name=repair,proto3" json:"repair,omitempty"` // heal what nothing is lost by
@@ -6039,7 +6226,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6051,7 +6238,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6064,7 +6251,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{73}
+	return file_master_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -6091,7 +6278,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6103,7 +6290,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6116,7 +6303,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{74}
+	return file_master_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -6192,7 +6379,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6204,7 +6391,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6217,7 +6404,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{75}
+	return file_master_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -6289,14 +6476,15 @@ type OperateRequest struct {
 	Move          Move                   `protobuf:"varint,1,opt,name=move,proto3,enum=distrifs.Move" json:"move,omitempty"`
 	Node          uint32                 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"` // 0 with MOVE_REBALANCE
 	On            bool                   `protobuf:"varint,3,opt,name=on,proto3" json:"on,omitempty"`
-	Seconds       uint64                 `protobuf:"varint,4,opt,name=seconds,proto3" json:"seconds,omitempty"` // how long maintenance may take, at most 7 days
+	Seconds       uint64                 `protobuf:"varint,4,opt,name=seconds,proto3" json:"seconds,omitempty"`                               // how long maintenance may take, at most 7 days
+	FeatureLevel  uint32                 `protobuf:"varint,5,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"` // not 0: raise the cluster to this level; the move must be MOVE_NONE
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6308,7 +6496,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6321,7 +6509,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{76}
+	return file_master_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -6352,6 +6540,13 @@ func (x *OperateRequest) GetSeconds() uint64 {
 	return 0
 }
 
+func (x *OperateRequest) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
+
 type OperateReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunks        uint64                 `protobuf:"varint,1,opt,name=chunks,proto3" json:"chunks,omitempty"`                        // that the move concerns at present
@@ -6362,7 +6557,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6374,7 +6569,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6387,7 +6582,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{77}
+	return file_master_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -6419,7 +6614,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6431,7 +6626,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6444,7 +6639,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{78}
+	return file_master_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -6502,13 +6697,14 @@ type SessionStatus struct {
 	Client        string                 `protobuf:"bytes,2,opt,name=client,proto3" json:"client,omitempty"`
 	LastHeardMs   uint64                 `protobuf:"varint,3,opt,name=last_heard_ms,json=lastHeardMs,proto3" json:"last_heard_ms,omitempty"`
 	OpenFiles     uint32                 `protobuf:"varint,4,opt,name=open_files,json=openFiles,proto3" json:"open_files,omitempty"`
+	Levels        *LevelRange            `protobuf:"bytes,5,opt,name=levels,proto3" json:"levels,omitempty"` // absent: it has not connected since the master started
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6520,7 +6716,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6533,7 +6729,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{79}
+	return file_master_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -6564,6 +6760,13 @@ func (x *SessionStatus) GetOpenFiles() uint32 {
 	return 0
 }
 
+func (x *SessionStatus) GetLevels() *LevelRange {
+	if x != nil {
+		return x.Levels
+	}
+	return nil
+}
+
 type DiskStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -6585,7 +6788,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6597,7 +6800,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6610,7 +6813,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{80}
+	return file_master_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -6726,7 +6929,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6738,7 +6941,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6751,7 +6954,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{81}
+	return file_master_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -6821,7 +7024,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6833,7 +7036,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6846,7 +7049,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{82}
+	return file_master_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -6890,7 +7093,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6902,7 +7105,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6915,7 +7118,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{83}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -6997,7 +7200,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7009,7 +7212,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7022,7 +7225,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -7042,7 +7245,7 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"keep_alive\x18\x02 \x01(\v2\x13.distrifs.KeepAliveH\x00R\tkeepAlive\x120\n" +
 	"\breturned\x18\x03 \x01(\v2\x12.distrifs.ReturnedH\x00R\breturnedB\t\n" +
-	"\arequest\"\xa7\x02\n" +
+	"\arequest\"\xf2\x02\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -7055,19 +7258,29 @@ const file_master_proto_rawDesc = "" +
 	"\vopened_here\x18\t \x03(\x04R\n" +
 	"openedHere\x12\x14\n" +
 	"\x05epoch\x18\n" +
-	" \x01(\x04R\x05epoch\"7\n" +
+	" \x01(\x04R\x05epoch\x12\x1b\n" +
+	"\tlog_index\x18\v \x01(\x04R\blogIndex\x12,\n" +
+	"\x06levels\x18\f \x01(\v2\x14.distrifs.LevelRangeR\x06levels\"0\n" +
+	"\n" +
+	"LevelRange\x12\x10\n" +
+	"\x03min\x18\x01 \x01(\rR\x03min\x12\x10\n" +
+	"\x03max\x18\x02 \x01(\rR\x03max\"9\n" +
+	"\vLogPosition\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"7\n" +
 	"\tOpenCount\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\"%\n" +
 	"\tKeepAlive\x12\x18\n" +
-	"\agoodbye\x18\x01 \x01(\bR\agoodbye\"\xfd\x01\n" +
+	"\agoodbye\x18\x01 \x01(\bR\agoodbye\"\xb2\x02\n" +
 	"\fSessionEvent\x12-\n" +
 	"\awelcome\x18\x01 \x01(\v2\x11.distrifs.WelcomeH\x00R\awelcome\x12'\n" +
 	"\x05alive\x18\x02 \x01(\v2\x0f.distrifs.AliveH\x00R\x05alive\x12-\n" +
 	"\aexpired\x18\x03 \x01(\v2\x11.distrifs.ExpiredH\x00R\aexpired\x121\n" +
 	"\tlock_turn\x18\x04 \x01(\v2\x12.distrifs.LockTurnH\x00R\blockTurn\x12*\n" +
-	"\x06recall\x18\x05 \x01(\v2\x10.distrifs.RecallH\x00R\x06recallB\a\n" +
-	"\x05event\"\x95\x02\n" +
+	"\x06recall\x18\x05 \x01(\v2\x10.distrifs.RecallH\x00R\x06recall\x123\n" +
+	"\bposition\x18\x06 \x01(\v2\x15.distrifs.LogPositionH\x00R\bpositionB\a\n" +
+	"\x05event\"\xd7\x02\n" +
 	"\aWelcome\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -7081,7 +7294,9 @@ const file_master_proto_rawDesc = "" +
 	"\fmin_replicas\x18\b \x01(\rR\vminReplicas\x12\x12\n" +
 	"\x04root\x18\t \x01(\x04R\x04root\x12\x19\n" +
 	"\blease_ms\x18\n" +
-	" \x01(\rR\aleaseMs\"\a\n" +
+	" \x01(\rR\aleaseMs\x12\x1b\n" +
+	"\tlog_index\x18\v \x01(\x04R\blogIndex\x12#\n" +
+	"\rfeature_level\x18\f \x01(\rR\ffeatureLevel\"\a\n" +
 	"\x05Alive\"\t\n" +
 	"\aExpired\"\"\n" +
 	"\bLockTurn\x12\x16\n" +
@@ -7473,7 +7688,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\x93\a\n" +
+	"\rStatusRequest\"\x8f\b\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -7505,7 +7720,10 @@ const file_master_proto_rawDesc = "" +
 	"\x06repair\x18\x18 \x01(\v2\x16.distrifs.RepairStatusR\x06repair\x12 \n" +
 	"\vrebalancing\x18\x19 \x01(\bR\vrebalancing\x12\x1b\n" +
 	"\tlog_fault\x18\x1a \x01(\tR\blogFault\x12/\n" +
-	"\arefused\x18\x1b \x03(\v2\x15.distrifs.RefusedNodeR\arefused\"?\n" +
+	"\arefused\x18\x1b \x03(\v2\x15.distrifs.RefusedNodeR\arefused\x12#\n" +
+	"\rfeature_level\x18\x1c \x01(\rR\ffeatureLevel\x12,\n" +
+	"\x06levels\x18\x1d \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12'\n" +
+	"\x0fstale_directory\x18\x1e \x01(\tR\x0estaleDirectory\"?\n" +
 	"\vRefusedNode\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x90\x02\n" +
@@ -7519,7 +7737,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05limit\x18\x06 \x01(\x04R\x05limit\x12\x18\n" +
 	"\astreams\x18\a \x01(\x04R\astreams\x12\x1a\n" +
 	"\brepaired\x18\b \x01(\x04R\brepaired\x12\x16\n" +
-	"\x06moving\x18\t \x01(\x04R\x06moving\"\x93\x03\n" +
+	"\x06moving\x18\t \x01(\x04R\x06moving\"\xc1\x03\n" +
 	"\n" +
 	"NodeStatus\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
@@ -7537,7 +7755,8 @@ const file_master_proto_rawDesc = "" +
 	" \x01(\bR\x0edecommissioned\x12\x17\n" +
 	"\ato_move\x18\v \x01(\x04R\x06toMove\x12 \n" +
 	"\vmaintenance\x18\f \x01(\x03R\vmaintenance\x12\x1c\n" +
-	"\treporting\x18\r \x01(\bR\treporting\"%\n" +
+	"\treporting\x18\r \x01(\bR\treporting\x12,\n" +
+	"\x06levels\x18\x0e \x01(\v2\x14.distrifs.LevelRangeR\x06levels\"%\n" +
 	"\vFsckRequest\x12\x16\n" +
 	"\x06repair\x18\x01 \x01(\bR\x06repair\"\xec\x01\n" +
 	"\vFsckFinding\x12\x12\n" +
@@ -7558,12 +7777,13 @@ const file_master_proto_rawDesc = "" +
 	"\x05stale\x18\x06 \x01(\x04R\x05stale\x12\x1a\n" +
 	"\borphaned\x18\a \x01(\x04R\borphaned\x12\x16\n" +
 	"\x06healed\x18\b \x01(\x04R\x06healed\x12\x1c\n" +
-	"\tmisplaced\x18\t \x01(\x04R\tmisplaced\"r\n" +
+	"\tmisplaced\x18\t \x01(\x04R\tmisplaced\"\x97\x01\n" +
 	"\x0eOperateRequest\x12\"\n" +
 	"\x04move\x18\x01 \x01(\x0e2\x0e.distrifs.MoveR\x04move\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
 	"\x02on\x18\x03 \x01(\bR\x02on\x12\x18\n" +
-	"\aseconds\x18\x04 \x01(\x04R\aseconds\"E\n" +
+	"\aseconds\x18\x04 \x01(\x04R\aseconds\x12#\n" +
+	"\rfeature_level\x18\x05 \x01(\rR\ffeatureLevel\"E\n" +
 	"\fOperateReply\x12\x16\n" +
 	"\x06chunks\x18\x01 \x01(\x04R\x06chunks\x12\x1d\n" +
 	"\n" +
@@ -7575,13 +7795,14 @@ const file_master_proto_rawDesc = "" +
 	"\x10corrupt_replicas\x18\x04 \x01(\x04R\x0fcorruptReplicas\x12\x1a\n" +
 	"\bassigned\x18\x05 \x01(\x04R\bassigned\x12\x1b\n" +
 	"\tto_delete\x18\x06 \x01(\x04R\btoDelete\x12\x1c\n" +
-	"\tmisplaced\x18\a \x01(\x04R\tmisplaced\"\x84\x01\n" +
+	"\tmisplaced\x18\a \x01(\x04R\tmisplaced\"\xb2\x01\n" +
 	"\rSessionStatus\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\tR\x06client\x12\"\n" +
 	"\rlast_heard_ms\x18\x03 \x01(\x04R\vlastHeardMs\x12\x1d\n" +
 	"\n" +
-	"open_files\x18\x04 \x01(\rR\topenFiles\"\x95\x03\n" +
+	"open_files\x18\x04 \x01(\rR\topenFiles\x12,\n" +
+	"\x06levels\x18\x05 \x01(\v2\x14.distrifs.LevelRangeR\x06levels\"\x95\x03\n" +
 	"\n" +
 	"DiskStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -7713,7 +7934,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 85)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 87)
 var file_master_proto_goTypes = []any{
 	(LeaseMode)(0),                    // 0: distrifs.LeaseMode
 	(LockMode)(0),                     // 1: distrifs.LockMode
@@ -7722,271 +7943,278 @@ var file_master_proto_goTypes = []any{
 	(ChangeBehind_Kind)(0),            // 4: distrifs.ChangeBehind.Kind
 	(*SessionRequest)(nil),            // 5: distrifs.SessionRequest
 	(*Hello)(nil),                     // 6: distrifs.Hello
-	(*OpenCount)(nil),                 // 7: distrifs.OpenCount
-	(*KeepAlive)(nil),                 // 8: distrifs.KeepAlive
-	(*SessionEvent)(nil),              // 9: distrifs.SessionEvent
-	(*Welcome)(nil),                   // 10: distrifs.Welcome
-	(*Alive)(nil),                     // 11: distrifs.Alive
-	(*Expired)(nil),                   // 12: distrifs.Expired
-	(*LockTurn)(nil),                  // 13: distrifs.LockTurn
-	(*Grants)(nil),                    // 14: distrifs.Grants
-	(*Recall)(nil),                    // 15: distrifs.Recall
-	(*Returned)(nil),                  // 16: distrifs.Returned
-	(*AcquireRequest)(nil),            // 17: distrifs.AcquireRequest
-	(*AcquireReply)(nil),              // 18: distrifs.AcquireReply
-	(*ReserveRequest)(nil),            // 19: distrifs.ReserveRequest
-	(*ReserveReply)(nil),              // 20: distrifs.ReserveReply
-	(*ChangesBehind)(nil),             // 21: distrifs.ChangesBehind
-	(*ChangeBehind)(nil),              // 22: distrifs.ChangeBehind
-	(*DurableBehind)(nil),             // 23: distrifs.DurableBehind
-	(*LookupRequest)(nil),             // 24: distrifs.LookupRequest
-	(*GetAttrRequest)(nil),            // 25: distrifs.GetAttrRequest
-	(*AttrReply)(nil),                 // 26: distrifs.AttrReply
-	(*SetAttrRequest)(nil),            // 27: distrifs.SetAttrRequest
-	(*TimeChange)(nil),                // 28: distrifs.TimeChange
-	(*ReadDirRequest)(nil),            // 29: distrifs.ReadDirRequest
-	(*ReadDirReply)(nil),              // 30: distrifs.ReadDirReply
-	(*Entries)(nil),                   // 31: distrifs.Entries
-	(*Chain)(nil),                     // 32: distrifs.Chain
-	(*ReadLinkRequest)(nil),           // 33: distrifs.ReadLinkRequest
-	(*ReadLinkReply)(nil),             // 34: distrifs.ReadLinkReply
-	(*CreateRequest)(nil),             // 35: distrifs.CreateRequest
-	(*CreateUnnamedRequest)(nil),      // 36: distrifs.CreateUnnamedRequest
-	(*CreateReply)(nil),               // 37: distrifs.CreateReply
-	(*MkdirRequest)(nil),              // 38: distrifs.MkdirRequest
-	(*MknodRequest)(nil),              // 39: distrifs.MknodRequest
-	(*SymlinkRequest)(nil),            // 40: distrifs.SymlinkRequest
-	(*LinkRequest)(nil),               // 41: distrifs.LinkRequest
-	(*UnlinkRequest)(nil),             // 42: distrifs.UnlinkRequest
-	(*UnlinkReply)(nil),               // 43: distrifs.UnlinkReply
-	(*RenameRequest)(nil),             // 44: distrifs.RenameRequest
-	(*RenameReply)(nil),               // 45: distrifs.RenameReply
-	(*GetXattrRequest)(nil),           // 46: distrifs.GetXattrRequest
-	(*GetXattrReply)(nil),             // 47: distrifs.GetXattrReply
-	(*ListXattrReply)(nil),            // 48: distrifs.ListXattrReply
-	(*SetXattrRequest)(nil),           // 49: distrifs.SetXattrRequest
-	(*RemoveXattrRequest)(nil),        // 50: distrifs.RemoveXattrRequest
-	(*StatFSRequest)(nil),             // 51: distrifs.StatFSRequest
-	(*StatFSReply)(nil),               // 52: distrifs.StatFSReply
-	(*OpenRequest)(nil),               // 53: distrifs.OpenRequest
-	(*OpenReply)(nil),                 // 54: distrifs.OpenReply
-	(*ReleaseRequest)(nil),            // 55: distrifs.ReleaseRequest
-	(*Access)(nil),                    // 56: distrifs.Access
-	(*ReleaseReply)(nil),              // 57: distrifs.ReleaseReply
-	(*Lock)(nil),                      // 58: distrifs.Lock
-	(*SetLockRequest)(nil),            // 59: distrifs.SetLockRequest
-	(*SetLockReply)(nil),              // 60: distrifs.SetLockReply
-	(*HandLocksRequest)(nil),          // 61: distrifs.HandLocksRequest
-	(*HandLocksReply)(nil),            // 62: distrifs.HandLocksReply
-	(*TestLockRequest)(nil),           // 63: distrifs.TestLockRequest
-	(*TestLockReply)(nil),             // 64: distrifs.TestLockReply
-	(*GetChunkLocationRequest)(nil),   // 65: distrifs.GetChunkLocationRequest
-	(*ChunkLocations)(nil),            // 66: distrifs.ChunkLocations
-	(*AssignChunkRequest)(nil),        // 67: distrifs.AssignChunkRequest
-	(*CommitRequest)(nil),             // 68: distrifs.CommitRequest
-	(*FallocateRequest)(nil),          // 69: distrifs.FallocateRequest
-	(*ReportChainFailureRequest)(nil), // 70: distrifs.ReportChainFailureRequest
-	(*ReportCorruptRequest)(nil),      // 71: distrifs.ReportCorruptRequest
-	(*ReportCorruptReply)(nil),        // 72: distrifs.ReportCorruptReply
-	(*StatusRequest)(nil),             // 73: distrifs.StatusRequest
-	(*StatusReply)(nil),               // 74: distrifs.StatusReply
-	(*RefusedNode)(nil),               // 75: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 76: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 77: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 78: distrifs.FsckRequest
-	(*FsckFinding)(nil),               // 79: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 80: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 81: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 82: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 83: distrifs.ChunkStatus
-	(*SessionStatus)(nil),             // 84: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 85: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 86: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 87: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 88: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 89: distrifs.ReclaimReply
-	(*Caller)(nil),                    // 90: distrifs.Caller
-	(*Attr)(nil),                      // 91: distrifs.Attr
-	(*ChunkLocation)(nil),             // 92: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 93: distrifs.Replica
+	(*LevelRange)(nil),                // 7: distrifs.LevelRange
+	(*LogPosition)(nil),               // 8: distrifs.LogPosition
+	(*OpenCount)(nil),                 // 9: distrifs.OpenCount
+	(*KeepAlive)(nil),                 // 10: distrifs.KeepAlive
+	(*SessionEvent)(nil),              // 11: distrifs.SessionEvent
+	(*Welcome)(nil),                   // 12: distrifs.Welcome
+	(*Alive)(nil),                     // 13: distrifs.Alive
+	(*Expired)(nil),                   // 14: distrifs.Expired
+	(*LockTurn)(nil),                  // 15: distrifs.LockTurn
+	(*Grants)(nil),                    // 16: distrifs.Grants
+	(*Recall)(nil),                    // 17: distrifs.Recall
+	(*Returned)(nil),                  // 18: distrifs.Returned
+	(*AcquireRequest)(nil),            // 19: distrifs.AcquireRequest
+	(*AcquireReply)(nil),              // 20: distrifs.AcquireReply
+	(*ReserveRequest)(nil),            // 21: distrifs.ReserveRequest
+	(*ReserveReply)(nil),              // 22: distrifs.ReserveReply
+	(*ChangesBehind)(nil),             // 23: distrifs.ChangesBehind
+	(*ChangeBehind)(nil),              // 24: distrifs.ChangeBehind
+	(*DurableBehind)(nil),             // 25: distrifs.DurableBehind
+	(*LookupRequest)(nil),             // 26: distrifs.LookupRequest
+	(*GetAttrRequest)(nil),            // 27: distrifs.GetAttrRequest
+	(*AttrReply)(nil),                 // 28: distrifs.AttrReply
+	(*SetAttrRequest)(nil),            // 29: distrifs.SetAttrRequest
+	(*TimeChange)(nil),                // 30: distrifs.TimeChange
+	(*ReadDirRequest)(nil),            // 31: distrifs.ReadDirRequest
+	(*ReadDirReply)(nil),              // 32: distrifs.ReadDirReply
+	(*Entries)(nil),                   // 33: distrifs.Entries
+	(*Chain)(nil),                     // 34: distrifs.Chain
+	(*ReadLinkRequest)(nil),           // 35: distrifs.ReadLinkRequest
+	(*ReadLinkReply)(nil),             // 36: distrifs.ReadLinkReply
+	(*CreateRequest)(nil),             // 37: distrifs.CreateRequest
+	(*CreateUnnamedRequest)(nil),      // 38: distrifs.CreateUnnamedRequest
+	(*CreateReply)(nil),               // 39: distrifs.CreateReply
+	(*MkdirRequest)(nil),              // 40: distrifs.MkdirRequest
+	(*MknodRequest)(nil),              // 41: distrifs.MknodRequest
+	(*SymlinkRequest)(nil),            // 42: distrifs.SymlinkRequest
+	(*LinkRequest)(nil),               // 43: distrifs.LinkRequest
+	(*UnlinkRequest)(nil),             // 44: distrifs.UnlinkRequest
+	(*UnlinkReply)(nil),               // 45: distrifs.UnlinkReply
+	(*RenameRequest)(nil),             // 46: distrifs.RenameRequest
+	(*RenameReply)(nil),               // 47: distrifs.RenameReply
+	(*GetXattrRequest)(nil),           // 48: distrifs.GetXattrRequest
+	(*GetXattrReply)(nil),             // 49: distrifs.GetXattrReply
+	(*ListXattrReply)(nil),            // 50: distrifs.ListXattrReply
+	(*SetXattrRequest)(nil),           // 51: distrifs.SetXattrRequest
+	(*RemoveXattrRequest)(nil),        // 52: distrifs.RemoveXattrRequest
+	(*StatFSRequest)(nil),             // 53: distrifs.StatFSRequest
+	(*StatFSReply)(nil),               // 54: distrifs.StatFSReply
+	(*OpenRequest)(nil),               // 55: distrifs.OpenRequest
+	(*OpenReply)(nil),                 // 56: distrifs.OpenReply
+	(*ReleaseRequest)(nil),            // 57: distrifs.ReleaseRequest
+	(*Access)(nil),                    // 58: distrifs.Access
+	(*ReleaseReply)(nil),              // 59: distrifs.ReleaseReply
+	(*Lock)(nil),                      // 60: distrifs.Lock
+	(*SetLockRequest)(nil),            // 61: distrifs.SetLockRequest
+	(*SetLockReply)(nil),              // 62: distrifs.SetLockReply
+	(*HandLocksRequest)(nil),          // 63: distrifs.HandLocksRequest
+	(*HandLocksReply)(nil),            // 64: distrifs.HandLocksReply
+	(*TestLockRequest)(nil),           // 65: distrifs.TestLockRequest
+	(*TestLockReply)(nil),             // 66: distrifs.TestLockReply
+	(*GetChunkLocationRequest)(nil),   // 67: distrifs.GetChunkLocationRequest
+	(*ChunkLocations)(nil),            // 68: distrifs.ChunkLocations
+	(*AssignChunkRequest)(nil),        // 69: distrifs.AssignChunkRequest
+	(*CommitRequest)(nil),             // 70: distrifs.CommitRequest
+	(*FallocateRequest)(nil),          // 71: distrifs.FallocateRequest
+	(*ReportChainFailureRequest)(nil), // 72: distrifs.ReportChainFailureRequest
+	(*ReportCorruptRequest)(nil),      // 73: distrifs.ReportCorruptRequest
+	(*ReportCorruptReply)(nil),        // 74: distrifs.ReportCorruptReply
+	(*StatusRequest)(nil),             // 75: distrifs.StatusRequest
+	(*StatusReply)(nil),               // 76: distrifs.StatusReply
+	(*RefusedNode)(nil),               // 77: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 78: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 79: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 80: distrifs.FsckRequest
+	(*FsckFinding)(nil),               // 81: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 82: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 83: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 84: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 85: distrifs.ChunkStatus
+	(*SessionStatus)(nil),             // 86: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 87: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 88: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 89: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 90: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 91: distrifs.ReclaimReply
+	(*Caller)(nil),                    // 92: distrifs.Caller
+	(*Attr)(nil),                      // 93: distrifs.Attr
+	(*ChunkLocation)(nil),             // 94: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 95: distrifs.Replica
 }
 var file_master_proto_depIdxs = []int32{
 	6,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
-	8,   // 1: distrifs.SessionRequest.keep_alive:type_name -> distrifs.KeepAlive
-	16,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
-	7,   // 3: distrifs.Hello.open:type_name -> distrifs.OpenCount
-	58,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
-	10,  // 5: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
-	11,  // 6: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
-	12,  // 7: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
-	13,  // 8: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
-	15,  // 9: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
-	0,   // 10: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
-	0,   // 11: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	90,  // 12: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
-	0,   // 13: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	91,  // 14: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
-	14,  // 15: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	90,  // 16: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	92,  // 17: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
-	14,  // 18: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
-	22,  // 19: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
-	4,   // 20: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
-	28,  // 21: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
-	28,  // 22: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	90,  // 23: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	90,  // 24: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	91,  // 25: distrifs.AttrReply.attr:type_name -> distrifs.Attr
-	14,  // 26: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	92,  // 27: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	90,  // 28: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	28,  // 29: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	28,  // 30: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	90,  // 31: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	31,  // 32: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	14,  // 33: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	32,  // 34: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	30,  // 35: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	93,  // 36: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	90,  // 37: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	14,  // 38: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	90,  // 39: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	90,  // 40: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	91,  // 41: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	92,  // 42: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	14,  // 43: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	90,  // 44: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	90,  // 45: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	90,  // 46: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	90,  // 47: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	90,  // 48: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	90,  // 49: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	90,  // 50: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	90,  // 51: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	90,  // 52: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	90,  // 53: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	90,  // 54: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	91,  // 55: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	92,  // 56: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	14,  // 57: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	90,  // 58: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	7,   // 59: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	56,  // 60: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	1,   // 61: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	90,  // 62: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	58,  // 63: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	91,  // 64: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	90,  // 65: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	58,  // 66: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	90,  // 67: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	58,  // 68: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	58,  // 69: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	90,  // 70: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	92,  // 71: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	14,  // 72: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	90,  // 73: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	90,  // 74: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	28,  // 75: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	90,  // 76: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	90,  // 77: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	90,  // 78: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	77,  // 79: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	83,  // 80: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	84,  // 81: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	76,  // 82: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	75,  // 83: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	85,  // 84: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	2,   // 85: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	80,  // 86: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	3,   // 87: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	90,  // 88: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	91,  // 89: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	91,  // 90: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	14,  // 91: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	90,  // 92: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	5,   // 93: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	24,  // 94: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	25,  // 95: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	27,  // 96: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	29,  // 97: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	33,  // 98: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	35,  // 99: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	36,  // 100: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	38,  // 101: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	39,  // 102: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	40,  // 103: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	41,  // 104: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	42,  // 105: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	42,  // 106: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	44,  // 107: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	46,  // 108: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	25,  // 109: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	49,  // 110: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	50,  // 111: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	51,  // 112: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	53,  // 113: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	55,  // 114: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	59,  // 115: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	63,  // 116: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	61,  // 117: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	17,  // 118: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	88,  // 119: distrifs.Master.Reclaim:input_type -> distrifs.ReclaimRequest
-	19,  // 120: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	21,  // 121: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	65,  // 122: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	67,  // 123: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	68,  // 124: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	69,  // 125: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	70,  // 126: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	71,  // 127: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	73,  // 128: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	81,  // 129: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	78,  // 130: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	86,  // 131: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	9,   // 132: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	26,  // 133: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	26,  // 134: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	26,  // 135: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	30,  // 136: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	34,  // 137: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	37,  // 138: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	37,  // 139: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	26,  // 140: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	26,  // 141: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	26,  // 142: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	26,  // 143: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	43,  // 144: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	43,  // 145: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	45,  // 146: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	47,  // 147: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	48,  // 148: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	26,  // 149: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	26,  // 150: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	52,  // 151: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	54,  // 152: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	57,  // 153: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	60,  // 154: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	64,  // 155: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	62,  // 156: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	18,  // 157: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	89,  // 158: distrifs.Master.Reclaim:output_type -> distrifs.ReclaimReply
-	20,  // 159: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	23,  // 160: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	66,  // 161: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	66,  // 162: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	26,  // 163: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	26,  // 164: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	92,  // 165: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	72,  // 166: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	74,  // 167: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	82,  // 168: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	79,  // 169: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	87,  // 170: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	132, // [132:171] is the sub-list for method output_type
-	93,  // [93:132] is the sub-list for method input_type
-	93,  // [93:93] is the sub-list for extension type_name
-	93,  // [93:93] is the sub-list for extension extendee
-	0,   // [0:93] is the sub-list for field type_name
+	10,  // 1: distrifs.SessionRequest.keep_alive:type_name -> distrifs.KeepAlive
+	18,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
+	9,   // 3: distrifs.Hello.open:type_name -> distrifs.OpenCount
+	60,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
+	7,   // 5: distrifs.Hello.levels:type_name -> distrifs.LevelRange
+	12,  // 6: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
+	13,  // 7: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
+	14,  // 8: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
+	15,  // 9: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
+	17,  // 10: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
+	8,   // 11: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
+	0,   // 12: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
+	0,   // 13: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
+	92,  // 14: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	0,   // 15: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
+	93,  // 16: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	16,  // 17: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
+	92,  // 18: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	94,  // 19: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	16,  // 20: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
+	24,  // 21: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
+	4,   // 22: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
+	30,  // 23: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
+	30,  // 24: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
+	92,  // 25: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	92,  // 26: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	93,  // 27: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	16,  // 28: distrifs.AttrReply.grants:type_name -> distrifs.Grants
+	94,  // 29: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	92,  // 30: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	30,  // 31: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	30,  // 32: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	92,  // 33: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	33,  // 34: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	16,  // 35: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	34,  // 36: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	32,  // 37: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	95,  // 38: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	92,  // 39: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	16,  // 40: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	92,  // 41: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	92,  // 42: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	93,  // 43: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	94,  // 44: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	16,  // 45: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	92,  // 46: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	92,  // 47: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	92,  // 48: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	92,  // 49: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	92,  // 50: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	92,  // 51: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	92,  // 52: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	92,  // 53: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	92,  // 54: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	92,  // 55: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	92,  // 56: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	93,  // 57: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	94,  // 58: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	16,  // 59: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	92,  // 60: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	9,   // 61: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	58,  // 62: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	1,   // 63: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	92,  // 64: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	60,  // 65: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	93,  // 66: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	92,  // 67: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	60,  // 68: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	92,  // 69: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	60,  // 70: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	60,  // 71: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	92,  // 72: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	94,  // 73: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	16,  // 74: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	92,  // 75: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	92,  // 76: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	30,  // 77: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	92,  // 78: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	92,  // 79: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	92,  // 80: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	79,  // 81: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	85,  // 82: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	86,  // 83: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	78,  // 84: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	77,  // 85: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	7,   // 86: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	87,  // 87: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	7,   // 88: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	2,   // 89: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	82,  // 90: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	3,   // 91: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	7,   // 92: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	92,  // 93: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	93,  // 94: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	93,  // 95: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	16,  // 96: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	92,  // 97: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	5,   // 98: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	26,  // 99: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	27,  // 100: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	29,  // 101: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	31,  // 102: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	35,  // 103: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	37,  // 104: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	38,  // 105: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	40,  // 106: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	41,  // 107: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	42,  // 108: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	43,  // 109: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	44,  // 110: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	44,  // 111: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	46,  // 112: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	48,  // 113: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	27,  // 114: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	51,  // 115: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	52,  // 116: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	53,  // 117: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	55,  // 118: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	57,  // 119: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	61,  // 120: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	65,  // 121: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	63,  // 122: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	19,  // 123: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	90,  // 124: distrifs.Master.Reclaim:input_type -> distrifs.ReclaimRequest
+	21,  // 125: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	23,  // 126: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	67,  // 127: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	69,  // 128: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	70,  // 129: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	71,  // 130: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	72,  // 131: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	73,  // 132: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	75,  // 133: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	83,  // 134: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	80,  // 135: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	88,  // 136: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	11,  // 137: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	28,  // 138: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	28,  // 139: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	28,  // 140: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	32,  // 141: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	36,  // 142: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	39,  // 143: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	39,  // 144: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	28,  // 145: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	28,  // 146: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	28,  // 147: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	28,  // 148: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	45,  // 149: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	45,  // 150: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	47,  // 151: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	49,  // 152: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	50,  // 153: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	28,  // 154: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	28,  // 155: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	54,  // 156: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	56,  // 157: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	59,  // 158: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	62,  // 159: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	66,  // 160: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	64,  // 161: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	20,  // 162: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	91,  // 163: distrifs.Master.Reclaim:output_type -> distrifs.ReclaimReply
+	22,  // 164: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	25,  // 165: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	68,  // 166: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	68,  // 167: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	28,  // 168: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	28,  // 169: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	94,  // 170: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	74,  // 171: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	76,  // 172: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	84,  // 173: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	81,  // 174: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	89,  // 175: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	137, // [137:176] is the sub-list for method output_type
+	98,  // [98:137] is the sub-list for method input_type
+	98,  // [98:98] is the sub-list for extension type_name
+	98,  // [98:98] is the sub-list for extension extendee
+	0,   // [0:98] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -8000,21 +8228,22 @@ func file_master_proto_init() {
 		(*SessionRequest_KeepAlive)(nil),
 		(*SessionRequest_Returned)(nil),
 	}
-	file_master_proto_msgTypes[4].OneofWrappers = []any{
+	file_master_proto_msgTypes[6].OneofWrappers = []any{
 		(*SessionEvent_Welcome)(nil),
 		(*SessionEvent_Alive)(nil),
 		(*SessionEvent_Expired)(nil),
 		(*SessionEvent_LockTurn)(nil),
 		(*SessionEvent_Recall)(nil),
+		(*SessionEvent_Position)(nil),
 	}
-	file_master_proto_msgTypes[22].OneofWrappers = []any{}
+	file_master_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   85,
+			NumMessages:   87,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -34,6 +34,10 @@ type RegisterDataNodeRequest struct {
 	Chunks        uint64                 `protobuf:"varint,7,opt,name=chunks,proto3" json:"chunks,omitempty"` // it holds so many
 	Disks         []*DiskStatus          `protobuf:"bytes,8,rep,name=disks,proto3" json:"disks,omitempty"`
 	Instance      string                 `protobuf:"bytes,9,opt,name=instance,proto3" json:"instance,omitempty"` // random UUID of the data folders: tells a repeated registration from a second new node
+	Levels        *LevelRange            `protobuf:"bytes,10,opt,name=levels,proto3" json:"levels,omitempty"`
+	Position      *LogPosition           `protobuf:"bytes,11,opt,name=position,proto3" json:"position,omitempty"`                                     // the newest that a master announced
+	NewestChunks  []uint64               `protobuf:"varint,12,rep,packed,name=newest_chunks,json=newestChunks,proto3" json:"newest_chunks,omitempty"` // a sample of the most recently issued ids that it holds
+	Reconcile     []uint64               `protobuf:"varint,13,rep,packed,name=reconcile,proto3" json:"reconcile,omitempty"`                           // a page of all the ids that it holds; see Reconciliation
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -131,19 +135,50 @@ func (x *RegisterDataNodeRequest) GetInstance() string {
 	return ""
 }
 
+func (x *RegisterDataNodeRequest) GetLevels() *LevelRange {
+	if x != nil {
+		return x.Levels
+	}
+	return nil
+}
+
+func (x *RegisterDataNodeRequest) GetPosition() *LogPosition {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+func (x *RegisterDataNodeRequest) GetNewestChunks() []uint64 {
+	if x != nil {
+		return x.NewestChunks
+	}
+	return nil
+}
+
+func (x *RegisterDataNodeRequest) GetReconcile() []uint64 {
+	if x != nil {
+		return x.Reconcile
+	}
+	return nil
+}
+
 type RegisterDataNodeReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Node          uint32                 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	HeartbeatMs   uint32                 `protobuf:"varint,4,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
-	DeadAfterMs   uint32                 `protobuf:"varint,5,opt,name=dead_after_ms,json=deadAfterMs,proto3" json:"dead_after_ms,omitempty"`
-	ReportMs      uint32                 `protobuf:"varint,6,opt,name=report_ms,json=reportMs,proto3" json:"report_ms,omitempty"`
-	ChunkSize     uint64                 `protobuf:"varint,7,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
-	Buckets       uint32                 `protobuf:"varint,8,opt,name=buckets,proto3" json:"buckets,omitempty"` // of block reports: bucket = chunk id modulo this
-	Newest        uint64                 `protobuf:"varint,9,opt,name=newest,proto3" json:"newest,omitempty"`   // not 0: not registered, for its folders are older than this incarnation: it doubts
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Cluster     string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Node        uint32                 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`
+	Epoch       uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	HeartbeatMs uint32                 `protobuf:"varint,4,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
+	DeadAfterMs uint32                 `protobuf:"varint,5,opt,name=dead_after_ms,json=deadAfterMs,proto3" json:"dead_after_ms,omitempty"`
+	ReportMs    uint32                 `protobuf:"varint,6,opt,name=report_ms,json=reportMs,proto3" json:"report_ms,omitempty"`
+	ChunkSize   uint64                 `protobuf:"varint,7,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
+	Buckets     uint32                 `protobuf:"varint,8,opt,name=buckets,proto3" json:"buckets,omitempty"` // of block reports: bucket = chunk id modulo this
+	Newest      uint64                 `protobuf:"varint,9,opt,name=newest,proto3" json:"newest,omitempty"`   // not 0: not registered, for its folders are older than this incarnation: it doubts
+	// all they hold, begins a later one, and registers again
+	FeatureLevel   uint32          `protobuf:"varint,10,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"` // of the cluster; 0 means 1
+	Reconciliation *Reconciliation `protobuf:"bytes,11,opt,name=reconciliation,proto3" json:"reconciliation,omitempty"`                  // present: not registered
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RegisterDataNodeReply) Reset() {
@@ -239,6 +274,75 @@ func (x *RegisterDataNodeReply) GetNewest() uint64 {
 	return 0
 }
 
+func (x *RegisterDataNodeReply) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
+
+func (x *RegisterDataNodeReply) GetReconciliation() *Reconciliation {
+	if x != nil {
+		return x.Reconciliation
+	}
+	return nil
+}
+
+// Reconciliation is required after an operator has accepted a stale master directory. The
+// chunkserver lists its replicas in further registration requests, quarantines those that the
+// replies name, stores the position and registers again.
+type Reconciliation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Quarantine    []uint64               `protobuf:"varint,1,rep,packed,name=quarantine,proto3" json:"quarantine,omitempty"`
+	Position      *LogPosition           `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reconciliation) Reset() {
+	*x = Reconciliation{}
+	mi := &file_node_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reconciliation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reconciliation) ProtoMessage() {}
+
+func (x *Reconciliation) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reconciliation.ProtoReflect.Descriptor instead.
+func (*Reconciliation) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Reconciliation) GetQuarantine() []uint64 {
+	if x != nil {
+		return x.Quarantine
+	}
+	return nil
+}
+
+func (x *Reconciliation) GetPosition() *LogPosition {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
 type HeartbeatRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -256,7 +360,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_node_proto_msgTypes[2]
+	mi := &file_node_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -268,7 +372,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[2]
+	mi := &file_node_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -281,7 +385,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{2}
+	return file_node_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *HeartbeatRequest) GetNode() uint32 {
@@ -365,7 +469,7 @@ type ReplicaState struct {
 
 func (x *ReplicaState) Reset() {
 	*x = ReplicaState{}
-	mi := &file_node_proto_msgTypes[3]
+	mi := &file_node_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -377,7 +481,7 @@ func (x *ReplicaState) String() string {
 func (*ReplicaState) ProtoMessage() {}
 
 func (x *ReplicaState) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[3]
+	mi := &file_node_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -390,7 +494,7 @@ func (x *ReplicaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaState.ProtoReflect.Descriptor instead.
 func (*ReplicaState) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{3}
+	return file_node_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ReplicaState) GetChunk() uint64 {
@@ -469,6 +573,7 @@ type NodeCommand struct {
 	//	*NodeCommand_Register
 	//	*NodeCommand_Mend
 	//	*NodeCommand_DeleteFreed
+	//	*NodeCommand_Position
 	Command       isNodeCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -476,7 +581,7 @@ type NodeCommand struct {
 
 func (x *NodeCommand) Reset() {
 	*x = NodeCommand{}
-	mi := &file_node_proto_msgTypes[4]
+	mi := &file_node_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -488,7 +593,7 @@ func (x *NodeCommand) String() string {
 func (*NodeCommand) ProtoMessage() {}
 
 func (x *NodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[4]
+	mi := &file_node_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -501,7 +606,7 @@ func (x *NodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCommand.ProtoReflect.Descriptor instead.
 func (*NodeCommand) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{4}
+	return file_node_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *NodeCommand) GetId() uint64 {
@@ -588,6 +693,15 @@ func (x *NodeCommand) GetDeleteFreed() *DeleteFreed {
 	return nil
 }
 
+func (x *NodeCommand) GetPosition() *LogPosition {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_Position); ok {
+			return x.Position
+		}
+	}
+	return nil
+}
+
 type isNodeCommand_Command interface {
 	isNodeCommand_Command()
 }
@@ -620,6 +734,10 @@ type NodeCommand_DeleteFreed struct {
 	DeleteFreed *DeleteFreed `protobuf:"bytes,9,opt,name=delete_freed,json=deleteFreed,proto3,oneof"`
 }
 
+type NodeCommand_Position struct {
+	Position *LogPosition `protobuf:"bytes,10,opt,name=position,proto3,oneof"` // not answered; only if the registration stated levels
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -633,6 +751,8 @@ func (*NodeCommand_Register) isNodeCommand_Command() {}
 func (*NodeCommand_Mend) isNodeCommand_Command() {}
 
 func (*NodeCommand_DeleteFreed) isNodeCommand_Command() {}
+
+func (*NodeCommand_Position) isNodeCommand_Command() {}
 
 // SetVersion fences the replica: from now on requests of other versions are refused.
 type SetVersion struct {
@@ -649,7 +769,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[5]
+	mi := &file_node_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -661,7 +781,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[5]
+	mi := &file_node_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -674,7 +794,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{5}
+	return file_node_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -738,7 +858,7 @@ type CopyChunk struct {
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[6]
+	mi := &file_node_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -750,7 +870,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[6]
+	mi := &file_node_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -763,7 +883,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{6}
+	return file_node_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -828,7 +948,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +960,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +973,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{7}
+	return file_node_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -889,7 +1009,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +1021,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +1034,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{8}
+	return file_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -953,7 +1073,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -965,7 +1085,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -978,7 +1098,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{9}
+	return file_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -1011,7 +1131,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1023,7 +1143,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1036,7 +1156,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{10}
+	return file_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -1054,7 +1174,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1066,7 +1186,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1079,7 +1199,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{11}
+	return file_node_proto_rawDescGZIP(), []int{12}
 }
 
 type CommandResult struct {
@@ -1093,7 +1213,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1105,7 +1225,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1118,7 +1238,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{12}
+	return file_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -1155,7 +1275,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1167,7 +1287,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1180,7 +1300,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{13}
+	return file_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -1228,7 +1348,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1240,7 +1360,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1253,7 +1373,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{14}
+	return file_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -1279,7 +1399,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1291,7 +1411,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1304,7 +1424,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{15}
+	return file_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -1324,7 +1444,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1336,7 +1456,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1349,7 +1469,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{7, 0}
+	return file_node_proto_rawDescGZIP(), []int{8, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -1371,7 +1491,7 @@ var File_node_proto protoreflect.FileDescriptor
 const file_node_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\x93\x02\n" +
+	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\xb7\x03\n" +
 	"\x17RegisterDataNodeRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12 \n" +
@@ -1381,7 +1501,12 @@ const file_node_proto_rawDesc = "" +
 	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06chunks\x18\a \x01(\x04R\x06chunks\x12*\n" +
 	"\x05disks\x18\b \x03(\v2\x14.distrifs.DiskStatusR\x05disks\x12\x1a\n" +
-	"\binstance\x18\t \x01(\tR\binstance\"\x90\x02\n" +
+	"\binstance\x18\t \x01(\tR\binstance\x12,\n" +
+	"\x06levels\x18\n" +
+	" \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x121\n" +
+	"\bposition\x18\v \x01(\v2\x15.distrifs.LogPositionR\bposition\x12#\n" +
+	"\rnewest_chunks\x18\f \x03(\x04R\fnewestChunks\x12\x1c\n" +
+	"\treconcile\x18\r \x03(\x04R\treconcile\"\xf7\x02\n" +
 	"\x15RegisterDataNodeReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x14\n" +
@@ -1392,7 +1517,15 @@ const file_node_proto_rawDesc = "" +
 	"\n" +
 	"chunk_size\x18\a \x01(\x04R\tchunkSize\x12\x18\n" +
 	"\abuckets\x18\b \x01(\rR\abuckets\x12\x16\n" +
-	"\x06newest\x18\t \x01(\x04R\x06newest\"\xbb\x02\n" +
+	"\x06newest\x18\t \x01(\x04R\x06newest\x12#\n" +
+	"\rfeature_level\x18\n" +
+	" \x01(\rR\ffeatureLevel\x12@\n" +
+	"\x0ereconciliation\x18\v \x01(\v2\x18.distrifs.ReconciliationR\x0ereconciliation\"c\n" +
+	"\x0eReconciliation\x12\x1e\n" +
+	"\n" +
+	"quarantine\x18\x01 \x03(\x04R\n" +
+	"quarantine\x121\n" +
+	"\bposition\x18\x02 \x01(\v2\x15.distrifs.LogPositionR\bposition\"\xbb\x02\n" +
 	"\x10HeartbeatRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -1412,7 +1545,7 @@ const file_node_proto_rawDesc = "" +
 	"\bcomplete\x18\x06 \x01(\bR\bcomplete\x12\x16\n" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
-	"\afailing\x18\t \x01(\bR\afailing\"\xac\x03\n" +
+	"\afailing\x18\t \x01(\bR\afailing\"\xe1\x03\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -1423,7 +1556,9 @@ const file_node_proto_rawDesc = "" +
 	"\vacknowledge\x18\x06 \x01(\v2\x15.distrifs.AcknowledgeH\x00R\vacknowledge\x125\n" +
 	"\bregister\x18\a \x01(\v2\x17.distrifs.RegisterAgainH\x00R\bregister\x12)\n" +
 	"\x04mend\x18\b \x01(\v2\x13.distrifs.MendChunkH\x00R\x04mend\x12:\n" +
-	"\fdelete_freed\x18\t \x01(\v2\x15.distrifs.DeleteFreedH\x00R\vdeleteFreedB\t\n" +
+	"\fdelete_freed\x18\t \x01(\v2\x15.distrifs.DeleteFreedH\x00R\vdeleteFreed\x123\n" +
+	"\bposition\x18\n" +
+	" \x01(\v2\x15.distrifs.LogPositionH\x00R\bpositionB\t\n" +
 	"\acommand\"\x9e\x01\n" +
 	"\n" +
 	"SetVersion\x12\x14\n" +
@@ -1492,59 +1627,67 @@ func file_node_proto_rawDescGZIP() []byte {
 	return file_node_proto_rawDescData
 }
 
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_node_proto_goTypes = []any{
 	(*RegisterDataNodeRequest)(nil), // 0: distrifs.RegisterDataNodeRequest
 	(*RegisterDataNodeReply)(nil),   // 1: distrifs.RegisterDataNodeReply
-	(*HeartbeatRequest)(nil),        // 2: distrifs.HeartbeatRequest
-	(*ReplicaState)(nil),            // 3: distrifs.ReplicaState
-	(*NodeCommand)(nil),             // 4: distrifs.NodeCommand
-	(*SetVersion)(nil),              // 5: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 6: distrifs.CopyChunk
-	(*MendChunk)(nil),               // 7: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 8: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 9: distrifs.DeleteFreed
-	(*Acknowledge)(nil),             // 10: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 11: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 12: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 13: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 14: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 15: distrifs.BlockReportReply
-	(*MendChunk_Holder)(nil),        // 16: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 17: distrifs.DiskStatus
-	(*Replica)(nil),                 // 18: distrifs.Replica
-	(*Failure)(nil),                 // 19: distrifs.Failure
+	(*Reconciliation)(nil),          // 2: distrifs.Reconciliation
+	(*HeartbeatRequest)(nil),        // 3: distrifs.HeartbeatRequest
+	(*ReplicaState)(nil),            // 4: distrifs.ReplicaState
+	(*NodeCommand)(nil),             // 5: distrifs.NodeCommand
+	(*SetVersion)(nil),              // 6: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 7: distrifs.CopyChunk
+	(*MendChunk)(nil),               // 8: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 9: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 10: distrifs.DeleteFreed
+	(*Acknowledge)(nil),             // 11: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 12: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 13: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 14: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 15: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 16: distrifs.BlockReportReply
+	(*MendChunk_Holder)(nil),        // 17: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 18: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 19: distrifs.LevelRange
+	(*LogPosition)(nil),             // 20: distrifs.LogPosition
+	(*Replica)(nil),                 // 21: distrifs.Replica
+	(*Failure)(nil),                 // 22: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	17, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	17, // 1: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
-	3,  // 2: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	12, // 3: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	5,  // 4: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	6,  // 5: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	8,  // 6: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	10, // 7: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	11, // 8: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	7,  // 9: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	9,  // 10: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	18, // 11: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	16, // 12: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	19, // 13: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	3,  // 14: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	14, // 15: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	3,  // 16: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	18, // 17: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	0,  // 18: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	2,  // 19: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	13, // 20: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	1,  // 21: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	4,  // 22: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	15, // 23: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	21, // [21:24] is the sub-list for method output_type
-	18, // [18:21] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	18, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	19, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	20, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	2,  // 3: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
+	20, // 4: distrifs.Reconciliation.position:type_name -> distrifs.LogPosition
+	18, // 5: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	4,  // 6: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
+	13, // 7: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	6,  // 8: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	7,  // 9: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	9,  // 10: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	11, // 11: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	12, // 12: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	8,  // 13: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	10, // 14: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	20, // 15: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	21, // 16: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	17, // 17: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	22, // 18: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	4,  // 19: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	15, // 20: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	4,  // 21: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	21, // 22: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	0,  // 23: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	3,  // 24: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	14, // 25: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	1,  // 26: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	5,  // 27: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	16, // 28: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	26, // [26:29] is the sub-list for method output_type
+	23, // [23:26] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -1554,7 +1697,7 @@ func file_node_proto_init() {
 	}
 	file_common_proto_init()
 	file_master_proto_init()
-	file_node_proto_msgTypes[4].OneofWrappers = []any{
+	file_node_proto_msgTypes[5].OneofWrappers = []any{
 		(*NodeCommand_SetVersion)(nil),
 		(*NodeCommand_Copy)(nil),
 		(*NodeCommand_Delete)(nil),
@@ -1562,6 +1705,7 @@ func file_node_proto_init() {
 		(*NodeCommand_Register)(nil),
 		(*NodeCommand_Mend)(nil),
 		(*NodeCommand_DeleteFreed)(nil),
+		(*NodeCommand_Position)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1569,7 +1713,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

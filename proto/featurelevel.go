@@ -1,0 +1,51 @@
+package proto
+
+import (
+	"fmt"
+
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// FeatureLevel selects the formats that a cluster may use. It is stored in the master's log and
+// only an operator raises it, so installing new software never prevents a rollback.
+type FeatureLevel uint32
+
+// The feature levels; docs/UPGRADING.md lists their formats.
+const (
+	FeatureLevel1 FeatureLevel = 1 + iota // the first release, which states no level
+	FeatureLevel2                         // log op codes above 27 and checkpoint format 7
+)
+
+// LevelRange is the range of feature levels that a program supports, both ends included.
+type LevelRange struct{ Min, Max FeatureLevel }
+
+// SupportedLevels returns the range of this software.
+func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel2} }
+
+// LevelRangeOf decodes a peer's range. A peer that states none supports level 1 only.
+func LevelRangeOf(wire *pb.LevelRange) LevelRange {
+	return LevelRange{
+		Min: max(FeatureLevel(wire.GetMin()), FeatureLevel1),
+		Max: max(FeatureLevel(wire.GetMax()), FeatureLevel1),
+	}
+}
+
+// Wire encodes the range.
+func (r LevelRange) Wire() *pb.LevelRange {
+	return &pb.LevelRange{Min: uint32(r.Min), Max: uint32(r.Max)}
+}
+
+// Contains reports whether level is in the range.
+func (r LevelRange) Contains(level FeatureLevel) bool { return r.Min <= level && level <= r.Max }
+
+// Overlaps reports whether the ranges have a level in common.
+func (r LevelRange) Overlaps(other LevelRange) bool {
+	return max(r.Min, other.Min) <= min(r.Max, other.Max)
+}
+
+func (r LevelRange) String() string {
+	if r.Min == r.Max {
+		return fmt.Sprintf("level %d", r.Min)
+	}
+	return fmt.Sprintf("levels %d to %d", r.Min, r.Max)
+}
