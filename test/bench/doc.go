@@ -12,8 +12,5 @@
 // lost is replaced, and what that costs readers. Flags of theirs: -stall.files, -recovery.gib,
 // -recovery.replicas, -recovery.disk, -recovery.rate.
 //
-// The table names, for orientation, what other filesystems reached on two cores in
-// the same arrangement (MooseFS 3, and the best of MooseFS 3 and 4, GlusterFS,
-// SeaweedFS and JuiceFS, the last with one copy). Machines differ: compare
-// ratios, and only of runs on one machine.
+// Figures depend on the machine. `make bench-peers` measures other filesystems in the same run.
 package bench
