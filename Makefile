@@ -9,7 +9,7 @@ PREFIX     ?= /usr/local
 SBIN       ?= /sbin
 BENCHFLAGS ?= -benchtime 1s
 
-.PHONY: build up down test fuzz chaos bench bench-peers lint proto install install-helpers clean
+.PHONY: build up down test test-kernels fuzz chaos bench bench-peers lint proto install install-helpers clean
 
 build:
 	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/...
@@ -25,6 +25,13 @@ down: build
 test:
 	test/deps test
 	GO=$(GO) test/run
+
+# Runs the kernel-dependent tests on Debian 12's Linux 6.1 in QEMU. KERNEL=FILE.deb boots another
+# kernel; TESTS="test/locks fusefs:TestKernel" selects other tests.
+test-kernels:
+	test/deps test
+	test/deps kernels
+	GO=$(GO) test/kernels/run $(TESTS)
 
 # Every fuzz target, for 30 s or as T=5m says; what failed is in its package's testdata/fuzz then.
 fuzz:
