@@ -17,9 +17,6 @@ import (
 // a mapping may have the old bytes read in again before the WRITE has come into effect. Such a page is
 // dropped before the WRITE is answered; if it was stored to, it is written back with the WRITE's bytes.
 
-// bypassFrom is the minor version of FUSE in Linux 6.16. From then on to drop a page waits until it is written back.
-const bypassFrom = 44
-
 // bypassSuits tells whether a file that is made with these flags is better written past the page cache. Not
 // one of mkstemp(3), which is there to be read back.
 func bypassSuits(flags uint32) bool {
@@ -125,7 +122,8 @@ func (s *fileSystem) endWrite(request uint64, w *writeSpan) {
 
 // maxDropping WRITEs may wait for pages. An asynchronous one has one of the kernel's places for requests in the
 // background. To read a page or write it back takes one, too: if they had all, they would wait for ever.
-const maxDropping = maxBackground * 3 / 4
+// Each also blocks a thread, and the kernel grants an unprivileged mount fewer slots than it asks for.
+const maxDropping = 96
 
 // dropPages has the kernel forget a range before a request is answered; beyond maxDropping, soon after.
 func (s *fileSystem) dropPages(request uint64, stale span) {

@@ -158,7 +158,7 @@ func TestKernelEndsManyAsynchronousWritesBesideAMapping(t *testing.T) {
 	noError(t, f.Truncate(pageSize))
 	countInMapping(t, f)
 	for range 50 {
-		writeAtOnce(t, f, 4*maxBackground)
+		writeAtOnce(t, f, 512)
 	}
 }
 

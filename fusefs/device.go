@@ -3,7 +3,6 @@ package fusefs
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"log/slog"
 	"os"
 	"runtime"
@@ -75,23 +74,20 @@ func newDevice(fd int, fs fuse.RawFileSystem, opts *fuse.MountOptions, came func
 	return d, nil
 }
 
-// greet answers the kernel's first request. It gives the version of the protocol that it speaks.
-func (d *device) greet() (major, minor uint32, err error) {
+// greet answers the kernel's INIT request and returns what the kernel offers.
+func (d *device) greet() (features, error) {
 	r := newReader(d)
 	d.waiter = r
-	if _, err = r.wait(false); err != nil {
-		return 0, 0, err
+	if _, err := r.wait(false); err != nil {
+		return features{}, err
 	}
 	d.waiter = nil
 	defer r.release()
-	m := r.request
-	if m.op() != opInit || len(m) < initEnd {
-		return 0, 0, fmt.Errorf("the kernel began with request %d of %d bytes", m.op(), len(m))
+	offered, err := parseInit(r.request)
+	if err == nil {
+		r.answer()
 	}
-	order := binary.NativeEndian
-	major, minor = order.Uint32(m[initMajor:]), order.Uint32(m[initMinor:])
-	r.answer()
-	return major, minor, nil
+	return offered, err
 }
 
 // serve answers requests until the mount is gone, and all its handlers have ended.

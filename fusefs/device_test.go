@@ -77,10 +77,10 @@ func mountDevice(t *testing.T, fs fuse.RawFileSystem, hear func(*device)) (dir s
 	d, err := newDevice(fd, fs, fuseOptions(&opts), func(uint64) {}, opts.Logger)
 	noError(t, err)
 	hear(d)
-	major, _, err := d.greet()
+	offered, err := d.greet()
 	noError(t, err)
-	if major != 7 {
-		t.Errorf("the kernel speaks version %d", major)
+	if !offered.has(fuse.CAP_ASYNC_READ) {
+		t.Errorf("the kernel offers %+v", offered)
 	}
 	served = make(chan struct{})
 	go func() { defer close(served); d.serve() }()

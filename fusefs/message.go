@@ -11,10 +11,6 @@ const (
 	headerNumber = 8
 	headerEnd    = 40
 
-	initMajor = headerEnd // fuse_init_in
-	initMinor = headerEnd + 4
-	initEnd   = headerEnd + 8
-
 	writeHead = 40             // fuse_write_in
 	readSize  = headerEnd + 16 // fuse_read_in, as of READDIRPLUS; and fuse_write_in
 	xattrSize = headerEnd      // fuse_getxattr_in

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"runtime/debug"
@@ -17,8 +18,14 @@ import (
 )
 
 const (
-	maxWrite      = client.PieceSize // bytes of a READ or WRITE at most
-	maxBackground = 128              // read-ahead and asynchronous requests that the kernel sends at once
+	maxWrite = client.PieceSize // bytes of a READ or WRITE at most
+
+	// maxBackground limits the read-ahead, write-back and asynchronous requests of all files
+	// together. Requests for an unreachable chunk keep their slots, so any limit that one program
+	// can reach would let it stall the whole mount.
+	maxBackground = math.MaxUint16
+	// congested is the number of such requests at which the kernel skips optional ones.
+	congested = 96
 
 	defaultReadAhead = 4 << 20
 )
@@ -90,13 +97,14 @@ func connect(fs *fileSystem, fd int, opts *Options) (*device, error) {
 	if err != nil {
 		return nil, err
 	}
-	major, minor, err := d.greet()
+	offered, err := d.greet()
 	if err != nil {
 		return nil, errors.Join(err, d.file.Close())
 	}
 	fs.arrivals.come(step) // that request
-	fs.expires = major > 7 || major == 7 && minor >= 38
-	fs.mayBypass = !opts.CacheNewFiles && (major > 7 || major == 7 && minor >= bypassFrom)
+	offered.logMissing(opts.Logger)
+	fs.expires = offered.has(fuse.CAP_HAS_EXPIRE_ONLY)
+	fs.mayBypass = !opts.CacheNewFiles && offered.bypassesNewFiles()
 	fs.waits, fs.takes = d.waits, d.takes
 	fs.attach(d)
 	return d, nil
@@ -143,6 +151,7 @@ func fuseOptions(opts *Options) *fuse.MountOptions {
 	return &fuse.MountOptions{
 		MaxWrite:             maxWrite,
 		MaxBackground:        maxBackground,
+		CongestionThreshold:  congested,
 		Name:                 opts.Subtype,
 		DisableSplice:        true, // answers are bytes in memory: a pipe would be a detour
 		EnableSymlinkCaching: true,

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"runtime"
+	"slices"
 	"time"
 	"unsafe"
 
@@ -126,12 +127,19 @@ func (r *reader) next() (waited bool, err error) {
 	if r.d.waiter == nil {
 		r.d.waiter = r
 	}
-	wait, alone := r.d.waiter == r, len(r.d.away) == 0
+	wait, away := r.d.waiter == r, len(r.d.away)
 	r.d.mu.Unlock()
 	if wait {
-		return r.wait(alone)
+		waited, err = r.wait(away == 0)
+	} else {
+		err = r.try(r.d.fd)
 	}
-	return false, r.try(r.d.fd)
+	if err == nil && away >= congested && len(r.parts[1]) < maxWrite/2 {
+		// Thousands of small writes may wait at once; each must not hold a full-size buffer.
+		r.parts[1] = slices.Clone(r.parts[1])
+		r.release()
+	}
+	return waited, err
 }
 
 // wait is next for the waiter.
