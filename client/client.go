@@ -20,6 +20,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/internal/again"
+	"github.com/distrifs/distrifs/internal/budget"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/pipeline/loan"
@@ -104,7 +105,7 @@ type Client struct {
 	chunkSize int64 // bytes
 	root      proto.InodeID
 
-	writeBudget *semaphore.Weighted // bytes of WriteBuffer
+	writeBudget *budget.Pool        // bytes of WriteBuffer
 	readBudget  *semaphore.Weighted // bytes of ReadBuffer
 	reports     chan struct{}       // one for each report of a corrupt replica under way
 	recalls     chan struct{}       // one for each recall that is carried out
@@ -223,7 +224,7 @@ func newClient(opts Options, conn *grpc.ClientConn) *Client {
 		shortcuts:   newShortcuts(&opts),
 		locks:       newHeldLocks(),
 		accesses:    &accesses{reporting: newToken(), pending: map[proto.InodeID]access{}},
-		writeBudget: semaphore.NewWeighted(opts.WriteBuffer),
+		writeBudget: budget.New(opts.WriteBuffer),
 		readBudget:  semaphore.NewWeighted(opts.ReadBuffer),
 		reports:     make(chan struct{}, maxReports),
 		recalls:     make(chan struct{}, maxCarriedOut),

@@ -434,7 +434,7 @@ func TestWriteBufferIsBounded(t *testing.T) {
 	mustWrite(t, f, data[n:], int64(n))
 	must(t, f.Close())
 	checkReplicas(t, cluster, c, data)
-	if !c.writeBudget.TryAcquire(5 << 20) {
+	if c.writeBudget.Used() != 0 {
 		t.Error("memory was not given back")
 	}
 }
@@ -448,7 +448,7 @@ func TestMemoryComesBackAfterFailures(t *testing.T) {
 	if err := f.Close(); err == nil {
 		t.Error("no error")
 	}
-	if !c.writeBudget.TryAcquire(DefaultWriteBuffer) {
+	if c.writeBudget.Used() != 0 {
 		t.Error("memory was not given back")
 	}
 }

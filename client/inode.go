@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/budget"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -56,7 +57,9 @@ type inode struct {
 	committing token // one commit, sync or truncation at a time
 	locking    token // one request for a lock at a time
 
-	holes atomic.Uint64 // places without bytes that reads met
+	holes    atomic.Uint64  // places without bytes that reads met
+	retrying atomic.Int64   // reads that are waiting to try the replicas again
+	buffered budget.Account // of c.writeBudget
 
 	mu        sync.Mutex
 	changed   signal // of streams and failures

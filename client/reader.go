@@ -22,6 +22,8 @@ const (
 	replicaTimeout = 3 * time.Second // a replica that does not answer so long is left for the next
 	maxReports     = 16              // reports of corrupt replicas under way
 	maxRereads     = 8               // of a read that others change the file under
+
+	retrySpacing = 2 * time.Millisecond // between the retried reads of one file, on average
 )
 
 // read fills p from off: io.EOF with what there is at the end of the file. A
@@ -256,13 +258,24 @@ func (i *inode) readFrame(ctx context.Context, p []byte, off int64) error {
 			c.workers.Go(func() { c.writeBack(i.id) })
 		}
 		c.locations.drop(i.id, index, loc)
-		if budget.pause() != nil {
+		if i.pauseRead(budget) != nil {
 			return budget.spent("read", subject, last)
 		}
 		if _, err := c.locateAfresh(budget.ctx, i.id, index); err != nil {
 			return readError(err, i.id, index, last)
 		}
 	}
+}
+
+// pauseRead waits before a read is retried. Each retry asks the master, so after a few the pause
+// grows with the number of the file's reads that wait: a deep queue must not flood the master.
+func (i *inode) pauseRead(p *patience) error {
+	others := i.retrying.Add(1) - 1
+	defer i.retrying.Add(-1)
+	if err := p.pause(); err != nil || p.delay < retryMax {
+		return err
+	}
+	return wait(p.ctx, min(time.Duration(others)*retrySpacing, i.c.opts.IOTimeout/4))
 }
 
 func readError(err error, ino proto.InodeID, index uint64, last error) error {

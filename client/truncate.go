@@ -62,7 +62,7 @@ func (i *inode) settleBefore(ctx context.Context, size int64) error {
 // cut drops what was not sent of the bytes behind end, an offset in the chunk.
 func (st *stream) cut(end int64) {
 	if r := st.gathering; r != nil && !r.cut(end) {
-		st.ino.c.free(r)
+		st.ino.free(r)
 		st.gathering = nil
 	}
 	kept := st.kept[:st.next]
@@ -70,7 +70,7 @@ func (st *stream) cut(end int64) {
 		if r.cut(end) {
 			kept = append(kept, r)
 		} else {
-			st.ino.c.free(r)
+			st.ino.free(r)
 		}
 	}
 	st.kept = kept

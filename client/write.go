@@ -198,13 +198,13 @@ func (i *inode) grow(r *run, end int64) bool {
 		return true
 	}
 	size, old := bufferSize(end-r.off), len(r.buf)
-	if !i.c.writeBudget.TryAcquire(int64(size)) {
+	if !i.c.writeBudget.TryAcquire(&i.buffered, int64(size)) {
 		return false
 	}
 	bigger := newRun(r.off, size)
 	copy(bigger.buf, r.buf[:r.n])
 	r.mem.Release()
-	i.c.writeBudget.Release(int64(old))
+	i.c.writeBudget.Release(&i.buffered, int64(old))
 	r.mem, r.buf = bigger.mem, bigger.buf
 	return true
 }
@@ -212,13 +212,13 @@ func (i *inode) grow(r *run, end int64) bool {
 // reserve waits for memory. What is gathering goes out first, for nobody else
 // would send it. i.mu is held, and let go while waiting.
 func (i *inode) reserve(ctx context.Context, size int) error {
-	if i.c.writeBudget.TryAcquire(int64(size)) {
+	if i.c.writeBudget.TryAcquire(&i.buffered, int64(size)) {
 		return nil
 	}
 	i.sealAll(false, nil)
 	i.mu.Unlock()
 	defer i.mu.Lock()
-	if i.c.writeBudget.Acquire(ctx, int64(size)) != nil {
+	if i.c.writeBudget.Acquire(ctx, &i.buffered, int64(size)) != nil {
 		return interrupted(ctx, "write")
 	}
 	return nil

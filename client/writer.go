@@ -275,7 +275,7 @@ func (st *stream) retire() {
 		if r.sync {
 			st.synced(r.seq)
 		}
-		i.c.free(r)
+		i.free(r)
 	}
 }
 
@@ -393,7 +393,7 @@ func (st *stream) giveUp(err error) {
 	st.dropAbandoned()
 	wanted := len(st.kept) > 0
 	for _, r := range st.kept {
-		i.c.free(r)
+		i.free(r)
 	}
 	st.kept, st.next, st.failure = nil, 0, nil
 	st.relax()
@@ -406,7 +406,7 @@ func (st *stream) giveUp(err error) {
 
 func (st *stream) dropAbandoned() {
 	for len(st.kept) > 0 && st.kept[0].seq <= st.abandoned {
-		st.ino.c.free(st.kept[0])
+		st.ino.free(st.kept[0])
 		st.kept = st.kept[1:]
 		st.next = max(st.next-1, 0)
 	}
@@ -454,14 +454,14 @@ func asWriteError(err error, subject string) error {
 }
 
 // free gives a run's memory back.
-func (c *Client) free(r *run) {
+func (i *inode) free(r *run) {
 	if r.mem == nil {
 		return
 	}
 	size := int64(len(r.buf))
 	r.mem.Release()
 	r.mem, r.buf = nil, nil
-	c.writeBudget.Release(size)
+	i.c.writeBudget.Release(&i.buffered, size)
 }
 
 // brokenChain is a chain that could not be written to or synced.
