@@ -5,6 +5,7 @@
 //
 //   - FS: directories and names. File: the bytes of one open file.
 //   - OS: the machine's filesystem.
+//   - pinned: OS, with names resolved from one open directory whatever is mounted over it (Pin).
 //   - Mem: a filesystem in memory, with crashes and faults.
 //   - durable: what a crash cannot take away. The bytes and the size of a file
 //     are durable after File.Sync; a name (made, removed or renamed) is durable

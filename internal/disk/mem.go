@@ -21,6 +21,7 @@ type Mem struct {
 	root     *node
 	pending  []*nameOp // changes of names that are not durable, oldest first
 	capacity uint64    // bytes; 0: no limit
+	failures int       // of write-back in the background; SyncAll reports them once per open file
 	faults   []*Fault
 	hook     func(Op, string) error
 	calls    map[Op]int
@@ -95,7 +96,7 @@ func (m *Mem) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	if flag&os.O_TRUNC != 0 {
 		n.truncate(0)
 	}
-	return &memFile{mem: m, node: n, name: name, writable: flag&os.O_RDWR != 0, failures: n.told}, nil
+	return &memFile{mem: m, node: n, name: name, writable: flag&os.O_RDWR != 0, failures: n.told, fsFailures: m.failures}, nil
 }
 
 func (m *Mem) Mkdir(name string, perm fs.FileMode) error {

@@ -16,6 +16,8 @@ type memFile struct {
 	writable bool
 	closed   bool // mem.mu protects it
 	failures int  // of node, as far as this file was told; mem.mu protects it
+
+	fsFailures int // the same of mem
 }
 
 func (f *memFile) Name() string { return f.name }
@@ -83,6 +85,17 @@ func (n *node) failSync() {
 	n.failures++
 }
 
+// FailWriteBack fails the kernel's background write-back of a file. As on Linux, the error is
+// reported once to each descriptor by Sync, and independently once to each by SyncAll.
+func (m *Mem) FailWriteBack(name string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if n, err := m.find(name); err == nil && len(n.unsynced) > 0 {
+		n.failSync()
+		m.failures++
+	}
+}
+
 // Evict has what a failed Sync left behind leave the page cache, as the kernel may at any
 // time: from then on files read as on the disk there, and the failure is forgotten.
 func (m *Mem) Evict() {
@@ -120,6 +133,10 @@ func (f *memFile) SyncAll() error {
 	})
 	if err == nil {
 		f.mem.syncNames()
+	}
+	if err == nil && f.fsFailures < f.mem.failures {
+		f.fsFailures = f.mem.failures
+		return pathError("syncfs", f.name, syscall.EIO)
 	}
 	return err
 }

@@ -32,7 +32,7 @@ func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 func openFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	var fd int
 	err := retry(func() (err error) {
-		fd, err = openat(name, flag|unix.O_CLOEXEC|unix.O_LARGEFILE, uint32(perm.Perm()))
+		fd, err = openat(unix.AT_FDCWD, name, flag, perm)
 		return err
 	})
 	if err != nil {
@@ -47,22 +47,26 @@ func (osFS) ReadDir(name string) ([]fs.DirEntry, error)   { return os.ReadDir(na
 func (osFS) Stat(name string) (fs.FileInfo, error)        { return os.Stat(name) }
 
 func (osFS) Remove(name string) error {
-	if unlinkat(name) == nil {
+	if unlinkat(unix.AT_FDCWD, name) == nil {
 		return nil
 	}
 	return os.Remove(name) // a directory, or it says what is wrong
 }
 
 func (osFS) Rename(from, to string) error {
-	if err := retry(func() error { return renameat(from, to) }); err != nil {
+	if err := retry(func() error { return renameat(unix.AT_FDCWD, from, to) }); err != nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
 	}
 	return nil
 }
 
-// SyncDir is fsync: fdatasync may leave names out.
-func (osFS) SyncDir(dir string) error {
-	f, err := openFile(dir, os.O_RDONLY, 0)
+type openFunc func(name string, flag int, perm fs.FileMode) (*os.File, error)
+
+func (osFS) SyncDir(dir string) error { return syncDir(openFile, dir) }
+
+// syncDir is fsync: fdatasync may leave names out.
+func syncDir(open openFunc, dir string) error {
+	f, err := open(dir, os.O_RDONLY, 0)
 	if err != nil {
 		return err
 	}
@@ -77,8 +81,10 @@ func (osFS) Usage(dir string) (total, free uint64, err error) {
 	return st.Blocks * uint64(st.Bsize), st.Bavail * uint64(st.Bsize), nil
 }
 
-func (osFS) Lock(name string) (io.Closer, error) {
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o644)
+func (osFS) Lock(name string) (io.Closer, error) { return lock(openFile, name) }
+
+func lock(open openFunc, name string) (io.Closer, error) {
+	f, err := open(name, os.O_RDWR|os.O_CREATE, PrivateFile)
 	if err != nil {
 		return nil, err
 	}
@@ -98,10 +104,12 @@ func lockFile(f *os.File) error {
 	if err != nil {
 		return err
 	}
-	if err := f.Truncate(0); err != nil {
-		return err
+	if err = f.Truncate(0); err == nil {
+		_, err = f.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
 	}
-	_, err = f.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
+	if IsFull(err) {
+		return nil // the pid only improves an error message
+	}
 	return err
 }
 
@@ -171,16 +179,18 @@ func (f osFile) SyncAll() error {
 	return f.control("syncfs", syncfs)
 }
 
-// syncfsTells: before Linux 5.8 syncfs returned nil whatever became of the bytes.
 var syncfsTells = sync.OnceValue(func() bool {
 	var name unix.Utsname
-	var major, minor int
-	if unix.Uname(&name) != nil {
-		return false
-	}
-	n, _ := fmt.Sscanf(unix.ByteSliceToString(name.Release[:]), "%d.%d", &major, &minor)
-	return n == 2 && (major > 5 || major == 5 && minor >= 8)
+	return unix.Uname(&name) == nil && syncfsReportsErrors(unix.ByteSliceToString(name.Release[:]))
 })
+
+// syncfsReportsErrors judges a kernel release. Linux reports failed write-back of data from 5.8,
+// but ignores a failure of the filesystem's own sync, such as its journal commit, before 5.17.
+func syncfsReportsErrors(release string) bool {
+	var major, minor int
+	n, _ := fmt.Sscanf(release, "%d.%d", &major, &minor)
+	return n == 2 && (major > 5 || major == 5 && minor >= 17)
+}
 
 func (f osFile) Size() (int64, error) {
 	info, err := f.Stat()

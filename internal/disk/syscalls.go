@@ -2,6 +2,7 @@ package disk
 
 import (
 	"io"
+	"io/fs"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -72,17 +73,15 @@ func runtimeEnterSyscallBlock()
 //go:linkname runtimeExitSyscall runtime.exitsyscall
 func runtimeExitSyscall()
 
-const here = ^uintptr(-unix.AT_FDCWD - 1) // AT_FDCWD: paths begin in the working directory
-
-func openat(name string, flag int, perm uint32) (fd int, err error) {
+func openat(dir int, name string, flag int, perm fs.FileMode) (fd int, err error) {
 	path, err := unix.BytePtrFromString(name)
 	if err != nil {
 		return 0, err
 	}
-	return call(&opens, unix.SYS_OPENAT, here, uintptr(unsafe.Pointer(path)), uintptr(flag), uintptr(perm), 0, 0)
+	return call(&opens, unix.SYS_OPENAT, uintptr(dir), uintptr(unsafe.Pointer(path)), uintptr(flag|unix.O_CLOEXEC|unix.O_LARGEFILE), uintptr(perm.Perm()), 0, 0)
 }
 
-func renameat(from, to string) error {
+func renameat(dir int, from, to string) error {
 	old, err := unix.BytePtrFromString(from)
 	if err != nil {
 		return err
@@ -91,16 +90,16 @@ func renameat(from, to string) error {
 	if err != nil {
 		return err
 	}
-	_, err = call(&renames, unix.SYS_RENAMEAT2, here, uintptr(unsafe.Pointer(old)), here, uintptr(unsafe.Pointer(path)), 0, 0)
+	_, err = call(&renames, unix.SYS_RENAMEAT2, uintptr(dir), uintptr(unsafe.Pointer(old)), uintptr(dir), uintptr(unsafe.Pointer(path)), 0, 0)
 	return err
 }
 
-func unlinkat(name string) error {
+func unlinkat(dir int, name string) error {
 	path, err := unix.BytePtrFromString(name)
 	if err != nil {
 		return err
 	}
-	_, err = call(&removals, unix.SYS_UNLINKAT, here, uintptr(unsafe.Pointer(path)), 0, 0, 0, 0)
+	_, err = call(&removals, unix.SYS_UNLINKAT, uintptr(dir), uintptr(unsafe.Pointer(path)), 0, 0, 0, 0)
 	return err
 }
 
