@@ -79,7 +79,9 @@ func (l *leases) xattrNames(cred Cred, ino proto.InodeID) (names []string, known
 	if h == nil || !h.knowsXattrs() {
 		return nil, false
 	}
-	hidden := func(name string) bool { return cred.UID != 0 && strings.HasPrefix(name, "trusted.") }
+	hidden := func(name string) bool {
+		return cred.UID != 0 && cred.Privileges&proto.PrivilegeAccess == 0 && strings.HasPrefix(name, "trusted.")
+	}
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(h.xattrs)), hidden), true
 }
 

@@ -48,7 +48,7 @@ func (s *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fu
 		cred = privileged // ftruncate: the descriptor is open for writing, whatever the mode says now
 	}
 	if in.Valid&^(fuse.FATTR_FH|fuse.FATTR_LOCKOWNER) == 0 {
-		return s.chownNothing(ctx, ino, out)
+		return s.chownNothing(ctx, &in.Caller, ino, out)
 	}
 	attr, err := s.backend.SetAttr(ctx, cred, ino, set)
 	s.changes.Add(1)
@@ -59,12 +59,12 @@ func (s *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fu
 	return fuse.OK
 }
 
-// chownNothing is chown with neither owner nor group, the only call that sets nothing.
-// It takes the set-id bits of a file all the same, whoever calls.
-func (s *fileSystem) chownNothing(ctx *call, ino proto.InodeID, out *fuse.AttrOut) fuse.Status {
+// chownNothing handles a request that sets nothing: chown with neither owner nor group, or the
+// kernel's preparation for a write to a file with privileges. Both clear the set-id bits.
+func (s *fileSystem) chownNothing(ctx *call, caller *fuse.Caller, ino proto.InodeID, out *fuse.AttrOut) fuse.Status {
 	attr, err := s.backend.GetAttr(ctx, ino)
 	if err == nil && attr.Mode&unix.S_IFMT == unix.S_IFREG {
-		attr, err = s.backend.SetAttr(ctx, privileged, ino, client.SetAttr{DropSetIDs: true})
+		attr, err = s.clearSetIDs(ctx, caller, &attr)
 	}
 	s.changes.Add(1)
 	if err != nil {
@@ -115,6 +115,7 @@ func (s *fileSystem) Statx(cancel <-chan struct{}, in *fuse.StatxIn, out *fuse.S
 		return status(err)
 	}
 	out.SetTimeout(s.backend.AttrTTL(&attr))
+	s.owners.record(&attr)
 	out.Statx = fuse.Statx{
 		Mask:      unix.STATX_BASIC_STATS | unix.STATX_BTIME,
 		Blksize:   preferredIO(&attr),

@@ -19,13 +19,15 @@ const killPoll = 100 * time.Millisecond
 // git's progress line, the SIGURG by which Go preempts goroutines. Answering EINTR
 // to those would break programs that never see EINTR from a local filesystem, and
 // if the call had been carried out meanwhile, a repeated mkdir would fail. So only
-// a signal that ends the process breaks a call off, as with NFS.
+// a signal that ends the process breaks a call off, as with NFS. Nothing tells which signal a
+// caller outside the mount's pid namespace got, so its call always runs to its end.
 //
 // The context and its watching goroutine are made when somebody asks for Done:
 // most calls are answered without.
 type call struct {
 	interrupt <-chan struct{}
 	thread    uint32 // that waits for the answer; 0: none that is visible here, or no matter
+	anySignal bool   // ends the call, fatal or not
 	dying     func(thread uint32) bool
 	sets      uint64 // plainTable.sets when it began
 	number    uint64
@@ -45,7 +47,7 @@ func (s *fileSystem) begin(interrupt <-chan struct{}, header *fuse.InHeader) *ca
 // beginInterruptible makes the context of a request that ends at any signal.
 func (s *fileSystem) beginInterruptible(interrupt <-chan struct{}, header *fuse.InHeader) *call {
 	s.arrivals.come(header.Unique)
-	return &call{interrupt: interrupt, number: header.Unique, waiting: s.waits}
+	return &call{interrupt: interrupt, anySignal: true, number: header.Unique, waiting: s.waits}
 }
 
 // end releases what the call holds. The context has ended then.
@@ -76,7 +78,7 @@ func (c *call) watch(ctx context.Context, cancel context.CancelFunc) {
 	}
 	ticker := time.NewTicker(killPoll)
 	defer ticker.Stop()
-	for c.thread != 0 && !c.dying(c.thread) {
+	for !c.anySignal && (c.thread == 0 || !c.dying(c.thread)) {
 		select {
 		case <-ctx.Done():
 			return

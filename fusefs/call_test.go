@@ -36,14 +36,21 @@ func TestOnlyADyingCallerEndsACall(t *testing.T) {
 	})
 }
 
-func TestACallWithoutAVisibleCallerEndsWhenInterrupted(t *testing.T) {
+func TestOnlyALockWaitOfAnInvisibleCallerEndsWhenInterrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &fileSystem{dying: func(uint32) bool { return false }}
 		interrupt := make(chan struct{})
 		c := s.begin(interrupt, &fuse.InHeader{})
 		defer c.end()
+		wait := s.beginInterruptible(interrupt, &fuse.InHeader{})
+		defer wait.end()
 		close(interrupt)
-		<-c.Done()
+		<-wait.Done()
+		select {
+		case <-c.Done():
+			t.Error("a signal that may have a handler ended the call")
+		case <-time.After(10 * killPoll):
+		}
 	})
 }
 
@@ -84,8 +91,8 @@ func TestThreadStatus(t *testing.T) {
 	if threadDying(uint32(os.Getpid())) {
 		t.Error("this process is said to be dying")
 	}
-	if !threadDying(1<<31 - 1) {
-		t.Error("a thread that does not exist is said to live")
+	if threadDying(1<<31 - 1) {
+		t.Error("a thread that cannot be inspected is said to be dying")
 	}
 }
 
@@ -103,24 +110,24 @@ func replace(text, pending string) string {
 
 func TestGroupsAreRememberedForAMoment(t *testing.T) {
 	now, reads := time.Unix(1, 0), 0
-	g := groupCache{now: func() time.Time { return now }, read: func(uint32) (threadStatus, error) {
+	g := threadCache{now: func() time.Time { return now }, read: func(uint32) (threadStatus, error) {
 		reads++
-		return threadStatus{groups: []uint32{uint32(reads)}}, nil
+		return threadStatus{fsuid: 5, groups: []uint32{uint32(reads)}}, nil
 	}}
 	caller := &fuse.Caller{Owner: fuse.Owner{Uid: 5}, Pid: 9}
 	for range 3 {
-		if got := g.of(caller); len(got) != 1 || got[0] != 1 {
+		if got := g.of(caller).groups; len(got) != 1 || got[0] != 1 {
 			t.Fatalf("groups %v", got)
 		}
 	}
-	now = now.Add(groupsTTL)
-	if got := g.of(caller); got[0] != 2 {
+	now = now.Add(threadTTL)
+	if got := g.of(caller).groups; got[0] != 2 {
 		t.Errorf("groups %v after a second", got)
 	}
-	for i := range uint32(3 * groupsMax) {
+	for i := range uint32(3 * maxThreads) {
 		g.of(&fuse.Caller{Pid: i})
 	}
-	if len(g.groups) > groupsMax {
-		t.Errorf("%d threads are remembered", len(g.groups))
+	if len(g.threads) > maxThreads {
+		t.Errorf("%d threads are remembered", len(g.threads))
 	}
 }

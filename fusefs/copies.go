@@ -24,7 +24,7 @@ func (s *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRang
 	}
 	copied := int64(0)
 	status := s.write(cancel, &in.InHeader, in.FhOut, func(ctx context.Context, to *fileHandle) (err error) {
-		if err := s.killPrivileges(ctx, to, &in.Caller, in.Uid != 0); err != nil { // the request does not tell, unlike WRITE
+		if err := s.killPrivileges(ctx, to, &in.Caller, s.clearsSetIDs(&in.Caller)); err != nil { // the request does not tell, unlike WRITE
 			return err
 		}
 		copied, err = s.backend.CopyRange(ctx, from.file, to.file, int64(in.OffIn), int64(in.OffOut), int64(min(in.Len, mostCopied)))

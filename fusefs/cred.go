@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
@@ -12,53 +13,89 @@ import (
 // caller's ids: through an open file, or to execute.
 var privileged = client.Cred{}
 
-// cred says on whose behalf a request is made. The request carries no
-// supplementary groups: they are looked up, except for root, who needs none.
+// cred says on whose behalf a request is made. The request carries neither supplementary groups
+// nor capabilities: they are looked up, except for root, who needs none.
 func (s *fileSystem) cred(caller *fuse.Caller, umask uint32) client.Cred {
 	cred := client.Cred{UID: caller.Uid, GID: caller.Gid, Umask: umask}
-	if caller.Uid != 0 && caller.Pid != 0 {
-		cred.Groups = s.groups.of(caller)
+	if caller.Uid == 0 {
+		return cred
+	}
+	return withStatus(cred, s.threads.of(caller))
+}
+
+// withStatus completes cred from the caller's status, which is nil if unknown. Where the master
+// cannot repeat the kernel's check of mode bits and ACLs, the kernel's verdict stands.
+func withStatus(cred client.Cred, status *threadStatus) client.Cred {
+	if status != nil {
+		cred.Groups = status.groups
+	}
+	if status == nil || status.capabilities&fileCapabilities != 0 {
+		cred.Privileges |= proto.PrivilegeAccess
 	}
 	return cred
 }
 
 const (
-	groupsTTL = time.Second // how long the groups of a thread are believed
-	groupsMax = 1024        // threads remembered
+	threadTTL       = time.Second // how long the status of a thread is used
+	maxThreads      = 1024        // in the cache
+	maxCachedGroups = 1 << 21     // of all those threads together
 )
 
-// groupCache remembers the supplementary groups of threads for a moment:
-// reading /proc costs as much as a small request.
-type groupCache struct {
+// threadCache remembers the status of threads for a moment: reading /proc costs as much as a small
+// request. An outdated entry causes no refusal, because the authorizer refreshes it after one.
+type threadCache struct {
 	now  func() time.Time
 	read func(thread uint32) (threadStatus, error)
 
-	mu     sync.Mutex
-	groups map[fuse.Caller]threadGroups
+	mu      sync.Mutex
+	threads map[fuse.Caller]cachedThread
+	groups  int // added since threads was last emptied
 }
 
-type threadGroups struct {
-	ids []uint32
-	at  time.Time
+type cachedThread struct {
+	status *threadStatus
+	at     time.Time
 }
 
-func (g *groupCache) of(caller *fuse.Caller) []uint32 {
-	now := g.now()
-	g.mu.Lock()
-	known, ok := g.groups[*caller]
-	g.mu.Unlock()
-	if ok && now.Sub(known.at) < groupsTTL {
-		return known.ids
+// of returns the caller's recent status, or nil like refresh.
+func (c *threadCache) of(caller *fuse.Caller) *threadStatus {
+	c.mu.Lock()
+	known, ok := c.threads[*caller]
+	c.mu.Unlock()
+	if ok && c.now().Sub(known.at) < threadTTL {
+		return known.status
 	}
-	status, err := g.read(caller.Pid)
-	if err != nil {
-		return nil // the caller is in another pid namespace, or gone
+	return c.refresh(caller)
+}
+
+// refresh reads the caller's status. It returns nil if the caller cannot be inspected: it is
+// outside the mount's pid namespace, /proc hides it, or the kernel acts with other credentials than
+// the thread's own, as nfsd and overlayfs do.
+func (c *threadCache) refresh(caller *fuse.Caller) *threadStatus {
+	if caller.Pid == 0 {
+		return nil
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.groups == nil || len(g.groups) >= groupsMax {
-		g.groups = make(map[fuse.Caller]threadGroups)
+	known := cachedThread{at: c.now()}
+	status, err := c.read(caller.Pid)
+	if err == nil && status.fsuid == caller.Uid {
+		known.status = &status
 	}
-	g.groups[*caller] = threadGroups{ids: status.groups, at: now}
-	return status.groups
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.threads == nil || len(c.threads) >= maxThreads || c.groups >= maxCachedGroups {
+		c.threads, c.groups = make(map[fuse.Caller]cachedThread), 0
+	}
+	c.threads[*caller] = known
+	c.groups += len(status.groups)
+	return known.status
+}
+
+// capable reports whether the caller has a capability in the mount's own user namespace. Of the
+// callers that cannot be inspected, only root does.
+func (c *threadCache) capable(caller *fuse.Caller, need capabilitySet) bool {
+	status := c.of(caller)
+	if status == nil {
+		return caller.Uid == 0
+	}
+	return status.capabilities&need == need && status.namespace == nil
 }

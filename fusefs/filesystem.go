@@ -30,9 +30,10 @@ type fileSystem struct {
 	localLocks bool // locks are the kernel's: it is not to ask for them
 	mayBypass  bool // new files are written past the page cache
 
-	groups groupCache
-	files  handleTable[*fileHandle]
-	dirs   handleTable[*dirHandle]
+	threads threadCache
+	owners  ownerTable
+	files   handleTable[*fileHandle]
+	dirs    handleTable[*dirHandle]
 
 	arrivals arrivals
 	writing  writing      // WRITEs under way
@@ -62,9 +63,8 @@ type fileSystem struct {
 }
 
 func newFileSystem(b backend, log *slog.Logger) *fileSystem {
-	return &fileSystem{
+	s := &fileSystem{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(),
-		backend:       b,
 		log:           log,
 		root:          b.Root(),
 		remounted:     func() {},
@@ -72,8 +72,10 @@ func newFileSystem(b backend, log *slog.Logger) *fileSystem {
 		takes:         func(uint64) *client.Piece { return nil },
 		now:           time.Now,
 		dying:         threadDying,
-		groups:        groupCache{now: time.Now, read: readThreadStatus},
+		threads:       threadCache{now: time.Now, read: readThreadStatus},
 	}
+	s.backend = &authorizer{b, &s.threads, &s.owners}
+	return s
 }
 
 // String implements fuse.RawFileSystem.
@@ -164,6 +166,7 @@ func (s *fileSystem) fillAttr(out *fuse.Attr, attr *client.Attr) {
 		Blksize: preferredIO(attr),
 	}
 	out.SetTimes(&attr.Atime, &attr.Mtime, &attr.Ctime)
+	s.owners.record(attr)
 	s.told.set(attr)
 }
 

@@ -77,6 +77,27 @@ func (s *fileSystem) killPrivileges(ctx context.Context, h *fileHandle, caller *
 	return nil
 }
 
+// clearsSetIDs reports whether a caller's write clears set-id bits, for requests that do not say.
+// For a root without CAP_FSETID the kernel has sent a request of its own, see chownNothing.
+func (s *fileSystem) clearsSetIDs(caller *fuse.Caller) bool {
+	return caller.Uid != 0 && !s.threads.capable(caller, capFSetID)
+}
+
+// clearSetIDs clears the set-id bits for a request that the kernel has not checked. As on a local
+// filesystem, that takes the rights of the owner or of a writer.
+func (s *fileSystem) clearSetIDs(ctx context.Context, caller *fuse.Caller, attr *client.Attr) (client.Attr, error) {
+	set, cred := client.SetAttr{DropSetIDs: true}, s.cred(caller, 0)
+	if attr.Mode&(unix.S_ISUID|unix.S_ISGID) == 0 || !losesSetID(attr, &cred) || caller.Uid == attr.UID {
+		return s.backend.SetAttr(ctx, privileged, attr.Inode, set)
+	}
+	cred.Privileges = 0
+	cleared, err := s.backend.SetAttr(ctx, cred, attr.Inode, set)
+	if errors.Is(err, proto.Access) {
+		err = proto.NotPermitted
+	}
+	return cleared, err
+}
+
 // losesSetID tells whether a file has bits that this writer clears: set-group-id without group
 // execution is the mark of mandatory locking, which members of the group leave.
 func losesSetID(attr *client.Attr, writer *client.Cred) bool {

@@ -78,7 +78,7 @@ func TestWhoLosesSetIDs(t *testing.T) {
 // The master is told who writes: what goes depends on his groups.
 func TestSetIDsGoOnTheWritersAccount(t *testing.T) {
 	f := newFixture(t)
-	f.groups.read = func(uint32) (threadStatus, error) { return threadStatus{groups: []uint32{7}}, nil }
+	f.threads.read = func(uint32) (threadStatus, error) { return threadStatus{fsuid: 1000, groups: []uint32{7}}, nil }
 	node, fh := f.create("a", unix.O_RDWR)
 	n := f.m.inodes[proto.InodeID(node)]
 	user := fuse.InHeader{NodeId: node, Caller: fuse.Caller{Owner: fuse.Owner{Uid: 1000, Gid: 100}, Pid: 42}}

@@ -2,37 +2,86 @@ package fusefs
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"strconv"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
 
 // threadStatus is what /proc/TID/status tells about a thread.
 type threadStatus struct {
-	pending uint64 // signals sent and not yet taken, bit n-1 for signal n
-	masked  uint64 // signals that are blocked, ignored or have a handler
-	groups  []uint32
+	pending uint64   // signals sent and not yet taken, bit n-1 for signal n
+	masked  uint64   // signals that are blocked, ignored or have a handler
+	pids    []uint32 // in each pid namespace, from that of /proc inwards
+
+	fsuid        uint32
+	groups       []uint32
+	capabilities capabilitySet  // effective, in namespace
+	namespace    *userNamespace // read only for a thread with fileCapabilities
 }
+
+// capabilitySet has bit n set for capability n.
+type capabilitySet uint64
+
+const (
+	capChown    capabilitySet = 1 << unix.CAP_CHOWN
+	capFOwner   capabilitySet = 1 << unix.CAP_FOWNER
+	capFSetID   capabilitySet = 1 << unix.CAP_FSETID
+	capSysAdmin capabilitySet = 1 << unix.CAP_SYS_ADMIN
+
+	// fileCapabilities are those that affect a permission check on files.
+	fileCapabilities = capChown | capFOwner | capFSetID | capSysAdmin | 1<<unix.CAP_DAC_OVERRIDE |
+		1<<unix.CAP_DAC_READ_SEARCH | 1<<unix.CAP_MKNOD | 1<<unix.CAP_SETFCAP
+)
 
 // harmless signals do not end a process that has no handler for them.
 const harmless = 1<<(unix.SIGCHLD-1) | 1<<(unix.SIGCONT-1) | 1<<(unix.SIGSTOP-1) | 1<<(unix.SIGTSTP-1) |
 	1<<(unix.SIGTTIN-1) | 1<<(unix.SIGTTOU-1) | 1<<(unix.SIGURG-1) | 1<<(unix.SIGWINCH-1)
 
-// threadDying tells whether a signal waits that will end the thread's process. A
-// thread that is gone is dying. When a process is killed, the kernel puts SIGKILL
-// (which nothing masks) into the set of each of its threads.
+// threadDying tells whether a signal is known to wait that will end the thread's process. When a
+// process is killed, the kernel puts SIGKILL (which nothing masks) into the set of each of its
+// threads. A thread cannot exit while it waits for a reply, so one that is missing is only hidden.
 func threadDying(thread uint32) bool {
 	status, err := readThreadStatus(thread)
-	return err != nil || status.pending&^status.masked&^harmless != 0
+	return err == nil && status.pending&^status.masked&^harmless != 0
+}
+
+// procVerified is set once checkProc has succeeded.
+var procVerified atomic.Bool
+
+// checkProc fails if /proc belongs to an outer pid namespace, where the thread numbers of requests
+// name other processes.
+func checkProc() error {
+	if procVerified.Load() {
+		return nil
+	}
+	text, err := os.ReadFile("/proc/self/status")
+	if err != nil {
+		return err
+	}
+	if len(parseThreadStatus(text).pids) > 1 {
+		return errors.New("/proc belongs to another pid namespace")
+	}
+	procVerified.Store(true)
+	return nil
 }
 
 func readThreadStatus(thread uint32) (threadStatus, error) {
-	text, err := os.ReadFile("/proc/" + strconv.FormatUint(uint64(thread), 10) + "/status")
+	if err := checkProc(); err != nil {
+		return threadStatus{}, err
+	}
+	dir := "/proc/" + strconv.FormatUint(uint64(thread), 10)
+	text, err := os.ReadFile(dir + "/status")
 	if err != nil {
 		return threadStatus{}, err
 	}
-	return parseThreadStatus(text), nil
+	status := parseThreadStatus(text)
+	if status.capabilities&fileCapabilities != 0 {
+		status.namespace, err = readUserNamespace(dir)
+	}
+	return status, err
 }
 
 func parseThreadStatus(text []byte) (status threadStatus) {
@@ -41,17 +90,25 @@ func parseThreadStatus(text []byte) (status threadStatus) {
 		value = bytes.TrimSpace(value)
 		switch string(key) {
 		case "SigPnd", "ShdPnd":
-			status.pending |= parseSignals(value)
+			status.pending |= parseBits(value)
 		case "SigBlk", "SigIgn", "SigCgt":
-			status.masked |= parseSignals(value)
+			status.masked |= parseBits(value)
+		case "CapEff":
+			status.capabilities = capabilitySet(parseBits(value))
+		case "NSpid":
+			status.pids = parseIDs(value)
+		case "Uid": // real, effective, saved, filesystem
+			if ids := parseIDs(value); len(ids) == 4 {
+				status.fsuid = ids[3]
+			}
 		case "Groups":
-			status.groups = parseGroups(value)
+			status.groups = parseIDs(value)
 		}
 	}
 	return status
 }
 
-func parseSignals(hex []byte) uint64 {
+func parseBits(hex []byte) uint64 {
 	set, err := strconv.ParseUint(string(hex), 16, 64)
 	if err != nil {
 		return 0
@@ -59,11 +116,11 @@ func parseSignals(hex []byte) uint64 {
 	return set
 }
 
-func parseGroups(list []byte) (groups []uint32) {
+func parseIDs(list []byte) (ids []uint32) {
 	for _, field := range bytes.Fields(list) {
 		if id, err := strconv.ParseUint(string(field), 10, 32); err == nil {
-			groups = append(groups, uint32(id))
+			ids = append(ids, uint32(id))
 		}
 	}
-	return groups
+	return ids
 }

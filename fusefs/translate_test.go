@@ -226,11 +226,11 @@ func TestSetAttrTimes(t *testing.T) {
 
 func TestCredentials(t *testing.T) {
 	f := newFixture(t)
-	f.groups.read = func(thread uint32) (threadStatus, error) {
+	f.threads.read = func(thread uint32) (threadStatus, error) {
 		if thread != 42 {
 			return threadStatus{}, errors.New("gone")
 		}
-		return threadStatus{groups: []uint32{7, 8}}, nil
+		return threadStatus{fsuid: 1000, groups: []uint32{7, 8}}, nil
 	}
 	node, fh := f.create("a", unix.O_RDWR)
 	user := fuse.InHeader{NodeId: node, Caller: fuse.Caller{Owner: fuse.Owner{Uid: 1000, Gid: 100}, Pid: 42}}

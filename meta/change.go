@@ -29,7 +29,7 @@ func (m *Master) propose(c state.Command) (state.Result, error) {
 
 // encode gives a command as it is logged. Nothing is logged that a replay would refuse.
 func encode(c state.Command) (state.Op, []byte, error) {
-	op, data := c.Op(), c.Encode(nil)
+	op, data := state.Record(c)
 	if _, err := state.Decode(op, data); err != nil {
 		return 0, nil, &proto.Error{Kind: proto.Invalid, Detail: "a value is out of its range", Err: err}
 	}

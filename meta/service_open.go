@@ -94,7 +94,9 @@ func (m *Master) createExisting(ctx context.Context, r *request, req *pb.CreateR
 			return kind
 		}
 		r.name(attr.Inode)
-		return mayOpen(st, attr, r.cred, req.Flags, req.Truncate)
+		cred := r.cred
+		cred.Privileges = 0 // they are for the directory: the caller's kernel has not seen this file
+		return mayOpen(st, attr, cred, req.Flags, req.Truncate)
 	})
 	if proto.KindOf(err) == proto.NotFound {
 		return nil, r.fail(proto.Unavailable, "the name is being removed and made again; try again")

@@ -59,7 +59,7 @@ func (s *State) setACL(c *SetXattr, slot uint32) proto.Kind {
 	if isAccess && list != nil {
 		n := s.inodes.mut(slot)
 		n.mode = n.mode&^modeRWX | uint16(list.Mode())
-		if c.Cred.UID != 0 && !c.Cred.in(s.owner(n).gid) {
+		if !c.Cred.keepsSetGID(s.owner(n).gid) {
 			n.mode &^= modeSetGID
 		}
 		if list.Minimal() {

@@ -67,7 +67,7 @@ func (t *tables) checkMode(c *SetAttr, slot uint32) proto.Kind {
 // a group of his.
 func (t *tables) checkOwner(c *SetAttr, slot uint32) proto.Kind {
 	owner := t.owner(t.inodes.get(slot))
-	if c.Cred.UID == 0 {
+	if c.Cred.has(proto.PrivilegeOwner) {
 		return proto.OK
 	}
 	if c.Set&SetUID != 0 && (c.Cred.UID != owner.uid || c.UID != owner.uid) {
@@ -136,7 +136,7 @@ func (t *tables) setMode(c *SetAttr, slot uint32) {
 	}
 	n := t.inodes.mut(slot)
 	n.mode = n.mode&typeMask | uint16(c.Mode)&modePerm
-	if c.Cred.UID != 0 && !c.Cred.in(t.owner(n).gid) {
+	if !c.Cred.keepsSetGID(t.owner(n).gid) {
 		n.mode &^= modeSetGID
 	}
 	t.chmodACL(slot)
@@ -173,7 +173,7 @@ func (t *tables) dropPrivileges(c *SetAttr, slot uint32) {
 	if c.Set&(SetSize|DropCapability) != 0 {
 		t.dropXattr(slot, capabilityName)
 	}
-	if c.Set&DropSetIDs != 0 || c.Set&SetSize != 0 && c.Cred.UID != 0 {
+	if c.Set&DropSetIDs != 0 || c.Set&SetSize != 0 && !c.Cred.has(proto.PrivilegeSetID) {
 		t.dropSetIDs(slot, &c.Cred)
 	}
 }
@@ -188,7 +188,7 @@ func (t *tables) dropSetIDs(slot uint32, cred *Cred) {
 // locking) to members of the group.
 func (t *tables) clearSetIDs(n *inode, cred *Cred) {
 	n.mode &^= modeSetUID
-	if n.mode&modeGroupX != 0 || cred.UID != 0 && !cred.in(t.owner(n).gid) {
+	if n.mode&modeGroupX != 0 || !cred.keepsSetGID(t.owner(n).gid) {
 		n.mode &^= modeSetGID
 	}
 }

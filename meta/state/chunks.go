@@ -276,7 +276,7 @@ func (s *State) commit(c *Commit) Result {
 		s.setSize(slot, c.Size)
 	}
 	s.setGrowing(slot, c.Growing && s.mayGrow(slot))
-	if c.Cred.UID != 0 {
+	if !c.Cred.has(proto.PrivilegeSetID) {
 		s.dropSetIDs(slot, &c.Cred)
 	}
 	s.setTimes(slot, s.times(slot).committed(c.Mtime, c.Now))

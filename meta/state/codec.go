@@ -49,6 +49,7 @@ import (
 //	25 Reserve       header, list of list of u32 (chains)
 //	26 MakeReserved  like Make, then u32 umask, u64 inode
 //	27 CommitGrowing like Commit
+//	28 Privileged    u8 privileges (not 0), u8 code of a command with a header, its payload
 //
 // An answer that a session's slot keeps:
 //
@@ -484,7 +485,7 @@ func (c *Operate) Encode(dst []byte) []byte {
 // payload. Malformed: payload is not what Encode writes, to the last byte.
 func Decode(op Op, payload []byte) (Command, error) {
 	t := &take{rest: payload}
-	c := decode(op, t)
+	c := decodeRecord(op, t)
 	switch {
 	case c == nil:
 		return nil, proto.E(proto.Malformed, "decode", "command", "unknown operation code")

@@ -75,7 +75,7 @@ func TestCommandsSurviveTheLog(t *testing.T) {
 		}
 	}
 	for op := OpInit; op < opEnd; op++ {
-		if !ops[op] {
+		if !ops[op] && op != OpPrivileged { // see TestPrivilegesSurviveTheLog
 			t.Errorf("operation %d has no sample", op)
 		}
 	}
@@ -110,8 +110,9 @@ func golden(t *testing.T, name string, got []byte) {
 }
 
 func FuzzDecode(f *testing.F) {
-	for _, c := range samples() {
-		f.Add(uint8(c.Op()), c.Encode(nil))
+	for _, c := range append(samples(), privilegedSamples()...) {
+		op, payload := Record(c)
+		f.Add(uint8(op), payload)
 	}
 	f.Fuzz(func(t *testing.T, op uint8, payload []byte) {
 		c, err := Decode(Op(op), payload)
@@ -121,7 +122,7 @@ func FuzzDecode(f *testing.F) {
 			}
 			return
 		}
-		if again := c.Encode(nil); c.Op() != Op(op) || !bytes.Equal(again, payload) {
+		if code, again := Record(c); code != Op(op) || !bytes.Equal(again, payload) {
 			t.Fatalf("%x is read as %+v, written as %x", payload, c, again)
 		}
 	})

@@ -39,6 +39,7 @@ const (
 	OpReserve
 	OpMakeReserved
 	OpCommitGrowing // a Commit of a file that goes on growing
+	OpPrivileged    // wraps a command whose caller has privileges, see Record
 	opEnd
 )
 
@@ -73,8 +74,9 @@ type Time struct {
 
 // Cred says who asks. UID 0 may do everything.
 type Cred struct {
-	UID, GID uint32
-	Groups   []uint32 // supplementary
+	UID, GID   uint32
+	Groups     []uint32 // supplementary
+	Privileges proto.Privileges
 }
 
 // Origin names the request of a client that a command stems from. Sequence 0 is a

@@ -214,7 +214,7 @@ const (
 func (t *tables) may(slot uint32, cred *Cred, mask uint32) bool {
 	n := t.inodes.get(slot)
 	mode := uint32(n.mode)
-	if cred.UID == 0 {
+	if cred.has(proto.PrivilegeAccess) {
 		return mask&mayExec == 0 || n.isDir() || mode&0o111 != 0
 	}
 	owner := t.owner(n)

@@ -84,7 +84,7 @@ func (t *tables) checkMake(c *Make, mode uint32) proto.Kind {
 			return proto.Invalid
 		}
 	case typeChar, typeBlock:
-		if c.Cred.UID != 0 {
+		if !c.Cred.has(proto.PrivilegeAccess) {
 			return proto.NotPermitted
 		}
 	default:
@@ -115,7 +115,7 @@ func (t *tables) inherit(mode uint32, dir *inode, cred *Cred) (newMode, gid uint
 	switch {
 	case mode&typeMask == typeDir:
 		mode |= modeSetGID
-	case mode&setGIDExec == setGIDExec && cred.UID != 0 && !cred.in(gid):
+	case mode&setGIDExec == setGIDExec && !cred.keepsSetGID(gid):
 		mode &^= modeSetGID
 	}
 	return mode, gid

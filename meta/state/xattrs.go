@@ -129,11 +129,11 @@ func (t *tables) checkXattr(slot uint32, name []byte, cred *Cred, mask uint32) p
 	case "user":
 		return t.checkUserXattr(slot, cred, mask)
 	case "security":
-		if mask == mayWrite && cred.UID != 0 {
+		if mask == mayWrite && !cred.has(proto.PrivilegeAccess) {
 			return proto.NotPermitted
 		}
 	case "trusted":
-		if cred.UID != 0 {
+		if !cred.has(proto.PrivilegeAccess) {
 			return hidden(mask)
 		}
 	case "system":
@@ -264,7 +264,7 @@ func (s *State) ListXattr(ino proto.InodeID, cred Cred) ([][]byte, proto.Kind) {
 	var names [][]byte
 	for r := s.xattrs(slot); r != 0; {
 		x := s.arena.block(r)
-		if name := xattrName(x); cred.UID == 0 || !bytes.HasPrefix(name, []byte("trusted.")) {
+		if name := xattrName(x); cred.has(proto.PrivilegeAccess) || !bytes.HasPrefix(name, []byte("trusted.")) {
 			names = append(names, bytes.Clone(name))
 		}
 		r = xattrNext(x)

@@ -1,0 +1,44 @@
+package state
+
+import "github.com/distrifs/distrifs/proto"
+
+// KnownPrivileges are the privileges that a log record may carry.
+const KnownPrivileges = proto.PrivilegeAccess | proto.PrivilegeOwner | proto.PrivilegeSetID
+
+// has reports whether a check is waived for the caller.
+func (c *Cred) has(p proto.Privileges) bool { return c.UID == 0 || c.Privileges&p != 0 }
+
+// keepsSetGID reports whether the caller may leave the set-group-ID bit on an inode of a group.
+func (c *Cred) keepsSetGID(gid uint32) bool { return c.has(proto.PrivilegeSetID) || c.in(gid) }
+
+// clientCommand is a command with a Header.
+type clientCommand interface {
+	Command
+	cred() *Cred
+}
+
+func (h *Header) cred() *Cred { return &h.Cred }
+
+// Record returns a command as it is logged; Decode is its inverse. A header has no room for
+// privileges, so a command that has some is wrapped in OpPrivileged.
+func Record(c Command) (Op, []byte) {
+	if c, ok := c.(clientCommand); ok && c.cred().Privileges != 0 {
+		return OpPrivileged, c.Encode([]byte{byte(c.cred().Privileges), byte(c.Op())})
+	}
+	return c.Op(), c.Encode(nil)
+}
+
+// decodeRecord is decode for a record that may be wrapped. It returns nil for an unknown operation.
+func decodeRecord(op Op, t *take) Command {
+	if op != OpPrivileged {
+		return decode(op, t)
+	}
+	privileges := proto.Privileges(t.u8())
+	c, ok := decode(Op(t.u8()), t).(clientCommand)
+	if !ok {
+		return nil
+	}
+	t.bad = t.bad || privileges == 0 || privileges&^KnownPrivileges != 0
+	c.cred().Privileges = privileges
+	return c
+}
