@@ -37,13 +37,17 @@ func ThisBoot() string {
 
 // recognizeBoot finds out whether something can be missing of what was written before
 // the last stop.
-func (f *folder) recognizeBoot(boot string) {
+func (f *folder) recognizeBoot(boot string) error {
 	text, err := disk.ReadFile(f.fs, filepath.Join(f.path, bootName), bootLimit)
+	if disk.IsExhausted(err) {
+		return err
+	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		f.log.Warn("read the name of the last boot", "error", err)
 	}
 	f.boot = strings.TrimSpace(string(text))
 	f.intact = f.sb.Clean || boot != "" && f.boot == boot
+	return nil
 }
 
 // inCacheOnly tells whether what was written before the last stop may be in the page cache,
@@ -56,7 +60,7 @@ func (f *folder) noteBoot(boot string) {
 	if f.distrusted.Load() || f.boot == boot {
 		return
 	}
-	if err := disk.ReplaceFile(f.fs, filepath.Join(f.path, bootName), []byte(boot+"\n"), 0o644); err != nil {
+	if err := disk.ReplaceFile(f.fs, filepath.Join(f.path, bootName), []byte(boot+"\n"), disk.PrivateFile); err != nil {
 		f.log.Warn("note the name of this boot", "error", err)
 	}
 }
@@ -67,7 +71,7 @@ func (f *folder) distrust() {
 	if f.distrusted.Swap(true) {
 		return
 	}
-	if err := f.fs.Remove(filepath.Join(f.path, bootName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := f.remove(filepath.Join(f.path, bootName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		f.log.Warn("remove the name of this boot", "error", err)
 	}
 }

@@ -86,7 +86,10 @@ func TestWhatWasLostStaysInDoubt(t *testing.T) {
 		"after a power cut, with too many files open": func() {
 			powerCut()
 			defer mem.Inject(disk.Fault{Op: disk.OpOpen, Path: "/data/*/chunk-*", Err: syscall.EMFILE})()
-			must(t, at("this").Close())
+			o := testOptions(mem, "/data")
+			o.Boot = "this"
+			_, err := OpenStore(o)
+			wantKind(t, "start", err, proto.Unavailable)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -9,9 +9,8 @@ import (
 // clock: a replica that was used since the hand last passed stays. Using an open
 // replica takes no lock of the cache.
 //
-// A replica may be closed with unsynced bytes. It is opened again to be synced, and
-// the kernel tells a write-back error that nobody has seen to whoever opens the file
-// next (errseq_sample), so the sync still fails (L9).
+// A replica is synced before it is closed: the kernel may evict the inode of a closed file, and
+// forgets a write-back error with it (L9).
 type cache struct {
 	maxOpen  int          // replicas
 	maxBytes int64        // of tables
@@ -33,12 +32,25 @@ func (c *cache) add(r *replica) {
 	defer c.mu.Unlock()
 	c.ring = append(c.ring, r)
 	// It gives up after two rounds: what is in use stays open.
-	for look := 2 * len(c.ring); look > 0 && c.over(); look-- {
+	for look := 2 * len(c.ring); look > 0 && len(c.ring) > 0 && c.over(); look-- {
 		c.look(r)
 	}
 }
 
-// look closes the replica under the hand, or moves on. Needs mu.
+// shrink closes up to half of the open replicas, and reports whether it closed any.
+func (c *cache) shrink() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	before := len(c.ring)
+	for look := 2 * before; look > 0 && len(c.ring) > before/2; look-- {
+		c.look(nil)
+	}
+	return len(c.ring) < before
+}
+
+// look closes the replica under the hand, or moves on. It closes an unsynced one only for keep,
+// the replica being opened, and on its disk: another disk may hang. It needs mu, and releases it
+// during a sync.
 func (c *cache) look(keep *replica) {
 	if c.hand >= len(c.ring) {
 		c.hand = 0
@@ -49,14 +61,21 @@ func (c *cache) look(keep *replica) {
 		return
 	}
 	defer r.mu.Unlock()
-	if r.pins.Load() > 0 || r.stale && r.lost.Load() == nil {
+	needed := r.file != nil && r.lost.Load() == nil
+	unsynced := needed && r.writes != r.synced
+	if r.pins.Load() > 0 || needed && r.stale || unsynced && (keep == nil || keep.folder != r.folder) {
 		c.hand++
 		return
 	}
-	r.close()
 	last := len(c.ring) - 1
 	c.ring[c.hand], c.ring[last] = c.ring[last], nil
 	c.ring = c.ring[:last]
+	if unsynced {
+		c.mu.Unlock()
+		defer c.mu.Lock()
+		_ = r.syncLocked() // a failure marks the replica lost
+	}
+	r.close()
 }
 
 // charge counts the memory that a replica's table has now. Needs r.mu for writing.

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 
 	"github.com/google/uuid"
 
@@ -30,6 +29,7 @@ import (
 //	00/ ... ff/chunk-<uuid>          footer.go; in the folder of the chunk id's low byte
 //	00/ ... ff/chunk-<uuid>.<n>      draft: a replica that is not whole yet, or that was deleted (leftovers.go)
 //	boot                             boot.go
+//	origin                           origin.go
 //	scrub                            progress.go
 //	probe                            probe.go
 //	quarantine/chunk-<uuid>.<n>      what start found twice; for a person to judge
@@ -44,10 +44,19 @@ const minFree = 1 << 20
 
 // folder is one data folder in use.
 type folder struct {
-	fs   disk.FS
-	path string
-	log  *slog.Logger
-	lock io.Closer
+	fs    disk.FS
+	path  string
+	log   *slog.Logger
+	lock  io.Closer
+	pin   io.Closer // of fs
+	cache *cache    // the store's
+
+	dirSyncs     [256]syncGate // by bucket
+	syncfsFailed atomic.Bool   // see settleTogether
+
+	outdated    atomic.Bool   // it may be an old copy, and its replicas do not say so on disk yet
+	unsaved     atomic.Bool   // sb is newer than the file; see fulldisk.go
+	incarnation atomic.Uint64 // in the superblock on disk
 
 	lockFile   disk.File     // stands for the filesystem; open all the time, so as to be told of every failure to write there
 	intact     bool          // all that was written before the last stop is there, synced or not
@@ -66,7 +75,7 @@ type folder struct {
 	saving turns // of one: a change of the superblock, however long the disk takes
 
 	mu     sync.Mutex // protects all below
-	sb     superblock // as on disk
+	sb     superblock // as on disk, unless unsaved
 	total  uint64     // bytes, at the last refresh
 	free   uint64     // bytes, at the last refresh
 	placed uint64     // bytes that replicas made since may come to need
@@ -82,37 +91,40 @@ type folder struct {
 // lockFolder takes the folder, which it makes if need be (L15).
 func lockFolder(fsys disk.FS, path string, log *slog.Logger) (*folder, error) {
 	f := &folder{fs: fsys, path: path, log: log.With("folder", path), saving: make(turns, 1), doubts: make(chan struct{}, 1), orders: make(turns, orderTurns), copies: make(turns, copyTurns), leftovers: leftovers{more: make(chan struct{}, 1)}, stretches: make(chan *replica, writeOutMost)}
-	err := makeDurably(fsys, path)
+	err := makeDurably(fsys, path, disk.PrivateDir)
 	if err != nil {
 		return nil, fmt.Errorf("open data folder: %w", err)
 	}
-	if f.lock, err = fsys.Lock(filepath.Join(path, lockName)); err != nil {
+	if f.fs, f.pin, err = disk.Pin(fsys, path); err != nil {
 		return nil, fmt.Errorf("open data folder: %w", err)
 	}
-	if f.lockFile, err = fsys.OpenFile(filepath.Join(path, lockName), os.O_RDONLY, 0); err != nil {
-		return nil, errors.Join(fmt.Errorf("open data folder: %w", err), f.lock.Close())
+	if f.lock, err = f.fs.Lock(filepath.Join(path, lockName)); err != nil {
+		return nil, errors.Join(fmt.Errorf("open data folder: %w", err), f.pin.Close())
+	}
+	if f.lockFile, err = f.fs.OpenFile(filepath.Join(path, lockName), os.O_RDONLY, 0); err != nil {
+		return nil, errors.Join(fmt.Errorf("open data folder: %w", err), f.lock.Close(), f.pin.Close())
 	}
 	return f, nil
 }
 
 // unlock lets go of the folder.
 func (f *folder) unlock() error {
-	return errors.Join(f.lockFile.Close(), f.lock.Close())
+	return errors.Join(f.lockFile.Close(), f.lock.Close(), f.pin.Close())
 }
 
 // makeDurably makes a directory with its parents, so that a crash cannot take
 // away those that are new.
-func makeDurably(fsys disk.FS, path string) error {
+func makeDurably(fsys disk.FS, path string, perm fs.FileMode) error {
 	if _, err := fsys.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	parent := filepath.Dir(path)
 	if parent != path {
-		if err := makeDurably(fsys, parent); err != nil {
+		if err := makeDurably(fsys, parent, 0o755); err != nil {
 			return err
 		}
 	}
-	if err := fsys.MkdirAll(path, 0o755); err != nil {
+	if err := fsys.MkdirAll(path, perm); err != nil {
 		return err
 	}
 	return fsys.SyncDir(parent)
@@ -130,6 +142,7 @@ func (f *folder) load() (found bool, err error) {
 	if err != nil {
 		return false, f.refuse(err)
 	}
+	f.incarnation.Store(f.sb.Incarnation)
 	return true, nil
 }
 
@@ -143,12 +156,14 @@ func (f *folder) checkEmpty() error {
 	}
 	for _, e := range entries {
 		switch name := e.Name(); name {
-		case lockName, superblockName + ".tmp", bootName, probeName, progressName, quarantineDir, "lost+found":
+		case lockName, superblockName + ".tmp", bootName, originName, probeName, progressName, quarantineDir, "lost+found":
 		default:
 			if !isBucketDir(name) {
 				return f.refuse(proto.E(proto.Invalid, "", "", fmt.Sprintf("it holds %q and no superblock: use an empty folder, or bring the superblock back", name)))
 			}
-			if inside, err := f.fs.ReadDir(filepath.Join(f.path, name)); err != nil || len(inside) > 0 {
+			if inside, err := f.fs.ReadDir(filepath.Join(f.path, name)); disk.IsExhausted(err) {
+				return f.refuse(err)
+			} else if err != nil || len(inside) > 0 {
 				return f.refuse(damaged("it holds chunks and no superblock: bring the superblock back from another copy"))
 			}
 		}
@@ -185,25 +200,41 @@ func (f *folder) makeDirs() error {
 		}
 	}
 	for _, name := range names {
-		if err := f.fs.MkdirAll(filepath.Join(f.path, name), 0o755); err != nil {
+		if err := f.fs.MkdirAll(filepath.Join(f.path, name), disk.PrivateDir); err != nil {
 			return f.refuse(err)
 		}
 	}
-	return f.fs.SyncDir(f.path)
+	if err := f.fs.SyncDir(f.path); len(names) > 0 || !disk.IsFull(err) {
+		return err
+	}
+	return nil
+}
+
+// makePrivate keeps other users away from the chunks. If the directory belongs to someone else,
+// as a mount point may, its subdirectories are closed instead.
+func (f *folder) makePrivate() {
+	if disk.MakePrivate(f.fs, f.path) == nil {
+		return
+	}
+	err := disk.MakePrivate(f.fs, filepath.Join(f.path, quarantineDir))
+	for b := 0; b < 256 && err == nil; b++ {
+		err = disk.MakePrivate(f.fs, f.dirOf(proto.ChunkID(b)))
+	}
+	if err != nil {
+		f.log.Warn("other users may be able to read the chunks: set the directory's mode to 0700", "error", err)
+	}
 }
 
 // saveSuperblock makes sb durable. Needs the turn, or that nobody else has the folder.
 func (f *folder) saveSuperblock(sb superblock) error {
-	err := disk.ReplaceFile(f.fs, filepath.Join(f.path, superblockName), sb.encode(), 0o644)
+	err := disk.ReplaceFile(f.fs, filepath.Join(f.path, superblockName), sb.encode(), disk.PrivateFile)
 	if disk.IsFull(err) {
 		err = f.overwriteSuperblock(sb)
 	}
 	if err != nil {
 		return fmt.Errorf("write superblock of data folder %s: %w", f.path, err)
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.sb = sb
+	f.incarnation.Store(sb.Incarnation)
 	return nil
 }
 
@@ -217,7 +248,8 @@ func (f *folder) overwriteSuperblock(sb superblock) error {
 	return errors.Join(file.WriteSynced(sb.encode(), 0), file.Close())
 }
 
-// updateSuperblock changes the superblock durably.
+// updateSuperblock changes the superblock durably, or leaves the directory unsaved: when the disk is
+// full, or while the old superblock is the evidence that the directory is outdated.
 func (f *folder) updateSuperblock(change func(*superblock)) error {
 	f.saving <- struct{}{}
 	defer func() { <-f.saving }()
@@ -225,10 +257,24 @@ func (f *folder) updateSuperblock(change func(*superblock)) error {
 	old := f.sb
 	f.mu.Unlock()
 	sb := old
-	if change(&sb); sb == old {
+	if change(&sb); sb == old && !f.unsaved.Load() {
 		return nil
 	}
-	return f.saveSuperblock(sb)
+	unsaved := f.outdated.Load()
+	if !unsaved {
+		err := f.withDescriptor(func() error { return f.saveSuperblock(sb) })
+		if unsaved = disk.IsFull(err); err != nil && !unsaved {
+			return err
+		}
+		if unsaved && !f.unsaved.Load() {
+			f.log.Warn("disk is full: only reads and deletions are served until the superblock can be written", "error", err)
+		}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.sb, f.full = sb, f.full || unsaved
+	f.unsaved.Store(unsaved)
+	return nil
 }
 
 func bucketDir(id proto.ChunkID) string { return hex.EncodeToString([]byte{uint8(id)}) }
@@ -268,8 +314,8 @@ func (f *folder) failed(op, subject string, err error) error {
 		f.mu.Unlock()
 		return &proto.Error{Kind: proto.NoSpace, Op: op, Subject: subject, Detail: "delete files or add data folders", Err: err}
 	}
-	if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) { // not the disk's fault
-		return &proto.Error{Kind: proto.Unavailable, Op: op, Subject: subject, Detail: "raise the limit of open files", Err: err}
+	if disk.IsExhausted(err) { // not the disk's fault
+		return &proto.Error{Kind: proto.Unavailable, Op: op, Subject: subject, Detail: "the chunkserver is out of descriptors or memory: raise its limits", Err: err}
 	}
 	if errors.Is(err, io.EOF) { // the file was long enough a moment ago: not the disk's fault either
 		return damaged("%s %s: it was cut short meanwhile", op, subject)
@@ -326,7 +372,7 @@ func (f *folder) refresh() {
 	defer f.mu.Unlock()
 	f.total, f.free, f.placed = total, free, 0
 	if free >= minFree {
-		f.full = false
+		f.full = f.unsaved.Load()
 	}
 }
 

@@ -92,7 +92,7 @@ func (f *folder) leaveOld(file string, number uint64) {
 // removeLeftover tells how long it took.
 func (f *folder) removeLeftover(file string) time.Duration {
 	began := time.Now()
-	if err := f.fs.Remove(file); err != nil {
+	if err := f.remove(file); err != nil {
 		f.log.Warn("remove what is left of a replica: the next start will", "file", file, "error", err)
 	}
 	if f.isFull() {

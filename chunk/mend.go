@@ -86,7 +86,9 @@ func (r *replica) matches(v proto.Version, block int64) (sound, more bool, err e
 	}
 	s := getScratch()
 	defer s.release()
-	if r.readBlocks(s.block[:], block*blockSize) == nil {
+	if err := r.readBlocks(s.block[:], block*blockSize); isShortage(err) {
+		return false, false, err
+	} else if err == nil {
 		_, sound = r.table.verify(block, s.block[:])
 	}
 	return sound, block+1 < blocks, r.exists("mend")

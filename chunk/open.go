@@ -57,6 +57,9 @@ func OpenStore(o StoreOptions) (*Store, error) {
 	if err == nil {
 		err = s.scan()
 	}
+	if err == nil {
+		err = s.finishStart()
+	}
 	if err != nil {
 		s.unlockFolders()
 		return nil, err
@@ -84,6 +87,7 @@ func (s *Store) take(o StoreOptions) error {
 		if err != nil {
 			return err
 		}
+		f.cache = &s.cache
 		s.folders = append(s.folders, f)
 		found, err := f.load()
 		if err != nil {
@@ -120,7 +124,10 @@ func (s *Store) recognize(known []*folder) error {
 	}
 	s.instance = first.sb.Instance
 	for _, f := range known {
+		twin := known[slices.IndexFunc(known, func(other *folder) bool { return other.sb.Folder == f.sb.Folder })]
 		switch {
+		case twin != f:
+			return proto.E(proto.InUse, "open data folder", f.path, fmt.Sprintf("it and %s are copies of one directory: give only the newer one", twin.path))
 		case f.sb.joined() && f.sb.Cluster != first.sb.Cluster:
 			return proto.E(proto.WrongCluster, "open data folder", f.path, fmt.Sprintf("it belongs to cluster %v, and %s to %v: start them separately",
 				proto.ClusterID(f.sb.Cluster), first.path, proto.ClusterID(first.sb.Cluster)))
@@ -152,7 +159,10 @@ func (s *Store) begin(boot string) error {
 		if err := f.makeDirs(); err != nil {
 			return err
 		}
-		f.recognizeBoot(boot)
+		f.makePrivate()
+		if err := errors.Join(f.recognizeBoot(boot), f.recognizeCopy(now.Incarnation)); err != nil {
+			return f.refuse(err)
+		}
 		if err := f.updateSuperblock(func(sb *superblock) {
 			sb.Cluster, sb.Node, sb.ChunkSize, sb.Instance = now.Cluster, now.Node, now.ChunkSize, s.instance
 			sb.Incarnation, sb.Epoch, sb.Clean = s.incarnation, now.Epoch, false
@@ -162,6 +172,19 @@ func (s *Store) begin(boot string) error {
 	}
 	if now.Node != 0 {
 		s.membership.Store(&membership{proto.ClusterID(now.Cluster), now.Node, layout(now.ChunkSize), now.Epoch})
+	}
+	return nil
+}
+
+// finishStart follows the scan, and settles which incarnation the server registers under.
+func (s *Store) finishStart() error {
+	for _, f := range s.folders {
+		if err := s.catchUp(f); err != nil && !disk.IsFull(err) {
+			return f.refuse(err)
+		}
+	}
+	if saved := s.savedIncarnation(); saved != s.incarnation {
+		s.incarnation, s.reused = saved, true
 	}
 	return nil
 }
@@ -263,6 +286,11 @@ func (f *folder) remember(m *membership) error {
 // refresh looks at the free space of every folder.
 func (s *Store) refresh() {
 	for _, f := range s.folders {
+		if f.unsaved.Load() && f.writable() == nil {
+			if err := s.catchUp(f); err != nil {
+				_ = f.failed("write superblock", f.path, err) // status reports it
+			}
+		}
 		f.refresh()
 	}
 }
@@ -285,6 +313,9 @@ func (s *Store) Close() error {
 	for _, f := range s.folders {
 		if f.writable() == nil {
 			err = errors.Join(err, f.updateSuperblock(func(sb *superblock) { sb.Clean = !unclean[f] && !f.distrusted.Load() }))
+			if f.saved() == nil {
+				_ = f.fs.Remove(f.originPath()) // at worst a moved directory is checked needlessly
+			}
 		}
 	}
 	s.unlockFolders()

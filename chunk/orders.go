@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -123,12 +124,16 @@ func (s *Store) Delete(id proto.ChunkID, v proto.Version, epoch proto.Epoch) err
 	}
 	leftover := r.folder.draftPath(r.id, r.name)
 	err := r.folder.fs.Rename(r.path(), leftover)
+	renamed := err == nil
+	if disk.IsFull(err) {
+		err = r.folder.remove(r.path())
+	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return r.folder.failed("delete", r.subject(), err)
 	}
 	s.drop(r)
 	s.changes.note(id, false)
-	if err == nil {
+	if renamed {
 		r.folder.leave(leftover)
 	}
 	return nil
@@ -255,8 +260,9 @@ func (s *Store) name(d, old *replica) error {
 	}
 	s.cache.add(d)
 	s.changes.note(d.id, false)
-	if err := d.folder.fs.SyncDir(d.folder.dirOf(d.id)); err != nil {
-		return d.lose(d.folder.failed("sync folder of", d.subject(), err)) // L9
+	if err := d.folder.syncName(d.id); err != nil {
+		d.unclean, d.fresh = true, true                                                  // it must not count as a copy before a resync has synced it
+		return d.loseUnlessShortage(d.folder.failed("sync folder of", d.subject(), err)) // L9
 	}
 	return nil
 }

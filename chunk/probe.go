@@ -83,7 +83,7 @@ func (f *folder) probe() time.Duration {
 }
 
 func (f *folder) writeProbe() error {
-	file, err := f.fs.OpenFile(filepath.Join(f.path, probeName), os.O_RDWR|os.O_CREATE, 0o644)
+	file, err := f.openFile(filepath.Join(f.path, probeName), os.O_RDWR|os.O_CREATE)
 	if err != nil {
 		return err
 	}

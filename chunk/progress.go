@@ -104,7 +104,7 @@ func (f *folder) loadProgress() progress {
 }
 
 func (f *folder) saveProgress(p progress) error {
-	return disk.ReplaceFile(f.fs, filepath.Join(f.path, progressName), p.encode(), 0o644)
+	return disk.ReplaceFile(f.fs, filepath.Join(f.path, progressName), p.encode(), disk.PrivateFile)
 }
 
 // scrubbed takes note of how far the scrub is, for status.

@@ -218,7 +218,9 @@ func (r *replica) readBlocks(dst []byte, off int64) error {
 		return r.lose(damaged("file ends at %d", off+int64(n)))
 	default:
 		err = r.folder.failed("read", r.subject(), err)
-		r.damagedBlock((off+int64(n))/blockSize, err)
+		if !isShortage(err) {
+			r.damagedBlock((off+int64(n))/blockSize, err)
+		}
 		return err
 	}
 }

@@ -29,6 +29,7 @@ type replica struct {
 	lost    atomic.Pointer[lostCause] // nil: not lost
 	awaited atomic.Bool               // a heartbeat has somebody wait for mu
 	waits   disk.Waits                // of reads
+	syncs   syncGate                  // every sync of the named file goes through it
 
 	mu      sync.RWMutex // protects all below
 	folder  *folder
@@ -46,6 +47,7 @@ type replica struct {
 	gaps      bool          // unclean, and something that it acknowledged may be missing; put into the footer
 	fence     proto.Version // requests of lower versions are refused: it is being made equal to that version
 	broken    proto.Version // at which a write was applied here and failed elsewhere in the chain; 0: none
+	torn      bool          // recovery found the disk full, and runs again when the file is opened
 	fresh     bool          // the name is not known to be durable
 	writes    uint64        // counts writes
 	synced    uint64        // value of writes at the last sync
@@ -140,7 +142,7 @@ func (r *replica) damagedBlock(block int64, cause error) {
 // openFile opens the replica's file. One that is not there is a lost replica, and no fault of the
 // disk. Needs mu.
 func (r *replica) openFile(flags int) (disk.File, error) {
-	file, err := r.folder.fs.OpenFile(r.path(), flags, 0)
+	file, err := r.folder.openFile(r.path(), flags)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, r.lose(damaged("file %s is gone", r.path()))
 	}
@@ -155,6 +157,11 @@ func (r *replica) openFile(flags int) (disk.File, error) {
 func (r *replica) open() error {
 	if r.file != nil {
 		return nil
+	}
+	if r.torn {
+		if err := r.inspect(); err != nil {
+			return r.loseUnlessShortage(err)
+		}
 	}
 	file, err := r.openFile(os.O_RDWR)
 	if err != nil {
@@ -174,7 +181,7 @@ func (r *replica) readTable(file disk.File) (table, error) {
 	l := r.layout()
 	raw := make([]byte, footerPageSize+blocksOf(r.length)*entrySize)
 	if n, err := file.ReadAt(raw, l.footerAt()); n < len(raw) {
-		return nil, r.lose(r.folder.failed("read footer of", r.subject(), err))
+		return nil, r.loseUnlessShortage(r.folder.failed("read footer of", r.subject(), err))
 	}
 	f, err := decodeFooter(raw[:footerPageSize])
 	if err != nil {
@@ -234,7 +241,7 @@ func (r *replica) footer(s *scratch, flags uint32) []byte {
 func (r *replica) harden() error {
 	s := getScratch()
 	defer s.release()
-	if err := r.file.WriteSynced(r.footer(s, r.flags), r.layout().footerAt()); err != nil {
+	if err := r.syncs.writeSynced(r.file, r.footer(s, r.flags), r.layout().footerAt()); err != nil {
 		return r.lose(r.folder.failed("sync", r.subject(), err)) // L9
 	}
 	return nil
@@ -251,15 +258,15 @@ func (r *replica) ownFlags() uint32 {
 // beginPeriod sets "being written" before the first write of a period, durably
 // where the replica was synced before (doc.go, 3). Needs mu for writing.
 func (r *replica) beginPeriod() error {
-	if r.flags&flagWriting != 0 {
-		return nil
+	if err := r.folder.saved(); err != nil || r.flags&flagWriting != 0 {
+		return err
 	}
 	if err := r.writeFooter(r.ownFlags() | flagWriting); err != nil {
 		return err
 	}
 	if r.state == whole {
-		if err := r.file.Sync(); err != nil {
-			return r.lose(r.folder.failed("sync", r.subject(), err)) // L9
+		if err := r.syncLocked(); err != nil {
+			return err
 		}
 	}
 	r.store.dirty.add(r)

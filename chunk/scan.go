@@ -35,6 +35,9 @@ func (s *Store) scan() error {
 
 func (s *Store) scanDir(f *folder, bucket proto.ChunkID) error {
 	entries, err := f.fs.ReadDir(f.dirOf(bucket))
+	if disk.IsExhausted(err) {
+		return f.refuse(err)
+	}
 	if err != nil {
 		_ = f.failed("list chunks", f.path, err) // noted: the folder is out of service and reported
 		return nil
@@ -59,15 +62,17 @@ func (s *Store) scanDir(f *folder, bucket proto.ChunkID) error {
 	return nil
 }
 
-// found takes a chunk's file into the index. The error is NewerFormat; a damaged
-// file becomes a lost replica, which the master has replaced.
+// found takes a chunk's file into the index. The error is NewerFormat or Unavailable; a
+// damaged file becomes a lost replica, which the master has replaced.
 func (s *Store) found(f *folder, id proto.ChunkID) error {
 	r := s.newReplica(id, 0)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.folder, r.state = f, whole
-	if err := r.inspect(); errors.Is(err, proto.NewerFormat) {
+	if err := r.inspect(); errors.Is(err, proto.NewerFormat) || disk.IsExhausted(err) {
 		return fmt.Errorf("%s: %w", r.path(), err)
+	} else if r.torn && disk.IsFull(err) {
+		f.distrusted.Store(true) // the footer may not say yet what the next start must know
 	} else if err != nil {
 		_ = r.lose(err) // remembered in r
 	}
@@ -80,7 +85,7 @@ func (s *Store) found(f *folder, id proto.ChunkID) error {
 // inspect reads a chunk's file for the first time and, if it was being written
 // when the last process ended, recovers it.
 func (r *replica) inspect() error {
-	file, err := r.folder.fs.OpenFile(r.path(), os.O_RDWR, 0)
+	file, err := r.folder.openFile(r.path(), os.O_RDWR)
 	if err != nil {
 		return r.folder.failed("open", r.path(), err)
 	}
@@ -88,7 +93,7 @@ func (r *replica) inspect() error {
 	if err == nil && r.flags&flagWriting != 0 {
 		r.file = file
 		err = r.recover()
-		r.file, r.table = nil, nil
+		r.file, r.table, r.torn = nil, nil, err != nil
 	}
 	return errors.Join(err, file.Close())
 }
@@ -113,7 +118,7 @@ func (r *replica) adoptFooter(file disk.File) error {
 		return damaged("footer is that of chunk %v with chunk size %d", f.chunk, f.capacity)
 	}
 	r.version, r.length, r.flags = f.version, f.length, f.flags
-	r.gaps = f.flags&flagUnclean != 0
+	r.gaps = f.flags&flagUnclean != 0 || r.folder.outdated.Load()
 	r.unclean = r.gaps
 	return nil
 }

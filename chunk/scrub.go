@@ -104,7 +104,11 @@ func (sc *scrubber) verify(ctx context.Context, item scrubItem) bool {
 	if r == nil {
 		return ctx.Err() == nil
 	}
-	found, err := r.verify(sc.buffer, func(n int) bool { return sc.pace(ctx, n) })
+	pace := func(n int) bool { return sc.pace(ctx, n) }
+	found, err := r.verify(sc.buffer, pace)
+	for !found && disk.IsExhausted(err) && sleepUntil(ctx, time.Now().Add(shortageRetry)) {
+		found, err = r.verify(sc.buffer, pace)
+	}
 	if found {
 		sc.progress.Damaged++
 		sc.store.log.Error("the scrub found damage", "chunk", item.id, "folder", sc.folder.path, "error", err)
@@ -192,7 +196,7 @@ func (s *Store) Verify(ctx context.Context, id proto.ChunkID) error {
 	if r == nil {
 		return proto.E(proto.NoReplica, "verify", fmt.Sprintf("chunk %v", id), "")
 	}
-	if found, err := r.verify(make([]byte, scrubPiece), func(int) bool { return ctx.Err() == nil }); found {
+	if _, err := r.verify(make([]byte, scrubPiece), func(int) bool { return ctx.Err() == nil }); err != nil {
 		return err
 	}
 	return ctx.Err()

@@ -38,10 +38,11 @@ type Config struct {
 }
 
 const (
-	settleAfter  = 5 * time.Second  // a replica not written to for so long is synced
-	settleEvery  = time.Second      // how often that is looked for
-	refreshEvery = time.Second      // how often the disks are asked for free space
-	drainTimeout = 10 * time.Second // for requests under way at Close
+	settleAfter  = 5 * time.Second        // a replica not written to for so long is synced
+	settleEarly  = 100 * time.Millisecond // the same before the cache has to sync replicas one by one
+	settleEvery  = time.Second            // how often that is looked for
+	refreshEvery = time.Second            // how often the disks are asked for free space
+	drainTimeout = 10 * time.Second       // for requests under way at Close
 )
 
 // Server is a chunkserver.
@@ -208,7 +209,11 @@ func (s *Server) every(interval time.Duration, do func()) {
 }
 
 func (s *Server) settle() {
-	if err := s.store.settle(settleAfter, idleSyncers); err != nil {
+	idle := settleAfter
+	if s.store.dirty.count() > s.store.cache.maxOpen/2 {
+		idle = settleEarly
+	}
+	if err := s.store.settle(idle, idleSyncers); err != nil {
 		s.config.Logger.Warn("sync chunks that were written", "error", err)
 	}
 }

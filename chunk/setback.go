@@ -1,6 +1,7 @@
 package chunk
 
 import (
+	"context"
 	"errors"
 
 	"golang.org/x/sync/errgroup"
@@ -20,18 +21,40 @@ const doubters = 16 // replicas at once
 // setBack doubts every replica, and begins an incarnation behind the newest that the
 // master knows. An error: it has to be done again.
 func (s *Store) setBack(newest uint64) error {
-	replicas := s.replicas(func(proto.ChunkID) bool { return true })
 	s.log.Error("the data folders are an older copy of themselves: what they hold is compared with other replicas",
-		"incarnation", s.incarnation, "newest", newest, "replicas", len(replicas))
-	var group errgroup.Group
-	group.SetLimit(doubters)
-	for _, r := range replicas {
-		group.Go(r.doubt)
-	}
-	if err := group.Wait(); err != nil {
+		"incarnation", s.incarnation, "newest", newest, "replicas", s.count())
+	if err := s.doubtAll(nil); err != nil {
 		return err
 	}
 	return s.begins(max(newest, s.incarnation))
+}
+
+// recognizeCopy finds a directory that may lack writes although the master sees nothing wrong with
+// the incarnation: it missed a start of the server's other directories, or was copied while in use.
+func (f *folder) recognizeCopy(newest uint64) error {
+	copied, err := f.copiedWhileRunning()
+	if err == nil && f.sb.joined() && (copied || f.sb.Incarnation != newest) {
+		f.outdated.Store(true)
+		f.log.Warn("the data directory may be an older copy: its replicas are compared with others before use")
+	}
+	return err
+}
+
+// doubtAll doubts the replicas of one directory, or of all if f is nil. It stops at an error.
+func (s *Store) doubtAll(f *folder) error {
+	group, ctx := errgroup.WithContext(context.Background())
+	group.SetLimit(doubters)
+	for _, r := range s.replicas(func(proto.ChunkID) bool { return true }) {
+		if ctx.Err() == nil && (f == nil || r.isIn(f)) {
+			group.Go(func() error {
+				if err := r.doubt(); r.lost.Load() == nil {
+					return err
+				}
+				return nil
+			})
+		}
+	}
+	return group.Wait()
 }
 
 // doubt has the replica be unclean, with gaps, durably. One that is lost already, or is by
@@ -43,11 +66,11 @@ func (r *replica) doubt() error {
 		return nil
 	}
 	if err := r.open(); err != nil {
-		return r.lose(err)
+		return r.loseUnlessShortage(err)
 	}
 	r.unclean, r.gaps = true, true
 	if err := r.writeFooter(r.flags | flagUnclean); err != nil {
-		return r.lose(err)
+		return r.loseUnlessShortage(err)
 	}
 	return r.harden()
 }
@@ -64,6 +87,11 @@ func (s *Store) begins(last uint64) error {
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err
+	}
+	for _, f := range s.folders {
+		if err := f.saved(); err != nil && s.savedIncarnation() != next {
+			return err
+		}
 	}
 	s.incarnation = next
 	return nil

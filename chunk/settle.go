@@ -33,6 +33,12 @@ func (d *dirtySet) remove(r *replica) {
 	delete(d.set, r)
 }
 
+func (d *dirtySet) count() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.set)
+}
+
 func (d *dirtySet) list() []*replica {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -56,7 +62,7 @@ func (s *Store) settle(idle time.Duration, syncers int) error {
 	var group errgroup.Group
 	group.SetLimit(syncers)
 	for f, replicas := range due {
-		if len(replicas) >= s.together {
+		if len(replicas) >= s.together && !f.syncfsFailed.Load() {
 			replicas = f.settleTogether(replicas)
 		}
 		for _, r := range replicas {
@@ -76,18 +82,20 @@ func (r *replica) isDue(idle time.Duration) bool {
 // less work than one for each file and its name. It also waits for what others are writing there, which for a few
 // replicas would be a bad bargain. It returns
 // those that have to be synced singly: all of them when it failed, for then only the sync of each
-// file tells whether that one is lost (L9).
+// file tells whether that one is lost (L9). The failure may concern a replica that is not due yet,
+// and is not reported twice, so the directory uses syncfs no more.
 func (f *folder) settleTogether(replicas []*replica) (left []*replica) {
 	began := make(map[*replica]moment, len(replicas))
 	for _, r := range replicas {
 		r.mu.RLock()
-		if r.state == whole && !r.stale {
+		if r.state == whole && !r.stale && !r.unclean { // an unclean one predates lockFile
 			began[r] = r.moment()
 		}
 		r.mu.RUnlock()
 	}
 	if err := f.lockFile.SyncAll(); err != nil {
 		if !errors.Is(err, errors.ErrUnsupported) {
+			f.syncfsFailed.Store(true)
 			f.log.Warn("sync the filesystem: now each chunk by itself", "error", err)
 		}
 		return replicas

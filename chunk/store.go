@@ -22,6 +22,7 @@ type Store struct {
 
 	instance    uuid.UUID
 	incarnation uint64
+	reused      bool                       // the process began under the incarnation of the previous one
 	membership  atomic.Pointer[membership] // nil: joined no cluster yet
 	joining     sync.Mutex                 // serializes join and obey
 
@@ -204,7 +205,7 @@ func (s *Store) createIn(r *replica, write func() error) error {
 // draft opens an empty file for r. Needs r.mu for writing.
 func (s *Store) draft(r *replica) error {
 	r.draft = r.folder.draftPath(r.id, r.name)
-	file, err := r.folder.fs.OpenFile(r.draft, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o644)
+	file, err := r.folder.openFile(r.draft, os.O_RDWR|os.O_CREATE|os.O_EXCL)
 	if err != nil {
 		return r.folder.failed("create", r.subject(), err)
 	}
@@ -236,7 +237,7 @@ func (r *replica) adopt() error {
 // discard removes a draft's file. Needs r.mu for writing.
 func (s *Store) discard(r *replica) {
 	r.close()
-	if err := r.folder.fs.Remove(r.draft); err != nil {
+	if err := r.folder.remove(r.draft); err != nil {
 		s.log.Warn("remove unfinished replica: the next start will", "file", r.draft, "error", err)
 	}
 }

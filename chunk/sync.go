@@ -55,28 +55,38 @@ func (r *replica) sync(settle bool) error {
 	}
 	r.mu.Unlock()
 
-	err = file.Sync()
+	err = r.syncs.sync(file.Sync, nil)
 	var nameErr error
 	if fresh {
-		nameErr = r.folder.fs.SyncDir(r.folder.dirOf(r.id))
+		nameErr = r.folder.syncName(r.id)
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.unpin()
-	if r.state == gone {
+	if r.state == gone || r.lost.Load() != nil {
 		return r.check("sync", r.version)
 	}
 	if err != nil {
 		return r.lose(r.folder.failed("sync", r.subject(), err)) // L9
 	}
 	if nameErr != nil {
-		return r.lose(r.folder.failed("sync folder of", r.subject(), nameErr)) // L9
+		r.synced = max(r.synced, at.writes)                                                  // so its descriptor can be freed
+		return r.loseUnlessShortage(r.folder.failed("sync folder of", r.subject(), nameErr)) // L9
 	}
 	r.durable(at)
 	if settle && r.writes == at.writes && r.file != nil {
 		return r.endPeriod()
 	}
+	return nil
+}
+
+// syncLocked makes the bytes durable, but not the name. Needs mu for writing, and an open file.
+func (r *replica) syncLocked() error {
+	if err := r.syncs.sync(r.file.Sync, nil); err != nil {
+		return r.lose(r.folder.failed("sync", r.subject(), err)) // L9
+	}
+	r.synced = r.writes
 	return nil
 }
 
@@ -114,7 +124,7 @@ func (r *replica) endPeriod() error {
 func (r *replica) unsynced() bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return r.writes != r.synced || r.stale || r.lost.Load() != nil
+	return r.writes != r.synced || r.fresh || r.stale || r.lost.Load() != nil
 }
 
 // rewrite brings table and footer on disk up to memory again, after a write of

@@ -1,8 +1,10 @@
 package chunk
 
 import (
+	"errors"
 	"path/filepath"
 
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -19,6 +21,9 @@ const vanishedAfter = 2
 // vanished tells, once, that the folder's disk is gone.
 func (f *folder) vanished() (bool, error) {
 	_, err := f.fs.Stat(filepath.Join(f.path, superblockName))
+	if disk.IsExhausted(err) {
+		return false, nil
+	}
 	f.mu.Lock()
 	if err == nil {
 		f.absences = 0
@@ -54,9 +59,16 @@ func (r *replica) isIn(f *folder) bool {
 	return r.folder == f
 }
 
-// lookForFolders gives up the folders whose disks are gone.
+var errDisplaced = errors.New("a disk was mounted or unmounted there, or the directory was moved, " +
+	"while it was in use: restart the chunkserver once its chunks have been copied elsewhere")
+
+// lookForFolders gives up the folders whose disks are gone. One that its path no longer leads to
+// stays readable but takes no writes, because the next start would not find them.
 func (s *Store) lookForFolders() {
 	for _, f := range s.folders {
+		if disk.Displaced(f.fs) {
+			_ = f.failed("use", f.path, errDisplaced) // status reports it
+		}
 		if gone, err := f.vanished(); gone {
 			s.loseFolder(f, proto.E(proto.IO, "use", f.path, "the disk is gone: "+err.Error()))
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -188,7 +189,12 @@ func (r *replica) putEntries(s *scratch, first int64) error {
 func (r *replica) reconcile(s *scratch, first, end int64, cause error) error {
 	for i := range s.new {
 		block := first + int64(i)
-		if err := r.readBlocks(s.block[:], block*blockSize); err != nil {
+		err := r.readBlocks(s.block[:], block*blockSize)
+		for disk.IsExhausted(err) { // giving up would leave a healthy block with a wrong entry
+			time.Sleep(shortageRetry)
+			err = r.readBlocks(s.block[:], block*blockSize)
+		}
+		if err != nil {
 			return err
 		}
 		r.table[block] = entryOf(crc32.Checksum(s.block[:], castagnoli))
