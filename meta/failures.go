@@ -241,7 +241,7 @@ func (m *Master) goBack(ctx context.Context, c, whole state.Chunk, suspects []pr
 		return nil, nil, lost
 	}
 	missing := max(0, int(m.cluster.MinReplicas)-len(back))
-	fresh, err = m.nodes.Place(missing, missing, slices.Concat(back, suspects)...)
+	fresh, err = m.nodes.Extend(back, missing, missing, suspects...)
 	return back, fresh, err
 }
 
@@ -314,13 +314,13 @@ func (m *Master) joining(c state.Chunk, members []registry.Member, usable []bool
 		return nil
 	}
 	missing := int(m.cluster.MinReplicas) - len(left)
-	if fresh, err := m.nodes.Place(missing, missing, c.Chain...); err == nil {
-		return fresh
+	again := replaceable(c, members, m.giveUp(), usable, suspects)
+	fresh, err := m.nodes.Extend(left, missing, missing, c.Chain...)
+	if err != nil && len(again) < missing {
+		return nil
 	}
-	if fresh := replaceable(c, members, m.giveUp(), usable, suspects); len(fresh) >= missing {
-		return fresh[:missing]
-	}
-	return nil
+	// A member that lost its replica rejoins only if it adds a host or no other server can join.
+	return m.nodes.Topology().Choose(left, slices.Concat(fresh, again), missing)
 }
 
 // tooEarly spares members that may be about to register again after a start of the master.

@@ -103,6 +103,8 @@ func (f *fsck) send(finding *pb.FsckFinding) error {
 		f.summary.Stale++
 	case pb.FsckKind_FSCK_ORPHANED:
 		f.summary.Orphaned++
+	case pb.FsckKind_FSCK_MISPLACED:
+		f.summary.Misplaced++
 	}
 	return f.stream.Send(finding)
 }
@@ -115,6 +117,7 @@ func (f *fsck) note(c state.Chunk, kind pb.FsckKind, detail, remedy string) {
 
 // chunks looks at every committed chunk of the tree that still is as it was.
 func (f *fsck) chunks() {
+	topology := f.nodes.Topology()
 	f.tree.EachChunk(1, func(c state.Chunk) bool {
 		now, ok := f.machine.chunk(c.ID)
 		if !ok || !c.Committed || f.stream.Context().Err() != nil {
@@ -123,9 +126,25 @@ func (f *fsck) chunks() {
 		f.summary.Chunks++
 		if f.nodes.Good(now) < int(f.cluster.Replicas) {
 			f.lacking(c.ID)
+		} else if f.misplaced(topology, now) {
+			f.noteMisplaced(topology, now)
 		}
 		return true
 	})
+}
+
+func (f *fsck) noteMisplaced(t *registry.Topology, c state.Chunk) {
+	var addresses []string
+	for _, member := range f.members(c) {
+		if member.Good(c.Version) {
+			addresses = append(addresses, member.Address)
+		}
+	}
+	remedy := "it cannot move to another host now: bring one back, add space there, or decommission chunkservers that are gone; nothing is lost"
+	if f.repairs.working(c.ID) || f.planRelocation(t, c, lengthOf(f.tree, c, f.cluster.ChunkSize)).needed() {
+		remedy = "it is being moved to another host; nothing is lost"
+	}
+	f.note(c, pb.FsckKind_FSCK_MISPLACED, fmt.Sprintf("replicas share a host (%s)", strings.Join(addresses, ", ")), remedy)
 }
 
 // lacking looks again at a chunk that seemed to have too few good replicas, so that nobody changes its chain

@@ -13,7 +13,8 @@ import (
 )
 
 // Moves take replicas away from where they are good: from a chunkserver that is
-// decommissioned, from a disk that is failing, or from one that is fuller than others.
+// decommissioned, from a disk that is failing or fuller than others, or from a host that has
+// another replica (misplaced.go).
 // A chunk that moves never has fewer good replicas than before: first it gets the new
 // ones, in a chain with the old ones, and then the old ones leave the chain, to be
 // removed like any surplus. Old ones on slow disks are not waited for: they stay a version
@@ -166,23 +167,11 @@ func (m *Master) planLeaving(c state.Chunk, from proto.NodeID) movePlan {
 	})
 }
 
-// moveTargets chooses where a chunk moves to, of those that are not busy. Rebalancing
-// moves only to where there is more room.
-func (m *Master) moveTargets(c state.Chunk, p movePlan, n need) []proto.NodeID {
-	targets := slices.DeleteFunc(slices.Clone(p.again), func(node proto.NodeID) bool {
-		return m.repairs.isBusy(node) || !m.nodes.Roomy(node)
-	})
-	targets = targets[:min(len(targets), p.want)]
-	return append(targets, m.nodes.PlaceBeside(p.want-len(targets), c.ID, c.Chain, func(node proto.NodeID) bool {
-		return m.repairs.isBusy(node) || n.from != 0 && !slices.Contains(n.to, node)
-	})...)
-}
-
 // move is work on a chunk. It answers how many copies were made.
-func (m *Master) move(ctx context.Context, c state.Chunk, p movePlan, targets []proto.NodeID) (copies int) {
+func (m *Master) move(ctx context.Context, c state.Chunk, p movePlan, targets []proto.NodeID, hot bool) (copies int) {
 	if len(targets) > 0 {
 		var err error
-		if copies, c, err = m.widen(ctx, c, p, targets); err != nil || copies < len(targets) {
+		if copies, c, err = m.widen(ctx, c, p, targets, hot); err != nil || copies < len(targets) {
 			return copies
 		}
 	}
@@ -200,7 +189,7 @@ func (m *Master) move(ctx context.Context, c state.Chunk, p movePlan, targets []
 }
 
 // widen adds members to the chain of a chunk whose members are all good.
-func (m *Master) widen(ctx context.Context, c state.Chunk, p movePlan, targets []proto.NodeID) (copies int, next state.Chunk, err error) {
+func (m *Master) widen(ctx context.Context, c state.Chunk, p movePlan, targets []proto.NodeID, hot bool) (copies int, next state.Chunk, err error) {
 	targets = slices.DeleteFunc(slices.Clone(targets), func(node proto.NodeID) bool { return !m.clear(c, node) })
 	chain := slices.Concat(slices.DeleteFunc(slices.Clone(c.Chain), func(node proto.NodeID) bool {
 		return !slices.Contains(p.keep, node) && !slices.Contains(p.leaving, node)
@@ -216,6 +205,6 @@ func (m *Master) widen(ctx context.Context, c state.Chunk, p movePlan, targets [
 	if failed := m.fence(ctx, next, sources, false); len(failed) > 0 {
 		return 0, next, proto.E(proto.Unavailable, "move", chunkName(c), "a member did not confirm")
 	}
-	failed := m.onEach(targets, "copy", next, func(node proto.NodeID) error { return m.repairCopy(ctx, node, next, sources, false) })
+	failed := m.onEach(targets, "copy", next, func(node proto.NodeID) error { return m.repairCopy(ctx, node, next, sources, hot) })
 	return len(targets) - len(failed), next, nil
 }

@@ -61,9 +61,10 @@ func unevenness(uses []registry.Use) (u uneven, ok bool) {
 
 // rebalance is the loop's part of rebalancing. All of it belongs to the repair loop.
 type rebalance struct {
-	settled time.Time // when it shows what the last batch has brought
-	copied  uint64    // chunks, by the last look
-	since   time.Time // when that was another number, or rebalancing began
+	settled time.Time      // when it shows what the last batch has brought
+	copied  uint64         // chunks, by the last look
+	since   time.Time      // when that was another number, or rebalancing began
+	pinned  []proto.NodeID // chunkservers from which nothing can move; the others are evened out
 }
 
 // batch lists chunks to be moved: the rest of the last batch, or another one if it is time for that.
@@ -93,14 +94,20 @@ func (m *Master) batch(b *rebalance) []need {
 	case now.Before(b.settled):
 		return nil
 	}
-	u, ok := unevenness(m.nodes.Uses())
+	u, ok := unevenness(slices.DeleteFunc(m.nodes.Uses(), func(use registry.Use) bool { return slices.Contains(b.pinned, use.Node) }))
 	if !ok {
-		m.endRebalancing("chunkservers are about equally full")
+		why := "chunkservers are about equally full"
+		if len(b.pinned) > 0 {
+			why = "nothing is left that can be moved"
+		}
+		m.endRebalancing(why)
+		*b = rebalance{}
 		return nil
 	}
 	list, later := m.movable(u)
 	if len(list) == 0 && !later {
-		m.endRebalancing("nothing is left that can be moved")
+		b.pinned, b.since = append(b.pinned, u.from), now
+		return nil
 	}
 	b.settled = settled
 	return list
@@ -117,9 +124,18 @@ func (m *Master) endRebalancing(why string) {
 // movable finds chunks with a replica where there is too little room, and the largest of them, so that few
 // are moved; later: there are others that cannot be moved now.
 func (m *Master) movable(u uneven) (list []need, later bool) {
+	topology := m.nodes.Topology()
 	m.eachChunkIn(func(st *state.State, c state.Chunk) bool {
-		fits := slices.ContainsFunc(u.to, func(node proto.NodeID) bool { return !slices.Contains(c.Chain, node) })
-		if !c.Committed || !fits || !slices.Contains(c.Chain, u.from) {
+		at := slices.Index(c.Chain, u.from)
+		if !c.Committed || at < 0 {
+			return true
+		}
+		after := slices.Clone(c.Chain)
+		fits := slices.ContainsFunc(u.to, func(node proto.NodeID) bool {
+			after[at] = node
+			return !slices.Contains(c.Chain, node) && topology.Preserves(c.Chain, after, int(m.cluster.Replicas))
+		})
+		if !fits {
 			return true
 		}
 		n := need{chunk: c.ID, good: int(m.cluster.Replicas), bytes: lengthOf(st, c, m.cluster.ChunkSize), from: u.from, to: u.to}

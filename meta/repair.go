@@ -105,6 +105,7 @@ func (m *Master) needy() (list []need, t tally) {
 	var byGood [maxReplicas][]need
 	var moves []need
 	mayCopy, anyLeaving := !m.inSafeMode(), m.nodes.Leaving()
+	topology, replicas := m.nodes.Topology(), int(m.cluster.Replicas)
 	spared := m.hot.look(m.cfg.Now())
 	defer spared.done()
 	var reserves []proto.InodeID
@@ -124,7 +125,7 @@ func (m *Master) needy() (list []need, t tally) {
 		if !c.Committed {
 			switch {
 			case st.Reserved(c.Inode):
-				if !m.nodes.Stay(c.Chain) {
+				if !m.nodes.Stay(c.Chain) || topology.Relocatable(c.Chain, replicas, 0) > 0 {
 					reserves = append(reserves, c.Inode)
 				}
 				return true
@@ -133,15 +134,17 @@ func (m *Master) needy() (list []need, t tally) {
 			}
 			n.unsettled, n.leaving = !n.leaving, true
 		}
-		if n.good >= int(m.cluster.Replicas) && !n.leaving {
-			return true
+		if n.good >= replicas && !n.leaving {
+			if n.relocate = m.needsRelocation(topology, st, c); !n.relocate {
+				return true
+			}
 		}
 		if m.repairs.working(c.ID) {
 			spared.keep(c.ID)
 			return true
 		}
 		inPlace := false // nobody gets a copy
-		if !n.leaving {
+		if !n.moves() {
 			p := m.plan(c)
 			if len(p.mend) > 0 {
 				mends++
@@ -158,9 +161,9 @@ func (m *Master) needy() (list []need, t tally) {
 		n.bytes = lengthOf(st, c, m.cluster.ChunkSize)
 		t.add(n)
 		switch {
-		case n.leaving && len(moves) < repairRound:
+		case n.moves() && len(moves) < repairRound:
 			moves = append(moves, n)
-		case !n.leaving && len(byGood[n.good]) < repairRound:
+		case !n.moves() && len(byGood[n.good]) < repairRound:
 			byGood[n.good] = append(byGood[n.good], n)
 		}
 		return true
@@ -300,7 +303,7 @@ func (m *Master) beginRepair(ctx context.Context, n need, group *sync.WaitGroup)
 		})
 		return true, true
 	}
-	targets := m.repairTargets(c, p)
+	targets := m.copyTargets(c, n, p.keep, p.again, len(p.again)+p.want)
 	p.sources = m.repairs.byLoad(p.sources)
 	if len(targets) == 0 || m.repairs.isBusy(p.sources[0]) {
 		done()
@@ -323,18 +326,42 @@ func (m *Master) beginMove(ctx context.Context, c state.Chunk, n need, group *sy
 		m.inBackground(group, n, nil, done, func() int { m.settleAssigned(c); return 0 })
 		return true, true
 	}
-	p := m.planLeaving(c, n.from)
+	topology, p := m.nodes.Topology(), m.planLeaving(c, n.from)
+	if n.relocate {
+		p = m.planRelocation(topology, c, n.bytes)
+	}
 	if !p.needed() || m.inSafeMode() {
 		done()
 		return false, true
 	}
-	targets := m.moveTargets(c, p, n)
-	source := m.repairs.byLoad(slices.Concat(p.keep, p.leaving))[0]
-	if p.want > 0 && (len(targets) == 0 || m.repairs.isBusy(source)) {
+	targets := m.copyTargets(c, n, p.keep, p.again, p.want)
+	sources := m.repairs.byLoad(slices.Concat(p.keep, p.leaving))
+	if p.want > 0 && (len(targets) == 0 || m.repairs.isBusy(sources[0])) {
 		done()
 		return false, false
 	}
-	m.inBackground(group, n, append(slices.Clone(targets), source), done, func() int { return m.move(ctx, c, p, targets) })
+	if !m.permitsMove(topology, n, p, targets) {
+		done()
+		return false, true
+	}
+	nodes := append(slices.Clone(targets), sources[0])
+	if ahead := m.ahead(c, targets); n.hot && len(ahead) > 0 { // only relocations are ever hot
+		done()
+		m.inBackground(group, n, nodes, func() {}, func() int {
+			// It counts as a failure until the move is done, so that a bad target is tried rarely.
+			m.repairs.relocations.note(c.ID, false, m.cfg.Now())
+			m.copyAhead(ctx, c, sources, ahead)
+			return 0
+		})
+		return true, true
+	}
+	m.inBackground(group, n, nodes, done, func() int {
+		copies := m.move(ctx, c, p, targets, n.hot)
+		if n.relocate {
+			m.repairs.relocations.note(c.ID, copies == len(targets), m.cfg.Now())
+		}
+		return copies
+	})
 	return true, true
 }
 
@@ -349,13 +376,15 @@ func (m *Master) inBackground(group *sync.WaitGroup, n need, nodes []proto.NodeI
 	})
 }
 
-// repairTargets chooses who copies the chunk, of those that are not busy.
-func (m *Master) repairTargets(c state.Chunk, p repairPlan) []proto.NodeID {
-	targets := slices.DeleteFunc(slices.Clone(p.again), m.repairs.isBusy)
-	if p.want > 0 {
-		targets = append(targets, m.nodes.PlaceBeside(p.want, c.ID, c.Chain, m.repairs.isBusy)...)
-	}
-	return targets
+// copyTargets chooses where a repair or move copies a chunk to, beside the members that it keeps.
+// again are members without a replica. Rebalancing moves only to emptier chunkservers.
+func (m *Master) copyTargets(c state.Chunk, n need, keep, again []proto.NodeID, want int) []proto.NodeID {
+	return m.nodes.PlaceCopies(registry.Copies{
+		Chunk: c.ID, Bytes: n.bytes, Want: want, Keep: keep, Prefer: again, Busy: m.repairs.isBusy, CanWait: n.leaving,
+		Allowed: func(node proto.NodeID) bool {
+			return slices.Contains(again, node) || !slices.Contains(c.Chain, node) && (n.from == 0 || slices.Contains(n.to, node))
+		},
+	})
 }
 
 // addReplicas is step 2. It answers how many copies were made.

@@ -19,12 +19,13 @@ type need struct {
 
 	leaving   bool           // replicas are where they must not stay
 	unsettled bool           // or would be: it was assigned, and not all members have one
+	relocate  bool           // it is misplaced, or has more replicas than it needs
 	from      proto.NodeID   // 0, or rebalancing wants to move a replica from there
 	to        []proto.NodeID // to one of these
 }
 
 // moves tells whether the chunk lacks nothing.
-func (n need) moves() bool { return n.leaving || n.from != 0 }
+func (n need) moves() bool { return n.leaving || n.relocate || n.from != 0 }
 
 // tally counts what a look at all chunks has found.
 type tally struct {
@@ -45,7 +46,8 @@ func (t *tally) add(n need) {
 // repairs is which chunks wait for repair, which are being worked on, and who is
 // busy with them.
 type repairs struct {
-	streams int // copies that one chunkserver takes part in
+	streams     int   // copies that one chunkserver takes part in
+	relocations mends // backoff after failed relocations; has its own lock
 
 	mu      sync.Mutex // protects all below; a leaf
 	waiting []need     // the neediest first; as the last look found them

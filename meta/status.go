@@ -92,11 +92,16 @@ func (m *Master) countChunks(stats state.Stats) *pb.ChunkStatus {
 	defer m.census.mu.Unlock()
 	found, now := &m.census.found, m.cfg.Now()
 	if stats.Chunks < cheapCensus || now.Sub(m.census.taken) >= censusFor {
-		found.UnderReplicated, found.Missing = 0, 0
+		found.UnderReplicated, found.Missing, found.Misplaced = 0, 0, 0
+		topology := m.nodes.Topology()
 		m.eachChunk(func(c state.Chunk) bool {
 			good := m.nodes.Good(c)
 			switch {
-			case !c.Committed || good >= int(m.cluster.Replicas):
+			case !c.Committed:
+			case good >= int(m.cluster.Replicas):
+				if m.misplaced(topology, c) {
+					found.Misplaced++
+				}
 			case good == 0:
 				found.Missing++
 			default:
@@ -108,7 +113,7 @@ func (m *Master) countChunks(stats state.Stats) *pb.ChunkStatus {
 		m.census.taken = now
 	}
 	return &pb.ChunkStatus{
-		Total: stats.Chunks, Assigned: stats.Assigned, ToDelete: m.deletes.waiting(),
+		Total: stats.Chunks, Assigned: stats.Assigned, ToDelete: m.deletes.waiting(), Misplaced: found.Misplaced,
 		UnderReplicated: found.UnderReplicated, Missing: found.Missing, CorruptReplicas: found.CorruptReplicas,
 	}
 }

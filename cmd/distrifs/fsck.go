@@ -20,9 +20,9 @@ func addFsck(program *cli.Command, master *string) {
 	c := program.Sub("fsck", "check that all files are whole")
 	c.Long = `Checks the tree against the table of chunks, and the table against what all
 chunkservers have reported, while the cluster serves. It prints a line for everything
-that is wrong, by file: lost, under-replicated, stale, orphaned or damaged; with what is
-being done about it, or what could be done and what that would lose. It exits with 0 when
-all is well, else with 1.
+that is wrong, by file: lost, under-replicated, misplaced (on too few hosts), stale,
+orphaned or damaged; with what is being done about it, or what could be done and what that
+would lose. It exits with 0 when all is well, else with 1.
 
 It reads no files: bytes that have gone bad on a disk are found by whoever reads them, and
 by the scrubs, which read everything; 'distrifs status --disks' tells how far they are.
@@ -55,9 +55,13 @@ func fsck(ctx context.Context, m master, repair bool) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("%s files, %s directories, %s chunks: %s lost, %s under-replicated, %s stale, %s orphaned\n",
+	misplaced := "" // only if there are any: scripts match the line of a healthy cluster
+	if summary.Misplaced > 0 {
+		misplaced = fmt.Sprintf(", %s misplaced", count(summary.Misplaced))
+	}
+	fmt.Printf("%s files, %s directories, %s chunks: %s lost, %s under-replicated, %s stale, %s orphaned%s\n",
 		count(summary.Files), count(summary.Directories), count(summary.Chunks),
-		count(summary.Lost), count(summary.UnderReplicated), count(summary.Stale), count(summary.Orphaned))
+		count(summary.Lost), count(summary.UnderReplicated), count(summary.Stale), count(summary.Orphaned), misplaced)
 	if found > 0 {
 		return fmt.Errorf("%s %s: the cluster is not whole", count(found), english.PluralWord(int(found), "finding", ""))
 	}
@@ -96,7 +100,7 @@ func awaitRepair(ctx context.Context, m master) error {
 		if err != nil {
 			return err
 		}
-		lacking := status.Chunks.GetUnderReplicated() + status.Chunks.GetMissing() + status.Chunks.GetToDelete()
+		lacking := status.Chunks.GetUnderReplicated() + status.Chunks.GetMissing() + status.Chunks.GetMisplaced() + status.Chunks.GetToDelete()
 		if lacking == 0 && status.Repair.GetWaiting()+status.Repair.GetActive() == 0 {
 			return nil
 		}

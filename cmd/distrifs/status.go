@@ -106,6 +106,7 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 	row("chunks", "%s of up to %s, %d replicas each, at least %d", count(chunks.Total), humanize.IBytes(s.ChunkSize), s.Replicas, s.MinReplicas)
 	row("  under-replicated", "%s", flag(int(chunks.UnderReplicated), "have too few replicas"))
 	row("  missing", "%s", flag(int(chunks.Missing), "have no good replica"))
+	row("  misplaced", "%s", flag(int(chunks.Misplaced), "are on too few hosts"))
 	row("  corrupt replicas", "%s", flag(int(chunks.CorruptReplicas), "wait to be replaced"))
 	row("  repair", "%s", repairText(s))
 	if s.Rebalancing {

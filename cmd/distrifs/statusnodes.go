@@ -97,7 +97,7 @@ func printDisks(w io.Writer, nodes []*pb.NodeStatus, now time.Time) error {
 
 // lacking is how many chunks are to have replicas, or to have them elsewhere.
 func lacking(s *pb.StatusReply) uint64 {
-	count := s.Chunks.GetUnderReplicated()
+	count := s.Chunks.GetUnderReplicated() + s.Chunks.GetMisplaced()
 	for _, n := range s.Nodes {
 		count += n.ToMove
 	}

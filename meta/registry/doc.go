@@ -25,6 +25,8 @@
 //   - A message that is not newer than what is known changes nothing (L5): it is
 //     compared by incarnation, sequence, and for reports bucket by bucket.
 //   - A chunkserver is placed upon, and given orders, only while its stream stands.
+//   - Every new replica goes to the failure domain (host) with the fewest replicas of its chunk,
+//     among those that can take it. Topology judges existing chains by the same rule.
 //
 // # Time
 //

@@ -9,8 +9,12 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// manyCandidates are enough to choose from.
-const manyCandidates = 64
+// A placement samples about manyCandidates chunkservers, from at least manyDomains failure domains
+// if there are that many. No chain is longer than manyDomains.
+const (
+	manyCandidates = 64
+	manyDomains    = 8
+)
 
 // Place chooses want chunkservers for a new chunk, head first, and fewer if there are
 // not enough, but at least least of them. Those in exclude are not chosen.
@@ -24,34 +28,14 @@ const manyCandidates = 64
 // NoSpace: enough are alive, and too few have room. TooFewReplicas: too few are alive, or those
 // with room may be about to come back.
 func (r *Registry) Place(want, least int, exclude ...proto.NodeID) ([]proto.NodeID, error) {
+	return r.Extend(nil, want, least, exclude...)
+}
+
+// Extend is Place for a chain that keeps some members: it avoids their hosts if it can.
+func (r *Registry) Extend(keep []proto.NodeID, want, least int, exclude ...proto.NodeID) ([]proto.NodeID, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := r.opts.Now()
-	candidates := make([]candidate, 0, min(manyCandidates, len(r.ordered)))
-	connected, trusted, awaited := 0, 0, 0
-	for i := 0; i < len(r.ordered) && trusted < manyCandidates; i++ {
-		n := r.ordered[(r.turn+i)%len(r.ordered)]
-		if slices.Contains(exclude, n.id) {
-			continue
-		}
-		if !n.serves(now) {
-			if r.awaits(n, now) {
-				awaited++
-			}
-			continue
-		}
-		connected++
-		if n.room() < r.opts.MinRoom {
-			continue
-		}
-		candidates = append(candidates, n.candidate())
-		if !n.suspect {
-			trusted++
-		}
-		if trusted == manyCandidates {
-			r.turn = (r.turn + i + 1) % len(r.ordered)
-		}
-	}
+	candidates, connected, trusted, awaited := r.sample(slices.Concat(keep, exclude))
 	switch {
 	case connected < least:
 		return nil, proto.E(proto.TooFewReplicas, "place chunk", "",
@@ -66,75 +50,150 @@ func (r *Registry) Place(want, least int, exclude ...proto.NodeID) ([]proto.Node
 	if trusted >= least {
 		candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.suspect })
 	}
-	slices.SortFunc(candidates, better)
-	return r.pick(candidates, want, map[string]bool{}), nil
+	return r.pick(candidates, want, keep), nil
 }
 
-// PlaceBeside chooses up to want chunkservers for further replicas of a chunk, as
-// Place does, on other hosts than those of the chain if there are any. One that still has an
-// older replica, of a chain that it was in, comes before others: little is copied to
-// it. Those that are busy, and suspects, are not chosen.
-func (r *Registry) PlaceBeside(want int, id proto.ChunkID, chain []proto.NodeID, busy func(proto.NodeID) bool) []proto.NodeID {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	hosts := map[string]bool{}
-	var candidates []candidate
-	for _, n := range r.ordered {
-		switch {
-		case slices.Contains(chain, n.id):
-			hosts[n.host] = n.alive || hosts[n.host]
-		case r.takes(n) && !n.suspect && !busy(n.id):
-			c := n.candidate()
-			held := n.strays[id]
-			c.has = held.Version != 0 && !held.Corrupt && !held.Accused && !held.Slow && !held.Failing
-			candidates = append(candidates, c)
+// sample collects candidates domain by domain, so that one large host cannot fill the sample. It
+// counts the chunkservers it saw that are connected, unsuspected candidates, or expected back.
+func (r *Registry) sample(exclude []proto.NodeID) (candidates []candidate, connected, trusted, awaited int) {
+	now, domains := r.opts.Now(), r.failureDomains()
+	candidates = make([]candidate, 0, min(manyCandidates, len(r.ordered)))
+	for i := 0; i < len(domains) && trusted < manyCandidates; i++ {
+		d := &domains[r.turn%len(domains)]
+		r.turn = (r.turn + 1) % len(domains)
+		enough := trusted + manyCandidates/min(len(domains), manyDomains)
+		for j := 0; j < len(d.nodes) && trusted < enough; j++ {
+			n := d.nodes[d.next]
+			d.next = (d.next + 1) % len(d.nodes)
+			switch {
+			case slices.Contains(exclude, n.id):
+			case r.awaits(n, now):
+				awaited++
+			case n.serves(now):
+				connected++
+				if n.room() < r.opts.MinRoom {
+					continue
+				}
+				candidates = append(candidates, n.candidate())
+				if !n.suspect {
+					trusted++
+				}
+			}
 		}
 	}
-	slices.SortFunc(candidates, better)
-	return r.pick(candidates, want, hosts)
+	return candidates, connected, trusted, awaited
 }
 
-// pick takes the first of each host that is not in hosts, then the first of the rest.
-func (r *Registry) pick(candidates []candidate, want int, hosts map[string]bool) []proto.NodeID {
+// Copies describes the further replicas that a chunk needs.
+type Copies struct {
+	Chunk   proto.ChunkID
+	Bytes   uint64 // of the chunk
+	Want    int
+	Keep    []proto.NodeID          // members that stay
+	Prefer  []proto.NodeID          // members without a replica, first choice where the hosts allow
+	Allowed func(proto.NodeID) bool // called with the registry locked, as is Busy
+	Busy    func(proto.NodeID) bool
+	// CanWait is set if the chunk lacks no replica. A chunkserver that is in maintenance or has
+	// only just disconnected then counts as busy rather than gone.
+	CanWait bool
+}
+
+// PlaceCopies chooses the targets of background copies by the rules of Place. A chunkserver with
+// an older replica comes first, because little is copied to it. If the best host has only busy or
+// suspected chunkservers, it returns fewer targets instead of settling for a worse host.
+func (r *Registry) PlaceCopies(req Copies) []proto.NodeID {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.opts.Now()
+	var candidates []candidate
+	for _, n := range r.ordered {
+		absent := req.CanWait && !n.leaving && (now.Before(n.away) || r.awaits(n, now))
+		if !absent && !r.takes(n) || slices.Contains(req.Keep, n.id) || !req.Allowed(n.id) {
+			continue
+		}
+		c, held := n.candidate(), n.strays[req.Chunk]
+		c.has = held.Version != 0 && !held.Corrupt && !held.Accused && !held.Slow && !held.Failing
+		c.preferred = !absent && slices.Contains(req.Prefer, n.id)
+		c.busy = absent || n.suspect && !c.preferred || req.Busy(n.id)
+		c.tight = !absent && held.Version == 0 && n.room() <= req.Bytes
+		candidates = append(candidates, c)
+	}
+	return r.pick(candidates, req.Want, req.Keep)
+}
+
+// PlaceBeside is PlaceCopies for a chunk of unknown size whose whole chain stays.
+func (r *Registry) PlaceBeside(want int, id proto.ChunkID, chain []proto.NodeID, busy func(proto.NodeID) bool) []proto.NodeID {
+	return r.PlaceCopies(Copies{Chunk: id, Want: want, Keep: chain, Busy: busy, Allowed: func(proto.NodeID) bool { return true }})
+}
+
+// pick chooses the chunkserver of every new replica: each goes to the failure domain that has the
+// fewest so far, among those with space for it. It consumes candidates.
+func (r *Registry) pick(candidates []candidate, want int, keep []proto.NodeID) []proto.NodeID {
+	r.failureDomains()
+	occupy := func(n *node) {
+		for i := range candidates {
+			if candidates[i].domain == n.domain {
+				candidates[i].crowd++
+			}
+		}
+	}
+	for _, id := range keep {
+		if n := r.nodes[id]; n != nil {
+			occupy(n)
+		}
+	}
 	chosen := make([]proto.NodeID, 0, want)
-	for _, distinct := range []bool{true, false} {
-		for _, c := range candidates {
-			n := c.node
-			if len(chosen) == want {
-				break
-			}
-			if distinct && hosts[n.host] || slices.Contains(chosen, n.id) {
-				continue
-			}
-			hosts[n.host] = true
-			chosen = append(chosen, n.id)
+	for range min(want, len(candidates)) {
+		best := slices.MinFunc(candidates, better)
+		candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.node == best.node })
+		occupy(best.node)
+		if !best.busy {
+			chosen = append(chosen, best.id)
 			r.picks++
-			n.picked = r.picks
-			n.placed++
+			best.picked = r.picks
+			best.placed++
 		}
 	}
 	return chosen
 }
 
-// candidate is a chunkserver with what it is chosen by. Both measures are coarse, so that
+// candidate is a chunkserver with what it is chosen by. Load and free space are coarse, so that
 // servers that are much alike take turns.
 type candidate struct {
 	*node
-	has  bool // an older replica of the chunk
-	load int
-	free uint64
+	tight     bool // the chunk fits only if it is sparse
+	preferred bool
+	busy      bool
+	has       bool // an older replica of the chunk
+	crowd     int  // replicas of the chunk in its domain
+	load      int
+	free      uint64
 }
 
-func (n *node) candidate() candidate { return candidate{n, false, n.loadClass(), n.freeClass()} }
+func (n *node) candidate() candidate {
+	return candidate{node: n, load: n.loadClass(), free: n.freeClass()}
+}
 
 func better(a, b candidate) int {
-	if a.has != b.has {
-		if a.has {
+	first := func(isA bool) int {
+		if isA {
 			return -1
 		}
 		return 1
 	}
-	return cmp.Or(cmp.Compare(a.load, b.load), cmp.Compare(b.free, a.free), cmp.Compare(a.picked, b.picked))
+	switch {
+	case a.tight != b.tight:
+		return first(b.tight)
+	case a.crowd != b.crowd:
+		return first(a.crowd < b.crowd)
+	case a.preferred != b.preferred:
+		return first(a.preferred)
+	case a.busy != b.busy:
+		return first(b.busy)
+	case a.has != b.has:
+		return first(a.has)
+	}
+	return cmp.Or(cmp.Compare(a.load, b.load), cmp.Compare(b.free, a.free), cmp.Compare(a.picked, b.picked), cmp.Compare(a.id, b.id))
 }
 
 // loadClass is the power of two of what is under way there, beyond a base that

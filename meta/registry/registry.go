@@ -2,7 +2,6 @@ package registry
 
 import (
 	"cmp"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -42,6 +41,7 @@ type Registry struct {
 	mu       sync.Mutex // protects all below
 	nodes    map[proto.NodeID]*node
 	ordered  []*node               // by id
+	domains  []domain              // cached by failureDomains; nil: out of date
 	presence []uint8               // by chunk slot
 	strayed  map[proto.ChunkID]int // how many nodes have a stray of the chunk
 	looked   *state.Chunk          // by live
@@ -50,7 +50,7 @@ type Registry struct {
 	orderID  uint64
 	arrivals uint64 // starts of chunkservers that have registered
 	picks    uint64 // placements so far, for round-robin
-	turn     int    // of ordered: where the next placement begins to look
+	turn     int    // index into domains where the next sample starts
 	started  time.Time
 	latency  latency
 }
@@ -60,7 +60,7 @@ type node struct {
 	id       proto.NodeID
 	instance string
 	address  string
-	host     string
+	domain   int // index into Registry.failureDomains
 
 	// Since it registered with this master; zero before.
 	incarnation uint64
@@ -115,19 +115,14 @@ func (r *Registry) add(id proto.NodeID, instance, address string) *node {
 		digests: make([]uint64, Buckets), counts: make([]uint32, Buckets), touched: make([]uint64, Buckets),
 		strays: map[proto.ChunkID]Replica{}, wanted: map[uint32]struct{}{}, doubts: map[proto.ChunkID]struct{}{},
 	}
-	n.setAddress(address)
+	r.setAddress(n, address)
 	r.nodes[id] = n
 	at, _ := slices.BinarySearchFunc(r.ordered, id, func(n *node, id proto.NodeID) int { return cmp.Compare(n.id, id) })
 	r.ordered = slices.Insert(r.ordered, at, n)
 	return n
 }
 
-func (n *node) setAddress(address string) {
-	n.address, n.host = address, address
-	if host, _, err := net.SplitHostPort(address); err == nil {
-		n.host = host
-	}
-}
+func (r *Registry) setAddress(n *node, address string) { n.address, r.domains = address, nil }
 
 // Identity is who a chunkserver says it is.
 type Identity struct {
@@ -159,7 +154,7 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 	}
 	n.close()
 	n.version, n.disks, n.chunks, n.load, n.placed = who.Version, disks, chunks, 0, 0
-	n.setAddress(who.Address)
+	r.setAddress(n, who.Address)
 	n.hear(r.opts.Now())
 	return nil
 }
