@@ -30,6 +30,7 @@ type Config struct {
 	// LeaseTime is how long a client's leases outlive the last answer to a keepalive; at
 	// most SessionTimeout. 0: no leases are granted.
 	LeaseTime    time.Duration
+	ReclaimTime  time.Duration // how long uncommitted work of an expired session is kept; default 24 h
 	Heartbeat    time.Duration // how often chunkservers send one; default 3 s
 	Report       time.Duration // how often they send a block report; default 30 s
 	DeadAfter    time.Duration // silence after which a chunkserver is dead; default 10 s
@@ -64,6 +65,7 @@ func (c *Config) setDefaults() error {
 	}
 	set(&c.SessionTimeout, 30*time.Second)
 	c.LeaseTime = min(c.LeaseTime, c.SessionTimeout)
+	set(&c.ReclaimTime, 24*time.Hour)
 	set(&c.Heartbeat, 3*time.Second)
 	set(&c.Report, 30*time.Second)
 	set(&c.DeadAfter, 10*time.Second)
@@ -106,6 +108,8 @@ func (c *Config) check() error {
 		return invalid("min-replicas must not be more than replicas")
 	case c.LeaseTime != 0 && c.LeaseTime < 100*time.Millisecond:
 		return invalid("the lease time must be 100ms or more, or 0 for no leases")
+	case c.ReclaimTime < 0:
+		return invalid("reclaim-time must not be negative")
 	case c.RepairStreams < 0 || c.RepairDelay < 0:
 		return invalid("repair-streams and repair-delay must not be negative")
 	case c.SessionTimeout < time.Second || c.DeadAfter < c.Heartbeat || c.Heartbeat < 10*time.Millisecond:

@@ -78,7 +78,7 @@ func (p *pager) firstOf(st *state.State, attr *state.Attr) listing.First {
 		return listing.First{}
 	}
 	place, known := p.chains.find(c.Chain)
-	if !known || !p.m.nodes.Intact(c) || p.m.isHidden(c.ID) {
+	if !known || !p.m.nodes.Intact(c) || p.m.isHidden(c.ID) || p.m.renewals.retries(c.ID) {
 		members := p.m.readers(*c)
 		if !allReadable(members) {
 			return listing.First{}

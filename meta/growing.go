@@ -107,7 +107,9 @@ func (m *Master) findEnd(ctx context.Context, ino proto.InodeID) (found bool, er
 	default:
 		return false, proto.E(proto.Unavailable, "find end of", inodeName(uint64(ino)), "no chunkserver with its last chunk answers")
 	}
-	if attr := m.attr(ino); end.Size > attr.Size {
+	attr := m.attr(ino)
+	m.tombstones.noteLengthRecovery(ino, attr.Change+1)
+	if end.Size > attr.Size {
 		end.Mtime = end.Now
 	} else {
 		end.Mtime = attr.Mtime

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/meta/leases"
@@ -20,13 +21,14 @@ var leaseLimits = leases.Limits{Held: 4 << 20, HeldBySession: 256 << 10}
 const maxOwing = time.Minute
 
 // leasing is the table of leases among the sessions. Nothing of it is logged: after a
-// start the sessions of the log say what they had exclusive, and until all have, or what
-// they had has run out, whoever might be in their way waits.
+// start the sessions of the log say what they had exclusive, and until all have, or have
+// been ended, whoever might be in their way waits.
 type leasing struct {
 	sessions *sessions
 	period   time.Duration // how long leases outlive the last answer to a keepalive; 0: there are none
 	thawed   chan struct{} // closed when all leases of an earlier start are known or over
 	thawing  sync.Once
+	awaited  atomic.Bool // a request has had to wait for that
 
 	mu    sync.Mutex // protects below
 	table *leases.Table
@@ -40,17 +42,16 @@ type leasing struct {
 
 func newLeasing(s *sessions, period time.Duration) *leasing {
 	k := &leasing{sessions: s, period: period, thawed: make(chan struct{}), table: leases.New(leaseLimits, s.now)}
-	k.thaw(false)
+	k.thaw()
 	return k
 }
 
 // off tells that no leases are granted at all.
 func (k *leasing) off() bool { return k.period == 0 }
 
-// thaw is called when a session has come back or is gone; over, when the leases of an
-// earlier start have run out.
-func (k *leasing) thaw(over bool) {
-	if over || k.sessions.complete() {
+// thaw is called when a session has come back or is gone.
+func (k *leasing) thaw() {
+	if k.sessions.complete() {
 		k.thawing.Do(func() { close(k.thawed) })
 	}
 }
@@ -65,27 +66,17 @@ func (k *leasing) frozen() bool {
 	}
 }
 
-// runOut thaws when whatever was granted by an earlier start is over (L8). If there are no leases any more, nobody knows
-// how long those of before last: they are over when all sessions are back, or gone.
-func (m *Master) runOut(ctx context.Context) {
-	if m.leases.off() {
-		return
-	}
-	select {
-	case <-time.After(m.leases.period):
-		m.leases.thaw(true)
-	case <-m.leases.thawed:
-	case <-ctx.Done():
-	}
-}
-
 // open begins to grant leases to a session. One that resumes for the first time after a
 // start of the master gets back what it had exclusive.
 func (k *leasing) open(one *session, exclusive []uint64) {
 	if k.off() {
 		return
 	}
+	one.leased.Store(true)
 	k.use(func(t *leases.Table) {
+		if !k.sessions.lives(one.id) { // nothing would free its leases
+			return
+		}
 		exclusive = exclusive[:min(len(exclusive), leaseLimits.HeldBySession)]
 		t.Open(one.id)
 		if k.sessions.isSilent(one) {
@@ -401,6 +392,7 @@ func (m *Master) attest(r *request, look func(st *state.State)) {
 func (m *Master) wait(ctx context.Context, r *request) error {
 	granted := r.claim.Granted()
 	if r.frozen {
+		m.leases.awaited.Store(true)
 		granted = m.leases.thawed
 	}
 	var ended chan struct{}

@@ -351,8 +351,8 @@ func TestExclusiveIsClaimedAgain(t *testing.T) {
 	})
 }
 
-// Who does not come back costs the others the lease time. Who comes back later still is
-// asked to write back what is another's by now.
+// Who does not come back costs the others the lease time. A session that comes back later has
+// expired, also for the next start of the master.
 func TestWaitAfterStartIsBounded(t *testing.T) {
 	inCluster(t, 3, withLeases, func(c *cluster) {
 		a := c.holder()
@@ -366,10 +366,13 @@ func TestWaitAfterStartIsBounded(t *testing.T) {
 		if waited := time.Since(began); waited != 10*time.Second {
 			t.Errorf("it waited %v", waited)
 		}
-		a = c.connect(&pb.Hello{Leases: true, Resume: a.welcome.Session, Exclusive: []uint64{f}})
-		defer a.vanish()
-		if r := a.recall(); r.Inodes[0] != f || r.Keep != keepNone {
-			t.Errorf("recalled %v", r)
+		for range 2 {
+			late := c.dial(&pb.Hello{Leases: true, Resume: a.welcome.Session, Exclusive: []uint64{f}})
+			if event := <-late.events; event.GetExpired() == nil {
+				t.Errorf("a late session is answered with %v", event)
+			}
+			late.vanish()
+			c.crash(1)
 		}
 	})
 }

@@ -55,6 +55,8 @@ type Master struct {
 	kick     chan struct{} // has one when the repair loop has reason to look at once
 	address  atomic.Pointer[string]
 
+	tombstones tombstones
+
 	stopping context.Context // ends when Close begins
 	stop     context.CancelFunc
 	loops    sync.WaitGroup
@@ -93,7 +95,6 @@ func Open(cfg Config) (*Master, error) {
 	}
 	m.server = newServer(m)
 	m.run(m.expireSessions)
-	m.run(m.runOut)
 	m.run(m.reapOrphans)
 	m.run(m.watchNodes)
 	m.run(m.repair)
@@ -119,11 +120,14 @@ func (m *Master) begin() error {
 	m.cluster = m.machine.config()
 	clock := newAttention(m.cfg.Now).now
 	m.machine.read(func(st *state.State) {
-		m.sessions = newSessions(clock, m.cfg.SessionTimeout, st.Sessions())
+		m.sessions = newSessions(clock, m.cfg.SessionTimeout, m.tombstones.load(st.Sessions()))
 		m.nodes = registry.New(registry.Options{
 			Now: clock, DeadAfter: m.cfg.DeadAfter, Recent: m.cfg.Quiet, MinRoom: min(m.cluster.ChunkSize, minRoom),
 		}, st.Nodes())
 	})
+	if m.tombstones.loaded != 0 { // the last start may not have fenced their writes
+		m.renewals.suspectAll()
+	}
 	m.locks = newLocking(m.sessions)
 	m.leases = newLeasing(m.sessions, m.cfg.LeaseTime)
 	m.leases.abandoned = m.abandoned

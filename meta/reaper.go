@@ -19,7 +19,7 @@ const (
 // reapOrphans frees the inodes that have no name and that nobody has open, and the
 // chunks that were assigned to a file and never committed when nobody has it open.
 //
-// Opens are soft state: after a start, sessions have one time-out to come back and
+// Opens are soft state: after a start, sessions have a grace period to come back and
 // claim theirs; until all have or are gone, nothing is reaped. An orphan is reaped at the second look, so that an open
 // by who has just looked the file up, or a Hello that passed one by, is not missed; and not
 // while somebody has a lease on it, who may have opened it without a call (openshere.go).
@@ -46,7 +46,7 @@ func (m *Master) reapRound(last map[proto.InodeID]bool) map[proto.InodeID]bool {
 	var orphans []proto.InodeID
 	m.machine.read(func(st *state.State) {
 		st.EachOrphan(func(ino proto.InodeID) bool {
-			if !m.sessions.isOpen(ino) {
+			if !m.sessions.isOpen(ino) && !m.retainsReserved(st, ino) {
 				orphans = append(orphans, ino)
 			}
 			return len(orphans) < reapRound
@@ -128,7 +128,7 @@ func (m *Master) assignedUnopened() []state.Chunk {
 	}
 	var chunks []state.Chunk
 	m.eachChunk(func(c state.Chunk) bool {
-		if !c.Committed && !m.sessions.isOpen(c.Inode) {
+		if !c.Committed && !m.sessions.isOpen(c.Inode) && !m.retainsChunk(c) {
 			chunks = append(chunks, c)
 		}
 		return len(chunks) < maxWatched

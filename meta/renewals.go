@@ -21,7 +21,8 @@ import (
 // It is soft state. Of a session that ends before it has resumed after a start of the master
 // nobody knows what it was writing to. What others have open for writing then counts as that,
 // and so does what is opened for writing for the first time since: late writes do harm only where
-// somebody else writes, and replicas that differ say so themselves (unclean, broken).
+// somebody else writes, and replicas that differ say so themselves (unclean, broken). The same
+// holds after a start that finds a tombstone in the log.
 
 const (
 	maxRenewals    = 1 << 20 // chunks waiting
@@ -92,6 +93,27 @@ func (r *renewals) hides(id proto.ChunkID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.chunks[id] == untried
+}
+
+// retries reports whether the renewal of a chunk has failed and will be tried again.
+func (r *renewals) retries(id proto.ChunkID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.chunks[id] == failed
+}
+
+// idle reports whether no chunk waits.
+func (r *renewals) idle() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.chunks) == 0
+}
+
+// suspectsAll reports whether suspectAll was called.
+func (r *renewals) suspectsAll() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.unknown
 }
 
 // set notes what became of a chunk; 0: nothing is left to do.

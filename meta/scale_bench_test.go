@@ -42,7 +42,7 @@ func newcomer(b *testing.B, m *Master) *session {
 	if err != nil {
 		b.Fatal(err)
 	}
-	m.leases.thaw(false)
+	m.leases.thaw()
 	return one
 }
 

@@ -28,7 +28,7 @@ func newServer(m *Master) *grpc.Server {
 		grpc.StaticConnWindowSize(proto.ConnectionWindow),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPingEvery, PermitWithoutStream: true}),
-		grpc.UnaryInterceptor(unaryErrors),
+		grpc.ChainUnaryInterceptor(unaryErrors, m.withholdLocations),
 		grpc.StreamInterceptor(streamErrors),
 	)
 	pb.RegisterMasterServer(server, m)

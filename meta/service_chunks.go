@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
@@ -46,6 +47,10 @@ func (m *Master) readers(c state.Chunk) []registry.Member {
 	members := m.members(c)
 	may := readable(c, members, m.giveUp())
 	hidden := m.isHidden(c.ID)
+	if m.renewals.retries(c.ID) && !slices.Contains(may, false) {
+		// A writer needs every address, so it asks for a new version, which fences the dead one.
+		may[len(may)-1] = false
+	}
 	for i := range members {
 		if hidden || !may[i] {
 			members[i].Address = ""
@@ -179,7 +184,8 @@ func (m *Master) assigned(r *request, ino proto.InodeID, first uint64, count int
 			switch {
 			case c.Committed:
 				there[c.Index] = c.Chain
-			case m.writers.abandoned(c.ID, m.sessions.lives):
+			case m.writers.abandoned(c.ID, m.sessions.lives),
+				!m.writers.known(c.ID) && m.renewals.suspectsAll() && m.sessions.complete():
 				drop.Chunks = append(drop.Chunks, c.ID)
 			default:
 				m.writers.assigned(c.ID, r.session.id, 0)

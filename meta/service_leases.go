@@ -51,6 +51,9 @@ func (m *Master) Acquire(ctx context.Context, req *pb.AcquireRequest) (*pb.Acqui
 		return kind
 	}
 	err = m.await(ctx, r, look, func() bool { return m.leases.acquire(r, want) })
+	if err == nil && want == leases.Own { // truncation by path writes without an open
+		m.writtenTo(ino)
+	}
 	reply.Grants = r.grants
 	return reply, err
 }

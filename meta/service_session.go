@@ -26,8 +26,11 @@ func (m *Master) Session(stream sessionStream) error {
 		return err
 	}
 	feed := m.sessions.attach(one)
+	if !m.sessions.lives(one.id) { // a Welcome would renew its leases
+		return sendExpired(stream)
+	}
 	m.locks.thaw()
-	m.leases.thaw(false)
+	m.leases.thaw()
 	if err := stream.Send(m.welcome(one)); err != nil {
 		return err
 	}
@@ -164,12 +167,18 @@ func (m *Master) greet(stream sessionStream, requests <-chan *pb.SessionRequest,
 	if m.leases.stubborn(one) {
 		return nil, proto.E(proto.Unavailable, "resume session", sessionName(one.id), "it has kept leases that others wait for, and is about to be ended")
 	}
+	if !m.sessions.keepAlive(one) { // it must not expire while its claims are restored
+		return nil, sendExpired(stream)
+	}
 	m.sessions.claim(one, hello.Open, inodesOf(hello.OpenedHere))
 	for _, ino := range m.sessions.written(one) {
 		m.writtenTo(ino)
 	}
 	if hello.Leases {
 		m.leases.open(one, hello.Exclusive)
+	}
+	if m.sessions.isSilent(one) {
+		m.restoreWriter(one)
 	}
 	if lost := m.locks.claim(one, hello.Locks); lost > 0 {
 		m.log.Warn("a client claimed locks that it cannot have", "session", one.id, "client", one.client, "locks", lost)
@@ -178,7 +187,7 @@ func (m *Master) greet(stream sessionStream, requests <-chan *pb.SessionRequest,
 }
 
 func (m *Master) openSession(hello *pb.Hello) (*session, error) {
-	client := hello.Client
+	client := clientName(hello.Client)
 	if len(client) > state.MaxAddress {
 		client = client[:state.MaxAddress]
 	}
@@ -201,52 +210,6 @@ func (m *Master) welcome(one *session) *pb.SessionEvent {
 		ChunkSize: m.cluster.ChunkSize, Replicas: m.cluster.Replicas, MinReplicas: m.cluster.MinReplicas,
 		Root: uint64(proto.RootInode), LeaseMs: uint32(m.leases.period.Milliseconds()),
 	}}}
-}
-
-// goodbye is why a session ends that its client has ended.
-const goodbye = "goodbye"
-
-// endSession forgets a session here and in the log, if it has been silent for as long as
-// sessions.end says. If the log does not take it, the session comes back with the next
-// start of the master and expires again.
-func (m *Master) endSession(one *session, why string, unheard, dead time.Duration) {
-	written, unknown := m.sessions.written(one), m.sessions.isSilent(one)
-	if !m.sessions.end(one, unheard, dead) {
-		return
-	}
-	if why != goodbye { // before anybody else may write
-		for _, ino := range written {
-			m.abandoned(ino)
-		}
-		if unknown {
-			m.renewals.suspectAll()
-			for _, ino := range m.sessions.writtenByAny() {
-				m.writtenTo(ino)
-			}
-		}
-	}
-	one.behind.end() // before anybody else sees what it changed
-	m.locks.end(one)
-	m.locks.thaw()
-	m.leases.end(one, why == goodbye)
-	m.leases.thaw(false)
-	if _, err := m.propose(&state.EndSession{Session: one.id, Now: m.now()}); err != nil {
-		m.log.Warn("end of a session could not be logged", "session", one.id, "error", err)
-	}
-	m.log.Info("session ended", "session", one.id, "client", one.client, "why", why)
-}
-
-// expireSessions ends the sessions that have been silent for too long, or that others
-// wait for in vain.
-func (m *Master) expireSessions(ctx context.Context) {
-	every(ctx, min(time.Second, m.cfg.SessionTimeout/4), nil, func() {
-		for _, one := range m.sessions.silent() {
-			m.endSession(one, "silent", m.cfg.SessionTimeout, 0)
-		}
-		for _, one := range m.leases.overdue() {
-			m.endSession(one, "others wait for its leases", 0, m.leases.period)
-		}
-	})
 }
 
 func sessionName(id proto.SessionID) string { return fmt.Sprintf("session %d", id) }

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/meta/state"
@@ -21,7 +22,7 @@ const (
 // sessions is the soft state of the sessions: who was heard of when, and which
 // inodes they have open. That a session exists, and what its slots answered, is in
 // the log; a session that is in the log after a start of the master has one time-out
-// to be heard of.
+// to resume, or one lease time if others wait.
 type sessions struct {
 	now     func() time.Time
 	timeout time.Duration
@@ -30,8 +31,9 @@ type sessions struct {
 	byID  map[proto.SessionID]*session
 	opens map[proto.InodeID]uint32 // of all sessions together
 
-	doomed map[proto.InodeID]bool // orphans that are being reaped
-	away   int                    // sessions that are silent
+	doomed map[proto.InodeID]bool   // orphans that are being reaped
+	away   int                      // sessions that are silent
+	ending map[proto.SessionID]bool // between end and finish
 }
 
 // session is one client's presence.
@@ -39,6 +41,7 @@ type session struct {
 	id     proto.SessionID
 	client string
 	behind *changesBehind
+	leased atomic.Bool // it is granted leases
 
 	working sync.Mutex // protects slots; a leaf
 	slots   []*slot    // by number, as far as the client has used them
@@ -70,6 +73,7 @@ type open struct {
 
 func newSessions(now func() time.Time, timeout time.Duration, stored []state.SessionInfo) *sessions {
 	s := &sessions{now: now, timeout: timeout, byID: map[proto.SessionID]*session{}, opens: map[proto.InodeID]uint32{}}
+	s.ending = map[proto.SessionID]bool{}
 	for _, info := range stored {
 		s.add(info.ID, info.Client).silent = true
 		s.away++
@@ -187,9 +191,7 @@ func (s *sessions) end(one *session, unheard, dead time.Duration) bool {
 		return false
 	}
 	delete(s.byID, one.id)
-	if one.silent {
-		s.away--
-	}
+	s.ending[one.id] = true
 	for ino, o := range one.opens {
 		s.uncount(ino, o.count)
 	}
@@ -197,6 +199,38 @@ func (s *sessions) end(one *session, unheard, dead time.Duration) bool {
 	s.forgetHere(one)
 	close(one.ended)
 	return true
+}
+
+// finish follows end once the log has the end. Until then an absent session keeps the grace
+// period going.
+func (s *sessions) finish(one *session) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.ending, one.id)
+	if one.silent {
+		s.away--
+	}
+}
+
+func (s *sessions) isEnding(id proto.SessionID) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.ending[id]
+}
+
+// absent lists the sessions of an earlier start that have not resumed.
+func (s *sessions) absent() (list []*session) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if s.away == 0 {
+		return nil
+	}
+	for _, id := range slices.Sorted(maps.Keys(s.byID)) {
+		if one := s.byID[id]; one.silent {
+			list = append(list, one)
+		}
+	}
+	return list
 }
 
 // uncount needs mu.
@@ -413,9 +447,10 @@ func (s *sessions) attach(one *session) *feed {
 	s.detach(one)
 	if one.silent && s.byID[one.id] == one {
 		s.away--
+		one.silent = false
 	}
 	one.feed = newFeed()
-	one.heard, one.alive, one.silent = s.now(), s.now(), false
+	one.heard, one.alive = s.now(), s.now()
 	return one.feed
 }
 

@@ -10,7 +10,7 @@ import (
 // writers remembers to which sessions the chunks that are not committed yet were
 // assigned. What a writer that died left in such a chunk was never part of the file
 // and must not become so: the next writer gets another chunk. It is soft state; after
-// a start of the master the writers of older chunks are unknown, and those are kept.
+// a start of the master the writers of older chunks are unknown until they resume.
 type writers struct {
 	mu sync.Mutex
 	of map[proto.ChunkID]assignment
@@ -47,6 +47,13 @@ func (w *writers) forget(chunk proto.ChunkID) (since uint64) {
 	since = w.of[chunk].since
 	delete(w.of, chunk)
 	return since
+}
+
+// known reports whether any writer of a chunk is known.
+func (w *writers) known(chunk proto.ChunkID) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.of[chunk].to) > 0
 }
 
 // abandoned tells whether all writers of a chunk are known and none of them lives.

@@ -39,6 +39,7 @@ type options struct {
 	least     uint32
 	session   time.Duration
 	lease     time.Duration
+	reclaim   time.Duration
 	dead      time.Duration
 	delay     time.Duration
 	rate      *cli.Size
@@ -66,6 +67,7 @@ func command() *cli.Command {
 	o.flags.Uint32Var(&o.least, "min-replicas", 2, "with fewer replicas a write is refused; fixed at the first start (2, or replicas if less)")
 	o.flags.DurationVar(&o.session, "session-timeout", 30*time.Second, "silence after which a client's session ends")
 	o.flags.DurationVar(&o.lease, "lease-time", 10*time.Second, "how long a client that is silent may rely on what it has cached, and others wait for it; at most the session time-out; 0: clients cache for a second, without leases")
+	o.flags.DurationVar(&o.reclaim, "reclaim-time", 24*time.Hour, "how long the uncommitted writes of an expired session are kept for its client to return")
 	o.flags.DurationVar(&o.dead, "dead-after", 10*time.Second, "silence after which a chunkserver is dead")
 	o.flags.DurationVar(&o.delay, "repair-delay", 0, "time from a chunkserver's death to the first copy of what it had")
 	o.rate = cmd.SizeFlag("repair-rate", 128<<20, "bytes a second that copies for repair take at one chunkserver at most; 0: no limit")
@@ -115,7 +117,7 @@ func (o *options) run(ctx context.Context) error {
 func (o *options) config(log *slog.Logger) meta.Config {
 	c := meta.Config{
 		Dir: o.dir, Logger: log, Version: cli.Version(),
-		SessionTimeout: o.session, LeaseTime: o.lease, DeadAfter: o.dead, RepairDelay: o.delay, RepairRate: uint64(*o.rate), RepairStreams: o.streams,
+		SessionTimeout: o.session, LeaseTime: o.lease, ReclaimTime: o.reclaim, DeadAfter: o.dead, RepairDelay: o.delay, RepairRate: uint64(*o.rate), RepairStreams: o.streams,
 		Heartbeat:       min(3*time.Second, o.dead/3),
 		CheckpointEvery: o.every, CheckpointBytes: int64(*o.bytes),
 		RootUID: uint32(os.Geteuid()), RootGID: uint32(os.Getegid()),
