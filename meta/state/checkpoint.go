@@ -14,7 +14,7 @@ import (
 // A checkpoint is the whole state in a stream of bytes. Parts are written as in
 // codec.go (little-endian, nothing padded); name is u8 length and so many bytes.
 //
-//	header  8 bytes "DFSCHECK", u32 format (6), u64 log index applied last,
+//	header  8 bytes "DFSCHECK", u32 format (7), u64 log index applied last,
 //	        u32 CRC-32C of the 20 bytes before
 //	block   u8 section, u32 length (1 to 2^20), u32 CRC-32C of the 5 bytes before and
 //	        the payload, payload
@@ -23,7 +23,8 @@ import (
 // records need, none if there is none; records do not straddle blocks.
 //
 //	1 config       one record: uuid cluster, u64 chunk size, u32 replicas, u32 min-replicas,
-//	               u64 seed, u64 epoch, u64 last session. All zero: the state is empty
+//	               u64 seed, u64 epoch, u64 last session (all zero: the state is empty),
+//	               u32 feature level (2 or more)
 //	2 nodes        in order of ids from 1: uuid instance, bytes address
 //	3 inodes       in order of slots from 1: u8 form, u32 generation. Form 0: the slot is free.
 //	               The others go on: u16 mode, u32 nlink, u32 uid, u32 gid, u32 rdev, u64 size,
@@ -57,17 +58,20 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
+// Format 6 is the same without the feature level. It is written while the cluster is at level 1.
 // Older formats are still read: 5 is the same without section 13, 4 is the same without section 12, 3 also without move 4, 2 also without form 3 of inodes, 1 also
 // without forms 3 and 4 of chunks.
 const (
 	checkpointMagic  = "DFSCHECK"
-	checkpointFormat = 6
+	checkpointFormat = 7
 	checkpointHead   = 8 + 4 + 8 + 4
 	blockHeader      = 1 + 4 + 4
 	maxBlockPayload  = 1 << 20
 	// blockTarget ends a block. The largest record, an answer with MaxAssign long
 	// chains, still fits behind it.
 	blockTarget = 1 << 18
+
+	checkpointFormatLevel1 = 6
 )
 
 const (
@@ -158,7 +162,7 @@ type checkpointWriter struct {
 func (w *checkpointWriter) header(t *tables) {
 	var p put
 	p = append(p, checkpointMagic...)
-	p.u32(checkpointFormat)
+	p.u32(checkpointFormatAt(t.level))
 	p.u64(t.applied)
 	p.u32(crc32.Checksum(p, castagnoli))
 	w.write(p)
@@ -295,6 +299,9 @@ func (w *checkpointWriter) config(t *tables) {
 	w.u64(t.config.Seed)
 	w.u64(uint64(t.config.Epoch))
 	w.u64(uint64(t.lastSession))
+	if t.level > proto.FeatureLevel1 {
+		w.u32(uint32(t.level))
+	}
 }
 
 func (w *checkpointWriter) nodes(t *tables) {

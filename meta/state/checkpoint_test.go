@@ -78,7 +78,7 @@ func TestGoldenCheckpoint(t *testing.T) {
 
 // Checkpoints of older formats are still read, and go on in the present one.
 func TestCheckpointsOfOlderFormats(t *testing.T) {
-	for format := 1; format < checkpointFormat; format++ {
+	for format := 1; format < checkpointFormatLevel1; format++ {
 		image, err := os.ReadFile(fmt.Sprintf("testdata/checkpoint%d.golden", format))
 		if err != nil {
 			t.Fatal(err)
@@ -270,6 +270,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add(checkpointOf(f, New()))
 	f.Add(checkpointOf(f, newFixture(&t).State))
 	f.Add(checkpointOf(f, everything(&t).State))
+	f.Add(checkpointOf(f, atLevel2(&t).State))
 	f.Fuzz(func(t *testing.T, image []byte) {
 		tryImage(t, bytes.Clone(image))
 		reseal(image)

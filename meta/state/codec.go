@@ -50,6 +50,7 @@ import (
 //	26 MakeReserved  like Make, then u32 umask, u64 inode
 //	27 CommitGrowing like Commit
 //	28 Privileged    u8 privileges (not 0), u8 code of a command with a header, its payload
+//	29 RaiseFeatureLevel  u32 level
 //
 // An answer that a session's slot keeps:
 //
@@ -523,6 +524,8 @@ func decode(op Op, t *take) Command {
 		return &DropAssigned{Inode: t.inode(), Chunks: take64s[proto.ChunkID](t)}
 	case OpAccess:
 		return &Access{Reads: t.reads()}
+	case OpRaiseFeatureLevel:
+		return decodeRaiseFeatureLevel(t)
 	case OpOperate:
 		return &Operate{Node: proto.NodeID(t.u32()), Move: Move(t.u8()), On: t.flag(), Until: t.time()}
 	case OpTakeClone:

@@ -53,6 +53,7 @@ func samples() []Command {
 		&Operate{Node: 3, Move: Maintenance, On: true, Until: Time{1 << 31, 5}},
 		&Reserve{Header: h, Chains: [][]proto.NodeID{{1, 2, 3}, {2, 3}}},
 		&MakeReserved{Make: Make{Header: h, Parent: 1, Name: []byte("made"), Mode: 0o100644, Umask: 0o027, Rdev: 9, Target: []byte("target")}, Inode: 1<<32 | 3},
+		&RaiseFeatureLevel{Level: proto.FeatureLevel2},
 	}
 }
 

@@ -40,6 +40,7 @@ const (
 	OpMakeReserved
 	OpCommitGrowing // a Commit of a file that goes on growing
 	OpPrivileged    // wraps a command whose caller has privileges, see Record
+	OpRaiseFeatureLevel
 	opEnd
 )
 

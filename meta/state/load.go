@@ -223,6 +223,9 @@ func (l *loader) loadConfig() {
 	}
 	l.lastSession = proto.SessionID(l.u64())
 	l.check(l.lastSession < 1<<63, "last session out of range")
+	if l.format > checkpointFormatLevel1 {
+		l.loadFeatureLevel()
+	}
 	if l.config == (Config{}) && l.lastSession == 0 {
 		return
 	}

@@ -48,6 +48,9 @@ func originOf(c Command) Origin {
 	return Origin{}
 }
 
+// SessionOf returns the session that sent a command, or 0 for one of the master's own.
+func SessionOf(c Command) proto.SessionID { return originOf(c).Session }
+
 func (h *Header) origin() Origin { return h.Origin }
 
 // execute carries out what no slot answers.
@@ -61,6 +64,8 @@ func (s *State) execute(c Command) Result {
 	switch c := c.(type) {
 	case *BeginEpoch:
 		return s.beginEpoch(c)
+	case *RaiseFeatureLevel:
+		return s.raiseFeatureLevel(c)
 	case *EndSession:
 		return s.endSession(c)
 	case *Unlink:

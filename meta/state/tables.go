@@ -6,6 +6,7 @@ import "github.com/distrifs/distrifs/proto"
 // has, can be read like the original.
 type tables struct {
 	config      Config
+	level       proto.FeatureLevel
 	applied     uint64 // highest log index applied
 	lastSession proto.SessionID
 	counts      counts
@@ -41,6 +42,7 @@ type limits struct {
 // number of them that fills whole pages of the allocator (8 KiB).
 func newTables() tables {
 	return tables{
+		level:    proto.FeatureLevel1,
 		inodes:   newSlab[inode](11), // 40 B: 80 KiB
 		owners:   newOwners(),
 		colds:    newSlab[cold](11), // 32 B: 64 KiB

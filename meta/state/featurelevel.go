@@ -1,0 +1,55 @@
+package state
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// RaiseFeatureLevel sets the cluster's feature level. Invalid: it is below the current one.
+type RaiseFeatureLevel struct{ Level proto.FeatureLevel }
+
+// Op returns the operation code.
+func (*RaiseFeatureLevel) Op() Op { return OpRaiseFeatureLevel }
+
+// Encode appends the payload to dst.
+func (c *RaiseFeatureLevel) Encode(dst []byte) []byte {
+	return binary.LittleEndian.AppendUint32(dst, uint32(c.Level))
+}
+
+// decodeRaiseFeatureLevel rejects an unsupported level, which stops replay at this record.
+func decodeRaiseFeatureLevel(t *take) Command {
+	level := proto.FeatureLevel(t.u32())
+	t.bad = t.bad || level > proto.SupportedLevels().Max
+	return &RaiseFeatureLevel{Level: level}
+}
+
+// FeatureLevel returns the cluster's feature level.
+func (s *State) FeatureLevel() proto.FeatureLevel { return s.level }
+
+func (s *State) raiseFeatureLevel(c *RaiseFeatureLevel) Result {
+	if c.Level < s.level {
+		return Result{Kind: proto.Invalid}
+	}
+	s.level = c.Level
+	return Result{}
+}
+
+// checkpointFormatAt returns the newest format that every master supporting level can read.
+func checkpointFormatAt(level proto.FeatureLevel) uint32 {
+	if level == proto.FeatureLevel1 {
+		return checkpointFormatLevel1
+	}
+	return checkpointFormat
+}
+
+func (l *loader) loadFeatureLevel() {
+	l.level = proto.FeatureLevel(l.u32())
+	l.check(l.level > proto.FeatureLevel1, "feature level out of range")
+	if supported := proto.SupportedLevels(); l.err == nil && l.level > supported.Max {
+		l.err = proto.E(proto.NewerFormat, "load", "checkpoint", fmt.Sprintf(
+			"the cluster is at feature level %d and this software supports %v: use a newer one",
+			l.level, supported))
+	}
+}
