@@ -54,6 +54,9 @@ type ClientOptions struct {
 	IdleTimeout     time.Duration                                               // an unused connection is closed; default 60 s
 	Window          int64                                                       // bytes in flight on a connection, 4 KiB a request added; at least 2 MiB; default 8 MiB
 	Logger          *slog.Logger                                                // default: none
+
+	// Levels are stated in a handshake on each connection. The default is no handshake.
+	Levels proto.LevelRange
 }
 
 func (o ClientOptions) withDefaults() ClientOptions {

@@ -56,6 +56,8 @@ type clientConn struct {
 	sums    []byte
 	flushes []*sender // to be flushed before it blocks
 
+	handshaking bool // its reply is outstanding; belongs to the reading goroutine
+
 	// Of the client's watch.
 	idleTicks int64
 	heard     int64 // bytes received
@@ -73,6 +75,7 @@ func (c *Client) newConn(address string) *clientConn {
 		pending: map[uint64]*call{},
 	}
 	cc.out = newSender(cc.fail)
+	cc.sendHandshake()
 	go cc.dial(ctx)
 	return cc
 }
@@ -227,6 +230,9 @@ func (c *clientConn) readReply() error {
 	}
 	if err := h.checkMeta(meta); err != nil {
 		return err
+	}
+	if h.id == handshakeID {
+		return c.finishHandshake(&h)
 	}
 	c.sums = append(c.sums[:0], meta...)
 	call := c.claim(&h)

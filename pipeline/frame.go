@@ -50,6 +50,7 @@ package pipeline
 //	pieces = what the borders of 4 KiB blocks cut offset..offset+length into
 //
 // The reply to a request comes after its last byte was received.
+// A connection may start with a handshake: see handshake.go.
 
 import (
 	"encoding/binary"

@@ -42,6 +42,8 @@ type serverConn struct {
 	average time.Duration // of serving a request
 	flushes []*sender     // of the next hops, to be flushed before blocking
 
+	incompatible error // why the handshake failed; belongs to the reading role
+
 	// Of the overseer and the watch.
 	lastSeen          uint64
 	received, written int64
@@ -87,6 +89,9 @@ func (c *serverConn) read() {
 			c.fail(err)
 			c.memory.End()
 			return
+		}
+		if c.negotiate(r) {
+			continue
 		}
 		c.ticket++
 		ticket := c.ticket
