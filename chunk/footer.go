@@ -25,7 +25,7 @@ import (
 //
 //	 0   8   magic "DFSCHUNK"
 //	 8   4   format: 1
-//	12   4   flags: bit 0 being written, bit 1 unclean; the others are zero
+//	12   4   flags: bit 0 being written, bit 1 unclean; any other means a newer format
 //	16  16   chunk UUID, as in the file's name
 //	32   8   version, at least 1
 //	40   8   length: bytes of the chunk that exist, at most C
@@ -112,6 +112,9 @@ func decodeFooter(page []byte) (footer, error) {
 	} else if format != footerFormat {
 		return footer{}, damaged("footer of format %d", format)
 	}
+	if unknown := binary.LittleEndian.Uint32(page[12:]) &^ flagsDefined; unknown != 0 {
+		return footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file with flags %#x, which this software does not know: use a newer one", unknown)}
+	}
 	length, capacity := binary.LittleEndian.Uint64(page[40:]), binary.LittleEndian.Uint64(page[48:])
 	if capacity > proto.MaxChunkSize || !validCapacity(int64(capacity)) || length > capacity {
 		return footer{}, damaged("footer with length %d, capacity %d", length, capacity)
@@ -123,8 +126,8 @@ func decodeFooter(page []byte) (footer, error) {
 		length:   int64(length),
 		capacity: int64(capacity),
 	}
-	if f.flags&^flagsDefined != 0 || f.version == 0 || !isZero(page[56:60]) || !isZero(page[footerUsed:]) {
-		return footer{}, damaged("footer with flags %#x, version %d, or bytes where zeros belong", f.flags, f.version)
+	if f.version == 0 || !isZero(page[56:60]) || !isZero(page[footerUsed:]) {
+		return footer{}, damaged("footer with version %d, or bytes where zeros belong", f.version)
 	}
 	return f, nil
 }

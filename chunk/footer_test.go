@@ -112,3 +112,14 @@ func TestEntryOfZerosIsZero(t *testing.T) {
 		t.Error("the beginning of a block that ends in zeros does not verify")
 	}
 }
+
+func TestUnknownFooterFlagIsNewerFormat(t *testing.T) {
+	for bit := 2; bit < 32; bit++ {
+		f, page := goldenFooter, make([]byte, footerPageSize)
+		f.flags |= 1 << bit
+		f.encode(page)
+		if _, err := decodeFooter(page); proto.KindOf(err) != proto.NewerFormat {
+			t.Errorf("flag bit %d: %v", bit, err)
+		}
+	}
+}
