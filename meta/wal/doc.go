@@ -38,7 +38,8 @@
 // last batch after it said that it was synced cannot be told from a torn tail.
 //
 // A folder with a checkpoint and no log at all starts from the checkpoint, with a
-// warning: that is how an operator goes on after losing the log.
+// warning: that is how an operator goes on after losing the log. Whether records were
+// lost is for the caller to find out (meta/staledir.go).
 //
 // # Goroutines and locks
 //

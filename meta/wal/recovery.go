@@ -313,7 +313,7 @@ func (r *recovery) missing(first, needed uint64) error {
 func (r *recovery) refusal(name string, offset int64, what string) *proto.Error {
 	remedy := "restore the file from a copy of the folder"
 	if r.newest.index > 0 {
-		remedy += fmt.Sprintf(", or move all master-*.log files elsewhere to go on from %s without any later change", checkpointName(r.newest.index))
+		remedy += fmt.Sprintf(", or copy the folder and, in the copy, move all master-*.log files elsewhere to go on from %s without any later change", checkpointName(r.newest.index))
 	}
 	return proto.E(proto.Damaged, "recover", fmt.Sprintf("%s offset %d", r.path(name), offset), what+"; "+remedy)
 }
