@@ -139,7 +139,7 @@ func encodeCheckpointHeader(index, term uint64, length int64) []byte {
 // returns, with the length of its content. After an error there is none.
 func writeCheckpoint(fsys disk.FS, dir string, index, term uint64, content io.WriterTo, pace func(int)) (int64, error) {
 	name := filepath.Join(dir, checkpointName(index))
-	f, err := fsys.OpenFile(name+temporary, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := fsys.OpenFile(name+temporary, os.O_RDWR|os.O_CREATE|os.O_TRUNC, disk.PrivateFile)
 	if err != nil {
 		return 0, err
 	}

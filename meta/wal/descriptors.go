@@ -1,9 +1,7 @@
 package wal
 
 import (
-	"errors"
 	"io/fs"
-	"syscall"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
@@ -11,8 +9,8 @@ import (
 
 const descriptorRetry = 50 * time.Millisecond
 
-// waitingFS repeats the appender's calls that fail for lack of a file descriptor. Such a call has
-// not touched the disk, so it is no reason to end the log.
+// waitingFS repeats the appender's calls that fail for lack of a file descriptor or of memory.
+// That is no fault of the disk, and no reason to end the log. The sync of a file is never repeated.
 type waitingFS struct {
 	disk.FS
 	group *Group
@@ -20,7 +18,14 @@ type waitingFS struct {
 
 func (w waitingFS) OpenFile(name string, flag int, perm fs.FileMode) (f disk.File, err error) {
 	err = w.retry(func() error { f, err = w.FS.OpenFile(name, flag, perm); return err })
-	return f, err
+	if err != nil {
+		return nil, err
+	}
+	return waitingFile{f, w}, nil
+}
+
+func (w waitingFS) Rename(from, to string) error {
+	return w.retry(func() error { return w.FS.Rename(from, to) })
 }
 
 func (w waitingFS) SyncDir(dir string) error {
@@ -30,14 +35,24 @@ func (w waitingFS) SyncDir(dir string) error {
 func (w waitingFS) retry(call func() error) error {
 	for first := true; ; first = false {
 		err := call()
-		if !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) {
+		if !disk.IsExhausted(err) {
 			return err
 		}
 		if first {
-			w.group.opts.Logger.Warn("the log waits for a file descriptor; raise the limit on open files", "error", err)
+			w.group.opts.Logger.Warn("the log waits for a file descriptor or for memory; raise the limits", "error", err)
 		}
 		if !w.group.pause(descriptorRetry) {
 			return err
 		}
 	}
+}
+
+type waitingFile struct {
+	disk.File
+	fs waitingFS
+}
+
+func (f waitingFile) WriteAt(p []byte, off int64) (n int, err error) {
+	err = f.fs.retry(func() error { n, err = f.File.WriteAt(p, off); return err })
+	return n, err
 }

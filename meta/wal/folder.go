@@ -15,7 +15,7 @@ func lockName(dir string) string { return filepath.Join(dir, "lock") }
 // makeFolder sees to it that a folder is there, durably. One that is there may
 // have been made by a start that did not get as far as syncing its name; what is
 // above it was synced before it was made.
-func makeFolder(fsys disk.FS, dir string) error {
+func makeFolder(fsys disk.FS, dir string, perm fs.FileMode) error {
 	_, err := fsys.Stat(dir)
 	if err == nil {
 		if err = fsys.SyncDir(filepath.Dir(dir)); errors.Is(err, fs.ErrPermission) {
@@ -26,10 +26,10 @@ func makeFolder(fsys disk.FS, dir string) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := makeFolder(fsys, filepath.Dir(dir)); err != nil {
+	if err := makeFolder(fsys, filepath.Dir(dir), 0o755); err != nil {
 		return err
 	}
-	if err := fsys.Mkdir(dir, 0o755); err != nil {
+	if err := fsys.Mkdir(dir, perm); err != nil {
 		return err
 	}
 	return fsys.SyncDir(filepath.Dir(dir))

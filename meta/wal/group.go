@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -59,10 +60,10 @@ func Open(opts Options, m Machine) (*Group, error) {
 	if err := opts.setDefaults(); err != nil {
 		return nil, err
 	}
-	if err := makeFolder(opts.FS, opts.Dir); err != nil {
+	if err := makeFolder(opts.FS, opts.Dir, disk.PrivateDir); err != nil {
 		return nil, fmt.Errorf("open log: %w", err)
 	}
-	lock, err := opts.FS.Lock(lockName(opts.Dir)) // L15
+	lock, err := lockDirectory(&opts)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +88,8 @@ func Open(opts Options, m Machine) (*Group, error) {
 			CheckpointIndex: r.newest.index, LogBytes: r.replayed,
 		},
 	}
-	g.log.fsys = waitingFS{opts.FS, g}
+	waiting := waitingFS{opts.FS, g}
+	g.log.fsys, g.log.file = waiting, waitingFile{g.log.file, waiting}
 	g.applied.Store(r.last)
 	g.nudge(r.replayed)
 	g.running.Go(g.appendAll)

@@ -194,6 +194,7 @@ func (r *recovery) apply(record Record) error {
 func (r *recovery) settle() error {
 	fsys, dir := r.opts.FS, r.opts.Dir
 	r.term = max(r.term, 1)
+	makePrivate(r.opts, r.found)
 	for _, name := range r.found.leftovers {
 		if err := fsys.Remove(r.path(name)); err != nil {
 			return err

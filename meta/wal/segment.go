@@ -86,7 +86,7 @@ func newerFormat(version, known uint32) *proto.Error {
 // Its name is durable when it returns. When it fails with a noRoom, there is none.
 func createSegment(fsys disk.FS, dir string, first uint64, prepared int64) (disk.File, error) {
 	name := filepath.Join(dir, segmentName(first))
-	f, err := fsys.OpenFile(name+temporary, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := fsys.OpenFile(name+temporary, os.O_RDWR|os.O_CREATE|os.O_TRUNC, disk.PrivateFile)
 	if err != nil {
 		return nil, roomFor(err)
 	}
