@@ -98,6 +98,7 @@ type patience struct {
 	cancel func()
 	caller context.Context
 	delay  time.Duration
+	chains int // replaced under this budget
 }
 
 func (c *Client) newPatience(ctx context.Context) *patience {
@@ -125,6 +126,9 @@ func (p *patience) spent(op, subject string, last error) error {
 	}
 	if proto.KindOf(last) == proto.NoSpace {
 		return &proto.Error{Kind: proto.NoSpace, Op: op, Subject: subject, Detail: "nobody has had room for as long as io-timeout; delete files or add chunkservers", Err: last}
+	}
+	if proto.KindOf(last) == proto.ChainBroken {
+		return &proto.Error{Kind: proto.Timeout, Op: op, Subject: subject, Detail: "gave up after io-timeout; " + unreachableHint, Err: last}
 	}
 	return &proto.Error{Kind: proto.Timeout, Op: op, Subject: subject, Detail: "gave up after io-timeout; see that the servers are running", Err: last}
 }

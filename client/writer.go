@@ -479,7 +479,7 @@ type brokenChain struct {
 func (c *Client) replaceChain(p *patience, b *brokenChain) (location, error) {
 	c.locations.drop(b.ino, b.index, b.loc)
 	began := time.Now()
-	for {
+	for again := c.backOffChain(p, b); again; again = p.pause() == nil {
 		loc, err := c.proposeChain(p.ctx, b)
 		if err == nil && loc.serves(b.loc) {
 			if loc.chunk != 0 {
@@ -491,11 +491,9 @@ func (c *Client) replaceChain(p *patience, b *brokenChain) (location, error) {
 		if err != nil && !transient(proto.KindOf(err)) {
 			return location{}, err
 		}
-		if p.pause() != nil {
-			subject := fmt.Sprintf("%s chunk %v version %d", inodeName(b.ino), b.loc.chunk, b.loc.version)
-			return location{}, p.spent("write", subject, b.cause)
-		}
 	}
+	subject := fmt.Sprintf("%s chunk %v version %d", inodeName(b.ino), b.loc.chunk, b.loc.version)
+	return location{}, p.spent("write", subject, b.cause)
 }
 
 // proposeChain asks once. Who was refused with a wrong version, met no replica, or was
