@@ -88,7 +88,7 @@ func Open(c Config) (*Server, error) {
 	}
 	s := &Server{config: c, store: store, lease: newLease(), borrow: borrow}
 	s.client = pipeline.NewClient(pipeline.ClientOptions{Dial: dial, Logger: c.Logger})
-	s.plane = pipeline.NewServer(&leased{store, s.lease}, s.client, pipeline.ServerOptions{Logger: c.Logger, Broken: store.noteBroken, Lags: store.doubtDisks})
+	s.plane = pipeline.NewServer(&leased{store, s.lease}, s.client, pipeline.ServerOptions{Logger: c.Logger, Broken: store.noteBroken, Lags: store.doubtDisks, Node: store.node})
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s, nil
 }

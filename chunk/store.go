@@ -51,6 +51,14 @@ type membership struct {
 
 func (s *Store) layout() layout { return s.membership.Load().layout }
 
+// node is 0 until the chunkserver has joined a cluster.
+func (s *Store) node() proto.NodeID {
+	if m := s.membership.Load(); m != nil {
+		return m.node
+	}
+	return 0
+}
+
 // identify gives the id of a chunk of this cluster.
 func (s *Store) identify(op string, chunk uuid.UUID) (proto.ChunkID, error) {
 	m := s.membership.Load()

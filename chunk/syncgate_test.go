@@ -56,9 +56,13 @@ func TestRandomWriteBackErrorsAreNeverHidden(t *testing.T) {
 				mem.FailWriteBack(r.path())
 			case op < 6:
 				mem.Evict()
-			case op < 8: // only this replica falls due
-				r.lastWrite = time.Time{}
-				_ = s.settle(time.Hour, 2) // a failure shows in a later Sync
+			case op < 8: // replicas fall due one after the other
+				for _, due := range random.Perm(chunks)[:1+n] {
+					if r := s.find(proto.ChunkID(due)); r != nil {
+						r.lastWrite = time.Time{}
+						_ = s.settle(time.Hour, 2) // a failure shows in a later Sync
+					}
+				}
 			default:
 				if !anySyncSucceeds(s, n) {
 					refused++

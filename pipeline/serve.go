@@ -15,6 +15,10 @@ func (s *Server) admit(r *request) (mine bool, below *sender) {
 	if r.kind.onlyReads() {
 		return true, nil
 	}
+	if own := s.options.Node; own != nil && r.node != 0 && r.node != own() {
+		r.answer(r.refusal(proto.NoReplica, fmt.Sprintf("this address belongs to chunkserver %d, not %d", own(), r.node)), 0)
+		return false, nil
+	}
 	if r.data != nil { // L4: before anything else, at each hop
 		sums := r.meta[len(r.meta)-r.sumBytes():]
 		if at := badPiece(sums, r.offset, r.data); at >= 0 {

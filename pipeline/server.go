@@ -34,6 +34,10 @@ type ServerOptions struct {
 	// chain has done. It must not block.
 	Lags func()
 
+	// Node, if set, returns the id of this chunkserver. Writes and syncs that name another are
+	// refused: an address can pass to another server while clients still have it cached.
+	Node func() proto.NodeID
+
 	Logger *slog.Logger // default: none
 }
 
@@ -140,6 +144,9 @@ func (s *Server) add(listener net.Listener) bool {
 }
 
 func (s *Server) accept(conn net.Conn) {
+	if err := limitSilence(conn); err != nil {
+		s.options.Logger.Debug("set keepalive of data connection", "error", err)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.draining.Load() || len(s.conns) >= s.options.MaxConnections {

@@ -50,12 +50,19 @@ func (l Listener) Accept() (net.Conn, error) {
 	q, err := hush(conn)
 	switch {
 	case err != nil:
-		return nil, err
+		return nil, setupError{err}
 	case l.service == Shared:
 		return Receiver{q}, nil
 	}
 	return q, nil
 }
+
+// setupError concerns one accepted connection, typically for lack of descriptors. gRPC stops
+// serving at any error of Accept that is not temporary.
+type setupError struct{ error }
+
+func (e setupError) Temporary() bool { return true }
+func (e setupError) Unwrap() error   { return e.error }
 
 // Connect connects to a service beside an address. It fails at once if there is none on this host, or
 // a stranger's.

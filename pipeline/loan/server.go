@@ -13,12 +13,14 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/proto"
 )
 
 const (
-	maxBorrowers = 256 // connections at once
+	maxBorrowers = 256                    // connections at once
+	acceptRetry  = 100 * time.Millisecond // without a free descriptor
 	answerTime   = 5 * time.Second
 )
 
@@ -58,6 +60,10 @@ func (s *Server) Serve(ctx context.Context) {
 	defer context.AfterFunc(ctx, s.close)()
 	for {
 		conn, err := s.listener.AcceptUnix()
+		if disk.IsExhausted(err) {
+			time.Sleep(acceptRetry)
+			continue
+		}
 		if err != nil {
 			if ctx.Err() == nil {
 				s.log.Warn("short-circuit reads have ended", "error", err)
