@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/distrifs/distrifs/internal/again"
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -134,7 +135,7 @@ func (a *agent) register(ctx context.Context, nodes pb.DataNodesClient) (terms, 
 	if m := a.store.membership.Load(); m != nil {
 		request.Cluster, request.Node, request.Epoch = m.cluster.String(), uint32(m.node), uint64(m.epoch)
 	}
-	sent := time.Now()
+	sent := boottime.Now()
 	reply, err := nodes.RegisterDataNode(ctx, request)
 	if err != nil {
 		return terms{}, proto.FromStatus(err)
@@ -198,7 +199,7 @@ func (s *session) beat(ctx context.Context) error {
 	for {
 		began := time.Now()
 		request, more := s.compose(ctx)
-		s.sending(time.Now())
+		s.sending(boottime.Now())
 		if err := s.stream.Send(request); err != nil {
 			return proto.E(proto.Unavailable, "heartbeat to", s.master, "the stream broke")
 		}

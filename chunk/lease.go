@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -15,13 +16,14 @@ import (
 // who can still reach it must not read what they were, or write to it (L8).
 //
 // It counts from when the request was sent that a master has answered, and the master from
-// when it received it: so the lease is over here before it is over there. Clocks are monotonic.
+// when it received it: so the lease is over here before it is over there.
+// Times are those of package boottime, so a suspend counts.
 type lease struct {
 	start time.Time    // any
 	until atomic.Int64 // nanoseconds since start; 0: no master has answered yet
 }
 
-func newLease() *lease { return &lease{start: time.Now()} }
+func newLease() *lease { return &lease{start: boottime.Now()} }
 
 // renew is called when a master has answered what was sent then.
 func (l *lease) renew(sent time.Time, period time.Duration) {
@@ -36,7 +38,7 @@ func (l *lease) renew(sent time.Time, period time.Duration) {
 
 // check refuses when the lease is over.
 func (l *lease) check(op string, chunk uuid.UUID) error {
-	if int64(time.Since(l.start)) < l.until.Load() {
+	if int64(boottime.Now().Sub(l.start)) < l.until.Load() {
 		return nil
 	}
 	return proto.E(proto.Unavailable, op, chunk.String(), "this chunkserver has not been answered by a master for too long: it serves nobody until it is")

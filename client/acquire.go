@@ -98,7 +98,7 @@ func (l *leases) pinOwned(ino proto.InodeID, mapped bool) (release func(), ok bo
 
 // refuses tells whether a recall is to be waited for: all writers do but those that it waits for itself.
 func (h *lease) refuses(mapped bool) bool {
-	return h.recall != nil && !(mapped && h.writes() && !h.recall.sealed)
+	return h.recall != nil && !(mapped && h.writes() && !h.recall.sealed && !h.recall.lost)
 }
 
 func (h *lease) writes() bool { return h.mode == pb.LeaseMode_LEASE_EXCLUSIVE }
@@ -130,7 +130,7 @@ func (c *Client) acquireLease(ctx context.Context, ino proto.InodeID) (got *leas
 	l.changed.Broadcast() // a recall of a shared lease does not wait for us
 	began := l.clock
 	l.mu.Unlock()
-	reply, err := c.sendAcquire(ctx, ino)
+	reply, err := c.sendAcquire(ctx, ino, pb.LeaseMode_LEASE_EXCLUSIVE)
 	if err == nil {
 		c.merged(attrOf(reply.Attr), false) // what others did comes before anybody relies on the lease
 		c.learned(began, reply.Grants, reply.Attr)
@@ -144,15 +144,8 @@ func (c *Client) acquireLease(ctx context.Context, ino proto.InodeID) (got *leas
 }
 
 // sendAcquire waits as long as ctx: the master answers when all others have given theirs back.
-func (c *Client) sendAcquire(ctx context.Context, ino proto.InodeID) (*pb.AcquireReply, error) {
+func (c *Client) sendAcquire(ctx context.Context, ino proto.InodeID, mode pb.LeaseMode) (*pb.AcquireReply, error) {
 	return ask(ctx, c, Cred{}, "acquire lease on", inodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
-		return c.master.Acquire(ctx, &pb.AcquireRequest{Caller: who, Inode: uint64(ino), Mode: pb.LeaseMode_LEASE_EXCLUSIVE})
+		return c.master.Acquire(ctx, &pb.AcquireRequest{Caller: who, Inode: uint64(ino), Mode: mode})
 	})
-}
-
-// setCaches names who is told of recalls.
-func (l *leases) setCaches(caches Caches) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.caches = caches
 }

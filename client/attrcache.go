@@ -83,8 +83,8 @@ func (c *Client) cachedAttr(ino proto.InodeID) (Attr, bool) {
 	if state := c.lookupOpen(ino); state != nil {
 		state.mu.Lock()
 		defer state.mu.Unlock()
-		if state.attrAt.IsZero() || state.attr.Change < attr.Change {
-			state.absorb(attr, true)
+		if state.attrAt.IsZero() || state.attr.Change < attr.Change || state.lease != attr.lease {
+			state.absorb(attr, state.lease == attr.lease) // between two leases others may have written
 		}
 		if state.attr.Change > attr.Change {
 			attr = state.attr

@@ -377,7 +377,7 @@ func (c *Client) KeepsPages(ino proto.InodeID) bool {
 }
 
 // SetCaches names who is told when something that was answered is to be forgotten.
-func (c *Client) SetCaches(caches Caches) { c.leases.setCaches(caches) }
+func (c *Client) SetCaches(caches Caches) { c.leases.setCaches(c.background, caches) }
 
 // softwareVersion of this build, for people.
 var softwareVersion = func() string {

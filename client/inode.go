@@ -69,6 +69,7 @@ type inode struct {
 	files  map[*File]struct{}
 	attr   Attr      // as the master answered last
 	attrAt time.Time // when; zero: never
+	lease  *lease    // the last one under which attr was up to date
 
 	end        int64      // where unwritten and uncommitted bytes end; 0: there are none
 	ackedEnd   int64      // the same of those that are on their whole chains
@@ -192,6 +193,9 @@ func (i *inode) size() int64 { return max(int64(i.attr.Size), i.end) }
 // absorb takes in attributes from the master unless newer ones are there; own
 // tells that a change of this client made them. i.mu is held.
 func (i *inode) absorb(attr Attr, own bool) {
+	if attr.lease != nil {
+		i.lease = attr.lease
+	}
 	if attr.Change < i.attr.Change && !i.attrAt.IsZero() {
 		return
 	}
@@ -264,15 +268,16 @@ func (i *inode) accessed() {
 	i.mu.Lock()
 	attr := i.merge(i.attr)
 	i.mu.Unlock()
-	i.c.accesses.note(i.id, &attr, time.Now())
+	i.c.accesses.note(i.id, &attr, i.c.leases.masterClock.now())
 }
 
 // refresh asks the master for the attributes unless a lease covers them or, without
 // leases, they are younger than cacheTTL.
 func (i *inode) refresh(ctx context.Context) error {
 	leased := i.c.leases.enabled()
-	covered := leased && i.c.leases.covers(i.id)
+	h := i.c.leases.current(i.id)
 	i.mu.Lock()
+	covered := h != nil && h == i.lease // a new lease is in the table before its attributes are here
 	fresh := !i.attrAt.IsZero() && (covered || !leased && time.Since(i.attrAt) < cacheTTL)
 	i.mu.Unlock()
 	if fresh {

@@ -1,9 +1,11 @@
 package client
 
 import (
+	"context"
 	"slices"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -11,19 +13,36 @@ import (
 // of a name for a moment: so the directories on the way to a file, and files that were just listed,
 // are not looked up again and again. Before the lease is given back the kernel forgets the names.
 //
-// It does so name by name, under its lock on the directory: thus after each answer that was read
-// under that lock, which are those that it did not know the name before, and listings. An
-// answer by which it has a name confirmed may come to it later; so it is told again
-// when that has had time enough. And the lock may be held by a call that waits for us:
-// then the kernel's time is waited out. In a directory that was recalled it is told no names for a while.
+// The client logs the entries that the kernel may still cache. A recall waits until the kernel has
+// applied all replies (KernelCaches.AwaitEntries) and then expires the logged entries one by one.
+// That takes the kernel's lock on the directory, which a call that waits for this recall may hold;
+// then the entries' timeout is waited out. A recalled directory is not cacheable for a while.
 
-// AnswerDelay is how long an answer may take to the kernel: until the thread that waits for it runs again.
+// AnswerDelay was how long a reply was assumed to take until the kernel applied it.
+//
+// Deprecated: no such bound exists, and nothing relies on one. See KernelCaches.
 const AnswerDelay = 50 * time.Millisecond
 
+// EntrySlack is how soon after EntryTTL or Keep a reply must be known to have been applied to need
+// no call of EntriesApplied.
+const EntrySlack = 25 * time.Millisecond
+
 const (
-	entryTTL  = 250 * time.Millisecond // how long the kernel may go by a name
-	lateNames = entryTTL + AnswerDelay
+	entryTTL     = 250 * time.Millisecond // how long the kernel may go by a name
+	tickRounding = 25 * time.Millisecond  // the kernel counts timeouts in ticks of up to 10 ms
+	lateNames    = entryTTL + EntrySlack + tickRounding
 )
+
+// EntriesApplied reports that the timeouts of entries may have started as late as now.
+func (c *Client) EntriesApplied(dir proto.InodeID, names []string) {
+	l := c.leases
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now()
+	for _, name := range names {
+		l.noteTold(told{dir: dir, at: now, name: name})
+	}
+}
 
 // EntryTTL is how long the kernel may go by what a name stands for, 0 for nothing, that was
 // answered: 0 if no lease of the directory covers that.
@@ -37,7 +56,7 @@ func (c *Client) EntryTTL(dir proto.InodeID, name string, ino proto.InodeID) tim
 // told is what the kernel was told of in one answer, and may keep until lateNames have passed: a name, or a page of a listing.
 type told struct {
 	dir     proto.InodeID
-	at      time.Time
+	at      time.Time // monotonic, like the kernel's timeouts
 	name    string
 	entries []DirEntry // nil: not a page
 }
@@ -47,21 +66,22 @@ func (l *leases) tellName(dir proto.InodeID, name string, ino proto.InodeID) tim
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	h, left := l.mayTell(dir, now)
+	h, left := l.mayTell(dir)
 	if h == nil || !l.standsFor(h, name, ino) {
 		return 0
 	}
-	l.noteTold(h, told{dir: dir, at: now, name: name})
+	l.noteTold(told{dir: dir, at: now, name: name})
 	return min(left, entryTTL)
 }
 
 // mayTell gives the lease under which the kernel may be told names of a directory, and how long it is valid; nil: there is
 // none. l.mu is held.
-func (l *leases) mayTell(dir proto.InodeID, now time.Time) (h *lease, left time.Duration) {
-	h, left = l.held[dir], l.until.Sub(now)
+func (l *leases) mayTell(dir proto.InodeID) (h *lease, left time.Duration) {
+	h, left = l.held[dir], l.until.Sub(boottime.Now())
 	if h == nil || left <= 0 || l.suspended || h.leaves() || l.restless.has(dir) {
 		return nil, 0
 	}
+	h.inKernel = true
 	return h, left
 }
 
@@ -72,16 +92,19 @@ func (l *leases) standsFor(dir *lease, name string, ino proto.InodeID) bool {
 }
 
 // noteTold notes what the kernel may keep from now on; l.mu is held.
-func (l *leases) noteTold(h *lease, t told) {
+func (l *leases) noteTold(t told) {
 	l.dropTold(t.at)
 	l.told = append(l.told, t)
-	h.dir().toldName = t.at
+	l.lastEntry[t.dir] = t.at
 }
 
 // dropTold forgets what the kernel does not keep any more; l.mu is held.
 func (l *leases) dropTold(now time.Time) {
 	old := 0
 	for old < len(l.told) && now.Sub(l.told[old].at) >= lateNames {
+		if t := &l.told[old]; l.lastEntry[t.dir].Equal(t.at) {
+			delete(l.lastEntry, t.dir)
+		}
 		old++
 	}
 	clear(l.told[:old])
@@ -107,10 +130,11 @@ func (l *leases) movedNames(places ...placeOf) {
 // movedName notes that the kernel may keep a name that was changed. It does not if a recall would come too late. l.mu is held.
 func (l *leases) movedName(dir proto.InodeID, name string) bool {
 	h := l.held[dir]
-	if h == nil || h.leaves() {
+	if h == nil || h.leaves() || !l.validFor(h) {
 		return false
 	}
-	l.noteTold(h, told{dir: dir, at: time.Now(), name: name})
+	h.inKernel = true
+	l.noteTold(told{dir: dir, at: time.Now(), name: name})
 	return true
 }
 
@@ -124,19 +148,18 @@ func (l *leases) lastTold(places []placeOf) (last time.Time) {
 	return last
 }
 
-// keepsNames tells whether the kernel may still keep names of a directory; l.mu is held.
-func (h *lease) keepsNames(now time.Time) bool {
-	return h.folder != nil && now.Sub(h.folder.toldName) < lateNames
-}
-
-// toldNames lists the names that the kernel may still keep; l.mu is held.
-func (l *leases) toldNames(h *lease, now time.Time) (names []string) {
-	if !h.keepsNames(now) {
-		return nil
+// toldNames lists the names that the kernel may still keep, and when it got the last one.
+func (l *leases) toldNames(dir proto.InodeID) (names []string, last time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.dropTold(time.Now())
+	last, ok := l.lastEntry[dir]
+	if !ok {
+		return nil, last
 	}
 	for _, t := range l.told {
 		switch {
-		case t.dir != h.ino:
+		case t.dir != dir:
 		case t.entries == nil:
 			names = append(names, t.name)
 		default:
@@ -145,30 +168,20 @@ func (l *leases) toldNames(h *lease, now time.Time) (names []string) {
 			}
 		}
 	}
-	return names
+	return names, last
 }
 
-// forgetNames has the kernel forget the names of a directory that is given back; l.mu is held,
-// and let go meanwhile.
-func (l *leases) forgetNames(h *lease) {
-	if h.names != nil {
-		l.restless.add(h.ino)
-	}
-	now := time.Now()
-	if !h.keepsNames(now) {
+// forgetNames returns when the kernel caches no entry of a directory. l.mu is not held.
+func (l *leases) forgetNames(ctx context.Context, caches KernelCaches, dir proto.InodeID) {
+	caches.AwaitEntries(ctx, dir)
+	names, last := l.toldNames(dir)
+	if len(names) == 0 {
 		return
 	}
-	names, last, caches := l.toldNames(h, now), h.folder.toldName, l.caches
-	l.mu.Unlock()
-	defer l.mu.Lock()
 	dropped := make(chan struct{})
 	go func() {
 		defer close(dropped)
-		caches.DropNames(h.ino, names)
-		if left := AnswerDelay - time.Since(last); left > 0 {
-			time.Sleep(left)
-			caches.DropNames(h.ino, names)
-		}
+		caches.DropNames(dir, names)
 	}()
 	gone := time.NewTimer(time.Until(last.Add(lateNames)))
 	defer gone.Stop()

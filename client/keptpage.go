@@ -26,7 +26,7 @@ func (l *leases) tellPage(dir proto.InodeID, as nameState, entries []DirEntry) (
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	h, left := l.mayTell(dir, now)
+	h, left := l.mayTell(dir)
 	if h == nil {
 		for i := range entries {
 			entries[i].Kept = false
@@ -37,8 +37,8 @@ func (l *leases) tellPage(dir proto.InodeID, as nameState, entries []DirEntry) (
 	unchanged := known && is == as
 	for i := range entries {
 		e := &entries[i]
-		e.Kept = e.Attr != nil && (unchanged || l.standsFor(h, e.Name, e.Inode)) && e.Attr.tell(now)
+		e.Kept = e.Attr != nil && (unchanged || l.standsFor(h, e.Name, e.Inode)) && e.Attr.tell()
 	}
-	l.noteTold(h, told{dir: dir, at: now, entries: entries})
+	l.noteTold(told{dir: dir, at: now, entries: entries})
 	return min(left, entryTTL), min(left, maxKernelTTL)
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"container/list"
+	"context"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -78,6 +79,7 @@ type leases struct {
 	above      map[proto.InodeID]proto.InodeID // of directories in listings that are kept, the one listed
 	walk       walk
 	limit      int                   // maxLeases
+	evicting   int                   // leases that shrink is giving back
 	carryOut   func(*lease)          // gives a lease back that has a recall, in another goroutine
 	unreserve  func([]proto.InodeID) // has the master hear that nothing will be made of them
 	letGo      func([]*lease)        // likewise of inodes without a name that are not open
@@ -93,10 +95,15 @@ type leases struct {
 	wantedAt   time.Time // the last one
 	opened     uint32    // opens here so far
 
-	caches   Caches
-	untold   []untold       // what the kernel is to forget
-	returned []*pb.Returned // to be sent
-	send     func()         // has returned sent
+	masterClock masterClock // needs no lock
+
+	caches     KernelCaches
+	lifetime   context.Context             // of calls to caches
+	lastEntry  map[proto.InodeID]time.Time // the latest time in told, by directory
+	discarding int                         // invalidations of lost leases in progress
+	untold     []proto.InodeID             // whose attributes the kernel is to forget
+	returned   []*pb.Returned              // to be sent
+	send       func()                      // has returned sent
 }
 
 // lease is one lease. Guarded by leases.mu. There may be a million: what few need is behind a pointer.
@@ -115,16 +122,16 @@ type lease struct {
 	recall *recall // under way; nil: none
 	spell  uint64  // how often it has ceased to be exclusive
 
-	locks   lockPlace // of a file
-	handing bool      // they are on their way to the master
-	gone    bool      // it is not in the table any more
-	hasAttr bool
-	loose   bool      // of a directory: attr is right but for size, links, times and change
-	lacking xattrSet  // extended attributes that it has not
-	told    bool      // the kernel may have attributes,
-	toldAt  time.Time // since then, the last time;
-	written bool      // but it has written to the file since (Client.Written)
-	attr    Attr
+	locks    lockPlace // of a file
+	handing  bool      // they are on their way to the master
+	gone     bool      // it is not in the table any more
+	hasAttr  bool
+	loose    bool     // of a directory: attr is right but for size, links, times and change
+	lacking  xattrSet // extended attributes that it has not
+	told     bool     // the kernel may have attributes,
+	written  bool     // but it has written to the file since (Client.Written)
+	inKernel bool     // the kernel has cached attributes, entries or pages under it
+	attr     Attr
 
 	xattrs xattrs      // all there are, if they were set here: see knowsXattrs
 	row    row         // of a file
@@ -136,10 +143,9 @@ type lease struct {
 
 // folder is what only a directory's lease has. Guarded by leases.mu.
 type folder struct {
-	paging   paging    // a listing that is under way
-	along    along     // likewise one, of names that were not asked for yet
-	pageEnd  pageEnd   // the one that was listed last
-	toldName time.Time // when the kernel was told a name
+	paging  paging  // a listing that is under way
+	along   along   // likewise one, of names that were not asked for yet
+	pageEnd pageEnd // the one that was listed last
 }
 
 func (h *lease) dir() *folder {
@@ -152,7 +158,8 @@ func (h *lease) dir() *folder {
 func newLeases(wanted bool) *leases {
 	l := &leases{
 		wanted: wanted, limit: maxLeases, held: map[proto.InodeID]*lease{}, leaving: map[placeOf]int{}, above: map[proto.InodeID]proto.InodeID{},
-		acquiring: map[proto.InodeID]*acquisition{}, caches: noCaches{}, send: func() {},
+		acquiring: map[proto.InodeID]*acquisition{}, send: func() {},
+		caches: immediateCaches{noCaches{}}, lifetime: context.Background(), lastEntry: map[proto.InodeID]time.Time{},
 		contested: inodesFor{time: contestedTime}, restless: inodesFor{time: restlessTime},
 	}
 	l.changed = sync.NewCond(&l.mu)
@@ -263,7 +270,7 @@ func (l *leases) remove(h *lease) {
 // shrink gives leases back when there are too many, some at a time, those that were not
 // used for the longest time first; l.mu is held.
 func (l *leases) shrink() {
-	if len(l.held) <= l.limit && l.names <= maxNames {
+	if len(l.held)-l.evicting <= l.limit && l.names <= maxNames {
 		return
 	}
 	leases, names := l.limit-l.limit/shrinkShare, maxNames-maxNames/shrinkShare
@@ -276,14 +283,15 @@ func (l *leases) shrink() {
 		case h.recall != nil:
 			going++
 		case h.pins > 0 || len(l.held)-going <= leases && h.names == nil:
-		case h.writes() || h.keepsNames(time.Now()):
+		case h.writes() || h.inKernel:
 			if l.carryOut != nil {
-				h.recall = &recall{} // of our own accord
+				h.recall = &recall{eviction: true}
+				l.evicting++
+				l.dropNames(h)
 				l.carryOut(h)
 				going++
 			}
 		default:
-			l.untell(h)
 			l.remove(h)
 			gone = append(gone, h.ino)
 		}
@@ -297,6 +305,11 @@ func (l *leases) shrink() {
 // is on its way may be from before the return.
 func (l *leases) giveBack(number uint64, keep pb.LeaseMode, inodes ...proto.InodeID) {
 	r := &pb.Returned{Number: number, Keep: keep}
+	if last := len(l.returned) - 1; last >= 0 && number == 0 { // evictions come by the thousand
+		if queued := l.returned[last]; queued.Number == 0 && queued.Keep == keep && len(queued.Inodes) < releaseBatch {
+			r, l.returned = queued, l.returned[:last]
+		}
+	}
 	for _, ino := range inodes {
 		r.Inodes = append(r.Inodes, uint64(ino))
 		if number == 0 {

@@ -3,10 +3,10 @@ package client
 import (
 	"iter"
 	"slices"
-	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -125,7 +125,7 @@ func (l *leases) attrsOf(entries []DirEntry) (lacking int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var room []Attr
-	now := time.Now()
+	now := boottime.Now()
 	for i := range entries {
 		e := &entries[i]
 		h := l.leaseOf(e)

@@ -104,8 +104,7 @@ func (i *inode) commitHere(p *proposal) (attr Attr, at mark, done bool) {
 	if !keptTime(mtime) {
 		return Attr{}, mark{}, false
 	}
-	now := time.Now().Add(l.pool.clock)
-	now = time.Unix(now.Unix(), int64(now.Nanosecond()))
+	now := l.masterClock.now()
 	ctime := h.attr.Ctime
 	if !mtime.Equal(h.attr.Mtime) {
 		ctime = latest(ctime, earliest(mtime, now))

@@ -81,15 +81,16 @@ func validName(name string) bool {
 }
 
 // moment is when a change of these happens: by the master's clock, and not before what
-// happened to them last; leases.mu is held.
+// happened to them last, unless a clock step put that in the future; leases.mu is held.
 func (l *leases) moment(of ...*lease) time.Time {
-	now := time.Now().Add(l.pool.clock)
+	now := l.masterClock.now()
+	limit := now.Add(maxClockError)
 	for _, h := range of {
-		if h.attr.Ctime.After(now) {
+		if h.attr.Ctime.After(now) && h.attr.Ctime.Before(limit) {
 			now = h.attr.Ctime
 		}
 	}
-	return time.Unix(now.Unix(), int64(now.Nanosecond()))
+	return now
 }
 
 // localChange counts a change of an inode that happened now; leases.mu is held.

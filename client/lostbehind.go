@@ -26,9 +26,9 @@ func (c *Client) loseBehind(round uint64, err error) {
 		return
 	}
 	lost := c.behind.lose(false)
+	l.discard((*lease).writes)
 	for _, h := range l.held { // what is cached was changed by them
 		if h.writes() {
-			l.untell(h)
 			l.unlearn(h)
 		}
 	}

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -209,7 +208,7 @@ func (c *Client) ReadDir(ctx context.Context, cred Cred, ino proto.InodeID, cook
 	req := &pb.ReadDirRequest{Inode: uint64(ino), Cookie: cookie, MaxEntries: entriesOfPage(attrs), Attrs: attrs}
 	if cookie == 0 {
 		if page, ok := c.listedHere(cred, ino, attrs); ok {
-			c.accesses.note(ino, nil, time.Now())
+			c.accesses.note(ino, nil, c.leases.masterClock.now())
 			return page, nil
 		}
 		if req.Also, req.Deep, req.Alone = c.leases.walkOn(ino); attrs && len(req.Also) == 0 && req.Deep == 0 {
@@ -230,7 +229,7 @@ func (c *Client) ReadDir(ctx context.Context, cred Cred, ino proto.InodeID, cook
 	if cred.UID == 0 && (ahead || cookie == 0) { // not where somebody begins in the middle, perhaps again and again
 		c.readPageAhead(ino, &page, want)
 	}
-	c.accesses.note(ino, nil, time.Now())
+	c.accesses.note(ino, nil, c.leases.masterClock.now())
 	return page, nil
 }
 
@@ -279,7 +278,7 @@ func (c *Client) readPage(ctx context.Context, cred Cred, req *pb.ReadDirRequest
 // ReadLink reads the target of a symlink.
 func (c *Client) ReadLink(ctx context.Context, ino proto.InodeID) (string, error) {
 	if target, ok := c.leases.target(ino); ok {
-		c.accesses.note(ino, nil, time.Now())
+		c.accesses.note(ino, nil, c.leases.masterClock.now())
 		return target, nil
 	}
 	began := c.leases.begin()
@@ -289,7 +288,7 @@ func (c *Client) ReadLink(ctx context.Context, ino proto.InodeID) (string, error
 	if err != nil {
 		return "", err
 	}
-	c.accesses.note(ino, nil, time.Now())
+	c.accesses.note(ino, nil, c.leases.masterClock.now())
 	c.leases.admit(began, reply.Grants)
 	c.leases.noteTarget(began, reply.Grants, ino, string(reply.Target))
 	return string(reply.Target), nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -21,8 +22,7 @@ type pool struct {
 	files  []reservedFile
 	others []proto.InodeID
 	asking bool
-	want   uint32        // how many of each are to be there
-	clock  time.Duration // by which the master's clock is ahead of this machine's
+	want   uint32 // how many of each are to be there
 }
 
 // reservedFile is one for a file, with its first chunk.
@@ -90,9 +90,9 @@ func (c *Client) reserve(request *pb.ReserveRequest) {
 	began := l.begin()
 	ticket := c.sessions.ticket()
 	var on *session
-	asked := time.Now()
+	asked := boottime.Now()
 	reply, err := c.sendReserve(request, &on)
-	took := time.Since(asked)
+	answered := boottime.Now()
 	ours := err == nil && c.sessions.reserved(on, reply, ticket)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -107,11 +107,7 @@ func (c *Client) reserve(request *pb.ReserveRequest) {
 	if !ours {
 		return
 	}
-	ahead := time.Unix(reply.Sec, int64(reply.Nsec)).Sub(asked.Add(took / 2))
-	if ahead.Abs() <= took {
-		ahead = 0 // as far as can be told
-	}
-	l.pool.clock = ahead
+	l.masterClock.observe(time.Unix(reply.Sec, int64(reply.Nsec)), asked, answered)
 	l.stock(reply, began >= l.oldest)
 }
 

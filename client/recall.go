@@ -13,27 +13,20 @@ import (
 // excludes. The kernel forgets what it was told; writers under way end; what is unwritten
 // is written and committed; then the master is answered.
 //
-// Nothing that the kernel asks for waits for a recall while it needs no more than what is
-// held: reads are answered from what is known until the lease is gone, and so are writes
-// of pages that the recall has the kernel write back. Other writers wait, and hold locks
-// on pages meanwhile; so as soon as there is one, the recall does not wait for pages any
-// more. Then the kernel forgets them a little later, when the writer has gone on; until
-// then it asks for attributes before it reads them, and sees that they have changed.
+// Reads are answered from what is known until the lease is gone, and so are writes of pages that
+// the recall has the kernel write back. Other writers wait for the recall while they hold page
+// locks, so the invalidation leaves their pages out (KernelCaches.Revoke).
 
-const (
-	maxCarriedOut = 64 // recalls at a time
-	// askKernelEvery is how often the kernel is told to forget an inode that it does not know yet. It ignores attributes that were
-	// on their way to it when it was told to forget those of an inode it knows; of another one it would take them in.
-	askKernelEvery = 200 * time.Microsecond
-)
+const maxCarriedOut = 64 // recalls at a time
 
 // recall is one being carried out. Guarded by leases.mu.
 type recall struct {
-	number  uint64
-	keep    pb.LeaseMode
-	sealed  bool // what is written now is not committed by it any more
-	lost    bool // the lease is gone: there is nobody to answer
-	waiting int  // writers
+	number   uint64
+	keep     pb.LeaseMode
+	sealed   bool // what is written now is not committed by it any more
+	lost     bool // the lease is gone: there is nobody to answer
+	eviction bool // this client started it
+	waiting  int  // writers
 }
 
 // recalled takes a message of the master in.
@@ -47,7 +40,7 @@ func (l *leases) recalled(r *pb.Recall) {
 		l.recalls.note(ino, r.Number)
 		h := l.held[ino]
 		switch {
-		case h == nil || h.mode <= r.Keep && h.recall == nil:
+		case h == nil || h.isLost() || h.mode <= r.Keep && h.recall == nil:
 			if l.pool.drop(ino) {
 				unused = append(unused, ino)
 			}
@@ -124,13 +117,15 @@ func (c *Client) carryOut(h *lease) {
 	case <-c.background.Done():
 		return
 	}
+	resume := func() {}
+	defer func() { resume() }()
 	l := c.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for {
 		keep := h.recall.keep
 		if keep == pb.LeaseMode_LEASE_NONE {
-			l.forgetAbove(h)
+			resume = l.revoke(h)
 		}
 		for h.pins > 0 {
 			l.changed.Wait()
@@ -160,32 +155,6 @@ func (c *Client) carryOut(h *lease) {
 			h.folder.paging = paging{}
 		}
 		l.endRecall(h)
-	}
-}
-
-// forgetAbove has the kernel forget an inode; l.mu is held, and let go meanwhile.
-func (l *leases) forgetAbove(h *lease) {
-	l.forgetNames(h)
-	told, toldAt, caches := h.told, h.toldAt, l.caches
-	pages := !h.hasAttr || h.attr.isRegular()
-	h.told = false
-	l.mu.Unlock()
-	for !caches.DropAttrs(h.ino) && told && time.Since(toldAt) < AnswerDelay {
-		time.Sleep(askKernelEvery)
-	}
-	dropped := !pages
-	if pages {
-		go func() {
-			caches.DropPages(h.ino)
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			dropped = true
-			l.changed.Broadcast()
-		}()
-	}
-	l.mu.Lock()
-	for !dropped && h.recall.waiting == 0 && l.acquiring[h.ino] == nil {
-		l.changed.Wait()
 	}
 }
 
@@ -228,6 +197,9 @@ func (c *Client) forgetPlaces(ino proto.InodeID) {
 func (l *leases) endRecall(h *lease) {
 	r := h.recall
 	h.recall = nil
+	if r.eviction {
+		l.evicting--
+	}
 	if !r.lost {
 		l.giveBack(r.number, r.keep, h.ino)
 	}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distrifs/distrifs/internal/again"
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -123,7 +124,7 @@ func (s *sessions) serve(ctx context.Context) (welcomed bool, err error) {
 	}
 	hello := s.hello()
 	s.leases.awaitUntold()
-	sent := time.Now()
+	sent := boottime.Now()
 	if err := sendOn(stream, &pb.SessionRequest{Request: &pb.SessionRequest_Hello{Hello: hello}}); err != nil {
 		return false, err
 	}
@@ -178,6 +179,9 @@ func (s *sessions) converse(stream pb.Master_SessionClient, hello time.Time, eve
 			case *pb.SessionEvent_Alive:
 				if len(sent) > 0 {
 					s.leases.renew(sent[0])
+					if now := e.Alive.GetUnixNanos(); now != 0 {
+						s.leases.masterClock.observe(time.Unix(0, now), sent[0], boottime.Now())
+					}
 					sent = sent[1:]
 				}
 			case *pb.SessionEvent_Recall:
@@ -194,7 +198,7 @@ func (s *sessions) converse(stream pb.Master_SessionClient, hello time.Time, eve
 		case <-silence.C:
 			return welcomed, proto.E(proto.Unavailable, "keep session alive", "", "the master is silent")
 		case <-tick.C:
-			sent = append(sent, time.Now())
+			sent = append(sent, boottime.Now())
 			if err := sendKeepAlive(stream, false); err != nil {
 				return welcomed, err
 			}

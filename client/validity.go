@@ -3,13 +3,14 @@ package client
 import (
 	"time"
 
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // Leases are valid until a while after the last KeepAlive was sent that the master has
-// answered (L8). When that has passed everything cached counts as unknown, and the kernel
-// has forgotten it by itself, for it is told nothing for longer. A session that goes on
+// answered (L8). When that has passed everything cached counts as unknown, and the kernel's
+// caches have been invalidated (watchExpiry). Times are those of package boottime. A session that goes on
 // afterwards has its leases still: while they were not returned nobody could do what they
 // exclude. A session that ended, or a master that was started anew, knows nothing of
 // them; but for the exclusive ones, which are claimed when the session resumes.
@@ -18,11 +19,11 @@ import (
 const maxKernelTTL = 10 * time.Second
 
 // validFor tells whether what a lease covers may be used now; l.mu is held.
-func (l *leases) validFor(h *lease) bool { return l.validAt(h, time.Now()) }
+func (l *leases) validFor(h *lease) bool { return l.validAt(h, boottime.Now()) }
 
 // validAt is validFor where the time is known.
 func (l *leases) validAt(h *lease, now time.Time) bool {
-	return now.Before(l.until) && !(l.suspended && h.mode != pb.LeaseMode_LEASE_EXCLUSIVE)
+	return now.Before(l.until) && !h.isLost() && !(l.suspended && h.mode != pb.LeaseMode_LEASE_EXCLUSIVE)
 }
 
 // suspend is called before a Hello that resumes a session: the master may have been
@@ -36,33 +37,24 @@ func (l *leases) suspend() (exclusive []uint64) {
 	l.returned = nil // the master asks again for what it wants
 	l.claimed = map[proto.InodeID]bool{}
 	for ino, h := range l.held {
-		if h.mode == pb.LeaseMode_LEASE_EXCLUSIVE {
+		if h.writes() && !h.isLost() {
 			exclusive = append(exclusive, uint64(ino))
 			l.claimed[ino] = true
-		} else {
-			l.untell(h)
 		}
 	}
+	l.discard(func(h *lease) bool { return !h.writes() })
 	l.pool.each(func(ino proto.InodeID) { exclusive = append(exclusive, uint64(ino)) })
 	return exclusive
 }
 
-// untold is what the kernel is to forget: attributes of an inode, and names of a directory.
-type untold struct {
-	ino   proto.InodeID
-	names []string
-}
-
-// untell has the kernel forget what it was told under a lease soon; l.mu is held. The kernel
-// may wait for an inode that it is letting go of, and thereby for reads of it, or for a call that
-// changes a directory: so this is for a goroutine that nobody waits for without a limit.
+// untell invalidates the kernel's attributes of an inode soon; l.mu is held. The kernel may wait
+// for reads of an inode that it is evicting, so this is done in a goroutine that nobody waits for.
 func (l *leases) untell(h *lease) {
-	names := l.toldNames(h, time.Now())
-	if !h.told && len(names) == 0 {
+	if !h.told {
 		return
 	}
 	h.told = false
-	l.untold = append(l.untold, untold{h.ino, names})
+	l.untold = append(l.untold, h.ino)
 	if len(l.untold) == 1 {
 		go l.dropUntold()
 	}
@@ -74,11 +66,8 @@ func (l *leases) dropUntold() {
 	for len(l.untold) > 0 {
 		list, caches := l.untold, l.caches
 		l.mu.Unlock()
-		for _, u := range list {
-			caches.DropAttrs(u.ino)
-			if len(u.names) > 0 {
-				caches.DropNames(u.ino, u.names)
-			}
+		for _, ino := range list {
+			caches.DropAttrs(ino)
 		}
 		l.mu.Lock()
 		l.untold = l.untold[len(list):]
@@ -87,23 +76,20 @@ func (l *leases) dropUntold() {
 	l.changed.Broadcast()
 }
 
-// untellWait is how long a session that resumes waits for the kernel to forget: longer than
-// lateNames, so names it has forgotten by itself then.
-const untellWait = time.Second
-
-// awaitUntold waits for that, not for long.
+// awaitUntold delays a Hello until the kernel's caches are invalidated, because the Hello lets a
+// restarted master admit writers. After one lease time the master does so anyway.
 func (l *leases) awaitUntold() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	late := false
-	timer := time.AfterFunc(untellWait, func() {
+	timer := time.AfterFunc(l.duration, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		late = true
 		l.changed.Broadcast()
 	})
 	defer timer.Stop()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for len(l.untold) > 0 && !late {
+	for (l.discarding > 0 || len(l.untold) > 0) && !late {
 		l.changed.Wait()
 	}
 }
@@ -119,14 +105,15 @@ func (l *leases) welcomed(w *pb.Welcome, sent time.Time, resumed bool) {
 		l.pool = pool{asking: l.pool.asking}
 	}
 	if w.Epoch != l.epoch || !resumed {
-		for ino, h := range l.held {
-			if resumed && h.mode == pb.LeaseMode_LEASE_EXCLUSIVE && l.claimed[ino] {
+		lost := func(h *lease) bool { return !resumed || !h.writes() || !l.claimed[h.ino] }
+		l.discard(lost)
+		for _, h := range l.held {
+			if !lost(h) {
 				if h.locks == locksHere { // the Hello had them
 					h.locks = locksAtMaster
 				}
 				continue
 			}
-			l.untell(h)
 			l.lose(h)
 		}
 		l.startAnew()
@@ -150,16 +137,16 @@ func (l *leases) lose(h *lease) {
 func (l *leases) expired() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.expires != nil {
+		l.expires()
+	}
+	l.discard(anyLease)
 	for _, h := range l.held {
-		l.untell(h)
 		l.lose(h)
 	}
 	l.until = time.Time{}
 	l.returned = nil
 	l.pool = pool{asking: l.pool.asking}
-	if l.expires != nil {
-		l.expires()
-	}
 	l.startAnew()
 	l.changed.Broadcast()
 }
@@ -180,7 +167,8 @@ func (l *leases) renew(sent time.Time) {
 }
 
 func (l *leases) renewLocked(sent time.Time) {
-	if end := sent.Add(l.duration); end.After(l.until) {
+	// Leases end early here, to leave time for the invalidation of the kernel's caches.
+	if end := sent.Add(l.duration - l.duration/8); end.After(l.until) {
 		l.until = end
 	}
 	l.dropTold(time.Now())
@@ -203,16 +191,15 @@ func (l *leases) keepAliveEvery(timeout time.Duration) time.Duration {
 func (l *leases) ttl(attr *Attr) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now := time.Now()
-	ttl := min(l.until.Sub(now), maxKernelTTL)
-	if ttl <= 0 || l.suspended || !attr.tell(now) {
+	ttl := min(l.until.Sub(boottime.Now()), maxKernelTTL)
+	if ttl <= 0 || l.suspended || !attr.tell() {
 		return 0
 	}
 	return ttl
 }
 
 // tell notes that the kernel is told of attributes; false: no lease covers them any more. leases.mu is held.
-func (a *Attr) tell(now time.Time) bool {
+func (a *Attr) tell() bool {
 	h := a.lease
 	if h == nil || h.gone || h.leaves() {
 		return false
@@ -220,24 +207,31 @@ func (a *Attr) tell(now time.Time) bool {
 	if h.hasAttr && h.attr.Change > a.Change { // this client has changed it since
 		return false
 	}
-	h.told, h.toldAt, h.written = true, now, false
+	h.told, h.inKernel, h.written = true, true, false
 	return true
 }
 
-// covers tells whether an inode is as this client knows it.
-func (l *leases) covers(ino proto.InodeID) bool {
+// current returns the valid lease on an inode, or nil.
+func (l *leases) current(ino proto.InodeID) *lease {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.usable(ino) != nil
+	return l.usable(ino)
 }
+
+// covers tells whether an inode is as this client knows it.
+func (l *leases) covers(ino proto.InodeID) bool { return l.current(ino) != nil }
 
 // keeps tells whether pages of an inode that are read now may be kept.
 func (l *leases) keeps(ino proto.InodeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	h := l.usable(ino)
-	return h != nil && !h.leaves()
+	return l.generation(ino) != 0 && l.held[ino] != nil && !l.held[ino].leaves()
 }
 
 // leaves tells whether the lease is being given back altogether; leases.mu is held.
-func (h *lease) leaves() bool { return h.recall != nil && h.recall.keep == pb.LeaseMode_LEASE_NONE }
+func (h *lease) leaves() bool {
+	return h.isLost() || h.recall != nil && h.recall.keep == pb.LeaseMode_LEASE_NONE
+}
+
+// isLost tells whether the lease ended during a recall that is still running; leases.mu is held.
+func (h *lease) isLost() bool { return h.recall != nil && h.recall.lost }

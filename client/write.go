@@ -169,7 +169,7 @@ func (i *inode) take(ctx context.Context, piece *Piece, off int64) error {
 func (i *inode) wrote(end int64) {
 	i.end = max(i.end, end)
 	i.lastWrite = end
-	i.mtime = time.Now()
+	i.mtime = i.c.leases.masterClock.now()
 	if known := i.attr.Ctime; !i.mtime.After(known) { // a clock behind the master's: what is written has to show
 		i.mtime = known.Add(1)
 	}

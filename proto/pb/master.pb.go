@@ -1017,6 +1017,7 @@ func (x *Welcome) GetFeatureLevel() uint32 {
 
 type Alive struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	UnixNanos     int64                  `protobuf:"varint,1,opt,name=unix_nanos,json=unixNanos,proto3" json:"unix_nanos,omitempty"` // the master's wall clock; 0: not given
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1049,6 +1050,13 @@ func (x *Alive) ProtoReflect() protoreflect.Message {
 // Deprecated: Use Alive.ProtoReflect.Descriptor instead.
 func (*Alive) Descriptor() ([]byte, []int) {
 	return file_master_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Alive) GetUnixNanos() int64 {
+	if x != nil {
+		return x.UnixNanos
+	}
+	return 0
 }
 
 type Expired struct {
@@ -7296,8 +7304,10 @@ const file_master_proto_rawDesc = "" +
 	"\blease_ms\x18\n" +
 	" \x01(\rR\aleaseMs\x12\x1b\n" +
 	"\tlog_index\x18\v \x01(\x04R\blogIndex\x12#\n" +
-	"\rfeature_level\x18\f \x01(\rR\ffeatureLevel\"\a\n" +
-	"\x05Alive\"\t\n" +
+	"\rfeature_level\x18\f \x01(\rR\ffeatureLevel\"&\n" +
+	"\x05Alive\x12\x1d\n" +
+	"\n" +
+	"unix_nanos\x18\x01 \x01(\x03R\tunixNanos\"\t\n" +
 	"\aExpired\"\"\n" +
 	"\bLockTurn\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\x04R\x06ticket\"X\n" +

@@ -1,0 +1,94 @@
+package client
+
+import (
+	"context"
+	"math"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// LeaseGeneration identifies one uninterrupted lease on a file. No other client changes the file
+// while its generation stays the same. Zero means that no lease covers cached pages.
+type LeaseGeneration uint64
+
+// withoutLeases is the generation of every file when leases are turned off.
+const withoutLeases LeaseGeneration = math.MaxUint64
+
+// maxShareAttempts bounds how often LeasePages asks for a lease that is recalled before it arrives.
+const maxShareAttempts = 4
+
+// Generation returns the lease under which the caller may cache pages of the file now. The
+// KernelCaches are invalidated before that lease ends.
+func (f *File) Generation() LeaseGeneration {
+	l := f.ino.c.leases
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.generation(f.ino.id)
+}
+
+// generation needs l.mu.
+func (l *leases) generation(ino proto.InodeID) LeaseGeneration {
+	if !l.enabled() {
+		return withoutLeases
+	}
+	h := l.usable(ino)
+	if h == nil {
+		return 0
+	}
+	h.inKernel = true
+	return LeaseGeneration(h.granted)
+}
+
+// LeasePages is Generation, but it queues for a shared lease if none is held. A plain read gets no
+// lease while a writer is waiting.
+func (f *File) LeasePages(ctx context.Context) (LeaseGeneration, error) {
+	c, ino := f.ino.c, f.ino.id
+	l := c.leases
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for range maxShareAttempts {
+		if !l.enabled() || l.held[ino] != nil || l.distrusted.has(ino) {
+			break
+		}
+		if granted, err := c.acquireShared(ctx, ino); !granted {
+			return 0, err
+		}
+	}
+	return l.generation(ino), nil
+}
+
+// acquireShared asks for a shared lease. It returns early when another call brings one: its own
+// may be queued after a recall of that lease, which waits for the caller. l.mu is held, and
+// released meanwhile.
+func (c *Client) acquireShared(ctx context.Context, ino proto.InodeID) (bool, error) {
+	l := c.leases
+	var reply *pb.AcquireReply
+	var failure error
+	began, done := l.clock, false
+	l.mu.Unlock()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		got, err := c.sendAcquire(ctx, ino, pb.LeaseMode_LEASE_SHARED)
+		if err == nil {
+			c.learned(began, got.Grants, got.Attr)
+		}
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		reply, failure, done = got, err, true
+		l.changed.Broadcast()
+	}()
+	l.mu.Lock()
+	for !done && l.held[ino] == nil {
+		l.changed.Wait()
+	}
+	return l.held[ino] != nil || reply.GetGrants() != nil, failure
+}
+
+// PinMapped acquires the exclusive lease as WriteMappedAt does and keeps it until release is
+// called, so that the caller can read, merge and write pages without another client in between.
+func (f *File) PinMapped(ctx context.Context) (release func(), err error) {
+	release, _, err = f.ino.c.exclusive(ctx, f.ino.id, true)
+	return release, err
+}
