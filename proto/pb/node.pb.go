@@ -344,18 +344,19 @@ func (x *Reconciliation) GetPosition() *LogPosition {
 }
 
 type HeartbeatRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
-	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	Sequence      uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"` // raised by every message of this incarnation
-	Disks         []*DiskStatus          `protobuf:"bytes,4,rep,name=disks,proto3" json:"disks,omitempty"`
-	Chunks        uint64                 `protobuf:"varint,5,opt,name=chunks,proto3" json:"chunks,omitempty"`
-	Load          uint32                 `protobuf:"varint,6,opt,name=load,proto3" json:"load,omitempty"`              // requests under way on the data plane
-	Changed       []*ReplicaState        `protobuf:"bytes,7,rep,name=changed,proto3" json:"changed,omitempty"`         // since the last heartbeat
-	Removed       []uint64               `protobuf:"varint,8,rep,packed,name=removed,proto3" json:"removed,omitempty"` // chunk ids
-	Results       []*CommandResult       `protobuf:"bytes,9,rep,name=results,proto3" json:"results,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Node             uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	Incarnation      uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Sequence         uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"` // raised by every message of this incarnation
+	Disks            []*DiskStatus          `protobuf:"bytes,4,rep,name=disks,proto3" json:"disks,omitempty"`
+	Chunks           uint64                 `protobuf:"varint,5,opt,name=chunks,proto3" json:"chunks,omitempty"`
+	Load             uint32                 `protobuf:"varint,6,opt,name=load,proto3" json:"load,omitempty"`              // requests under way on the data plane
+	Changed          []*ReplicaState        `protobuf:"bytes,7,rep,name=changed,proto3" json:"changed,omitempty"`         // since the last heartbeat
+	Removed          []uint64               `protobuf:"varint,8,rep,packed,name=removed,proto3" json:"removed,omitempty"` // chunk ids
+	Results          []*CommandResult       `protobuf:"bytes,9,rep,name=results,proto3" json:"results,omitempty"`
+	SavedIncarnation uint64                 `protobuf:"varint,15,opt,name=saved_incarnation,json=savedIncarnation,proto3" json:"saved_incarnation,omitempty"` // durable in its directories, and advancing while it is written to; 0: not stated
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *HeartbeatRequest) Reset() {
@@ -449,6 +450,13 @@ func (x *HeartbeatRequest) GetResults() []*CommandResult {
 		return x.Results
 	}
 	return nil
+}
+
+func (x *HeartbeatRequest) GetSavedIncarnation() uint64 {
+	if x != nil {
+		return x.SavedIncarnation
+	}
+	return 0
 }
 
 // ReplicaState is one replica as a chunkserver has it.
@@ -1525,7 +1533,7 @@ const file_node_proto_rawDesc = "" +
 	"\n" +
 	"quarantine\x18\x01 \x03(\x04R\n" +
 	"quarantine\x121\n" +
-	"\bposition\x18\x02 \x01(\v2\x15.distrifs.LogPositionR\bposition\"\xbb\x02\n" +
+	"\bposition\x18\x02 \x01(\v2\x15.distrifs.LogPositionR\bposition\"\xe8\x02\n" +
 	"\x10HeartbeatRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -1535,7 +1543,8 @@ const file_node_proto_rawDesc = "" +
 	"\x04load\x18\x06 \x01(\rR\x04load\x120\n" +
 	"\achanged\x18\a \x03(\v2\x16.distrifs.ReplicaStateR\achanged\x12\x18\n" +
 	"\aremoved\x18\b \x03(\x04R\aremoved\x121\n" +
-	"\aresults\x18\t \x03(\v2\x17.distrifs.CommandResultR\aresults\"\xec\x01\n" +
+	"\aresults\x18\t \x03(\v2\x17.distrifs.CommandResultR\aresults\x12+\n" +
+	"\x11saved_incarnation\x18\x0f \x01(\x04R\x10savedIncarnation\"\xec\x01\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
