@@ -44,7 +44,7 @@ const (
 type Options struct {
 	Name        string        // who this client is, for people; default host and pid
 	Subfolder   string        // the path layer and Root start here; default "/"
-	Cred        Cred          // on whose behalf the path layer acts; default this process
+	Cred        Cred          // on whose behalf the path layer acts; default this process, with its umask
 	DialTimeout time.Duration // for the first answer of the master; default 10 s
 	IOTimeout   time.Duration // how long a call retries while servers are away; default 60 s
 	ReadAhead   int64         // bytes read ahead per open file, at most; default 8 MiB; negative: none
@@ -71,6 +71,8 @@ type Options struct {
 	Dial        func(ctx context.Context, address string) (net.Conn, error)                         // data plane; default TCP, and unix sockets to chunkservers on this host
 	Borrow      func(address string, chunk uuid.UUID, version proto.Version) (*loan.Replica, error) // short-circuit reads; default loan.Borrow, none with another Dial
 	DialOptions []grpc.DialOption                                                                   // control plane; added to the defaults
+
+	processUmask bool // Cred is the default, see creator
 }
 
 // dataPlane is what the client needs of pipeline.Client.
@@ -156,7 +158,7 @@ func (o *Options) setDefaults() {
 		o.Name = fmt.Sprintf("%s pid %d", host, os.Getpid())
 	}
 	if o.Cred.isZero() {
-		o.Cred = processCred()
+		o.Cred, o.processUmask = processCred(), true
 	}
 	if o.ReadAhead == 0 {
 		o.ReadAhead = DefaultReadAhead

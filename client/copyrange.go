@@ -47,8 +47,8 @@ func (f *File) CopyRange(ctx context.Context, dst *File, off, dstOff, n int64) (
 	if copied == 0 && err == nil {
 		copied, err = f.copyBytes(ctx, dst, off, dstOff, min(n, i.c.untilShared(off, dstOff, n), copyMost))
 	}
-	if copied == 0 {
-		return 0, err
+	if copied == 0 || err != nil && proto.KindOf(err) != proto.Interrupted {
+		return copied, err
 	}
 	if f.flags&unix.O_NOATIME == 0 {
 		i.accessed()
@@ -85,12 +85,16 @@ func (c *Client) untilShared(off, dstOff, n int64) int64 {
 	return c.chunkSize - at
 }
 
-// copyBytes reads and writes. An error after some bytes waits for the next call.
+// copyBytes reads and writes. A read error after some bytes waits for the next call. A write error
+// cannot, because it is reported only once.
 func (f *File) copyBytes(ctx context.Context, dst *File, off, dstOff, n int64) (copied int64, err error) {
 	buffer := make([]byte, min(n, pieceSize))
 	for copied < n {
 		k, err := f.ino.read(ctx, f.ahead, buffer[:min(n-copied, pieceSize)], off+copied)
 		if err != nil && err != io.EOF {
+			if copied > 0 {
+				break
+			}
 			return copied, err
 		}
 		if k == 0 {

@@ -418,12 +418,20 @@ func (f *File) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write implements io.Writer at the file's own position.
+// Write implements io.Writer at the file's own position, or with O_APPEND at its end. The position
+// is then after the bytes written.
 func (f *File) Write(p []byte) (int, error) {
 	f.posMu.Lock()
 	defer f.posMu.Unlock()
-	n, err := f.WriteAt(p, f.pos)
-	f.pos += int64(n)
+	start := f.pos
+	place := placement{off: start}
+	if f.flags&unix.O_APPEND != 0 {
+		place = placement{atEnd: true, found: func(end int64) { start = end }}
+	}
+	n, err := f.write(context.Background(), p, nil, place)
+	if n > 0 {
+		f.pos = start + int64(n)
+	}
 	return n, err
 }
 
@@ -431,12 +439,18 @@ func (f *File) Write(p []byte) (int, error) {
 func (f *File) Seek(offset int64, whence int) (int64, error) {
 	f.posMu.Lock()
 	defer f.posMu.Unlock()
+	if f.closed.Load() {
+		return 0, proto.E(proto.BadHandle, "seek", inodeName(f.ino.id), "the file is closed")
+	}
 	base := int64(0)
 	switch whence {
 	case io.SeekStart:
 	case io.SeekCurrent:
 		base = f.pos
 	case io.SeekEnd:
+		if err := f.ino.refresh(context.Background()); err != nil { // another client may have appended
+			return 0, err
+		}
 		base = int64(f.Attr().Size)
 	default:
 		return 0, proto.E(proto.Invalid, "seek", inodeName(f.ino.id), "whence")

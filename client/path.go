@@ -27,32 +27,42 @@ func (c *Client) Open(ctx context.Context, name string) (*File, error) {
 	return c.OpenFile(ctx, name, unix.O_RDONLY, 0)
 }
 
-// Create makes or truncates a file and opens it for reading and writing, mode 0666.
+// Create makes or truncates a file and opens it for reading and writing, mode 0666 less the umask.
 func (c *Client) Create(ctx context.Context, name string) (*File, error) {
 	return c.OpenFile(ctx, name, unix.O_RDWR|unix.O_CREAT|unix.O_TRUNC, 0o666)
 }
 
 // OpenFile opens a file with flags of open(2); mode is for O_CREAT.
 func (c *Client) OpenFile(ctx context.Context, name string, flags int, mode uint32) (*File, error) {
-	exclusive := flags&unix.O_CREAT != 0 && flags&unix.O_EXCL != 0
-	at, err := c.resolve(ctx, name, !exclusive && flags&unix.O_NOFOLLOW == 0)
+	at, err := c.resolve(ctx, name, flags&createNew != createNew && flags&unix.O_NOFOLLOW == 0)
+	if err != nil {
+		return nil, pathError("open", name, err)
+	}
+	return c.openResolved(ctx, name, at, flags, mode)
+}
+
+const createNew = unix.O_CREAT | unix.O_EXCL
+
+func (c *Client) openResolved(ctx context.Context, name string, at place, flags int, mode uint32) (f *File, err error) {
 	switch {
-	case err != nil:
-	case !at.exists && flags&unix.O_CREAT == 0:
+	case name == "" || !at.exists && flags&unix.O_CREAT == 0:
 		err = proto.NotFound
-	case at.exists && exclusive:
+	case at.slash:
+		err = proto.IsDir
+	case at.exists && flags&createNew == createNew:
 		err = proto.Exists
+	case flags&unix.O_DIRECTORY != 0 && !at.attr.isDir():
+		err = proto.NotDir
 	case at.exists && at.attr.isDir():
 		err = proto.IsDir
 	case at.exists && at.attr.isSymlink():
 		err = proto.Loop
 	}
-	var f *File
 	if err == nil {
 		if at.exists {
 			f, err = c.OpenInode(ctx, c.cred, at.attr.Inode, uint32(flags))
 		} else {
-			f, err = c.CreateInode(ctx, c.cred, at.parent, at.name, mode, uint32(flags))
+			f, err = c.CreateInode(ctx, c.creator(), at.parent, at.name, mode, uint32(flags))
 		}
 	}
 	return f, pathError("open", name, err)
@@ -64,9 +74,9 @@ func (c *Client) Stat(ctx context.Context, name string) (Attr, error) {
 	return at.attr, err
 }
 
-// Lstat does not follow a symlink at the end of the path.
+// Lstat does not follow a symlink at the end of the path, unless a slash follows it.
 func (c *Client) Lstat(ctx context.Context, name string) (Attr, error) {
-	at, err := c.find(ctx, "stat", name, false)
+	at, err := c.find(ctx, "stat", name, strings.HasSuffix(name, "/"))
 	return at.attr, err
 }
 
@@ -126,19 +136,25 @@ func (c *Client) appendWhole(ctx context.Context, to []DirEntry, dir proto.Inode
 
 // MkdirAll makes a directory and its missing parents.
 func (c *Client) MkdirAll(ctx context.Context, name string, mode uint32) error {
-	at, err := c.resolve(ctx, name, true)
-	if proto.KindOf(err) == proto.NotFound && clean(name) != "/" {
-		if err := c.MkdirAll(ctx, path.Dir(clean(name)), mode); err != nil {
+	if name == "" {
+		return pathError("mkdir", name, proto.NotFound)
+	}
+	trimmed := strings.TrimRight(name, "/")
+	at, err := c.resolve(ctx, trimmed, false)
+	if parent, _ := path.Split(trimmed); proto.KindOf(err) == proto.NotFound && parent != "" {
+		if err := c.MkdirAll(ctx, parent, mode); err != nil {
 			return err
 		}
-		at, err = c.resolve(ctx, name, true)
+		at, err = c.resolve(ctx, trimmed, false)
 	}
 	switch {
-	case err != nil:
-	case at.exists && !at.attr.isDir():
-		err = proto.NotDir
-	case !at.exists:
-		_, err = c.Mkdir(ctx, c.cred, at.parent, at.name, mode)
+	case err != nil || at.attr.isDir():
+	case at.exists: // a symlink to a directory will do, but nothing is made through a dangling one
+		if _, err = c.Stat(ctx, trimmed+"/"); proto.KindOf(err) == proto.NotFound {
+			err = proto.Exists
+		}
+	default:
+		_, err = c.Mkdir(ctx, c.creator(), at.parent, at.name, mode)
 		if proto.KindOf(err) == proto.Exists {
 			return c.MkdirAll(ctx, name, mode) // somebody else was faster
 		}
@@ -148,6 +164,9 @@ func (c *Client) MkdirAll(ctx context.Context, name string, mode uint32) error {
 
 // Remove removes a file or an empty directory.
 func (c *Client) Remove(ctx context.Context, name string) error {
+	if name == "" {
+		return pathError("remove", name, proto.NotFound)
+	}
 	at, err := c.find(ctx, "remove", name, false)
 	if err != nil {
 		return err
@@ -165,8 +184,17 @@ func (c *Client) removeAt(ctx context.Context, at place) error {
 	return c.Unlink(ctx, c.cred, at.parent, at.name)
 }
 
-// RemoveAll removes a path and all below it; what is not there is no error.
+// RemoveAll removes a path and all below it; what is not there is no error, nor is the empty path.
+// It removes nothing if the path ends in "." or ".." (Invalid) or is the root (Busy).
 func (c *Client) RemoveAll(ctx context.Context, name string) error {
+	switch last := path.Base(name); {
+	case name == "":
+		return nil
+	case last == "." || last == "..":
+		return proto.E(proto.Invalid, "remove", name, `refusing a path that ends in "." or ".."`)
+	case last == "/":
+		return proto.E(proto.Busy, "remove", name, "the root cannot be removed: name what is in it")
+	}
 	at, err := c.resolve(ctx, name, false)
 	if proto.KindOf(err) == proto.NotFound || err == nil && !at.exists {
 		return nil
@@ -178,8 +206,14 @@ func (c *Client) RemoveAll(ctx context.Context, name string) error {
 }
 
 func (c *Client) removeTree(ctx context.Context, at place) error {
+	if ctx.Err() != nil {
+		return interrupted(ctx, "remove")
+	}
 	for at.attr.isDir() {
 		entries, err := c.listInode(ctx, at.attr.Inode)
+		if proto.KindOf(err) == proto.Access && c.removeAt(ctx, at) == nil {
+			return nil // unreadable, but empty
+		}
 		if err != nil {
 			return err
 		}
@@ -205,8 +239,14 @@ func (c *Client) RenamePath(ctx context.Context, from, to string) error {
 		return err
 	}
 	dst, err := c.resolve(ctx, to, false)
-	if err == nil && (src.parent == 0 || dst.parent == 0) {
+	switch {
+	case err != nil:
+	case from == "" || to == "":
+		err = proto.NotFound
+	case src.parent == 0 || dst.parent == 0:
 		err = proto.Busy
+	case dst.slash && !src.attr.isDir():
+		err = proto.NotDir
 	}
 	if err != nil {
 		return pathError("rename", to, err)
@@ -217,7 +257,7 @@ func (c *Client) RenamePath(ctx context.Context, from, to string) error {
 
 // Walk visits a file tree in order of names without following symlinks.
 func (c *Client) Walk(ctx context.Context, name string, fn WalkFunc) error {
-	at, err := c.find(ctx, "walk", name, false)
+	at, err := c.find(ctx, "walk", name, strings.HasSuffix(name, "/"))
 	if err != nil {
 		return err
 	}
@@ -240,7 +280,7 @@ func (c *Client) walk(ctx context.Context, name string, attr Attr, fn WalkFunc) 
 		if entry.Attr != nil {
 			below = *entry.Attr
 		}
-		err := c.walk(ctx, path.Join(name, entry.Name), below, fn)
+		err := c.walk(ctx, joinPath(name, entry.Name), below, fn)
 		if errors.Is(err, SkipDir) && below.isDir() {
 			continue
 		}

@@ -15,18 +15,27 @@ const maxSymlinks = 40
 
 func clean(name string) string { return path.Clean("/" + name) }
 
-// components splits a path; "." and empty ones are left out.
+// components splits a path; empty ones are left out.
 func components(name string) []string {
-	return slices.DeleteFunc(strings.Split(name, "/"), func(s string) bool { return s == "" || s == "." })
+	return slices.DeleteFunc(strings.Split(name, "/"), func(s string) bool { return s == "" })
+}
+
+// joinPath is path.Join, except that it keeps "..", which may follow a symlink.
+func joinPath(dir, name string) string {
+	if slices.Contains(components(dir), "..") {
+		return strings.TrimRight(dir, "/") + "/" + name
+	}
+	return path.Join(dir, name)
 }
 
 // place is where a path leads. Parent is 0 when the path ends in a directory
-// by way of "/" or "..".
+// by way of "/", "." or "..".
 type place struct {
 	parent proto.InodeID
 	name   string
 	attr   Attr
 	exists bool
+	slash  bool // the path ends in one, so only a directory may be there
 }
 
 // resolve follows a path from the root of the client. The last component need
@@ -35,10 +44,13 @@ type place struct {
 func (c *Client) resolve(ctx context.Context, name string, follow bool) (place, error) {
 	parts := components(name)
 	dirs := []proto.InodeID{c.root}
-	links := 0
+	links, slash := 0, strings.HasSuffix(name, "/")
 	for len(parts) > 0 {
 		part, dir := parts[0], dirs[len(dirs)-1]
 		parts = parts[1:]
+		if part == "." {
+			continue
+		}
 		if part == ".." {
 			dirs = dirs[:max(len(dirs)-1, 1)]
 			continue
@@ -49,7 +61,7 @@ func (c *Client) resolve(ctx context.Context, name string, follow bool) (place, 
 		}
 		attr, err := lookup(ctx, c.cred, dir, part)
 		if proto.KindOf(err) == proto.NotFound && len(parts) == 0 {
-			return place{parent: dir, name: part}, nil
+			return place{parent: dir, name: part, slash: slash}, nil
 		}
 		if err != nil {
 			return place{}, err
@@ -65,14 +77,15 @@ func (c *Client) resolve(ctx context.Context, name string, follow bool) (place, 
 			if strings.HasPrefix(target, "/") {
 				dirs = dirs[:1]
 			}
+			slash = slash || len(parts) == 0 && strings.HasSuffix(target, "/")
 			parts = append(components(target), parts...)
 			continue
 		}
-		if len(parts) == 0 {
-			return place{parent: dir, name: part, attr: attr, exists: true}, nil
-		}
-		if !attr.isDir() {
+		if !attr.isDir() && (slash || len(parts) > 0) {
 			return place{}, proto.NotDir
+		}
+		if len(parts) == 0 {
+			return place{parent: dir, name: part, attr: attr, exists: true, slash: slash}, nil
 		}
 		dirs = append(dirs, attr.Inode)
 	}

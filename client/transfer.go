@@ -6,49 +6,56 @@ import (
 	"errors"
 	"io"
 	"os"
-	"sync"
+	"time"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/pipeline"
+	"github.com/distrifs/distrifs/internal/fileid"
 	"github.com/distrifs/distrifs/proto"
 )
 
 const defaultParallel = 4
 
-// TransferOptions of Upload and Download.
+// TransferOptions of Upload, Download and Copy.
+//
+// All three write in place, as cp does. A new file gets the permission bits of the source less the
+// umask, and no set-id bits. A copy that fails or is killed leaves a prefix of the source. Copying a
+// file onto itself, also through a mount, is Invalid and changes nothing.
 type TransferOptions struct {
 	Progress func(done, total int64) // bytes; called from one goroutine at a time; may be nil
-	Parallel int                     // chunks at once; default 4
+	Parallel int                     // reads of 1 MiB at once; default 4
 }
 
-// Upload copies a local regular file to a path, in place as cp does, with its
-// permission bits. It returns when the copy is on every replica of its chains.
+func (o TransferOptions) report(done, total int64) {
+	if o.Progress != nil {
+		o.Progress(done, max(done, total))
+	}
+}
+
+// Upload copies a local regular file to a path. It returns when the copy is on every replica of
+// its chains.
 func (c *Client) Upload(ctx context.Context, local, remote string, opts TransferOptions) (err error) {
 	src, info, err := openLocal(local)
 	if err != nil {
 		return err
 	}
 	defer func() { err = closeBoth("upload", local, err, src, nil) }()
-	dst, err := c.OpenFile(ctx, remote, unix.O_WRONLY|unix.O_CREAT|unix.O_TRUNC, uint32(info.Mode().Perm()))
+	dst, err := c.openDestination(ctx, remote, uint32(info.Mode().Perm()), fileid.Local(local, info))
 	if err != nil {
 		return err
 	}
 	defer func() { err = closeBoth("upload", remote, err, nil, dst) }()
-	err = c.transfer(ctx, info.Size(), opts, func(ctx context.Context, p []byte, off int64) (int, error) {
+	source := copySource{info.Size(), func(_ context.Context, p []byte, off int64) (int, error) {
 		n, err := src.ReadAt(p, off)
-		if err != nil && err != io.EOF {
-			return 0, localError("read", local, err)
+		if err == io.EOF {
+			return n, err
 		}
-		_, err = dst.WriteAtContext(ctx, p[:n], off) // fewer bytes: the file shrank meanwhile
-		return n, err
-	})
-	return err
+		return n, localError("read", local, err)
+	}}
+	return source.copyToFile(ctx, dst, 0, opts)
 }
 
-// Download copies a file to a local path, in place as cp does, with its
-// permission bits. Blocks of zeros become holes.
+// Download copies a file to a local path. In a regular file, blocks of zeros become holes.
 func (c *Client) Download(ctx context.Context, remote, local string, opts TransferOptions) (err error) {
 	src, err := c.Open(ctx, remote)
 	if err != nil {
@@ -56,83 +63,96 @@ func (c *Client) Download(ctx context.Context, remote, local string, opts Transf
 	}
 	defer func() { err = closeBoth("download", remote, err, nil, src) }()
 	attr := src.Attr()
+	there, err := os.Stat(local)
+	switch {
+	case err != nil && !errors.Is(err, os.ErrNotExist):
+		return localError("create", local, err)
+	case err == nil && fileid.Same(c.fileID(attr), fileid.Local(local, there)):
+		return errSameFile(local)
+	case ctx.Err() != nil:
+		return interrupted(ctx, "download")
+	}
+	regular := err != nil || there.Mode().IsRegular()
 	dst, err := os.OpenFile(local, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, os.FileMode(attr.Mode&0o777))
 	if err != nil {
 		return localError("create", local, err)
 	}
 	defer func() { err = closeBoth("download", local, err, dst, nil) }()
-	zeros := make([]byte, pieceSize)
-	err = c.transfer(ctx, int64(attr.Size), opts, func(ctx context.Context, p []byte, off int64) (int, error) {
-		n, err := src.ino.read(ctx, nil, p, off)
-		if err != nil && err != io.EOF {
-			return 0, err
+	// This ends a write to a full pipe; other files have no deadline.
+	defer context.AfterFunc(ctx, func() { _ = dst.SetWriteDeadline(time.Now()) })()
+	end, err := src.asSource().copyInOrder(ctx, 0, opts, func(p []byte, off int64) (err error) {
+		if !regular {
+			_, err = dst.Write(p)
+		} else if !bytes.Equal(p, zeroPiece[:len(p)]) {
+			_, err = dst.WriteAt(p, off)
 		}
-		if bytes.Equal(p[:n], zeros[:n]) {
-			return n, nil
-		}
-		_, err = dst.WriteAt(p[:n], off)
-		return n, localError("write", local, err)
+		return localError("write", local, err)
 	})
+	if err != nil || !regular {
+		return err
+	}
+	return localError("truncate", local, dst.Truncate(end))
+}
+
+var zeroPiece [pieceSize]byte
+
+// Copy copies a file to a path of the client target. If that is c, whole chunks are shared, so they
+// cost nothing and holes stay holes.
+func (c *Client) Copy(ctx context.Context, from string, target *Client, to string, opts TransferOptions) (err error) {
+	src, err := c.Open(ctx, from)
 	if err != nil {
 		return err
 	}
-	return localError("truncate", local, dst.Truncate(int64(attr.Size)))
-}
-
-// transfer moves [0, total) piece by piece. Each worker has a chunk to itself,
-// so that different chunkservers are busy at once.
-func (c *Client) transfer(ctx context.Context, total int64, opts TransferOptions, move func(ctx context.Context, p []byte, off int64) (int, error)) error {
-	if opts.Parallel <= 0 {
-		opts.Parallel = defaultParallel
-	}
-	report := progress(total, opts.Progress)
-	group, groupCtx := errgroup.WithContext(ctx)
-	group.SetLimit(opts.Parallel)
-	for start := int64(0); start < total && groupCtx.Err() == nil; start += c.chunkSize {
-		end := min(start+c.chunkSize, total)
-		group.Go(func() error {
-			mem := pipeline.GetBuffer(int(min(pieceSize, end-start)))
-			defer mem.Release()
-			for off := start; off < end; {
-				p := mem.Bytes[:min(int64(len(mem.Bytes)), end-off)]
-				n, err := move(groupCtx, p, off)
-				if err != nil {
-					return err
-				}
-				if n == 0 {
-					return nil // the source ends here by now
-				}
-				off += int64(n)
-				report(int64(n))
-			}
-			return nil
-		})
-	}
-	if err := group.Wait(); err != nil {
+	defer func() { err = closeBoth("copy", from, err, nil, src) }()
+	attr := src.Attr()
+	dst, err := target.openDestination(ctx, to, attr.Mode&0o777, c.fileID(attr))
+	if err != nil {
 		return err
 	}
-	if ctx.Err() != nil {
-		return interrupted(ctx, "transfer")
+	defer func() { err = closeBoth("copy", to, err, nil, dst) }()
+	source, off := src.asSource(), int64(0)
+	for target == c && off < source.size {
+		n, err := src.ino.share(ctx, dst, off, off, source.size-off)
+		if err != nil {
+			return err
+		}
+		if n == 0 {
+			break
+		}
+		off += n
+		opts.report(off, source.size)
 	}
-	return nil
+	return source.copyToFile(ctx, dst, off, opts)
 }
 
-// progress adds up what the workers did.
-func progress(total int64, fn func(done, total int64)) func(n int64) {
-	var mu sync.Mutex
-	done := int64(0)
-	return func(n int64) {
-		mu.Lock()
-		defer mu.Unlock()
-		done += n
-		if fn != nil {
-			fn(done, total)
-		}
+func (f *File) asSource() copySource {
+	return copySource{int64(f.Attr().Size), func(ctx context.Context, p []byte, off int64) (int, error) {
+		return f.ino.read(ctx, nil, p, off)
+	}}
+}
+
+func (c *Client) fileID(attr Attr) fileid.ID { return fileid.Remote(c.cluster, attr.Inode, attr.Ctime) }
+
+func errSameFile(name string) error {
+	return proto.E(proto.Invalid, "copy to", name, "source and destination are the same file")
+}
+
+// openDestination creates or truncates a file, unless it is the source of the copy.
+func (c *Client) openDestination(ctx context.Context, name string, mode uint32, source fileid.ID) (*File, error) {
+	at, err := c.resolve(ctx, name, true)
+	switch {
+	case err != nil:
+		return nil, pathError("open", name, err)
+	case at.exists && fileid.Same(source, c.fileID(at.attr)):
+		return nil, errSameFile(name)
+	case ctx.Err() != nil:
+		return nil, interrupted(ctx, "copy")
 	}
+	return c.openResolved(ctx, name, at, unix.O_WRONLY|unix.O_CREAT|unix.O_TRUNC, mode)
 }
 
 func openLocal(local string) (*os.File, os.FileInfo, error) {
-	f, err := os.Open(local)
+	f, err := os.OpenFile(local, os.O_RDONLY|unix.O_NONBLOCK, 0) // a FIFO must not block
 	if err != nil {
 		return nil, nil, localError("open", local, err)
 	}

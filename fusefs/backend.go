@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/fileid"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -75,6 +76,13 @@ type file interface {
 
 // clientBackend is a *client.Client as a backend.
 type clientBackend struct{ *client.Client }
+
+func (b clientBackend) GetXattr(ctx context.Context, cred client.Cred, ino proto.InodeID, name string) ([]byte, error) {
+	if name == fileid.ClusterXattr {
+		return []byte(b.Cluster().String()), nil
+	}
+	return b.Client.GetXattr(ctx, cred, ino, name)
+}
 
 func (b clientBackend) OpenInode(ctx context.Context, cred client.Cred, ino proto.InodeID, flags uint32) (file, error) {
 	f, err := b.Client.OpenInode(ctx, cred, ino, flags)

@@ -1,0 +1,73 @@
+package fileid
+
+import (
+	"io/fs"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// ClusterXattr is an unlisted extended attribute of every file on a mount: the id of its cluster.
+const ClusterXattr = "system.distrifs.cluster"
+
+// ID identifies a file. Compare IDs with Same.
+type ID struct {
+	inode uint64
+	ctime time.Time
+
+	cluster string // of a remote file
+
+	path    string // of a local file, like the fields below
+	device  uint64
+	symlink bool
+}
+
+// Remote identifies an inode of a cluster.
+func Remote(cluster proto.ClusterID, ino proto.InodeID, ctime time.Time) ID {
+	return ID{cluster: cluster.String(), inode: uint64(ino), ctime: ctime}
+}
+
+// Local identifies the file that os.Stat or os.Lstat has found at path.
+func Local(path string, info fs.FileInfo) ID {
+	st := info.Sys().(*syscall.Stat_t)
+	return ID{
+		inode: st.Ino, ctime: time.Unix(st.Ctim.Unix()),
+		path: path, device: uint64(st.Dev), symlink: info.Mode()&fs.ModeSymlink != 0,
+	}
+}
+
+// Same reports whether a and b are one file. Two local files are compared as by os.SameFile.
+func Same(a, b ID) bool {
+	switch {
+	case a.inode != b.inode:
+		return false
+	case a.path != "" && b.path != "":
+		return a.device == b.device
+	}
+	if first, second := a.findCluster(), b.findCluster(); first != "" && second != "" {
+		return first == second
+	}
+	// An older mount or an NFS export of a mount names no cluster. Unrelated files do not share
+	// both the inode number and the nanosecond of their last change.
+	return a.ctime.Equal(b.ctime)
+}
+
+// findCluster returns "" for a local file that names no cluster.
+func (id ID) findCluster() string {
+	if id.path == "" {
+		return id.cluster
+	}
+	get := unix.Getxattr
+	if id.symlink {
+		get = unix.Lgetxattr
+	}
+	var value [64]byte
+	n, err := get(id.path, ClusterXattr, value[:])
+	if err != nil {
+		return ""
+	}
+	return string(value[:n])
+}
