@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"syscall"
 	"time"
 
@@ -35,7 +36,7 @@ When the master is away the chunkserver goes on serving and waits for it.`
 	scrub := flags.Duration("scrub-period", 14*24*time.Hour, "every replica is verified once in this time, in the background; 0: never")
 	logging := cli.LogFlags(flags)
 	cmd.Run = func(ctx context.Context, _ []string) error {
-		config.TableBytes, config.Logger = int64(tables), logging.Logger()
+		config.TableBytes, config.Logger = int64(tables), logging.DaemonLogger(os.Stderr)
 		if config.ScrubPeriod = *scrub; *scrub <= 0 {
 			config.ScrubPeriod = -1
 		}

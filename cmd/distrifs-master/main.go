@@ -94,7 +94,7 @@ func (o *options) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	log := o.logging.Logger()
+	log := o.logging.DaemonLogger(os.Stderr)
 	listeners := append(neighbours(listener, log), listener)
 	master, err := meta.Open(o.config(log))
 	if err != nil {

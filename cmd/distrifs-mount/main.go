@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"runtime"
@@ -53,7 +52,7 @@ another user does not, and needs user_allow_other in /etc/fuse.conf to be open.
 Called as mount.distrifs or mount.fuse.distrifs it is the helper by which mount(8)
 mounts and remounts these types, called as umount.fuse.distrifs the one of umount(8).
 
-In the background without --log-file nothing is logged.`
+In the background without --log-file nothing is logged. SIGHUP reopens the log.`
 	cmd.Examples = `distrifs-mount localhost:9420 /mnt/distrifs
 distrifs-mount -o ro,noatime,io-timeout=5m master.example:9420:/projects /mnt/projects
 distrifs-mount -f --log-level debug localhost /mnt/distrifs
@@ -76,11 +75,10 @@ umount /mnt/distrifs`
 func (s *settings) serve(ctx context.Context, p plan) (err error) {
 	ready := takeReadyPipe()
 	defer func() { ready.failed(err) }()
-	log, closeLog, err := s.openLog(p.options.Debug)
+	log, err := s.openLog(p.options.Debug)
 	if err != nil {
 		return err
 	}
-	defer closeLog.Close()
 	if err := ready.leaveFolder(); err != nil {
 		return err
 	}
@@ -150,17 +148,17 @@ func (s *settings) dial(ctx context.Context, p plan, log *slog.Logger) (*client.
 	})
 }
 
-// openLog gives the log and what is to be closed at the end.
-func (s *settings) openLog(debug bool) (*slog.Logger, io.Closer, error) {
+// openLog gives the log, which stays open until the process ends.
+func (s *settings) openLog(debug bool) (*slog.Logger, error) {
 	if debug {
 		s.logging.SetLevel(slog.LevelDebug)
 	}
 	if *s.logFile == "" {
-		return s.logging.Logger(), io.NopCloser(nil), nil
+		return s.logging.DaemonLogger(os.Stderr), nil
 	}
 	f, err := os.OpenFile(*s.logFile, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
-		return nil, nil, fmt.Errorf("log file: %w", err)
+		return nil, fmt.Errorf("log file: %w", err)
 	}
-	return s.logging.LoggerTo(f), f, nil
+	return s.logging.DaemonLogger(f), nil
 }

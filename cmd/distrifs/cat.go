@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
@@ -19,7 +18,7 @@ func addCat(program *cli.Command, master *string) {
 	c.Examples = "distrifs cat :/docs/notes.txt"
 	c.Run = func(ctx context.Context, args []string) error {
 		return withRemotes(ctx, "cat", args, *master, func(c *client.Client, at location) error {
-			return cat(ctx, c, at.path, os.Stdout)
+			return cat(ctx, c, at.path, stdout(ctx))
 		})
 	}
 }

@@ -4,22 +4,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
+	"path"
 	"slices"
-	"strings"
-	"syscall"
+	"sync"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/fileid"
 	"golang.org/x/sync/errgroup"
 )
 
 const (
-	parallelFiles = 8       // files copied at once by cp -r
-	parallelParts = 4       // parts of one file at once
-	partSize      = 4 << 20 // bytes of a part of a copy within or between clusters
+	parallelFiles = 8 // files copied at once by cp -r
+	parallelParts = 4 // parts of one file at once
 )
 
 // copier is one run of cp.
@@ -29,7 +28,11 @@ type copier struct {
 
 	src, dst sides
 	progress *progress
+	created  map[string]fileid.ID          // the source of each destination named so far, directories aside
+	top      *fileid.ID                    // the directory that the present source is copied to, once it exists
+	failed   <-chan struct{}               // closed when one of files has failed
 	files    *errgroup.Group               // copies of regular files under way
+	writing  sync.WaitGroup                // the same, to be waited for while more may follow
 	finish   []func(context.Context) error // attributes of directories, to be set when all is in them
 }
 
@@ -42,21 +45,22 @@ type sides struct {
 func addCopy(program *cli.Command, master *string) {
 	c := program.Sub("cp", "copy files to, from or within clusters")
 	c.Args, c.MinArgs, c.MaxArgs = "SRC... DST", 2, -1
-	c.Long = `Copies like cp(1): into DST if it is a directory, else onto it. Chunks travel in
-parallel, and a bar shows the progress on a terminal. When it ends without an
-error, every byte is on all replicas of its chunk.`
+	c.Long = `Copies like cp(1): into DST if it is a directory, else onto it. A bar shows the progress
+on a terminal. When it ends without an error, every byte is on all replicas of its
+chunk. An interrupted copy leaves the beginning of the file. Set-id bits are kept
+only with -p, and only together with the owner.`
 	c.Examples = `distrifs cp ./document.pdf localhost:9420:/docs/
 distrifs cp -r -p :/docs ./backup
 distrifs cp -r :/docs otherhost:9420:/docs`
-	cp := &copier{}
+	cp := &copier{created: map[string]fileid.ID{}}
 	c.Flags().BoolVarP(&cp.recursive, "recursive", "r", false, "copy directories with all they hold, and symlinks as links")
 	c.Flags().BoolVarP(&cp.keep, "preserve", "p", false, "keep mode and times, and the owner where permitted")
-	c.Run = func(ctx context.Context, args []string) error { return cp.run(ctx, args, *master) }
+	c.Run = func(ctx context.Context, args []string) error {
+		return withConnections("cp", func(conns *connections) error { return cp.run(ctx, conns, args, *master) })
+	}
 }
 
-func (cp *copier) run(ctx context.Context, args []string, master string) (err error) {
-	conns := newConnections("cp")
-	defer func() { err = errors.Join(err, conns.close()) }()
+func (cp *copier) run(ctx context.Context, conns *connections, args []string, master string) (err error) {
 	dst := parseLocation(args[len(args)-1], master)
 	if cp.dst, err = openSide(ctx, conns, dst); err != nil {
 		return err
@@ -114,11 +118,20 @@ func (cp *copier) source(ctx context.Context, src, dst location, into bool) erro
 		return fmt.Errorf("%s: is a directory: -r copies directories", src)
 	}
 	to := dst.path
-	if base := cp.src.place.base(src.path); into && base != "/" && base != "." && base != ".." {
-		to = cp.dst.place.join(to, base)
+	if base := path.Base(src.path); into && base != "/" && base != "." && base != ".." {
+		to = joinPath(to, base)
+	} else if into {
+		to = joinPath(to, ".") // DST may be a symlink to the directory
 	}
-	if err := cp.refuseItself(src.path, to, i); err != nil {
-		return err
+	switch earlier, taken := cp.created[to]; {
+	case i.isDir() && isWithin(ctx, cp.dst.place, to, i.id):
+		return errIntoItself(src.path, to)
+	case taken && !fileid.Same(earlier, i.id):
+		return errJustCreated(src.path, to)
+	case !i.isDir() && !into && dst.folder:
+		return fmt.Errorf("%s: not a directory: make it first, with mkdir", dst)
+	case !i.isDir():
+		cp.created[to] = i.id
 	}
 	if cp.progress.shown() {
 		total, err := cp.total(ctx, src.path, i)
@@ -130,8 +143,9 @@ func (cp *copier) source(ctx context.Context, src, dst location, into bool) erro
 	var group context.Context
 	cp.files, group = errgroup.WithContext(ctx)
 	cp.files.SetLimit(parallelFiles)
-	cp.finish = nil
-	err = cp.tree(group, src.path, to, i)
+	// A failure ends the walk, but not the copies under way: their destinations are truncated already.
+	cp.finish, cp.top, cp.failed = nil, nil, group.Done()
+	err = cp.tree(ctx, src.path, to, i)
 	if waited := cp.files.Wait(); waited != nil {
 		err = waited // the first failure; that of the walk may be its consequence
 	}
@@ -143,44 +157,60 @@ func (cp *copier) source(ctx context.Context, src, dst location, into bool) erro
 	return err
 }
 
-// refuseItself keeps a directory from being copied into itself without end.
-func (cp *copier) refuseItself(from, to string, i info) error {
-	if cp.src.client == cp.dst.client && i.isDir() && (to == from || strings.HasPrefix(to, strings.TrimSuffix(from, "/")+"/")) {
-		return fmt.Errorf("%s: a directory cannot be copied into itself, %s", from, to)
-	}
-	return nil
-}
-
 // tree copies whatever is at from. Regular files are copied in the background.
 func (cp *copier) tree(ctx context.Context, from, to string, i info) error {
+	select {
+	case <-cp.failed:
+		return cli.ErrInterrupted
+	default:
+	}
 	switch {
 	case i.isDir():
 		return cp.directory(ctx, from, to, i)
 	case i.isLink():
 		return cp.link(ctx, from, to, i)
 	case i.isRegular():
-		there, err := cp.dst.place.stat(ctx, to, true)
-		switch {
-		case err == nil && there.id == i.id:
-			return fmt.Errorf("%s and %s are the same file", from, to)
-		case err == nil && there.isDir():
-			return fmt.Errorf("%s: a directory is there: a file cannot replace it", to)
-		case err != nil && !errors.Is(err, fs.ErrNotExist):
-			return err
-		}
-		cp.files.Go(func() error { return cp.file(ctx, from, to, i) })
-		return nil
+		return cp.startFile(ctx, from, to, i)
 	default:
 		return fmt.Errorf("%s: neither file, directory nor symlink: it cannot be copied", from)
 	}
 }
 
+// startFile checks the destination of a regular file. The client refuses the source itself.
+func (cp *copier) startFile(ctx context.Context, from, to string, i info) error {
+	there, err := cp.dst.place.stat(ctx, to, false)
+	aliased := there.isLink() || there.links > 1
+	if there.isLink() {
+		if there, err = cp.dst.place.stat(ctx, to, true); errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%s: not writing through a dangling symlink", to)
+		}
+	}
+	switch {
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return err
+	case there.isDir():
+		return fmt.Errorf("%s: a directory is there: a file cannot replace it", to)
+	case aliased: // concurrent copies to two names of one file would mix their bytes
+		cp.writing.Wait()
+		return cp.file(ctx, from, to, i)
+	}
+	cp.writing.Add(1)
+	cp.files.Go(func() error {
+		defer cp.writing.Done()
+		return cp.file(ctx, from, to, i)
+	})
+	return nil
+}
+
 func (cp *copier) directory(ctx context.Context, from, to string, i info) error {
+	if cp.top != nil && fileid.Same(*cp.top, i.id) { // where isWithin could not tell
+		return errIntoItself(from, to)
+	}
 	names, err := cp.src.place.list(ctx, from)
 	if err != nil {
 		return err
 	}
-	there, err := cp.dst.place.stat(ctx, to, true)
+	there, err := cp.dst.place.stat(ctx, to, false)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		if err := cp.makeDirectory(ctx, to, i); err != nil {
@@ -191,16 +221,22 @@ func (cp *copier) directory(ctx context.Context, from, to string, i info) error 
 	case !there.isDir():
 		return fmt.Errorf("%s: not a directory: the directory %s cannot replace it", to, from)
 	}
+	if cp.top == nil {
+		if there, err = cp.dst.place.stat(ctx, to, false); err != nil {
+			return err
+		}
+		cp.top = &there.id
+	}
 	if cp.keep {
 		cp.finish = append(cp.finish, func(ctx context.Context) error { return cp.dst.place.preserve(ctx, to, i) })
 	}
 	for _, name := range names {
-		below := cp.src.place.join(from, name)
+		below := joinPath(from, name)
 		child, err := cp.src.place.stat(ctx, below, false)
 		if err != nil {
 			return err
 		}
-		if err := cp.tree(ctx, below, cp.dst.place.join(to, name), child); err != nil {
+		if err := cp.tree(ctx, below, joinPath(to, name), child); err != nil {
 			return err
 		}
 	}
@@ -233,10 +269,10 @@ func (cp *copier) link(ctx context.Context, from, to string, i info) error {
 	switch {
 	case err == nil && there.isDir():
 		return fmt.Errorf("%s: a directory is there: a symlink cannot replace it", to)
-	case err == nil && there.id == i.id:
-		return fmt.Errorf("%s and %s are the same file", from, to)
 	case err == nil:
-		err = cp.dst.place.remove(ctx, to)
+		if err = refuseSameFile(ctx, cp.src.place, from, cp.dst.place, to); err == nil {
+			err = cp.dst.place.remove(ctx, to)
+		}
 	case errors.Is(err, fs.ErrNotExist):
 		err = nil
 	}
@@ -259,7 +295,7 @@ func (cp *copier) file(ctx context.Context, from, to string, i info) error {
 	case cp.dst.client == nil:
 		err = cp.src.client.Download(ctx, from, to, options)
 	default:
-		err = cp.between(ctx, from, to, i)
+		err = cp.src.client.Copy(ctx, from, cp.dst.client, to, options)
 	}
 	if err != nil {
 		return fmt.Errorf("copy %s to %s: %w", from, to, err)
@@ -267,51 +303,6 @@ func (cp *copier) file(ctx context.Context, from, to string, i info) error {
 	advance(i.size)
 	if cp.keep {
 		return cp.dst.place.preserve(ctx, to, i)
-	}
-	return nil
-}
-
-// between copies a file within a cluster, by sharing its chunks, or from one to another,
-// several parts at once.
-func (cp *copier) between(ctx context.Context, from, to string, i info) (err error) {
-	src, err := cp.src.client.OpenFile(ctx, from, syscall.O_RDONLY, 0)
-	if err != nil {
-		return err
-	}
-	defer src.Close()
-	dst, err := cp.dst.client.OpenFile(ctx, to, syscall.O_WRONLY|syscall.O_CREAT|syscall.O_TRUNC, i.perm())
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, dst.Close()) }()
-	if cp.src.client == cp.dst.client {
-		return share(ctx, src, dst, i.size)
-	}
-	parts, ctx := errgroup.WithContext(ctx)
-	parts.SetLimit(parallelParts)
-	for off := int64(0); off < i.size && ctx.Err() == nil; off += partSize {
-		parts.Go(func() error {
-			part := make([]byte, min(partSize, i.size-off))
-			n, err := src.ReadAtContext(ctx, part, off)
-			if err != nil && err != io.EOF {
-				return err
-			}
-			_, err = dst.WriteAtContext(ctx, part[:n], off)
-			return err
-		})
-	}
-	return parts.Wait()
-}
-
-// share copies a file of a cluster as cp does on a mount: whole chunks cost nothing, and holes
-// stay holes.
-func share(ctx context.Context, src, dst *client.File, size int64) error {
-	for off := int64(0); off < size; {
-		n, err := src.CopyRange(ctx, dst, off, off, size-off)
-		if n == 0 || err != nil {
-			return err
-		}
-		off += n
 	}
 	return nil
 }
@@ -330,7 +321,7 @@ func (cp *copier) total(ctx context.Context, name string, i info) (int64, error)
 	}
 	var sum int64
 	for _, below := range names {
-		child := cp.src.place.join(name, below)
+		child := joinPath(name, below)
 		ci, err := cp.src.place.stat(ctx, child, false)
 		if err != nil {
 			return 0, err

@@ -25,6 +25,9 @@
 // run, and is written by the holder of the lock alone. Processes of a supervisor
 // that was killed are found through it and taken down by the next up or down.
 //
+// The file commands take no leases, so one that is killed or suspended delays no other client.
+// They compare files by cluster and inode, and leave "." and ".." to path resolution.
+//
 // The mount is the first to go and the last to come, so that it can flush.
 //
 // # Concurrency

@@ -2,16 +2,11 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
-	"strings"
-	"syscall"
 	"time"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/internal/mounts"
 )
 
 // supervisorGrace is how long a supervisor may take to end all its children.
@@ -20,7 +15,8 @@ const supervisorGrace = 3*(stopGrace+killGrace) + 10*time.Second
 func addDown(program *cli.Command) {
 	c := program.Sub("down", "stop a cluster of this machine; its files stay")
 	c.Long = `Unmounts and stops the cluster that 'distrifs up' started in the folder. Its files
-stay and are there again after the next 'distrifs up'. --purge removes them.`
+stay and are there again after the next 'distrifs up'. --purge removes them, and
+leaves any other files in the folder.`
 	c.Examples = "distrifs down\ndistrifs down --dir /srv/two --purge"
 	dir := c.Flags().String("dir", defaultDir, "folder of the cluster")
 	purge := c.Flags().Bool("purge", false, "remove the cluster's files as well, for ever")
@@ -50,7 +46,7 @@ func down(dir string, purge bool) error {
 	}
 	switch {
 	case purge:
-		if err := purgeFolder(dir); err != nil {
+		if err := purgeFolder(dir, file.Settings); err != nil {
 			return err
 		}
 		fmt.Printf("%s: down, and its files removed\n", dir)
@@ -86,50 +82,4 @@ func stopLeftovers(dir string) error {
 	}
 	file.Supervisor, file.Processes = nil, nil
 	return file.write(dir)
-}
-
-// purgeFolder removes what `distrifs up` and the servers put into the folder, by
-// name, and the folder itself if nothing else is in it. It never goes through a mount.
-func purgeFolder(dir string) error {
-	table, err := mounts.Read()
-	if err != nil {
-		return err
-	}
-	inside := table.Below(dir)
-	if own, ok := table.At(dir); ok {
-		inside = append(mounts.Table{own}, inside...)
-	}
-	if len(inside) > 0 {
-		return fmt.Errorf("purge %s: %s is mounted below it: unmount it first", dir, inside[0].Path)
-	}
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return err
-	}
-	for _, entry := range entries {
-		name := entry.Name()
-		if name == "cluster.json" || !isOurs(name) {
-			continue
-		}
-		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
-			return err
-		}
-	}
-	// The file that makes the folder ours goes last: an interrupted purge can be repeated.
-	if err := os.Remove(clusterFilePath(dir)); err != nil {
-		return err
-	}
-	if err := os.Remove(dir); err != nil && !errors.Is(err, syscall.ENOTEMPTY) && !errors.Is(err, syscall.EBUSY) {
-		return err
-	}
-	return nil
-}
-
-// isOurs tells the names that a cluster folder has of us.
-func isOurs(name string) bool {
-	switch name {
-	case "cluster.json", "cluster.json.tmp", "lock", "log", "master":
-		return true
-	}
-	return strings.HasPrefix(name, "chunkserver-")
 }

@@ -69,34 +69,49 @@ func TestClusterFile(t *testing.T) {
 	}
 }
 
-func TestPurgeRemovesOnlyOurs(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "cluster")
-	for _, name := range []string{"master/log", "chunkserver-0/a", "chunkserver-12/b", "log/x", "precious/file"} {
-		if err := os.MkdirAll(filepath.Join(dir, name), 0o755); err != nil {
+func writeFiles(t *testing.T, dir string, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		path := filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte("x"), 0o644)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := (&clusterFile{}).write(dir); err != nil {
-		t.Fatal(err)
+}
+
+func TestPurgeRemovesOnlyOurs(t *testing.T) {
+	ours := []string{"cluster.json", "lock", "log/supervisor.log", "log/chunkserver-1.log.1", "master/lock",
+		"master/master-00000000000000000001.log", "chunkserver-0/superblock", "chunkserver-0/ab/chunk"}
+	for _, foreign := range [][]string{nil, {"precious/file", "log/notes.txt", "log/app.log", "master/thesis.tex",
+		"chunkserver-1/notes", "chunkserver-0.bak/superblock", "chunkserver-7/superblock", "chunkserver-notes"}} {
+		dir := filepath.Join(t.TempDir(), "cluster")
+		all := slices.Concat(ours, foreign)
+		writeFiles(t, dir, all...)
+		if err := purgeFolder(dir, settings{Chunkservers: 2}); err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range all {
+			if left := exists(filepath.Join(dir, name)); left != slices.Contains(foreign, name) {
+				t.Errorf("%s is left: %v", name, left)
+			}
+		}
+		if foreign == nil && exists(dir) {
+			t.Error("the empty directory is still there")
+		}
 	}
-	if err := purgeFolder(dir); err != nil {
-		t.Fatal(err)
-	}
-	entries, err := os.ReadDir(dir)
-	if err != nil || len(entries) != 1 || entries[0].Name() != "precious" {
-		t.Fatalf("left: %v, %v", entries, err)
-	}
-	if err := os.RemoveAll(filepath.Join(dir, "precious")); err != nil {
-		t.Fatal(err)
-	}
-	if err := (&clusterFile{}).write(dir); err != nil {
-		t.Fatal(err)
-	}
-	if err := purgeFolder(dir); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the empty folder is still there: %v", err)
+}
+
+func TestNewClusterTakesOverNoFile(t *testing.T) {
+	for name, clash := range map[string]bool{"lock": true, "log/supervisor.log": true, "master/lock": true, "log/app.log": false} {
+		dir := t.TempDir()
+		writeFiles(t, dir, name)
+		if err := refuseNameClash(dir); (err != nil) != clash {
+			t.Errorf("%s: %v", name, err)
+		}
+		writeFiles(t, dir, "cluster.json")
+		if err := refuseNameClash(dir); err != nil {
+			t.Errorf("%s of an existing cluster: %v", name, err)
+		}
 	}
 }
 

@@ -2,12 +2,10 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"os/user"
-	"path"
 	"strconv"
 	"strings"
 	"syscall"
@@ -35,29 +33,30 @@ func addList(program *cli.Command, master *string) {
 	l := &lister{names: userNames{}}
 	c.Flags().BoolVarP(&l.long, "long", "l", false, "mode, links, owner, group, size and time of modification too")
 	c.Flags().BoolVarP(&l.recursive, "recursive", "R", false, "list what is below as well")
-	c.Run = func(ctx context.Context, args []string) (err error) {
+	c.Run = func(ctx context.Context, args []string) error {
 		if len(args) == 0 {
 			args = []string{":/"}
 		}
-		l.out = bufio.NewWriter(os.Stdout)
-		defer func() { err = errors.Join(err, l.out.Flush()) }()
+		l.out = bufio.NewWriter(stdout(ctx))
 		l.headings = len(args) > 1 || l.recursive
-		return withRemotes(ctx, "ls", args, *master, func(c *client.Client, at location) error { return l.list(ctx, c, at) })
+		return withRemotes(ctx, "ls", args, *master, func(c *client.Client, at location) error {
+			return cmp.Or(l.list(ctx, c, at), l.out.Flush())
+		})
 	}
 }
 
 func (l *lister) list(ctx context.Context, c *client.Client, at location) error {
 	attr, err := c.Stat(ctx, at.path)
-	if err != nil {
+	if err != nil && !leadsNowhere(err) {
 		return err
 	}
-	if attr.Mode&syscall.S_IFMT == syscall.S_IFDIR {
-		return l.directory(ctx, c, at.path)
+	if err == nil && isDir(attr) {
+		return l.directory(ctx, c, displayPath(at.path))
 	}
 	if attr, err = c.Lstat(ctx, at.path); err != nil {
 		return err
 	}
-	return l.entries(ctx, c, []client.DirEntry{{Name: at.path, Inode: attr.Inode, Attr: &attr}})
+	return l.entries(ctx, c, []client.DirEntry{{Name: displayPath(at.path), Inode: attr.Inode, Attr: &attr}})
 }
 
 func (l *lister) directory(ctx context.Context, c *client.Client, name string) error {
@@ -75,9 +74,12 @@ func (l *lister) directory(ctx context.Context, c *client.Client, name string) e
 	if err := l.entries(ctx, c, entries); err != nil || !l.recursive {
 		return err
 	}
+	if err := l.out.Flush(); err != nil { // the reader may be gone
+		return err
+	}
 	for _, entry := range entries {
 		if entry.Type == syscall.S_IFDIR {
-			if err := l.directory(ctx, c, path.Join(name, entry.Name)); err != nil {
+			if err := l.directory(ctx, c, joinPath(name, entry.Name)); err != nil {
 				return err
 			}
 		}

@@ -32,6 +32,11 @@ func isNotPermitted(err error) bool {
 	return errors.Is(err, proto.NotPermitted) || errors.Is(err, proto.Access)
 }
 
+// leadsNowhere reports whether following a path failed as it does for a dangling symlink.
+func leadsNowhere(err error) bool {
+	return errors.Is(err, proto.NotFound) || errors.Is(err, proto.Loop) || errors.Is(err, proto.NotDir)
+}
+
 func isDir(a client.Attr) bool { return a.Mode&syscall.S_IFMT == syscall.S_IFDIR }
 
 func addRemove(program *cli.Command, master *string) {
@@ -78,38 +83,56 @@ func addMove(program *cli.Command, master *string) {
 	c.Long = "Moves like mv(1): into DST if it is a directory, else onto it. Each move is atomic."
 	c.Examples = "distrifs mv :/docs/draft.pdf :/docs/final.pdf\ndistrifs mv :/a :/b :/folder"
 	c.Run = func(ctx context.Context, args []string) error {
-		last, err := parseRemote(args[len(args)-1], *master)
+		paths, err := parseRemotes(args, *master)
 		if err != nil {
 			return err
 		}
-		sources := args[:len(args)-1]
-		return withRemotes(ctx, "mv", sources, *master, func(c *client.Client, from location) error {
-			if from.master != last.master {
-				return fmt.Errorf("%s and %s are in different clusters: copy with cp -r and then remove with rm -r", from, last)
+		sources, to := paths[:len(paths)-1], paths[len(paths)-1]
+		return withConnections("mv", func(conns *connections) error {
+			target, err := conns.to(ctx, to.master)
+			if err != nil {
+				return err
 			}
-			return move(ctx, c, from, last, len(sources) > 1)
+			m := mover{to: to, several: len(sources) > 1, moved: map[string]bool{}}
+			return conns.each(ctx, sources, func(c *client.Client, from location) error {
+				if c.Cluster() != target.Cluster() {
+					return fmt.Errorf("%s and %s are in different clusters: copy with cp -r and then remove with rm -r", from, to)
+				}
+				return m.move(ctx, c, from)
+			})
 		})
 	}
 }
 
-func move(ctx context.Context, c *client.Client, from, to location, several bool) error {
-	name := to.path
-	attr, err := c.Stat(ctx, to.path)
-	switch {
-	case err == nil && isDir(attr):
-		name = path.Join(to.path, path.Base(from.path))
-	case err != nil && !errors.Is(err, proto.NotFound):
+// mover is one run of mv.
+type mover struct {
+	to      location
+	several bool            // sources
+	moved   map[string]bool // their new paths
+}
+
+func (m *mover) move(ctx context.Context, c *client.Client, from location) error {
+	source, err := c.Lstat(ctx, from.path)
+	if err != nil {
 		return err
-	case several:
-		return fmt.Errorf("%s: not a directory: make it first, with mkdir", to)
-	case to.folder:
-		moved, err := c.Stat(ctx, from.path)
-		if err != nil {
-			return err
-		}
-		if !isDir(moved) {
-			return fmt.Errorf("%s: not a directory: make it first, with mkdir", to)
-		}
 	}
-	return c.RenamePath(ctx, from.path, name)
+	name := m.to.path
+	switch attr, err := c.Stat(ctx, name); {
+	case err == nil && isDir(attr):
+		name = joinPath(name, path.Base(from.path))
+	case err != nil && !leadsNowhere(err):
+		return err
+	case m.several || m.to.folder && !isDir(source):
+		return fmt.Errorf("%s: not a directory: make it first, with mkdir", m.to)
+	}
+	if m.moved[name] {
+		return errJustCreated(from.path, name)
+	}
+	cluster := remotePlace{c: c}
+	if err := refuseSameFile(ctx, cluster, from.path, cluster, name); err != nil {
+		return err
+	}
+	err = c.RenamePath(ctx, from.path, name)
+	m.moved[name] = err == nil
+	return err
 }

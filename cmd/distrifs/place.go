@@ -5,12 +5,11 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"path/filepath"
-	"strconv"
 	"syscall"
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/fileid"
 	"github.com/distrifs/distrifs/proto"
 	"golang.org/x/sys/unix"
 )
@@ -21,20 +20,17 @@ type info struct {
 	uid, gid     uint32
 	size         int64 // bytes
 	atime, mtime time.Time
-	id           fileID
-}
-
-// fileID tells whether two paths are one file. Remote ones have the cluster's
-// name for device.
-type fileID struct {
-	device string
-	inode  uint64
+	links        uint64
+	id           fileid.ID
 }
 
 func (i info) isDir() bool     { return i.mode&syscall.S_IFMT == syscall.S_IFDIR }
 func (i info) isLink() bool    { return i.mode&syscall.S_IFMT == syscall.S_IFLNK }
 func (i info) isRegular() bool { return i.mode&syscall.S_IFMT == syscall.S_IFREG }
 func (i info) perm() uint32    { return i.mode & 0o7777 }
+
+// ownerBoundBits are the mode bits that a copy keeps only together with the owner.
+const ownerBoundBits = syscall.S_ISUID | syscall.S_ISGID | syscall.S_ISVTX
 
 // place is a filesystem that cp copies from or to: this machine's, or a
 // cluster's. Errors for names that are not there are fs.ErrNotExist.
@@ -48,26 +44,25 @@ type place interface {
 	chmod(ctx context.Context, name string, mode uint32) error
 	// preserve gives the name the owner (where permitted), mode and times of i.
 	preserve(ctx context.Context, name string, i info) error
-	join(dir, name string) string
-	base(name string) string
 }
 
 // localPlace is this machine.
 type localPlace struct{}
 
 func (localPlace) stat(_ context.Context, name string, follow bool) (info, error) {
-	var st unix.Stat_t
-	call := unix.Lstat
+	call := os.Lstat
 	if follow {
-		call = unix.Stat
+		call = os.Stat
 	}
-	if err := call(name, &st); err != nil {
-		return info{}, &fs.PathError{Op: "stat", Path: name, Err: err}
+	found, err := call(name)
+	if err != nil {
+		return info{}, err
 	}
+	st := found.Sys().(*syscall.Stat_t)
 	return info{
 		mode: st.Mode, uid: st.Uid, gid: st.Gid, size: st.Size,
 		atime: time.Unix(st.Atim.Unix()), mtime: time.Unix(st.Mtim.Unix()),
-		id: fileID{device: strconv.FormatUint(st.Dev, 10), inode: st.Ino},
+		links: uint64(st.Nlink), id: fileid.Local(name, found),
 	}, nil
 }
 
@@ -94,11 +89,18 @@ func (localPlace) remove(_ context.Context, name string) error { return os.Remov
 func (localPlace) chmod(_ context.Context, name string, mode uint32) error {
 	return pathError("chmod", name, unix.Chmod(name, mode))
 }
-func (localPlace) join(dir, name string) string { return filepath.Join(dir, name) }
-func (localPlace) base(name string) string      { return filepath.Base(name) }
 
 func (p localPlace) preserve(ctx context.Context, name string, i info) error {
-	if err := unix.Lchown(name, int(i.uid), int(i.gid)); err != nil && err != unix.EPERM {
+	flags := 0
+	if i.isLink() {
+		flags = unix.AT_SYMLINK_NOFOLLOW
+	}
+	switch err := unix.Fchownat(unix.AT_FDCWD, name, int(i.uid), int(i.gid), flags); err {
+	case nil:
+	case unix.EPERM, unix.EINVAL: // the latter for ids that this user namespace does not map
+		i.mode &^= ownerBoundBits
+		_ = unix.Fchownat(unix.AT_FDCWD, name, -1, int(i.gid), flags) // the group alone, if permitted
+	default:
 		return pathError("chown", name, err)
 	}
 	if !i.isLink() {
@@ -107,7 +109,7 @@ func (p localPlace) preserve(ctx context.Context, name string, i info) error {
 		}
 	}
 	times := []unix.Timespec{timespec(i.atime), timespec(i.mtime)}
-	return pathError("set the times of", name, unix.UtimesNanoAt(unix.AT_FDCWD, name, times, unix.AT_SYMLINK_NOFOLLOW))
+	return pathError("set the times of", name, unix.UtimesNanoAt(unix.AT_FDCWD, name, times, flags))
 }
 
 func timespec(t time.Time) unix.Timespec {
@@ -141,7 +143,7 @@ func (p remotePlace) stat(ctx context.Context, name string, follow bool) (info, 
 	}
 	return info{
 		mode: a.Mode, uid: a.UID, gid: a.GID, size: int64(a.Size), atime: a.Atime, mtime: a.Mtime,
-		id: fileID{device: p.c.Cluster().String(), inode: uint64(a.Inode)},
+		links: uint64(a.Nlink), id: fileid.Remote(p.c.Cluster(), a.Inode, a.Ctime),
 	}, nil
 }
 
@@ -167,7 +169,7 @@ func (p remotePlace) readLink(ctx context.Context, name string) (string, error) 
 
 // parent is the directory that a name is to be made in.
 func (p remotePlace) parent(ctx context.Context, name string) (client.Attr, error) {
-	return p.c.Stat(ctx, path.Dir(name))
+	return p.c.Stat(ctx, parentPath(name))
 }
 
 func (p remotePlace) symlink(ctx context.Context, target, name string) error {
@@ -203,12 +205,16 @@ func (p remotePlace) chmod(ctx context.Context, name string, mode uint32) error 
 }
 
 func (p remotePlace) preserve(ctx context.Context, name string, i info) error {
-	a, err := p.c.Lstat(ctx, name)
+	a, err := p.attr(ctx, name, !i.isLink())
 	if err != nil {
 		return err
 	}
 	if a.UID != i.uid || a.GID != i.gid {
 		_, err := p.c.SetAttr(ctx, p.cred, a.Inode, client.SetAttr{UID: &i.uid, GID: &i.gid})
+		if isNotPermitted(err) {
+			i.mode &^= ownerBoundBits
+			_, err = p.c.SetAttr(ctx, p.cred, a.Inode, client.SetAttr{GID: &i.gid})
+		}
 		if err != nil && !isNotPermitted(err) {
 			return err
 		}
@@ -220,6 +226,3 @@ func (p remotePlace) preserve(ctx context.Context, name string, i info) error {
 	_, err = p.c.SetAttr(ctx, p.cred, a.Inode, set)
 	return err
 }
-
-func (remotePlace) join(dir, name string) string { return path.Join(dir, name) }
-func (remotePlace) base(name string) string      { return path.Base(name) }

@@ -19,13 +19,30 @@ import (
 type location struct {
 	text   string // as the user wrote it
 	master string // host:port; empty: local
-	path   string // remote paths are absolute and clean
+	path   string // remote paths are absolute; never cleaned, since "link/.." is not "."
 	folder bool   // written with a slash at the end: it has to be a directory
 }
 
 func (l location) remote() bool { return l.master != "" }
 
 func (l location) String() string { return l.text }
+
+// joinPath is path.Join without its cleaning, which changes the meaning of a path with symlinks.
+func joinPath(dir, name string) string { return strings.TrimRight(dir, "/") + "/" + name }
+
+// parentPath is path.Dir without its cleaning.
+func parentPath(name string) string {
+	dir, _ := path.Split(strings.TrimRight(name, "/"))
+	return dir + "."
+}
+
+// displayPath cleans a path for output if that keeps its meaning.
+func displayPath(name string) string {
+	if strings.Contains(name+"/", "/../") {
+		return name
+	}
+	return path.Clean(name)
+}
 
 // parseLocation tells HOST:PORT:/path, HOST:/path and :/path from local paths. A
 // local path with ":/" in it is written with ./ in front.
@@ -35,7 +52,7 @@ func parseLocation(text, defaultMaster string) location {
 	if !ok || strings.Contains(host, "/") {
 		return local
 	}
-	l := location{text: text, path: path.Clean("/" + rest), folder: local.folder}
+	l := location{text: text, path: "/" + strings.TrimLeft(rest, "/"), folder: local.folder}
 	switch {
 	case host == "":
 		l.master = defaultMaster
@@ -96,7 +113,11 @@ func (c *connections) to(ctx context.Context, master string) (*client.Client, er
 	if err != nil {
 		return nil, err
 	}
-	opened, err := client.Dial(ctx, master, client.Options{Name: fmt.Sprintf("%s: distrifs %s, pid %d", host, c.verb, os.Getpid()), Cred: ownCred()})
+	opened, err := client.Dial(ctx, master, client.Options{
+		Name: fmt.Sprintf("%s: distrifs %s, pid %d", host, c.verb, os.Getpid()), Cred: ownCred(),
+		// Commands get killed and suspended. Other clients would then wait for their leases to expire.
+		NoLeases: true,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -129,21 +150,27 @@ func ownCred() client.Cred {
 // withRemotes runs a command over remote paths, one after another, with a client
 // for each path's master. As with rm(1) and its like, a path that fails does not
 // keep the others from being seen to; the error names all that failed.
-func withRemotes(ctx context.Context, verb string, args []string, master string, fn func(*client.Client, location) error) (err error) {
+func withRemotes(ctx context.Context, verb string, args []string, master string, fn func(*client.Client, location) error) error {
 	locations, err := parseRemotes(args, master)
 	if err != nil {
 		return err
 	}
-	conns := newConnections(verb)
-	defer func() { err = errors.Join(err, conns.close()) }()
+	return withConnections(verb, func(conns *connections) error { return conns.each(ctx, locations, fn) })
+}
+
+func (c *connections) each(ctx context.Context, locations []location, fn func(*client.Client, location) error) error {
 	var errs []error
 	for _, l := range locations {
-		c, err := conns.to(ctx, l.master)
+		if ctx.Err() != nil {
+			return errors.Join(append(errs, context.Cause(ctx))...)
+		}
+		open, err := c.to(ctx, l.master)
 		if err != nil {
 			return errors.Join(append(errs, err)...)
 		}
-		errs = append(errs, fn(c, l))
-		if ctx.Err() != nil {
+		err = fn(open, l)
+		errs = append(errs, err)
+		if errors.Is(err, errOutputClosed) {
 			break
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/signal"
 	"syscall"
 	"time"
 )
@@ -44,10 +45,13 @@ func newSupervisor(dir string, file *clusterFile, children []*child, answers ans
 // run brings the cluster up, announces it, and keeps it up until the context
 // ends. It returns when nothing runs any more.
 func (s *supervisor) run(ctx context.Context, announce func()) error {
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	defer signal.Stop(hangups)
 	err := s.bringUp(ctx)
 	if err == nil {
 		announce()
-		s.keepUp(ctx)
+		s.keepUp(ctx, hangups)
 	}
 	return errors.Join(err, s.takeDown())
 }
@@ -116,7 +120,7 @@ func poll(ctx context.Context, probe func(context.Context) error) error {
 }
 
 // keepUp starts again whatever dies, until the context ends.
-func (s *supervisor) keepUp(ctx context.Context) {
+func (s *supervisor) keepUp(ctx context.Context, hangups <-chan os.Signal) {
 	logs := time.NewTicker(logInterval)
 	defer logs.Stop()
 	for {
@@ -132,12 +136,26 @@ func (s *supervisor) keepUp(ctx context.Context) {
 				s.log.Error("cannot start", "process", c.String(), "error", err)
 				s.revive(ctx, c)
 			}
+		case <-hangups:
+			s.forwardHangup()
 		case <-logs.C:
 			for _, c := range s.children {
 				if err := rotate(c.Log); err != nil {
 					s.log.Warn("cannot rotate a log", "file", c.Log, "error", err)
 				}
 			}
+		}
+	}
+}
+
+// forwardHangup has the children reopen their logs.
+func (s *supervisor) forwardHangup() {
+	for _, c := range s.children {
+		if !c.running() {
+			continue
+		}
+		if err := c.signal(syscall.SIGHUP); err != nil && !errors.Is(err, os.ErrProcessDone) {
+			s.log.Warn("cannot forward SIGHUP", "process", c.String(), "error", err)
 		}
 	}
 }

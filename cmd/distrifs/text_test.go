@@ -13,8 +13,8 @@ import (
 func TestParseLocation(t *testing.T) {
 	for text, want := range map[string]location{
 		":/":               {master: "m:1", path: "/", folder: true},
-		":/a/../b":         {master: "m:1", path: "/b"},
-		":/docs/":          {master: "m:1", path: "/docs", folder: true},
+		":/a/../b":         {master: "m:1", path: "/a/../b"},
+		":/docs/":          {master: "m:1", path: "/docs/", folder: true},
 		"host:9420:/docs":  {master: "host:9420", path: "/docs"},
 		"host:/docs":       {master: "host:9420", path: "/docs"},
 		"[::1]:9999:/x y":  {master: "[::1]:9999", path: "/x y"},

@@ -54,7 +54,8 @@ With --detach it returns when the mount answers and leaves them in the backgroun
 
 On the folder of an earlier cluster it starts that one again, with its port,
 replicas and chunk size. Several clusters run side by side with other --dir,
---mount and --port. 'distrifs down' stops a cluster; its files stay.`
+--mount and --port. 'distrifs down' stops a cluster; its files stay.
+SIGHUP makes all its processes reopen their logs.`
 	c.Examples = `distrifs up --detach --mount /mnt/distrifs
 distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`
 	o := &upOptions{flags: c.Flags()}
@@ -76,7 +77,9 @@ func (o *upOptions) run(ctx context.Context) error {
 		return err
 	}
 	o.dir = dir
-	err = os.MkdirAll(filepath.Join(dir, "log"), 0o755)
+	if err = refuseNameClash(dir); err == nil {
+		err = os.MkdirAll(filepath.Join(dir, "log"), 0o755)
+	}
 	if err == nil {
 		err = unix.Access(dir, unix.W_OK)
 	}
@@ -103,6 +106,7 @@ func (o *upOptions) run(ctx context.Context) error {
 // supervise holds the cluster's lock from before the first look at its folder
 // until nothing runs any more.
 func (o *upOptions) supervise(ctx context.Context, report *reporter) error {
+	log := o.logging.DaemonLogger(os.Stderr).With("cluster", o.dir)
 	lock, err := lockDir(o.dir)
 	if err != nil {
 		return err
@@ -118,7 +122,7 @@ func (o *upOptions) supervise(ctx context.Context, report *reporter) error {
 		return err
 	}
 	probe := newProbe(file.Settings.address(0))
-	s := newSupervisor(o.dir, file, children, probe.answers, !o.noRestart, o.logging.Logger().With("cluster", o.dir))
+	s := newSupervisor(o.dir, file, children, probe.answers, !o.noRestart, log)
 	return s.run(ctx, func() {
 		probe.close()
 		report.ready(o.summary(file.Settings))
@@ -131,9 +135,11 @@ func forget(dir string) {
 	if _, err := os.Lstat(clusterFilePath(dir)); !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	for _, name := range []string{"lock", "log/supervisor.log", "log", "."} {
-		_ = os.Remove(filepath.Join(dir, name)) // refused for a folder with something in it, as it should be
+	for _, name := range []string{"lock", "log/supervisor.log"} {
+		_ = syscall.Unlink(filepath.Join(dir, name))
 	}
+	_ = removeIfEmpty(filepath.Join(dir, "log"))
+	_ = removeIfEmpty(dir)
 }
 
 // lockDir makes this process the only one that starts or stops the cluster.
@@ -262,7 +268,7 @@ func (o *upOptions) children(s settings) ([]*child, error) {
 		"--replicas", strconv.Itoa(s.Replicas), "--min-replicas", strconv.Itoa(s.minReplicas()), "--chunk-size", s.ChunkSize.String())
 	for n := range s.Chunkservers {
 		add(roleChunkserver, n, s.address(n+1), "distrifs-chunkd",
-			"--dir", filepath.Join(o.dir, fmt.Sprintf("chunkserver-%d", n)), "--master", s.address(0), "--listen", s.address(n+1))
+			"--dir", chunkserverDir(o.dir, n), "--master", s.address(0), "--listen", s.address(n+1))
 	}
 	if o.mount != "" {
 		add(roleMount, 0, o.mount, "distrifs-mount", "-f", s.address(0), o.mount)

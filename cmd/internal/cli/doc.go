@@ -9,7 +9,7 @@
 //	dir := cmd.Flags().String("dir", "", "folder of log and checkpoints")
 //	logging := cli.LogFlags(cmd.Flags())
 //	cmd.Run = func(ctx context.Context, args []string) error {
-//		return serve(ctx, *dir, logging.Logger())
+//		return serve(ctx, *dir, logging.DaemonLogger(os.Stderr))
 //	}
 //	cmd.Main()
 //

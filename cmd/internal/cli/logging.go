@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -26,9 +25,6 @@ func LogFlags(fs *pflag.FlagSet) *Logging {
 
 // SetLevel overrides --log-level for loggers made later.
 func (l *Logging) SetLevel(level slog.Level) { l.level = logLevel(level) }
-
-// Logger writes to standard error.
-func (l *Logging) Logger() *slog.Logger { return l.LoggerTo(os.Stderr) }
 
 // LoggerTo writes to w, one Write a message.
 func (l *Logging) LoggerTo(w io.Writer) *slog.Logger {

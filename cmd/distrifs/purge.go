@@ -1,0 +1,158 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"syscall"
+
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/mounts"
+)
+
+// The names of the files that a cluster creates. Its directory may hold the user's files as well.
+var (
+	topFiles    = regexp.MustCompile(`^(lock|cluster\.json\.tmp)$`)
+	logFiles    = regexp.MustCompile(`^(supervisor|master-0|mount-0|chunkserver-\d+)\.log(\.1)?$`)
+	masterFiles = regexp.MustCompile(`^(lock|(epochs|master-\d{20}\.log|checkpoint-\d{20})(\.[a-z]+)?)$`)
+)
+
+func chunkserverDir(dir string, n int) string {
+	return filepath.Join(dir, fmt.Sprintf("chunkserver-%d", n))
+}
+
+// refuseNameClash keeps a new cluster from taking over a user's file that has the name of one of
+// its own: the cluster would write to it, and a purge would remove it.
+func refuseNameClash(dir string) error {
+	segments, _ := fs.Glob(os.DirFS(dir), "master/master-*.log") // the pattern is valid
+	if _, err := os.Lstat(clusterFilePath(dir)); err == nil || len(segments) > 0 {
+		return nil
+	}
+	for sub, names := range map[string]*regexp.Regexp{".": topFiles, "log": logFiles, "master": masterFiles} {
+		paths, err := matchingFiles(filepath.Join(dir, sub), names)
+		if err != nil {
+			return err
+		}
+		for _, path := range paths {
+			if info, err := os.Stat(path); err == nil && info.Size() > 0 {
+				return fmt.Errorf("%s: exists, and a new cluster needs that name: move it away, or choose another --dir", path)
+			}
+		}
+	}
+	return nil
+}
+
+// purgeFolder removes what `distrifs up` and the servers put into dir, and the directories that
+// this leaves empty. It never goes through a mount, nor through a symlink within dir.
+func purgeFolder(dir string, s settings) error {
+	dir, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		return err
+	}
+	if err := refuseMounts(dir); err != nil {
+		return err
+	}
+	var stores []string
+	for n := range min(s.Chunkservers, maxChunkd) {
+		// A chunkserver writes its superblock only into an empty directory, which it then owns.
+		if store := chunkserverDir(dir, n); isRealDir(store) && exists(filepath.Join(store, "superblock")) {
+			stores = append(stores, store)
+		}
+	}
+	for _, server := range append(stores, filepath.Join(dir, "master")) {
+		if name := filepath.Join(server, "lock"); isRealDir(server) && exists(name) {
+			lock, err := disk.OS.Lock(name) // fails for a server that was started by hand
+			if err != nil {
+				return err
+			}
+			defer lock.Close()
+		}
+	}
+	for _, store := range stores {
+		err = errors.Join(err, removeStore(store))
+	}
+	err = errors.Join(err, removeMatching(filepath.Join(dir, "master"), masterFiles),
+		removeMatching(filepath.Join(dir, "log"), logFiles), removeMatching(dir, topFiles))
+	if err != nil {
+		return err
+	}
+	// The file that makes the directory ours goes last: an interrupted purge can be repeated.
+	if err := os.Remove(clusterFilePath(dir)); err != nil {
+		return err
+	}
+	return removeIfEmpty(dir)
+}
+
+func refuseMounts(dir string) error {
+	table, err := mounts.Read()
+	if err != nil {
+		return err
+	}
+	inside := table.Below(dir)
+	if own, ok := table.At(dir); ok {
+		inside = append(mounts.Table{own}, inside...)
+	}
+	if len(inside) > 0 {
+		return fmt.Errorf("purge %s: %s is mounted below it: unmount it first", dir, inside[0].Path)
+	}
+	return nil
+}
+
+// removeStore removes a chunkserver's directory; the superblock, by which it is recognized, last.
+func removeStore(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, entry := range entries {
+		if err == nil && entry.Name() != "superblock" {
+			err = os.RemoveAll(filepath.Join(dir, entry.Name()))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return os.RemoveAll(dir)
+}
+
+// removeMatching removes the files of dir that match, and dir if it is empty then.
+func removeMatching(dir string, names *regexp.Regexp) error {
+	if !isRealDir(dir) {
+		return nil
+	}
+	paths, err := matchingFiles(dir, names)
+	for _, path := range paths {
+		err = errors.Join(err, os.Remove(path))
+	}
+	return errors.Join(err, removeIfEmpty(dir))
+}
+
+func matchingFiles(dir string, names *regexp.Regexp) (paths []string, err error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, entry := range entries {
+		if !entry.IsDir() && names.MatchString(entry.Name()) {
+			paths = append(paths, filepath.Join(dir, entry.Name()))
+		}
+	}
+	return paths, err
+}
+
+func removeIfEmpty(dir string) error {
+	if err := syscall.Rmdir(dir); err != syscall.ENOTEMPTY && err != syscall.EBUSY {
+		return pathError("remove", dir, err)
+	}
+	return nil
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+func isRealDir(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.IsDir()
+}
