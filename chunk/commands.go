@@ -77,7 +77,10 @@ func (s *session) do(ctx context.Context, command *pb.NodeCommand) (id proto.Chu
 	case *pb.NodeCommand_Delete:
 		return id, s.remove(id, proto.Version(c.Delete.Version), epoch, c.Delete.Reason)
 	case *pb.NodeCommand_DeleteFreed:
-		return id, s.removeFreed(ctx, c.DeleteFreed, epoch)
+		if err := s.removeFreed(ctx, c.DeleteFreed, epoch); err != nil || !c.DeleteFreed.Reclaim {
+			return id, err
+		}
+		return id, s.store.reclaim(ctx)
 	case *pb.NodeCommand_Copy:
 		return id, s.copy(ctx, id, c.Copy)
 	case *pb.NodeCommand_Mend:

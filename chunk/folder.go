@@ -72,16 +72,19 @@ type folder struct {
 
 	doubts chan struct{} // has one when the disk is to be looked at: it may hang
 
-	saving turns // of one: a change of the superblock, however long the disk takes
+	saving    turns // of one: a change of the superblock, however long the disk takes
+	measuring turns // of one: a refresh
+	unlinking turns // of one: a deferred unlink; taken before measuring
 
-	mu     sync.Mutex // protects all below
-	sb     superblock // as on disk, unless unsaved
-	total  uint64     // bytes, at the last refresh
-	free   uint64     // bytes, at the last refresh
-	placed uint64     // bytes that replicas made since may come to need
-	full   bool       // a write was refused for lack of space
-	fault  error      // the disk failed: out of service for writes; nil: healthy
-	hangs  bool       // a probe is under way that should have ended; nothing is begun that would wait as well
+	mu     sync.Mutex  // protects all below
+	sb     superblock  // as on disk, unless unsaved
+	total  uint64      // bytes, at the last refresh
+	free   uint64      // bytes, at the last refresh
+	info   disk.FSInfo // at the last refresh
+	placed uint64      // bytes that replicas made since may come to need
+	full   bool        // a write was refused for lack of space
+	fault  error       // the disk failed: out of service for writes; nil: healthy
+	hangs  bool        // a probe is under way that should have ended; nothing is begun that would wait as well
 	pulse  pulse
 	scrub  scrubNote
 
@@ -90,7 +93,7 @@ type folder struct {
 
 // lockFolder takes the folder, which it makes if need be (L15).
 func lockFolder(fsys disk.FS, path string, log *slog.Logger) (*folder, error) {
-	f := &folder{fs: fsys, path: path, log: log.With("folder", path), saving: make(turns, 1), doubts: make(chan struct{}, 1), orders: make(turns, orderTurns), copies: make(turns, copyTurns), leftovers: leftovers{more: make(chan struct{}, 1)}, stretches: make(chan *replica, writeOutMost)}
+	f := &folder{fs: fsys, path: path, log: log.With("folder", path), saving: make(turns, 1), measuring: make(turns, 1), unlinking: make(turns, 1), doubts: make(chan struct{}, 1), orders: make(turns, orderTurns), copies: make(turns, copyTurns), leftovers: leftovers{more: make(chan struct{}, 1)}, stretches: make(chan *replica, writeOutMost)}
 	err := makeDurably(fsys, path, disk.PrivateDir)
 	if err != nil {
 		return nil, fmt.Errorf("open data folder: %w", err)
@@ -361,21 +364,6 @@ func (f *folder) isFull() bool {
 	return f.full
 }
 
-// refresh asks the disk for its free space.
-func (f *folder) refresh() {
-	total, free, err := f.fs.Usage(f.path)
-	if err != nil {
-		_ = f.failed("ask for free space", f.path, err) // noted in f.fault, which status reports
-		return
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.total, f.free, f.placed = total, free, 0
-	if free >= minFree {
-		f.full = f.unsaved.Load()
-	}
-}
-
 // room ranks the folder for new replicas: bytes, 0 where none may be placed.
 func (f *folder) room() uint64 {
 	f.mu.Lock()
@@ -399,6 +387,7 @@ func (f *folder) status() *pb.DiskStatus {
 	st := &pb.DiskStatus{
 		Path: f.path, TotalBytes: f.total, FreeBytes: f.free, ScrubDone: uint64(f.scrub.done), ScrubBytes: uint64(f.scrub.of),
 		LatencyUs: uint64(f.pulse.median().Microseconds()), Sick: !f.is(healthy),
+		TotalInodes: f.info.Inodes, FreeInodes: f.info.FreeInodes, Filesystem: f.filesystemID(), CanReclaim: true,
 	}
 	if !f.scrub.finished.IsZero() {
 		st.ScrubFinished = f.scrub.finished.Unix()
@@ -411,7 +400,7 @@ func (f *folder) status() *pb.DiskStatus {
 	case f.pulse.slow:
 		st.Fault, st.FreeBytes = f.pulse.reason(), 0
 	case f.full:
-		st.Fault, st.FreeBytes = "full", 0
+		st.Fault, st.FreeBytes = proto.DiskFull, 0
 	}
 	return st
 }

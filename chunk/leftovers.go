@@ -50,15 +50,14 @@ func (s *Store) clearLeftovers(ctx context.Context, f *folder) {
 	var last time.Time // that a request was seen
 	begun := s.load.begun.Load()
 	for ctx.Err() == nil {
-		file := f.leftovers.pop()
-		if file == "" {
+		took, ok := f.removeNextLeftover()
+		if !ok {
 			select {
 			case <-f.leftovers.more:
 			case <-ctx.Done():
 			}
 			continue
 		}
-		took := f.removeLeftover(file)
 		now := time.Now()
 		if s.load.now.Load() > 0 || s.load.begun.Load() != begun {
 			last, begun = now, s.load.begun.Load()
@@ -87,6 +86,16 @@ func (f *folder) leaveOld(file string, number uint64) {
 	for last := f.drafts.Load(); last < number && !f.drafts.CompareAndSwap(last, number); last = f.drafts.Load() {
 	}
 	f.leave(file)
+}
+
+// removeNextLeftover unlinks one file. If it returns false, none is queued or being unlinked.
+func (f *folder) removeNextLeftover() (took time.Duration, ok bool) {
+	f.unlinking <- struct{}{}
+	defer func() { <-f.unlinking }()
+	if file := f.leftovers.pop(); file != "" {
+		return f.removeLeftover(file), true
+	}
+	return 0, false
 }
 
 // removeLeftover tells how long it took.

@@ -291,7 +291,9 @@ func (s *Store) refresh() {
 				_ = f.failed("write superblock", f.path, err) // status reports it
 			}
 		}
-		f.refresh()
+		if f.refresh() {
+			s.changes.kick()
+		}
 	}
 }
 

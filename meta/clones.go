@@ -2,6 +2,8 @@ package meta
 
 import (
 	"context"
+	"slices"
+	"sync/atomic"
 
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -75,7 +77,7 @@ func (m *Master) unshare(ctx context.Context, r *request, ino proto.InodeID, ind
 	m.loops.Go(func() {
 		defer m.leave(claim)
 		defer done()
-		finished <- m.clone(r, ino, index, shared)
+		finished <- m.withReclaim(m.stopping, func() error { return m.clone(r, ino, index, shared) })
 	})
 	select {
 	case err := <-finished:
@@ -97,7 +99,7 @@ func (m *Master) clone(r *request, ino proto.InodeID, index uint64, id proto.Chu
 	if len(sources) < int(m.cluster.MinReplicas) {
 		return proto.E(proto.TooFewReplicas, "", chunkName(shared), "too few of its replicas can be copied at present")
 	}
-	c := &state.AssignChunks{Header: m.header(r), Inode: ino, First: index, Chains: [][]proto.NodeID{sources}}
+	c := &state.AssignChunks{Header: m.header(r), Inode: ino, First: index, Chains: [][]proto.NodeID{m.cloneChain(sources)}}
 	c.Origin = state.Origin{}
 	result, err := m.propose(c)
 	if err != nil {
@@ -119,6 +121,20 @@ func (m *Master) clone(r *request, ino proto.InodeID, index uint64, id proto.Chu
 		m.log.Info("shared chunk cloned", "chunk", shared.ID, "clone", clone.ID, "chain", clone.Chain, "inode", ino, "index", index)
 	}
 	return err
+}
+
+// cloneChain places a clone on the holders of the shared chunk, which can copy locally. Other
+// chunkservers stand in for holders that are full or leaving.
+func (m *Master) cloneChain(sources []proto.NodeID) []proto.NodeID {
+	keep := slices.DeleteFunc(slices.Clone(sources), func(node proto.NodeID) bool { return !m.nodes.Roomy(node) })
+	if len(keep) == len(sources) {
+		return sources
+	}
+	others, err := m.nodes.Extend(keep, len(sources)-len(keep), int(m.cluster.MinReplicas)-len(keep))
+	if err != nil {
+		return sources
+	}
+	return append(keep, others...)
 }
 
 // standsAt gives the chunk of a place, if it is shared.
@@ -144,16 +160,25 @@ func (m *Master) goodMembers(c state.Chunk) (good []proto.NodeID) {
 
 // fillClone is steps 2 and 3.
 func (m *Master) fillClone(ctx context.Context, clone, shared state.Chunk, sources []proto.NodeID) (state.Chunk, error) {
+	var noSpace atomic.Int32
 	failed := m.onEach(clone.Chain, "clone", clone, func(node proto.NodeID) error {
-		return m.cloneTo(ctx, node, clone, shared, sources)
+		err := m.cloneTo(ctx, node, clone, shared, sources)
+		if proto.KindOf(err) == proto.NoSpace {
+			noSpace.Add(1)
+		}
+		return err
 	})
+	full := int(noSpace.Load()) == len(failed)
 	switch len(failed) {
 	case 0:
 		return clone, nil
 	case len(clone.Chain):
+		if full {
+			return clone, proto.E(proto.NoSpace, "", chunkName(clone), "no chunkserver of the shared chunk has space for a copy")
+		}
 		return clone, proto.E(proto.Unavailable, "", chunkName(clone), "no chunkserver could copy the shared chunk; try again")
 	}
-	return m.replaceChain(ctx, clone, failure{suspects: failed})
+	return m.replaceChain(ctx, clone, failure{suspects: failed, full: full})
 }
 
 // cloneTo has a member make its replica of a clone.

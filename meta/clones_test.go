@@ -285,7 +285,7 @@ func TestAnUnusedCloneIsDropped(t *testing.T) {
 			n.set(func() { n.refuse = func(*pb.NodeCommand) proto.Kind { return proto.NoSpace } })
 		}
 		_, err := one.assign(to, 1)
-		wantKind(t, err, proto.Unavailable)
+		wantKind(t, err, proto.NoSpace)
 		if s := c.status().Chunks; s.Assigned != 1 {
 			t.Errorf("while it is wanted: %v", s)
 		}

@@ -3,6 +3,7 @@ package meta
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/meta/registry"
@@ -28,13 +29,18 @@ const (
 
 // deletes is the queue.
 type deletes struct {
+	wake    chan struct{} // has one when a flush is wanted
+	sent    atomic.Uint64 // replicas that chunkservers were told to delete
+	retries spaceRetries
+
 	mu     sync.Mutex // protects all below; a leaf
 	byNode map[proto.NodeID]map[proto.ChunkID]proto.Version
 	count  int
+	flush  *flush // requested and not begun
 }
 
 func newDeletes() *deletes {
-	return &deletes{byNode: map[proto.NodeID]map[proto.ChunkID]proto.Version{}}
+	return &deletes{wake: make(chan struct{}, 1), byNode: map[proto.NodeID]map[proto.ChunkID]proto.Version{}}
 }
 
 func (d *deletes) add(node proto.NodeID, chunk proto.ChunkID, version proto.Version) {
@@ -92,18 +98,27 @@ func (d *deletes) nodes() (list []proto.NodeID) {
 
 // deleteReplicas is the loop. What waits for a chunkserver that is away stays queued.
 func (m *Master) deleteReplicas(ctx context.Context) {
-	every(ctx, deleteEvery, nil, func() {
-		if m.deletes.waiting() == 0 || m.inSafeMode() {
-			return
+	every(ctx, deleteEvery, m.deletes.wake, func() {
+		if f := m.deletes.takeFlush(); f != nil {
+			f.complete = m.flushDeletes(ctx)
+			close(f.done)
+		} else {
+			m.deleteRound(ctx)
 		}
-		var group sync.WaitGroup
-		for _, node := range m.deletes.nodes() {
-			if m.nodes.Connected(node) {
-				group.Go(func() { m.deleteSome(ctx, node) })
-			}
-		}
-		group.Wait()
 	})
+}
+
+func (m *Master) deleteRound(ctx context.Context) {
+	if m.deletes.waiting() == 0 || m.inSafeMode() {
+		return
+	}
+	var group sync.WaitGroup
+	for _, node := range m.deletes.nodes() {
+		if m.nodes.Connected(node) {
+			group.Go(func() { m.deleteSome(ctx, node) })
+		}
+	}
+	group.Wait()
 }
 
 func (m *Master) deleteSome(ctx context.Context, node proto.NodeID) {
@@ -116,6 +131,7 @@ func (m *Master) deleteSome(ctx context.Context, node proto.NodeID) {
 	if len(order.Chunks) == 0 {
 		return
 	}
+	m.deletes.sent.Add(uint64(len(order.Chunks)))
 	err := m.order(ctx, m.cfg.OrderTimeout, node, 0, &pb.NodeCommand{Command: &pb.NodeCommand_DeleteFreed{DeleteFreed: order}})
 	if err != nil {
 		m.log.Debug("delete replicas of freed chunks: those that are left are tried again after the next block report", "count", len(order.Chunks), "node", node, "error", err)

@@ -92,7 +92,7 @@ func (m *Master) chainFor(c state.Chunk, req *pb.ReportChainFailureRequest) (sta
 	}
 	c, err := m.settle(ctx, c)
 	if err == nil && (!outdated || !m.complete(c)) {
-		c, err = m.replaceChain(ctx, c, failure{suspects, req.Unwritten, req.Full && !outdated})
+		c, err = m.replaceOrReclaim(ctx, c, failure{suspects: suspects, unwritten: req.Unwritten, full: req.Full})
 	}
 	if proto.KindOf(err) == proto.IO && req.Unwritten && !c.Committed {
 		err = m.discard(c)
@@ -169,14 +169,16 @@ func (m *Master) current(c state.Chunk) (state.Chunk, error) {
 // failure is why a chain has to be replaced.
 type failure struct {
 	suspects  []proto.NodeID
-	unwritten bool // nothing that the reporter wrote was ever acknowledged
-	full      bool // the suspects said themselves that they have no room
+	unwritten bool           // nothing that the reporter wrote was ever acknowledged
+	full      bool           // the suspects said themselves that they have no room
+	tooSmall  []proto.NodeID // must not join: a copy would not fit
 }
 
 // replaceChain is steps 2 to 5. The caller has the chunk to itself.
 func (m *Master) replaceChain(ctx context.Context, c state.Chunk, f failure) (state.Chunk, error) {
 	var blamed proto.NodeID
 	if f.full { // who passes on what its successor said blames nobody
+		f.tooSmall = m.tooSmallFor(ctx, c)
 		m.nodes.Full(f.suspects)
 	} else {
 		m.nodes.Suspect(f.suspects)
@@ -278,7 +280,7 @@ func (m *Master) nextChain(c state.Chunk, members []registry.Member, f failure, 
 	if len(left) >= least {
 		return left, nil, nil
 	}
-	if fresh = m.joining(c, members, may, left, f.suspects); fresh != nil {
+	if fresh = m.joining(c, members, may, left, f); fresh != nil {
 		return left, fresh, nil
 	}
 	// L4: never below min-replicas on a suspicion alone.
@@ -293,10 +295,12 @@ func (m *Master) nextChain(c state.Chunk, members []registry.Member, f failure, 
 	if len(all) >= least {
 		return all, nil, nil
 	}
-	if fresh = m.joining(c, members, may, all, f.suspects); fresh != nil {
+	if fresh = m.joining(c, members, may, all, f); fresh != nil {
 		return all, fresh, nil
 	}
 	switch {
+	case len(all) > 0 && m.lacksOnlySpace(members, all, f) && !m.nodes.Awaits(c.Chain):
+		return nil, nil, proto.E(proto.NoSpace, "", "", fmt.Sprintf("no chunkserver has space for another replica; at least %d are needed", least))
 	case len(all) > 0:
 		return nil, nil, proto.E(proto.TooFewReplicas, "", "",
 			fmt.Sprintf("%d of %d replicas are left and no chunkserver can take another; at least %d are needed", len(all), len(c.Chain), least))
@@ -309,13 +313,17 @@ func (m *Master) nextChain(c state.Chunk, members []registry.Member, f failure, 
 
 // joining are those who make up min-replicas with the members that go on, by copying
 // from them; nil: there are not enough, or there is nobody to copy from.
-func (m *Master) joining(c state.Chunk, members []registry.Member, usable []bool, left, suspects []proto.NodeID) []proto.NodeID {
+func (m *Master) joining(c state.Chunk, members []registry.Member, usable []bool, left []proto.NodeID, f failure) []proto.NodeID {
 	if len(left) == 0 {
 		return nil
 	}
 	missing := int(m.cluster.MinReplicas) - len(left)
-	again := replaceable(c, members, m.giveUp(), usable, suspects)
-	fresh, err := m.nodes.Extend(left, missing, missing, c.Chain...)
+	again := replaceable(c, members, m.giveUp(), usable, f.suspects)
+	exclude := c.Chain
+	if f.full { // any heartbeat makes a full suspect look usable again
+		exclude = slices.Concat(c.Chain, f.suspects, f.tooSmall)
+	}
+	fresh, err := m.nodes.Extend(left, missing, missing, exclude...)
 	if err != nil && len(again) < missing {
 		return nil
 	}

@@ -142,7 +142,7 @@ func (m *Master) begin() error {
 
 // minRoom is what a disk needs to be given a chunk, in bytes, if chunks are larger:
 // most files are smaller than a chunk.
-const minRoom = 8 << 20
+const minRoom = 2 << 20
 
 // found makes a new cluster.
 func (m *Master) found() error {

@@ -148,7 +148,11 @@ func (m *Master) AssignChunk(ctx context.Context, req *pb.AssignChunkRequest) (*
 		return nil, err
 	}
 	if len(there) < count {
-		chains, err := m.chainsFor(there, req.First, count)
+		var chains [][]proto.NodeID
+		err := m.withReclaim(ctx, func() (err error) {
+			chains, err = m.chainsFor(there, req.First, count)
+			return err
+		})
 		if err != nil {
 			return nil, r.wrap(err)
 		}

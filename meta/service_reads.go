@@ -264,10 +264,13 @@ func (m *Master) StatFS(ctx context.Context, req *pb.StatFSRequest) (*pb.StatFSR
 	if err != nil {
 		return nil, err
 	}
-	total, free := m.nodes.Space()
+	capacity := m.capacity()
+	if capacity.Starting {
+		return nil, proto.E(proto.Unavailable, "stat filesystem", "", "the master has just started and has heard from too few chunkservers")
+	}
 	inodes := stats.Named() + stats.Directories + stats.Others
 	return &pb.StatFSReply{
-		TotalBytes: total / uint64(m.cluster.Replicas), FreeBytes: free / uint64(m.cluster.Replicas),
-		Inodes: inodes, FreeInodes: math.MaxUint32 - min(inodes, math.MaxUint32),
+		TotalBytes: capacity.TotalBytes, FreeBytes: capacity.FreeBytes,
+		Inodes: inodes, FreeInodes: min(capacity.FreeChunks, math.MaxUint32-min(inodes, math.MaxUint32)),
 	}, nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 
+	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -31,12 +32,16 @@ func (m *Master) Fallocate(ctx context.Context, req *pb.FallocateRequest) (*pb.A
 		c.Tail = m.sessions.isOpenOnlyBy(r.session, c.Inode)
 	}
 	r.mustKnow = true
-	result, err := m.change(ctx, r, c, func(st *state.State) proto.Kind {
-		r.name(c.Inode)
-		if kind := m.mayWrite(st, r, c.Inode); kind != proto.OK || req.Hole {
-			return kind
-		}
-		return m.roomFor(st, c.Inode, req.Offset, req.Length)
+	var result state.Result
+	err = m.withReclaim(ctx, func() (err error) {
+		result, err = m.change(ctx, r, c, func(st *state.State) proto.Kind {
+			r.name(c.Inode)
+			if kind := m.mayWrite(st, r, c.Inode); kind != proto.OK || req.Hole {
+				return kind
+			}
+			return m.roomFor(st, c.Inode, req.Offset, req.Length)
+		})
+		return err
 	})
 	if err != nil {
 		return nil, err
@@ -44,20 +49,34 @@ func (m *Master) Fallocate(ctx context.Context, req *pb.FallocateRequest) (*pb.A
 	return m.changed(r, c.Inode, result.Attr), nil
 }
 
-// roomFor says whether there is room for what of a range of a file has no chunk yet.
+// roomFor says whether the part of a range that the file does not hold yet can be placed. A chunk
+// holds nothing past the end of the file or before its commit, and a shared one has to be copied.
 func (m *Master) roomFor(st *state.State, ino proto.InodeID, offset, length uint64) proto.Kind {
+	attr, kind := st.Attr(ino)
+	if kind != proto.OK {
+		return kind
+	}
 	size := m.cluster.ChunkSize
-	first, end := offset/size, offset+length
+	first, end := offset/size, min(offset+length, attr.Size)
 	missing := length
-	kind := st.FileChunks(ino, first, math.MaxInt, func(c state.Chunk) bool {
+	kind = st.FileChunks(ino, first, math.MaxInt, func(c state.Chunk) bool {
 		from := max(c.Index*size, offset)
-		if from < end {
+		if from < end && c.Committed && !c.Shared() {
 			missing -= min((c.Index+1)*size, end) - from
 		}
 		return from < end
 	})
-	if _, free := m.nodes.Space(); kind == proto.OK && missing > free/uint64(m.cluster.Replicas) {
-		return proto.NoSpace
+	switch capacity := m.capacity(); {
+	case kind != proto.OK:
+		return kind
+	case missing <= capacity.FreeBytes && missing/size <= capacity.FreeChunks:
+		return proto.OK
+	case capacity.Degraded || m.nodes.Awaits(nil):
+		return proto.TooFewReplicas
 	}
-	return kind
+	return proto.NoSpace
+}
+
+func (m *Master) capacity() registry.Capacity {
+	return m.nodes.Capacity(int(m.cluster.Replicas), int(m.cluster.MinReplicas))
 }

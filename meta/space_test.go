@@ -54,9 +54,9 @@ func TestAllocationNeedsRoom(t *testing.T) {
 			_, err := one.api().Fallocate(ctx, &pb.FallocateRequest{Caller: caller, Inode: f.Attr.Inode, Offset: offset, Length: length, Size: size})
 			return err
 		}
-		wantKind(t, allocate(one.changes(), 0, room+one.welcome.ChunkSize+1, 0), proto.NoSpace)
+		wantKind(t, allocate(one.changes(), 0, room+101, 0), proto.NoSpace)
 		wantKind(t, allocate(one.changes(), one.welcome.ChunkSize, room+1, 0), proto.NoSpace)
-		wantKind(t, allocate(one.changes(), 0, room+one.welcome.ChunkSize, 1<<30), proto.OK) // chunk 0 is there
+		wantKind(t, allocate(one.changes(), 0, room+100, 1<<30), proto.OK) // 100 bytes are there
 		a := must[*pb.AttrReply](t)(one.api().GetAttr(ctx, &pb.GetAttrRequest{Caller: one.asks(), Inode: f.Attr.Inode})).Attr
 		if a.Size != 1<<30 {
 			t.Errorf("size %d", a.Size)

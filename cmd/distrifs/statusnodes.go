@@ -11,6 +11,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -72,7 +73,10 @@ func chunksText(n uint64) string { return count(n) + " " + english.PluralWord(in
 // diskFaults says of each disk of a chunkserver that is out of service why it is.
 func diskFaults(n *pb.NodeStatus) (list []string) {
 	for _, d := range n.Disks {
-		if d.Fault != "" {
+		switch {
+		case d.Fault == proto.DiskFull && d.TotalInodes > 0 && d.FreeInodes == 0:
+			list = append(list, fmt.Sprintf("%s OUT OF SERVICE: full: all %s inodes are in use", d.Path, count(d.TotalInodes)))
+		case d.Fault != "":
 			list = append(list, fmt.Sprintf("%s OUT OF SERVICE: %s", d.Path, d.Fault))
 		}
 	}
@@ -81,15 +85,19 @@ func diskFaults(n *pb.NodeStatus) (list []string) {
 
 func printDisks(w io.Writer, nodes []*pb.NodeStatus, now time.Time) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprint(table, "\nchunkserver\tdisk\tspace\tfree\tsync\tscrub\tlast pass ended\n")
+	fmt.Fprint(table, "\nchunkserver\tdisk\tspace\tfree\tsync\tscrub\tlast pass ended\tfree inodes\n")
 	for _, n := range nodes {
 		for _, d := range n.Disks {
 			ended := "never"
 			if d.ScrubFinished != 0 {
 				ended = ago(uint64(now.Sub(time.Unix(d.ScrubFinished, 0)).Milliseconds()))
 			}
-			fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s of %s\t%s\n", n.Node, d.Path, humanize.IBytes(d.TotalBytes), humanize.IBytes(d.FreeBytes),
-				time.Duration(d.LatencyUs)*time.Microsecond, humanize.IBytes(d.ScrubDone), humanize.IBytes(d.ScrubBytes), ended)
+			inodes := "-"
+			if d.TotalInodes > 0 {
+				inodes = count(d.FreeInodes) + " of " + count(d.TotalInodes)
+			}
+			fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s of %s\t%s\t%s\n", n.Node, d.Path, humanize.IBytes(d.TotalBytes), humanize.IBytes(d.FreeBytes),
+				time.Duration(d.LatencyUs)*time.Microsecond, humanize.IBytes(d.ScrubDone), humanize.IBytes(d.ScrubBytes), ended, inodes)
 		}
 	}
 	return table.Flush()

@@ -125,7 +125,7 @@ func (r *Registry) Space() (total, free uint64) {
 // space is that of the healthy disks.
 func (n *node) space() (total, free uint64) {
 	for _, d := range n.disks {
-		if d.Fault == "" {
+		if inService(d) {
 			total, free = total+d.TotalBytes, free+d.FreeBytes
 		}
 	}

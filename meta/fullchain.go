@@ -1,0 +1,98 @@
+package meta
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Chain replacement when chunkservers run out of space.
+
+// replaceOrReclaim is replaceChain, with a second attempt after reclaiming space. Members that
+// were full stay in the chain if they report space by then.
+func (m *Master) replaceOrReclaim(ctx context.Context, c state.Chunk, f failure) (state.Chunk, error) {
+	c, err := m.replaceChain(ctx, c, f)
+	if proto.KindOf(err) != proto.NoSpace {
+		return c, err
+	}
+	noSpace := err
+	err = m.afterReclaim(ctx, func() (err error) {
+		deleted := m.deletes.sent.Load()
+		// Without either, the registry knows no more than before.
+		if deleted == 0 && len(m.nodes.Reclaimers()) == 0 || !m.deletes.retries.allow(c.ID, deleted) {
+			return noSpace
+		}
+		if full := m.nodes.ShortOf(0); f.full {
+			f.suspects = slices.DeleteFunc(slices.Clone(f.suspects), func(node proto.NodeID) bool { return !slices.Contains(full, node) })
+		}
+		c, err = m.replaceChain(ctx, c, f)
+		return err
+	})
+	if err != nil {
+		m.deletes.retries.forget(c.ID)
+	}
+	return c, err
+}
+
+// spaceRetries limits second attempts. A disk can refuse writes and still report free space, for
+// example under a quota, and its writers must get ENOSPC rather than one new chain after another.
+type spaceRetries struct {
+	mu   sync.Mutex               // a leaf
+	last map[proto.ChunkID]uint64 // deletes.sent at the chunk's last retry
+}
+
+const maxSpaceRetries = 1 << 14
+
+// allow permits one retry for a chunk, and another whenever replicas have been deleted since.
+func (r *spaceRetries) allow(id proto.ChunkID, deleted uint64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	last, retried := r.last[id]
+	if r.last == nil || len(r.last) >= maxSpaceRetries {
+		r.last = map[proto.ChunkID]uint64{}
+	}
+	r.last[id] = deleted
+	return !retried || last != deleted
+}
+
+func (r *spaceRetries) forget(id proto.ChunkID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.last, id)
+}
+
+// tooSmallFor lists the chunkservers that have space, but not for a copy of the chunk. Giving up
+// a full member for one of them would cost a replica and gain none.
+func (m *Master) tooSmallFor(ctx context.Context, c state.Chunk) []proto.NodeID {
+	shortOf := func(bytes uint64) []proto.NodeID {
+		return slices.DeleteFunc(m.nodes.ShortOf(bytes), func(node proto.NodeID) bool {
+			return !m.nodes.Roomy(node) || slices.Contains(c.Chain, node) || m.nodes.Holds(node, c).Version != 0
+		})
+	}
+	if len(shortOf(m.cluster.ChunkSize)) == 0 {
+		return nil
+	}
+	for _, node := range m.goodMembers(c) { // only a replica knows the uncommitted length
+		if replica, err := m.ask(ctx, m.cfg.OrderTimeout, node, c.ID, versionOrder(c, false, false)); err == nil {
+			return shortOf(replica.GetLength())
+		}
+	}
+	return nil
+}
+
+// lacksOnlySpace reports whether a chain that cannot reach min-replicas has all its members
+// connected, and is short because some of them are full.
+func (m *Master) lacksOnlySpace(members []registry.Member, left []proto.NodeID, f failure) bool {
+	full, short := f.full, m.nodes.ShortOf(0)
+	for _, member := range members {
+		if !member.Connected || !member.Known {
+			return false
+		}
+		full = full || !slices.Contains(left, member.Node) && slices.Contains(short, member.Node)
+	}
+	return full
+}

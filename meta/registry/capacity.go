@@ -1,0 +1,121 @@
+package registry
+
+import (
+	"math"
+	"slices"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Capacity is how much file data the cluster can place, after replication.
+type Capacity struct {
+	TotalBytes, FreeBytes uint64
+	FreeChunks            uint64 // limited by the disks' inodes
+	Degraded              bool   // fewer chunkservers are in service than a write needs
+	Starting              bool   // Degraded, and chunkservers have yet to register with this master
+}
+
+// unlimitedInodes stands for the inodes of a disk that reports no limit.
+const unlimitedInodes = math.MaxUint32
+
+// Capacity counts the chunkservers that get new chunks. Like Place it assumes replicas copies of
+// each chunk while that many have space, and then fewer, down to least.
+func (r *Registry) Capacity(replicas, least int) (c Capacity) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.opts.Now()
+	var nodes []*node
+	sharers := map[string]uint64{} // data directories on each filesystem
+	unregistered := false
+	for _, n := range r.ordered {
+		if !n.alive || !n.stays(now) {
+			unregistered = unregistered || r.awaits(n, now)
+			continue
+		}
+		nodes = append(nodes, n)
+		for _, d := range n.disks {
+			if d.Filesystem != "" && inService(d) {
+				sharers[d.Filesystem]++
+			}
+		}
+	}
+	total, free, inodes := make([]uint64, len(nodes)), make([]uint64, len(nodes)), make([]uint64, len(nodes))
+	for i, n := range nodes {
+		for _, d := range n.disks {
+			if !inService(d) {
+				continue
+			}
+			share := max(1, sharers[d.Filesystem])
+			total[i] += d.TotalBytes / share
+			if d.Fault == "" && d.FreeBytes >= r.opts.MinRoom {
+				free[i] += d.FreeBytes / share
+			}
+			if d.TotalInodes == 0 {
+				inodes[i] += unlimitedInodes
+			} else {
+				inodes[i] += min(d.FreeInodes/share, unlimitedInodes)
+			}
+		}
+	}
+	c.Degraded = len(nodes) < least
+	c.Starting = c.Degraded && unregistered
+	c.TotalBytes = placeable(total, replicas, max(1, min(least, len(nodes))))
+	c.FreeBytes = min(placeable(free, replicas, least), c.TotalBytes)
+	c.FreeChunks = placeable(inodes, replicas, least)
+	return c
+}
+
+// placeable is how many units fit on servers with that much space, if each unit is stored on
+// replicas distinct servers while possible, and then on no fewer than least. It consumes space.
+func placeable(space []uint64, replicas, least int) (units uint64) {
+	slices.Sort(space)
+	slices.Reverse(space)
+	for copies := min(replicas, len(space)); copies >= max(least, 1); copies = min(copies-1, len(space)) {
+		var rest uint64
+		for _, s := range space {
+			rest += s
+		}
+		// A server takes one copy of a unit at most. Those too large to be filled that way take
+		// a copy of every unit, and the rest share the other copies.
+		large := 0
+		for large < copies-1 && space[large] > rest/uint64(copies-large) {
+			rest -= space[large]
+			large++
+		}
+		fit := rest / uint64(copies-large)
+		units += fit
+		space = space[:large]
+		for i := range space {
+			space[i] -= fit
+		}
+	}
+	return units
+}
+
+// inService reports whether a disk is healthy, be it full or not.
+func inService(d *pb.DiskStatus) bool { return d.Fault == "" || d.Fault == proto.DiskFull }
+
+// ShortOf lists the connected chunkservers that have a healthy disk, but no space for a new replica
+// of that size.
+func (r *Registry) ShortOf(bytes uint64) []proto.NodeID {
+	return r.connectedWith(func(n *node) bool {
+		return n.room() < max(bytes, r.opts.MinRoom) && slices.ContainsFunc(n.disks, inService)
+	})
+}
+
+// Reclaimers lists the connected chunkservers that honour DeleteFreed.reclaim.
+func (r *Registry) Reclaimers() []proto.NodeID {
+	return r.connectedWith(func(n *node) bool { return slices.ContainsFunc(n.disks, (*pb.DiskStatus).GetCanReclaim) })
+}
+
+func (r *Registry) connectedWith(match func(*node) bool) (list []proto.NodeID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, n := range r.ordered {
+		if n.takesOrders() && match(n) {
+			list = append(list, n.id)
+		}
+	}
+	return list
+}
