@@ -32,6 +32,7 @@ func newServer(m *Master) *grpc.Server {
 		grpc.StreamInterceptor(streamErrors),
 	)
 	pb.RegisterMasterServer(server, m)
+	pb.RegisterRecoveryServer(server, recoveryServer{master: m})
 	pb.RegisterDataNodesServer(server, m)
 	return server
 }

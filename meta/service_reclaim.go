@@ -14,10 +14,15 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
+type recoveryServer struct {
+	pb.UnimplementedRecoveryServer
+	master *Master
+}
+
 // Reclaim lets a new session take over an inode from an expired one, unless another client has
 // changed it (Stale). It may be repeated.
-func (m *Master) Reclaim(ctx context.Context, req *pb.ReclaimRequest) (*pb.ReclaimReply, error) {
-	expired := proto.SessionID(req.Expired)
+func (s recoveryServer) Reclaim(ctx context.Context, req *pb.ReclaimRequest) (*pb.ReclaimReply, error) {
+	m, expired := s.master, proto.SessionID(req.Expired)
 	r, err := m.enter(req.Caller, "reclaim", inodeName(req.Inode)+" of "+sessionName(expired))
 	switch {
 	case err != nil:

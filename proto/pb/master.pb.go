@@ -7889,7 +7889,7 @@ const file_master_proto_rawDesc = "" +
 	"\tMOVE_NONE\x10\x00\x12\x15\n" +
 	"\x11MOVE_DECOMMISSION\x10\x01\x12\x14\n" +
 	"\x10MOVE_MAINTENANCE\x10\x02\x12\x12\n" +
-	"\x0eMOVE_REBALANCE\x10\x032\x85\x13\n" +
+	"\x0eMOVE_REBALANCE\x10\x032\xc8\x12\n" +
 	"\x06Master\x12?\n" +
 	"\aSession\x12\x18.distrifs.SessionRequest\x1a\x16.distrifs.SessionEvent(\x010\x01\x126\n" +
 	"\x06Lookup\x12\x17.distrifs.LookupRequest\x1a\x13.distrifs.AttrReply\x128\n" +
@@ -7917,7 +7917,6 @@ const file_master_proto_rawDesc = "" +
 	"\bTestLock\x12\x19.distrifs.TestLockRequest\x1a\x17.distrifs.TestLockReply\x12A\n" +
 	"\tHandLocks\x12\x1a.distrifs.HandLocksRequest\x1a\x18.distrifs.HandLocksReply\x12;\n" +
 	"\aAcquire\x12\x18.distrifs.AcquireRequest\x1a\x16.distrifs.AcquireReply\x12;\n" +
-	"\aReclaim\x12\x18.distrifs.ReclaimRequest\x1a\x16.distrifs.ReclaimReply\x12;\n" +
 	"\aReserve\x12\x18.distrifs.ReserveRequest\x1a\x16.distrifs.ReserveReply\x12D\n" +
 	"\fChangeBehind\x12\x17.distrifs.ChangesBehind\x1a\x17.distrifs.DurableBehind(\x010\x01\x12O\n" +
 	"\x10GetChunkLocation\x12!.distrifs.GetChunkLocationRequest\x1a\x18.distrifs.ChunkLocations\x12E\n" +
@@ -7929,7 +7928,9 @@ const file_master_proto_rawDesc = "" +
 	"\x06Status\x12\x17.distrifs.StatusRequest\x1a\x15.distrifs.StatusReply\x12;\n" +
 	"\aOperate\x12\x18.distrifs.OperateRequest\x1a\x16.distrifs.OperateReply\x126\n" +
 	"\x04Fsck\x12\x15.distrifs.FsckRequest\x1a\x15.distrifs.FsckFinding0\x01\x12A\n" +
-	"\tCopyRange\x12\x1a.distrifs.CopyRangeRequest\x1a\x18.distrifs.CopyRangeReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
+	"\tCopyRange\x12\x1a.distrifs.CopyRangeRequest\x1a\x18.distrifs.CopyRangeReply2G\n" +
+	"\bRecovery\x12;\n" +
+	"\aReclaim\x12\x18.distrifs.ReclaimRequest\x1a\x16.distrifs.ReclaimReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
 
 var (
 	file_master_proto_rawDescOnce sync.Once
@@ -8168,19 +8169,19 @@ var file_master_proto_depIdxs = []int32{
 	65,  // 121: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
 	63,  // 122: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
 	19,  // 123: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	90,  // 124: distrifs.Master.Reclaim:input_type -> distrifs.ReclaimRequest
-	21,  // 125: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	23,  // 126: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	67,  // 127: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	69,  // 128: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	70,  // 129: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	71,  // 130: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	72,  // 131: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	73,  // 132: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	75,  // 133: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	83,  // 134: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	80,  // 135: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	88,  // 136: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	21,  // 124: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	23,  // 125: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	67,  // 126: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	69,  // 127: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	70,  // 128: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	71,  // 129: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	72,  // 130: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	73,  // 131: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	75,  // 132: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	83,  // 133: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	80,  // 134: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	88,  // 135: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	90,  // 136: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
 	11,  // 137: distrifs.Master.Session:output_type -> distrifs.SessionEvent
 	28,  // 138: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
 	28,  // 139: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
@@ -8207,19 +8208,19 @@ var file_master_proto_depIdxs = []int32{
 	66,  // 160: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
 	64,  // 161: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
 	20,  // 162: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	91,  // 163: distrifs.Master.Reclaim:output_type -> distrifs.ReclaimReply
-	22,  // 164: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	25,  // 165: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	68,  // 166: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	68,  // 167: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	28,  // 168: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	28,  // 169: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	94,  // 170: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	74,  // 171: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	76,  // 172: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	84,  // 173: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	81,  // 174: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	89,  // 175: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	22,  // 163: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	25,  // 164: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	68,  // 165: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	68,  // 166: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	28,  // 167: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	28,  // 168: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	94,  // 169: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	74,  // 170: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	76,  // 171: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	84,  // 172: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	81,  // 173: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	89,  // 174: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	91,  // 175: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
 	137, // [137:176] is the sub-list for method output_type
 	98,  // [98:137] is the sub-list for method input_type
 	98,  // [98:98] is the sub-list for extension type_name
@@ -8255,7 +8256,7 @@ func file_master_proto_init() {
 			NumEnums:      5,
 			NumMessages:   87,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_master_proto_goTypes,
 		DependencyIndexes: file_master_proto_depIdxs,

@@ -47,7 +47,6 @@ const (
 	Master_TestLock_FullMethodName           = "/distrifs.Master/TestLock"
 	Master_HandLocks_FullMethodName          = "/distrifs.Master/HandLocks"
 	Master_Acquire_FullMethodName            = "/distrifs.Master/Acquire"
-	Master_Reclaim_FullMethodName            = "/distrifs.Master/Reclaim"
 	Master_Reserve_FullMethodName            = "/distrifs.Master/Reserve"
 	Master_ChangeBehind_FullMethodName       = "/distrifs.Master/ChangeBehind"
 	Master_GetChunkLocation_FullMethodName   = "/distrifs.Master/GetChunkLocation"
@@ -104,8 +103,6 @@ type MasterClient interface {
 	HandLocks(ctx context.Context, in *HandLocksRequest, opts ...grpc.CallOption) (*HandLocksReply, error)
 	// Leases on inodes: the right to cache. Most are granted with other answers.
 	Acquire(ctx context.Context, in *AcquireRequest, opts ...grpc.CallOption) (*AcquireReply, error)
-	// Takes over uncommitted work of an expired session. Stale: it cannot be kept.
-	Reclaim(ctx context.Context, in *ReclaimRequest, opts ...grpc.CallOption) (*ReclaimReply, error)
 	// Names behind: what a session changes under exclusive leases it answers itself, with
 	// inodes that it has reserved, and sends here, in order, without waiting.
 	Reserve(ctx context.Context, in *ReserveRequest, opts ...grpc.CallOption) (*ReserveReply, error)
@@ -396,16 +393,6 @@ func (c *masterClient) Acquire(ctx context.Context, in *AcquireRequest, opts ...
 	return out, nil
 }
 
-func (c *masterClient) Reclaim(ctx context.Context, in *ReclaimRequest, opts ...grpc.CallOption) (*ReclaimReply, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ReclaimReply)
-	err := c.cc.Invoke(ctx, Master_Reclaim_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 func (c *masterClient) Reserve(ctx context.Context, in *ReserveRequest, opts ...grpc.CallOption) (*ReserveReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReserveReply)
@@ -580,8 +567,6 @@ type MasterServer interface {
 	HandLocks(context.Context, *HandLocksRequest) (*HandLocksReply, error)
 	// Leases on inodes: the right to cache. Most are granted with other answers.
 	Acquire(context.Context, *AcquireRequest) (*AcquireReply, error)
-	// Takes over uncommitted work of an expired session. Stale: it cannot be kept.
-	Reclaim(context.Context, *ReclaimRequest) (*ReclaimReply, error)
 	// Names behind: what a session changes under exclusive leases it answers itself, with
 	// inodes that it has reserved, and sends here, in order, without waiting.
 	Reserve(context.Context, *ReserveRequest) (*ReserveReply, error)
@@ -686,9 +671,6 @@ func (UnimplementedMasterServer) HandLocks(context.Context, *HandLocksRequest) (
 }
 func (UnimplementedMasterServer) Acquire(context.Context, *AcquireRequest) (*AcquireReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Acquire not implemented")
-}
-func (UnimplementedMasterServer) Reclaim(context.Context, *ReclaimRequest) (*ReclaimReply, error) {
-	return nil, status.Error(codes.Unimplemented, "method Reclaim not implemented")
 }
 func (UnimplementedMasterServer) Reserve(context.Context, *ReserveRequest) (*ReserveReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Reserve not implemented")
@@ -1204,24 +1186,6 @@ func _Master_Acquire_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Master_Reclaim_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ReclaimRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(MasterServer).Reclaim(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Master_Reclaim_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(MasterServer).Reclaim(ctx, req.(*ReclaimRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _Master_Reserve_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ReserveRequest)
 	if err := dec(in); err != nil {
@@ -1528,10 +1492,6 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Master_Acquire_Handler,
 		},
 		{
-			MethodName: "Reclaim",
-			Handler:    _Master_Reclaim_Handler,
-		},
-		{
 			MethodName: "Reserve",
 			Handler:    _Master_Reserve_Handler,
 		},
@@ -1591,5 +1551,113 @@ var Master_ServiceDesc = grpc.ServiceDesc{
 			ServerStreams: true,
 		},
 	},
+	Metadata: "master.proto",
+}
+
+const (
+	Recovery_Reclaim_FullMethodName = "/distrifs.Recovery/Reclaim"
+)
+
+// RecoveryClient is the client API for Recovery service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Recovery is served by the master, beside Master.
+type RecoveryClient interface {
+	// Takes over uncommitted work of an expired session. Stale: it cannot be kept.
+	Reclaim(ctx context.Context, in *ReclaimRequest, opts ...grpc.CallOption) (*ReclaimReply, error)
+}
+
+type recoveryClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewRecoveryClient(cc grpc.ClientConnInterface) RecoveryClient {
+	return &recoveryClient{cc}
+}
+
+func (c *recoveryClient) Reclaim(ctx context.Context, in *ReclaimRequest, opts ...grpc.CallOption) (*ReclaimReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReclaimReply)
+	err := c.cc.Invoke(ctx, Recovery_Reclaim_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// RecoveryServer is the server API for Recovery service.
+// All implementations must embed UnimplementedRecoveryServer
+// for forward compatibility.
+//
+// Recovery is served by the master, beside Master.
+type RecoveryServer interface {
+	// Takes over uncommitted work of an expired session. Stale: it cannot be kept.
+	Reclaim(context.Context, *ReclaimRequest) (*ReclaimReply, error)
+	mustEmbedUnimplementedRecoveryServer()
+}
+
+// UnimplementedRecoveryServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedRecoveryServer struct{}
+
+func (UnimplementedRecoveryServer) Reclaim(context.Context, *ReclaimRequest) (*ReclaimReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Reclaim not implemented")
+}
+func (UnimplementedRecoveryServer) mustEmbedUnimplementedRecoveryServer() {}
+func (UnimplementedRecoveryServer) testEmbeddedByValue()                  {}
+
+// UnsafeRecoveryServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to RecoveryServer will
+// result in compilation errors.
+type UnsafeRecoveryServer interface {
+	mustEmbedUnimplementedRecoveryServer()
+}
+
+func RegisterRecoveryServer(s grpc.ServiceRegistrar, srv RecoveryServer) {
+	// If the following call panics, it indicates UnimplementedRecoveryServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Recovery_ServiceDesc, srv)
+}
+
+func _Recovery_Reclaim_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReclaimRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RecoveryServer).Reclaim(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Recovery_Reclaim_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RecoveryServer).Reclaim(ctx, req.(*ReclaimRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Recovery_ServiceDesc is the grpc.ServiceDesc for Recovery service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Recovery_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "distrifs.Recovery",
+	HandlerType: (*RecoveryServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "Reclaim",
+			Handler:    _Recovery_Reclaim_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
 	Metadata: "master.proto",
 }
