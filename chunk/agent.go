@@ -12,7 +12,6 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/distrifs/distrifs/internal/again"
 	"github.com/distrifs/distrifs/internal/boottime"
@@ -47,6 +46,7 @@ type agent struct {
 	store    *Store
 	sequence atomic.Uint64  // of heartbeats and reports of this incarnation (L5)
 	joined   bool           // a master has taken us in since the start
+	cloned   bool           // refused as a clone, and its replicas are doubted
 	under    sync.WaitGroup // orders under way: a session does not wait for those that hang
 }
 
@@ -54,23 +54,19 @@ func newAgent(store *Store, o agentOptions) *agent {
 	if o.lease == nil {
 		o.lease = newLease()
 	}
-	return &agent{agentOptions: o, store: store}
+	a := &agent{agentOptions: o, store: store}
+	if store.reused { // the master ignores numbers that the previous process has used
+		a.sequence.Store(uint64(time.Now().UnixNano()))
+	}
+	return a
 }
 
 // run keeps a session with the master until ctx ends. It fails only when the first
 // master that answers is another cluster's.
 func (a *agent) run(ctx context.Context) error {
-	conn, err := grpc.NewClient("passthrough:///"+a.master,
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(a.dial),
-		grpc.WithStaticStreamWindowSize(proto.StreamWindow),
-		grpc.WithStaticConnWindowSize(proto.ConnectionWindow),
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           again.Connecting,
-			MinConnectTimeout: callTimeout,
-		}))
+	conn, err := a.connect()
 	if err != nil {
-		return &proto.Error{Kind: proto.Invalid, Op: "connect to master", Subject: a.master, Err: err}
+		return err
 	}
 	defer conn.Close()
 	defer a.under.Wait()
@@ -118,12 +114,16 @@ func (a *agent) session(ctx context.Context, nodes pb.DataNodesClient) (register
 	group.Go(func() error { return s.receive(ctx) })
 	group.Go(func() error { return s.watch(ctx) })
 	group.Go(func() error { return s.reports(ctx) })
+	a.under.Go(func() { s.advance(ctx) })
 	return true, group.Wait()
 }
 
 func (a *agent) register(ctx context.Context, nodes pb.DataNodesClient) (terms, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+	if saved := a.store.savedIncarnation(); saved > a.store.incarnation {
+		a.store.incarnation = saved
+	}
 	request := &pb.RegisterDataNodeRequest{
 		Incarnation: a.store.incarnation,
 		Address:     a.address,
@@ -138,7 +138,7 @@ func (a *agent) register(ctx context.Context, nodes pb.DataNodesClient) (terms, 
 	sent := boottime.Now()
 	reply, err := nodes.RegisterDataNode(ctx, request)
 	if err != nil {
-		return terms{}, proto.FromStatus(err)
+		return terms{}, a.refused(proto.FromStatus(err))
 	}
 	if reply.Newest != 0 {
 		return terms{}, a.setBack(reply.Newest)
@@ -184,7 +184,8 @@ type session struct {
 	orders   turns         // room for more orders
 	copies   turns         // and for copies
 
-	copied, deleted atomic.Int64 // replicas, by order of the master, since that was last logged
+	beats, acks     atomic.Uint64 // heartbeats begun, and acknowledged
+	copied, deleted atomic.Int64  // replicas, by order of the master, since that was last logged
 
 	mu      sync.Mutex // protects below
 	results []*pb.CommandResult
@@ -240,6 +241,7 @@ func (s *session) logOrders() {
 // compose builds the next heartbeat; more: it could not hold everything. It waits for no disk:
 // one that hangs does not keep the master from hearing of the others.
 func (s *session) compose(ctx context.Context) (request *pb.HeartbeatRequest, more bool) {
+	s.beats.Add(1)
 	request = &pb.HeartbeatRequest{
 		Node:        uint32(s.store.membership.Load().node),
 		Incarnation: s.store.incarnation,
@@ -247,6 +249,8 @@ func (s *session) compose(ctx context.Context) (request *pb.HeartbeatRequest, mo
 		Disks:       s.store.disks(),
 		Chunks:      uint64(s.store.count()),
 		Load:        uint32(s.store.load.now.Load()),
+
+		SavedIncarnation: s.store.savedIncarnation(),
 	}
 	s.mu.Lock()
 	n := min(len(s.results), maxResults)
@@ -308,6 +312,7 @@ func (s *session) sending(now time.Time) {
 }
 
 func (s *session) acknowledged() {
+	s.acks.Add(1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.sent) > 0 {

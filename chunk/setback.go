@@ -33,7 +33,8 @@ func (s *Store) setBack(newest uint64) error {
 // the incarnation: it missed a start of the server's other directories, or was copied while in use.
 func (f *folder) recognizeCopy(newest uint64) error {
 	copied, err := f.copiedWhileRunning()
-	if err == nil && f.sb.joined() && (copied || f.sb.Incarnation != newest) {
+	current := f.sb.Incarnation == newest || advanced(f.sb.Incarnation) == newest
+	if err == nil && f.sb.joined() && (copied || !current) {
 		f.outdated.Store(true)
 		f.log.Warn("the data directory may be an older copy: its replicas are compared with others before use")
 	}
@@ -95,4 +96,15 @@ func (s *Store) begins(last uint64) error {
 	}
 	s.incarnation = next
 	return nil
+}
+
+// refused handles a refused registration. A clone misses the original's writes from here on, and
+// restarts would carry its incarnation past the original's, so it doubts its replicas now.
+func (a *agent) refused(why error) error {
+	if !errors.Is(why, proto.InUse) || a.joined || a.cloned {
+		return why
+	}
+	err := a.store.doubtAll(nil)
+	a.cloned = err == nil
+	return errors.Join(why, err)
 }

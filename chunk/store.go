@@ -19,6 +19,7 @@ type Store struct {
 	log     *slog.Logger
 	folders []*folder
 	load    load
+	written atomic.Bool // since the incarnation last advanced
 
 	instance    uuid.UUID
 	incarnation uint64

@@ -78,6 +78,9 @@ func (s *Store) change(op string, chunk uuid.UUID, v proto.Version, off, n uint6
 // finish notes the end of a write, failed or not.
 func (r *replica) finish(err error) error {
 	r.writes++
+	if !r.store.written.Load() {
+		r.store.written.Store(true)
+	}
 	r.lastWrite = time.Now()
 	r.store.cache.charge(r)
 	return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
 
@@ -19,17 +20,15 @@ import (
 
 // RegisterDataNode takes a chunkserver in. A new one gets its id from the log, and
 // keeps it however often it asks: the instance tells that it is the same.
-func (m *Master) RegisterDataNode(_ context.Context, req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {
-	reply, err := m.register(req)
-	if err == nil {
-		m.refused.forget(req.Address)
-	} else if m.refused.note(req.Address, err, m.cfg.Now()) {
+func (m *Master) RegisterDataNode(ctx context.Context, req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {
+	reply, err := m.register(ctx, req)
+	if err != nil && m.refused.note(req.Address, err, m.cfg.Now()) {
 		m.log.Warn("a chunkserver is refused", "address", req.Address, "error", err)
 	}
 	return reply, err
 }
 
-func (m *Master) register(req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {
+func (m *Master) register(ctx context.Context, req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {
 	refuse := func(kind proto.Kind, detail string) error {
 		return proto.E(kind, "register chunkserver", req.Address, detail)
 	}
@@ -40,9 +39,23 @@ func (m *Master) register(req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNode
 	if err := m.belongs(req, instance, refuse); err != nil {
 		return nil, err
 	}
+	if !m.refused.admissions.begin(instance) {
+		return nil, refuse(proto.Unavailable, "another registration of this chunkserver is under way")
+	}
+	defer m.refused.admissions.end(instance)
+	process := applicant{instance, req.Incarnation, req.Address}
+	if err := m.checkAddress(ctx, process); err != nil {
+		return nil, err
+	}
+	if err := m.checkIdentity(ctx, process); err != nil {
+		return nil, err
+	}
 	if newest := m.newest(instance); !proto.Incarnation(req.Incarnation).Continues(newest) {
-		m.log.Error("a chunkserver has come back with an older copy of its data folders: it is to doubt all they hold",
-			"address", req.Address, "incarnation", req.Incarnation, "newest", newest)
+		why := refuse(proto.OldEpoch, "a later start of this chunkserver was registered: restart it if this lasts")
+		if m.refused.note(req.Address, why, m.cfg.Now()) {
+			m.log.Error("a chunkserver has come back with an older copy of its data folders: it is to doubt all they hold",
+				"address", req.Address, "incarnation", req.Incarnation, "newest", newest)
+		}
 		return &pb.RegisterDataNodeReply{Newest: uint64(newest)}, nil
 	}
 	node, err := m.nodeID(req, instance)
@@ -53,6 +66,7 @@ func (m *Master) register(req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNode
 	if err := m.nodes.Register(who, req.Disks, req.Chunks); err != nil {
 		return nil, err
 	}
+	m.refused.forget(req.Address)
 	m.log.Info("chunkserver registered", "node", node, "address", req.Address, "incarnation", req.Incarnation, "chunks", req.Chunks)
 	return &pb.RegisterDataNodeReply{
 		Cluster: m.cluster.Cluster.String(), Node: uint32(node), Epoch: uint64(m.cluster.Epoch),
@@ -157,8 +171,10 @@ func (m *Master) Heartbeat(stream heartbeatStream) error {
 
 // converse takes heartbeats in and sends commands until the stream ends.
 func (m *Master) converse(stream heartbeatStream, connection *registry.Stream, request *pb.HeartbeatRequest, requests <-chan *pb.HeartbeatRequest, broken <-chan error) error {
+	var logged atomic.Uint64
 	for {
 		if request != nil {
+			m.logIncarnation(request, &logged)
 			if !m.heartbeat(connection, request) {
 				m.log.Debug("an old heartbeat is ignored", "node", request.Node, "sequence", request.Sequence)
 			}

@@ -21,6 +21,8 @@ const (
 type turnedAway struct {
 	mu   sync.Mutex
 	list map[string]refusal // by address
+
+	admissions admissions
 }
 
 type refusal struct {
