@@ -22,6 +22,8 @@
 //   - A request is broken off only when its process is being killed (call.go), so
 //     no program sees EINTR from a call that may have been carried out. The wait for
 //     a lock alone ends at any signal.
+//   - The master checks each caller again, with the privileges that its capabilities give it over
+//     an inode's present owner (authorize.go).
 //   - The kernel's WRITEBACK_CACHE stays off: with it the kernel, which never hears
 //     of other mounts, would own sizes and times.
 //   - An open sees what was closed before it on any mount: the kernel is made to ask for attributes after it, if it
@@ -49,7 +51,7 @@
 // # Locks
 //
 // handleTable.mu, dirHandle.mu, lockOwners.mu, call.mu, notifier.mu, releasing.mu,
-// device.mu, writing.mu, bypasses.mu and groupCache.mu are leaves:
+// device.mu, writing.mu, bypasses.mu and threadCache.mu are leaves:
 // none is held while another is taken. Only dirHandle.mu is held during a call to
 // the client, so that a directory handle is read by one request at a time.
 //

@@ -31,7 +31,7 @@ func printStat(ctx context.Context, c *client.Client, at location, names userNam
 	if err != nil {
 		return err
 	}
-	name := printable(at.path)
+	name := printable(displayPath(at.path))
 	if a.Mode&syscall.S_IFMT == syscall.S_IFLNK {
 		target, err := c.ReadLink(ctx, a.Inode)
 		if err != nil {
