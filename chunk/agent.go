@@ -246,7 +246,6 @@ func (s *session) compose(ctx context.Context) (request *pb.HeartbeatRequest, mo
 		Node:        uint32(s.store.membership.Load().node),
 		Incarnation: s.store.incarnation,
 		Sequence:    s.sequence.Add(1), // before the replicas are looked at (L5)
-		Disks:       s.store.disks(),
 		Chunks:      uint64(s.store.count()),
 		Load:        uint32(s.store.load.now.Load()),
 
@@ -257,6 +256,7 @@ func (s *session) compose(ctx context.Context) (request *pb.HeartbeatRequest, mo
 	request.Results, s.results = s.results[:n:n], s.results[n:]
 	more = len(s.results) > 0
 	s.mu.Unlock()
+	request.Disks = s.store.disks() // after the results, so that it shows their effect
 	ids, left := s.store.changes.take(maxChanged)
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
