@@ -271,11 +271,11 @@ func (b *behind) run() {
 	var attempts again.Attempts
 	for ctx.Err() == nil {
 		began := time.Now()
-		s, err := b.c.sessions.get(ctx)
+		s, err := b.c.sessions.latest(ctx)
 		if err == nil {
 			err = b.serve(ctx, s)
 		}
-		if ctx.Err() != nil {
+		if ctx.Err() != nil || b.c.sessions.leaving() { // a goodbye ends the stream too
 			return
 		}
 		if proto.KindOf(err) == proto.SessionExpired && s != nil {
@@ -383,6 +383,8 @@ func (b *behind) receive(stream behindStream, round uint64) error {
 		switch {
 		case !same:
 			return proto.E(proto.Unavailable, "change names", "", "changes were lost")
+		case reply.Failed != 0 && proto.Kind(reply.Kind) == proto.SessionExpired: // recovery replays them
+			return proto.E(proto.SessionExpired, "change names", "", "")
 		case reply.Failed != 0:
 			b.c.loseBehind(round, &proto.Error{Kind: proto.Kind(reply.Kind), Op: "change names", Detail: reply.Detail})
 			return proto.E(proto.Unavailable, "change names", "", "the master has refused a change")
@@ -397,6 +399,7 @@ func (b *behind) advance(reply *pb.DurableBehind) {
 		b.durable = reply.Durable
 		if len(b.pending) == 0 {
 			b.pending = nil
+			b.changed.Broadcast()
 		}
 	}
 	b.received = max(b.received, b.durable, reply.Received)
@@ -408,10 +411,10 @@ func (b *behind) advance(reply *pb.DurableBehind) {
 
 // lose gives up what is pending. With a new session the sequence begins anew. Who calls it calls told when whom it
 // concerns will report it.
-func (b *behind) lose(anew bool) (lost []*pb.ChangeBehind) {
+func (b *behind) lose(anew bool) (lost []*pb.ChangeBehind, durable uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	lost, b.pending = b.pending, nil
+	lost, durable, b.pending = b.pending, b.durable, nil
 	if anew {
 		b.durable = 0
 	}
@@ -419,7 +422,22 @@ func (b *behind) lose(anew bool) (lost []*pb.ChangeBehind) {
 	b.stream = nil // what comes now begins another one
 	b.round++
 	b.telling++
-	return lost
+	b.changed.Broadcast()
+	return lost, durable
+}
+
+// awaitReplay is settle for a recovery, which settle itself waits for.
+func (b *behind) awaitReplay() {
+	defer context.AfterFunc(b.c.background, func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.changed.Broadcast()
+	})()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for len(b.pending) > 0 && b.c.background.Err() == nil {
+		b.changed.Wait()
+	}
 }
 
 // told lets those go on who waited for what was lost.

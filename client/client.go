@@ -103,6 +103,7 @@ type Client struct {
 	accesses  *accesses
 	leases    *leases
 	behind    *behind
+	unsynced  *unsyncedChunks
 	cluster   proto.ClusterID
 	chunkSize int64 // bytes
 	root      proto.InodeID
@@ -204,7 +205,7 @@ func (o *Options) grpcOptions() []grpc.DialOption {
 		grpc.WithStaticStreamWindowSize(proto.StreamWindow),
 		grpc.WithStaticConnWindowSize(proto.ConnectionWindow),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 10 * time.Second}),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 4 * time.Second, PermitWithoutStream: true}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           again.Connecting,
 			MinConnectTimeout: 3 * time.Second,
@@ -221,6 +222,7 @@ func newClient(opts Options, conn *grpc.ClientConn) *Client {
 		opts: opts, cred: opts.Cred, conn: conn, master: pb.NewMasterClient(conn),
 		data:        pipeline.NewClient(pipeline.ClientOptions{Dial: opts.dialData(), Logger: opts.Logger}),
 		locations:   newLocations(),
+		unsynced:    newUnsyncedChunks(),
 		health:      newHealth(),
 		hedges:      newHedges(),
 		shortcuts:   newShortcuts(&opts),
@@ -238,12 +240,10 @@ func newClient(opts Options, conn *grpc.ClientConn) *Client {
 	c.SetAtime(opts.Atime)
 	c.background, c.stop = context.WithCancel(context.Background())
 	c.sessions = newSessions(c.master, opts.Name, opts.Logger, c.locks)
-	c.sessions.onExpire = c.expireFiles
-	c.sessions.onReplace = func() { c.workers.Go(c.reopen) }
 	c.sessions.leases = c.leases
 	c.leases.send = c.sessions.sendReturned
 	c.behind = newBehind(c)
-	c.leases.expires = c.loseSession
+	c.leases.expires = c.noteExpiry
 	if opts.NamesBehind {
 		c.leases.reserve = func(r *pb.ReserveRequest) { c.workers.Go(func() { c.reserve(r) }) }
 	}
@@ -293,13 +293,13 @@ func (c *Client) enterSubfolder(ctx context.Context) error {
 	return nil
 }
 
-// Close flushes what is open, ends the session and gives everything back. It
-// reports the first error of a file that had unwritten data.
+// Close closes what is open, puts all that was written on stable storage and ends the session.
+// It reports the first error of a file that had unwritten data.
 func (c *Client) Close() error {
 	if c.closed.Swap(true) {
 		return proto.E(proto.BadHandle, "close client", "", "it is closed already")
 	}
-	failed := cmp.Or(c.closeFiles(), c.syncNames(context.Background()))
+	failed := cmp.Or(c.closeFiles(), c.Sync(context.Background()))
 	c.releaseLast()
 	close(c.sessions.bye)
 	select {

@@ -81,6 +81,9 @@ func (i *inode) bringOut(ctx context.Context, sync bool) error {
 	if err = i.syncOlder(ctx); err == nil {
 		err = i.syncChains(ctx)
 	}
+	if err == nil {
+		err = i.syncReleased(ctx)
+	}
 	if err != nil {
 		i.committing.release()
 	}
@@ -107,15 +110,18 @@ func (i *inode) took(attr Attr, at mark) {
 }
 
 // Sync puts all that was written through this client on stable storage, whatever
-// file it is in, as File.Sync does for one file. It goes on after a failure and
+// file it is in, open or closed, as File.Sync does for one file. It goes on after a failure and
 // reports the first; the files report it, too.
 func (c *Client) Sync(ctx context.Context) error {
 	var failed error
-	for _, i := range c.holdOpen() {
+	for _, i := range c.hold(func(i *inode) bool { return len(i.files)+len(i.streams) > 0 }) {
 		failed = cmp.Or(failed, i.syncAll(ctx))
 		c.giveBack(i)
 	}
-	return cmp.Or(failed, c.syncNames(ctx))
+	if err := c.settleNames(ctx); err != nil {
+		return cmp.Or(failed, err)
+	}
+	return cmp.Or(failed, c.syncClosed(ctx), c.syncNames(ctx))
 }
 
 // syncAll is flush with sync; it returns failures of writing, too.
@@ -136,7 +142,7 @@ func (i *inode) syncAll(ctx context.Context) error {
 
 // unfinished tells whether a flush has anything to do; i.mu is held.
 func (i *inode) unfinished(sync bool) bool {
-	if i.mtimeDirty || i.ackedEnd > 0 || i.growth.told || sync && !i.durable {
+	if i.mtimeDirty || i.ackedEnd > 0 || i.growth.told || sync && (!i.durable || i.c.unsynced.of(i.id) != nil) {
 		return true
 	}
 	for _, st := range i.streams {
@@ -328,6 +334,10 @@ func (i *inode) commit(ctx context.Context, sync bool) error {
 		p.growing = false // the call that follows does not say so
 		own := i.c.leases.changing(i.id)
 		reply, err := i.sendCommit(ctx, p)
+		if proto.KindOf(err) == proto.SessionExpired { // a commit may be repeated if recovery keeps its data
+			own.ended(nil, nil)
+			continue
+		}
 		own.ended(reply.GetGrants(), err)
 		if i.isVoid(&p) { // which the file has been told
 			return nil
@@ -364,7 +374,7 @@ func (i *inode) sendCommit(ctx context.Context, p proposal) (*pb.AttrReply, erro
 	return reply, err
 }
 
-// isVoid tells whether the session ended in which a proposal was made. Another client may have changed the file since.
+// isVoid tells whether the data of a proposal was discarded after its session expired.
 func (i *inode) isVoid(p *proposal) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()

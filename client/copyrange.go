@@ -43,7 +43,11 @@ func (f *File) CopyRange(ctx context.Context, dst *File, off, dstOff, n int64) (
 	case dst.ino == i && off < dstOff+n && dstOff < off+n:
 		return 0, proto.E(proto.Invalid, "copy within", inodeName(i.id), "the ranges overlap")
 	}
-	copied, err := i.share(ctx, dst, off, dstOff, n)
+	var copied int64
+	err := dst.ino.modify(ctx, dst, false, func(ctx context.Context) (err error) {
+		copied, err = i.share(ctx, dst, off, dstOff, n)
+		return err
+	})
 	if copied == 0 && err == nil {
 		copied, err = f.copyBytes(ctx, dst, off, dstOff, min(n, i.c.untilShared(off, dstOff, n), copyMost))
 	}

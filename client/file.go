@@ -22,6 +22,7 @@ type File struct {
 	ahead *readAhead // nil: none
 
 	seen   uint64 // failures of the inode that were reported here; ino.mu
+	locks  fileLocks
 	closed atomic.Bool
 
 	posMu sync.Mutex
@@ -366,6 +367,9 @@ func (f *File) finished(ctx context.Context, sync bool, interrupt error) error {
 // takeError returns an error of writing that this File has not reported yet,
 // once (L10); ino.mu is held.
 func (f *File) takeError() error {
+	if len(f.locks.unreported) > 0 {
+		return f.reportLostLock()
+	}
 	if f.seen == f.ino.failures {
 		return nil
 	}
@@ -382,8 +386,19 @@ func (f *File) Truncate(ctx context.Context, size int64) error {
 		return proto.E(proto.Invalid, "truncate", inodeName(f.ino.id), "negative size")
 	}
 	want := uint64(size)
-	_, err := f.ino.truncate(ctx, f.cred, SetAttr{Size: &want})
+	_, err := f.ino.truncate(ctx, f, f.cred, SetAttr{Size: &want})
 	return err
+}
+
+// SetAttr is Client.SetAttr through an open file: a change of size fails after a lock was lost.
+func (f *File) SetAttr(ctx context.Context, cred Cred, set SetAttr) (Attr, error) {
+	if set.Size == nil {
+		return f.ino.c.SetAttr(ctx, cred, f.ino.id, set)
+	}
+	if f.closed.Load() {
+		return Attr{}, proto.E(proto.BadHandle, "truncate", inodeName(f.ino.id), "the file is closed")
+	}
+	return f.ino.truncate(ctx, f, cred, set)
 }
 
 // Close flushes and gives the open file back, whatever the flush says.
@@ -398,8 +413,10 @@ func (f *File) Close() error {
 	}
 	i.mu.Lock()
 	delete(i.files, f)
+	f.unfence()
 	i.mu.Unlock()
 	i.c.giveBack(i)
+	i.c.trimUnsynced()
 	return err
 }
 

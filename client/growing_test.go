@@ -67,7 +67,9 @@ func TestAGrowingFileAfterItsSession(t *testing.T) {
 			if more {
 				mustWrite(t, f, noise(3, 100), 1400)
 			}
-			f.ino.expireWrites()
+			if f.ino.expire() != nil {
+				f.ino.applyVerdict(errSessionChanged)
+			}
 			if err := f.Flush(t.Context()); (err != nil) != more {
 				t.Errorf("something more was written: %v; the flush says %v", more, err)
 			}

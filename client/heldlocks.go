@@ -1,6 +1,7 @@
 package client
 
 import (
+	"maps"
 	"sync"
 
 	"github.com/distrifs/distrifs/internal/ranges"
@@ -16,7 +17,7 @@ type heldLocks struct {
 	mu      sync.Mutex
 	files   map[proto.InodeID]map[lockOwner]*ownedLocks // no map is empty
 	held    int                                         // ranges, of all files
-	lost    map[proto.InodeID]bool                      // files whose locks went with a session
+	lost    map[proto.InodeID]map[lockOwner]*ownedLocks // ended with a session; their files are not fenced yet
 	tickets uint64                                      // given out so far
 	waiting map[uint64]chan struct{}
 }
@@ -34,7 +35,7 @@ type ownedLocks struct {
 }
 
 func newHeldLocks() *heldLocks {
-	return &heldLocks{files: map[proto.InodeID]map[lockOwner]*ownedLocks{}, lost: map[proto.InodeID]bool{}, waiting: map[uint64]chan struct{}{}}
+	return &heldLocks{files: map[proto.InodeID]map[lockOwner]*ownedLocks{}, waiting: map[uint64]chan struct{}{}}
 }
 
 // answered takes in what became of a request; nil: it was done.
@@ -132,24 +133,36 @@ func (h *heldLocks) wireOf(list []*pb.Lock, ino proto.InodeID) []*pb.Lock {
 func (h *heldLocks) expire() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if h.lost == nil {
+		h.lost = map[proto.InodeID]map[lockOwner]*ownedLocks{}
+	}
 	for ino, owners := range h.files {
-		for _, o := range owners {
-			if o.ranges.Len() > 0 {
-				h.lost[ino] = true
-			}
-		}
+		maps.DeleteFunc(owners, func(_ lockOwner, o *ownedLocks) bool { return o.ranges.Len() == 0 })
+		maps.Copy(owners, h.lost[ino])
+		h.lost[ino] = owners
 	}
 	clear(h.files)
 	h.held = 0
 }
 
-// takeLost tells whether locks on a file were lost since the last call.
-func (h *heldLocks) takeLost(ino proto.InodeID) bool {
+// lostOn returns the locks on a file that were lost since forgetLost.
+func (h *heldLocks) lostOn(ino proto.InodeID) map[lockOwner]*ownedLocks {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	lost := h.lost[ino]
-	delete(h.lost, ino)
-	return lost
+	return h.lost[ino]
+}
+
+func (h *heldLocks) forgetLost() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.lost = nil
+}
+
+// hasAny tells whether any owner may hold a lock on a file.
+func (h *heldLocks) hasAny(ino proto.InodeID) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.files[ino] != nil
 }
 
 // wait gives a ticket, and the channel that has one when it is time to ask.

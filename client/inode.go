@@ -94,7 +94,9 @@ type inode struct {
 	behind mark // the last change of the file that was answered here and may not have arrived
 	made   mark // likewise, the one that made it
 
-	expiries uint64 // sessions that have ended meanwhile, and all that was not committed in them
+	expiries   uint64  // how often the end of a session discarded what was not committed
+	reclaiming int     // recoveries that have yet to commit its data; modifications wait
+	fenced     []*File // that lost a lock
 
 	unsure   bool      // a copy that shares chunks may still be under way; the writing token
 	unshared time.Time // when chunks could not be shared last; the writing token
@@ -205,7 +207,7 @@ func (i *inode) absorb(attr Attr, own bool) {
 	if !foreign {
 		return
 	}
-	i.growth = growth{}
+	i.growth, i.durable = growth{}, false
 	if !i.c.locations.saw(i.id, attr.Change, i.c.locations.asking()) {
 		i.content++
 	}

@@ -68,12 +68,24 @@ const (
 
 // SetLock sets a lock of its owner, or takes it off. With wait it blocks until the
 // lock is there or ctx ends; a lock whose turn came as ctx ended is given.
+// If the lock is lost with the session, writes through f fail until it is locked again.
 //
 // Errors: Conflict, only without wait; Deadlock, only with it; NoLocks; Interrupted.
 func (f *File) SetLock(ctx context.Context, l Lock, wait bool) (seen Seen, err error) {
 	if l.Start > l.End || l.End > LockEnd || l.Mode > LockExclusive {
 		return SeenChanged, proto.E(proto.Invalid, "lock", inodeName(f.ino.id), "no such range or mode")
 	}
+	if l.Mode == LockNone {
+		return f.setLock(ctx, l, wait)
+	}
+	f.noteOwner(l.by())
+	if seen, err = f.setLock(ctx, l, wait); err == nil {
+		f.relocked(l.span(), l.by())
+	}
+	return seen, err
+}
+
+func (f *File) setLock(ctx context.Context, l Lock, wait bool) (seen Seen, err error) {
 	if done, err := f.ino.c.lockHere(f.ino.id, l, wait); done {
 		return SeenLeased, err
 	}
@@ -128,6 +140,7 @@ func (f *File) TestLock(ctx context.Context, l Lock) (other Lock, ok bool, err e
 // is nothing.
 func (f *File) Unlock(ctx context.Context, owner uint64, flock bool) error {
 	l := Lock{Owner: owner, Flock: flock, End: LockEnd}
+	defer f.forgetOwner(l.by())
 	if !f.ino.c.locks.has(f.ino.id, l.by()) {
 		return nil
 	}
@@ -230,7 +243,12 @@ func (i *inode) askLock(ctx context.Context, l Lock, wait bool, ticket uint64) (
 			offer = lockOffer{}
 			continue
 		}
-		c.locks.answered(i.id, l, reply.GetQueued(), err)
+		note := func() { c.locks.answered(i.id, l, reply.GetQueued(), err) }
+		if err != nil {
+			note()
+		} else {
+			c.sessions.whileCurrent(on, note) // a lock of an expired session is not held
+		}
 		if err != nil || !on.expired() && hello == c.sessions.ticket() {
 			return reply, err
 		}

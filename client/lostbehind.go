@@ -7,8 +7,8 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Changes that were answered and cannot be carried out any more: the session ended before
-// the master had them, as happens when it is out of reach for longer than the lease time.
+// Changes that were answered and cannot be carried out any more: the master refused one, or the
+// session expired and another client changed what they were about (reclaim.go).
 // The files and directories that they were of report it at their next sync, and it is
 // logged.
 
@@ -25,7 +25,7 @@ func (c *Client) loseBehind(round uint64, err error) {
 		l.mu.Unlock()
 		return
 	}
-	lost := c.behind.lose(false)
+	lost, _ := c.behind.lose(false)
 	l.discard((*lease).writes)
 	for _, h := range l.held { // what is cached was changed by them
 		if h.writes() {
@@ -34,16 +34,10 @@ func (c *Client) loseBehind(round uint64, err error) {
 	}
 	l.mu.Unlock()
 	c.reportLost(lost, err)
-}
-
-// loseSession is called when the session has ended; leases.mu is held.
-func (c *Client) loseSession() {
-	lost := c.behind.lose(true)
-	go c.reportLost(lost, proto.E(proto.SessionExpired, "change names", "", "the session ended before the master had the change"))
+	c.behind.told()
 }
 
 func (c *Client) reportLost(lost []*pb.ChangeBehind, err error) {
-	defer c.behind.told()
 	if len(lost) > 0 {
 		c.opts.Logger.Error("changes of names are lost that were answered already", "count", len(lost), "error", err)
 	}
@@ -53,8 +47,13 @@ func (c *Client) reportLost(lost []*pb.ChangeBehind, err error) {
 		}
 		c.behind.mustReport(proto.InodeID(change.Parent), err)
 		c.behind.mustReport(proto.InodeID(change.NewParent), err)
+		c.locations.begin(proto.InodeID(change.Inode), 0)
+		if change.Parent == 0 && c.lookupOpen(proto.InodeID(change.Inode)) == nil { // for Client.Sync
+			c.behind.mustReport(proto.InodeID(change.Inode), err)
+		}
 		if i := c.holdIfOpen(proto.InodeID(change.Inode)); i != nil {
 			i.mu.Lock()
+			i.forgetState()
 			i.fail(err)
 			i.mu.Unlock()
 			c.giveBack(i)

@@ -152,7 +152,7 @@ func (c *Client) setAttr(ctx context.Context, cred Cred, ino proto.InodeID, set 
 	state := c.acquire(ino)
 	defer c.giveBack(state)
 	if set.Size != nil {
-		return state.truncate(ctx, cred, set)
+		return state.truncate(ctx, nil, cred, set)
 	}
 	if err := state.committing.acquire(ctx, "setattr"); err != nil {
 		return Attr{}, err

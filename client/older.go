@@ -5,6 +5,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -36,11 +37,31 @@ func (i *inode) syncOlder(ctx context.Context) error {
 		if err := i.syncFound(ctx, chunks); err != nil {
 			return err
 		}
-		left -= int64(len(chunks)) * i.c.chunkSize
+		for _, chunk := range chunks {
+			if chunk.Committed {
+				left -= i.c.chunkSize
+			}
+		}
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.durable = true // or the error sticks: said once, then not again
+	return nil
+}
+
+// syncReleased syncs the chunks that streams have let go of: at an earlier close, or at a recall,
+// which may come during this very sync. It follows syncChains for that reason.
+func (i *inode) syncReleased(ctx context.Context) error {
+	err := i.c.syncChunks(ctx, i.c.unsynced.of(i.id), i.c.unsynced.remove)
+	if err == nil {
+		return nil
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if transient(proto.KindOf(err)) {
+		return err
+	}
+	i.fail(err)
 	return nil
 }
 

@@ -91,6 +91,9 @@ func (c *Client) letGo(list []*lease) {
 		for h.pins > 0 {
 			l.changed.Wait()
 		}
+		if h.hasAttr && h.attr.Nlink == 0 {
+			c.unsynced.dropFrom(h.ino, 0)
+		}
 		l.remove(h)
 		if !h.recall.lost {
 			gone[h.recall.number] = append(gone[h.recall.number], h.ino)

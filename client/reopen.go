@@ -10,25 +10,9 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// expireFiles is called when the session has expired. Files with unwritten data get an error that sticks, and
-// nobody goes on with chunks that were assigned in it: what is written from now on waits for the next session.
-func (c *Client) expireFiles() {
-	for _, i := range c.hold(func(*inode) bool { return true }) {
-		i.expireWrites()
-		c.giveBack(i)
-	}
-}
-
-// reopen is called when a new session took the place of an expired one. Files
-// with locks get an error that sticks; all are opened again, so that
-// the master keeps them when they are unlinked.
+// reopen opens all files in a new session, so that the master keeps them when they are unlinked.
 func (c *Client) reopen() {
 	for _, i := range c.holdOpen() {
-		if c.locks.takeLost(i.id) {
-			i.mu.Lock()
-			i.fail(proto.E(proto.SessionExpired, "keep a lock on", inodeName(i.id), "the session ended, and another client may have the lock"))
-			i.mu.Unlock()
-		}
 		_, err := c.sendOpen(c.background, Cred{}, i.id, unix.O_RDWR)
 		switch proto.KindOf(err) {
 		case proto.Stale, proto.NotFound:

@@ -26,23 +26,23 @@ const (
 	releaseDelay = 20 * time.Millisecond
 )
 
-// session is one session; it never changes but for its slots.
+// session is one session; it never changes but for its slots and reclaimed leases.
 type session struct {
 	id      proto.SessionID
 	welcome *pb.Welcome
 	slots   slotTable
 	gone    chan struct{} // closed when it has expired
+
+	reclaimed reclaimedLeases
 }
 
 // sessions is the succession of sessions of a client, at most one at a time.
 type sessions struct {
-	master    pb.MasterClient
-	name      string
-	logger    *slog.Logger
-	locks     *heldLocks
-	leases    *leases
-	onExpire  func() // the session has expired, and there is no new one yet
-	onReplace func() // a new session took the place of an expired one
+	master pb.MasterClient
+	name   string
+	logger *slog.Logger
+	locks  *heldLocks
+	leases *leases
 
 	kick chan struct{} // break the stream and say Hello again
 	bye  chan struct{} // closed: say goodbye and end
@@ -51,17 +51,19 @@ type sessions struct {
 	releases chan struct{} // something is to be released
 	returns  chan struct{} // leases are to be given back
 
-	mu       sync.Mutex
-	current  *session                 // nil: none at present
-	changed  chan struct{}            // closed and replaced when current or welcomes change
-	cluster  string                   // of the first Welcome
-	epoch    uint64                   // of the last Welcome
-	opens    map[proto.InodeID]uint32 // what the master should count, by inode
-	closed   map[proto.InodeID]uint32 // of these, what is to be released
-	here     opensHere
-	hellos   uint64 // Hellos built: each carried opens as they were
-	welcomes uint64 // Hellos answered by Welcome
-	lastErr  error  // why there is no session
+	mu        sync.Mutex
+	current   *session                 // nil: none at present
+	changed   chan struct{}            // closed and replaced when current or welcomes change
+	cluster   string                   // of the first Welcome
+	epoch     uint64                   // of the last Welcome
+	opens     map[proto.InodeID]uint32 // what the master should count, by inode
+	closed    map[proto.InodeID]uint32 // of these, what is to be released
+	here      opensHere
+	hellos    uint64    // Hellos built: each carried opens as they were
+	welcomes  uint64    // Hellos answered by Welcome
+	expiries  []*expiry // being recovered from; no call gets a session meanwhile
+	confirmed time.Time // until then the master cannot have timed the session out
+	lastErr   error     // why there is no session
 }
 
 func newSessions(master pb.MasterClient, name string, logger *slog.Logger, locks *heldLocks) *sessions {
@@ -174,11 +176,13 @@ func (s *sessions) converse(stream pb.Master_SessionClient, hello time.Time, eve
 				if repeat {
 					return true, nil
 				}
+				s.confirm(hello.Add(timeout))
 				every = s.leases.keepAliveEvery(timeout)
 				tick.Reset(every)
 			case *pb.SessionEvent_Alive:
 				if len(sent) > 0 {
 					s.leases.renew(sent[0])
+					s.confirm(sent[0].Add(timeout))
 					if now := e.Alive.GetUnixNanos(); now != 0 {
 						s.leases.masterClock.observe(time.Unix(0, now), sent[0], boottime.Now())
 					}
@@ -261,7 +265,7 @@ func (s *sessions) hello() *pb.Hello {
 		for ino, count := range s.opens {
 			hello.Open = append(hello.Open, &pb.OpenCount{Inode: uint64(ino), Count: count})
 		}
-		hello.Exclusive = s.leases.suspend()
+		hello.Exclusive = append(s.leases.suspend(), s.current.reclaimed.resume()...)
 		hello.Locks = s.locks.wire() // those that are kept here do not change any more
 		hello.OpenedHere = s.here.all()
 	}
@@ -277,7 +281,7 @@ func (s *sessions) sendReturned() {
 }
 
 func (s *sessions) answerRecalls(stream pb.Master_SessionClient) error {
-	for _, r := range s.tellOpens(s.leases.takeReturned()) {
+	for _, r := range s.tellOpens(s.withhold(s.leases.takeReturned())) {
 		if err := sendOn(stream, &pb.SessionRequest{Request: &pb.SessionRequest_Returned{Returned: r}}); err != nil {
 			return err
 		}
@@ -295,7 +299,6 @@ func (s *sessions) adopt(w *pb.Welcome, hello time.Time) error {
 		s.mu.Unlock()
 		return proto.E(proto.WrongCluster, "resume session", w.Cluster, "this client belongs to "+s.cluster)
 	}
-	replaced := s.cluster != "" && s.current == nil
 	s.cluster, s.epoch = w.Cluster, w.Epoch
 	resumed := s.current != nil && s.current.id == proto.SessionID(w.Session)
 	s.leases.welcomed(w, hello, resumed)
@@ -307,9 +310,6 @@ func (s *sessions) adopt(w *pb.Welcome, hello time.Time) error {
 	s.announce()
 	s.mu.Unlock()
 	s.locks.turnAll()
-	if replaced && s.onReplace != nil {
-		s.onReplace()
-	}
 	return nil
 }
 
@@ -322,19 +322,12 @@ func checkWelcome(w *pb.Welcome) error {
 	return nil
 }
 
-// expire drops the current session: what it had open is gone at the master. Whatever relied on it is
-// told before there is another.
+// expire drops the current session and starts the recovery (reclaim.go).
 func (s *sessions) expire() {
-	if s.drop() && s.onExpire != nil {
-		s.onExpire()
-	}
-}
-
-func (s *sessions) drop() (had bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.current == nil {
-		return false
+		return
 	}
 	s.logger.Error("session expired at the master; opening a new one", "session", uint64(s.current.id))
 	close(s.current.gone)
@@ -345,7 +338,6 @@ func (s *sessions) drop() (had bool) {
 	s.leases.expired() // so no lock is kept here any more
 	s.locks.expire()
 	s.announce()
-	return true
 }
 
 func (s *sessions) fail(err error) {
@@ -361,13 +353,44 @@ func (s *sessions) announce() {
 	s.changed = make(chan struct{})
 }
 
-// get waits for a session.
-func (s *sessions) get(ctx context.Context) (*session, error) {
+// confirm records how long the session is sure to last.
+func (s *sessions) confirm(until time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.confirmed = until
+	s.announce()
+}
+
+// isConfirmed and isRecovered need s.mu.
+func (s *sessions) isConfirmed() bool { return boottime.Now().Before(s.confirmed) }
+func (s *sessions) isRecovered() bool { return len(s.expiries) == 0 }
+
+// get waits for a session that has recovered from the expiry of its predecessor.
+func (s *sessions) get(ctx context.Context) (*session, error) { return s.await(ctx, s.isRecovered) }
+
+// latest is get for the recovery itself.
+func (s *sessions) latest(ctx context.Context) (*session, error) {
+	return s.await(ctx, func() bool { return true })
+}
+
+// peek is await that returns nil rather than wait.
+func (s *sessions) peek(usable func() bool) *session {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !usable() {
+		return nil
+	}
+	return s.current
+}
+
+// await waits for a session and for usable, which is called with s.mu held.
+func (s *sessions) await(ctx context.Context, usable func() bool) (*session, error) {
 	for {
 		s.mu.Lock()
 		current, changed, lastErr := s.current, s.changed, s.lastErr
+		ready := current != nil && usable()
 		s.mu.Unlock()
-		if current != nil {
+		if ready {
 			return current, nil
 		}
 		select {

@@ -89,6 +89,10 @@ func (i *inode) beginChange(ctx context.Context, op string) error {
 	if err := i.writing.acquire(ctx, op); err != nil {
 		return err
 	}
+	if err := checkSession(ctx); err != nil {
+		i.writing.release()
+		return err
+	}
 	if !i.unsure {
 		return nil
 	}
@@ -106,8 +110,11 @@ func (i *inode) voidCopies(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	i.mu.Lock()
+	p := proposal{mtime: attr.Mtime, writer: i.writer, expiries: i.expiries}
+	i.mu.Unlock()
 	own := i.c.leases.changing(i.id)
-	reply, err := i.sendCommit(ctx, proposal{mtime: attr.Mtime, writer: i.writer})
+	reply, err := i.sendCommit(ctx, p)
 	if own.ended(reply.GetGrants(), err); err != nil {
 		return err
 	}
@@ -210,6 +217,7 @@ func (i *inode) outdate(first, end uint64) {
 			st.uproot()
 		}
 	}
+	i.c.unsynced.markShared(i.id)
 	i.content++
 	i.durable = false
 }

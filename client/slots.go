@@ -213,6 +213,11 @@ func change[R any](ctx context.Context, c *Client, cred Cred, op, subject string
 	defer func() { s.slots.release(sl) }()
 	unknown := false // an attempt was sent, and what became of it is not known
 	for {
+		if !unknown && ctx.Value(commitKey{}) == nil { // recovery judges what a commit carries
+			if err := checkSession(ctx); err != nil {
+				return none, s, err
+			}
+		}
 		who := c.caller(s, cred)
 		who.Slot, who.Sequence = sl.index, sl.sequence
 		reply, err := attemptChange(p, who, fn)

@@ -18,7 +18,9 @@ func (f *File) Allocate(ctx context.Context, off, n int64, keepSize bool) error 
 	if err := f.checkRange("allocate", off, n); err != nil {
 		return err
 	}
-	return f.ino.allocate(ctx, f.changer(), off, n, keepSize)
+	return f.ino.modify(ctx, f, false, func(ctx context.Context) error {
+		return f.ino.allocate(ctx, f.changer(), off, n, keepSize)
+	})
 }
 
 // PunchHole makes n bytes from off on read as zero and gives back the space of the
@@ -32,7 +34,9 @@ func (f *File) ZeroRange(ctx context.Context, off, n int64, keepSize bool) error
 	if err := f.checkRange("zero range of", off, n); err != nil {
 		return err
 	}
-	return f.ino.punch(ctx, f.changer(), off, off+n, keepSize)
+	return f.ino.modify(ctx, f, false, func(ctx context.Context) error {
+		return f.ino.punch(ctx, f.changer(), off, off+n, keepSize)
+	})
 }
 
 func (f *File) checkRange(op string, off, n int64) error {
@@ -157,6 +161,9 @@ func (i *inode) zeroPart(ctx context.Context, index uint64, from, to int64) erro
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	if err := checkSession(ctx); err != nil {
+		return err
+	}
 	i.stream(index).keep(&run{off: from, n: to - from})
 	i.content++
 	return nil

@@ -10,7 +10,15 @@ import (
 // truncate sets the size, and whatever else set asks for. What is unwritten
 // behind the new end is dropped, the rest is written and committed first, so
 // that the truncation at the master comes after the writes before it.
-func (i *inode) truncate(ctx context.Context, cred Cred, set SetAttr) (Attr, error) {
+func (i *inode) truncate(ctx context.Context, f *File, cred Cred, set SetAttr) (attr Attr, err error) {
+	err = i.modify(ctx, f, false, func(ctx context.Context) error {
+		attr, err = i.tryTruncate(ctx, cred, set)
+		return err
+	})
+	return attr, err
+}
+
+func (i *inode) tryTruncate(ctx context.Context, cred Cred, set SetAttr) (Attr, error) {
 	if *set.Size > math.MaxInt64 {
 		return Attr{}, proto.E(proto.FileTooBig, "truncate", inodeName(i.id), "size over 2^63-1 bytes")
 	}
@@ -102,11 +110,14 @@ func (i *inode) truncated(size int64) Attr {
 	i.c.locations.dropFrom(i.id, first)
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	durable := i.durable // freed chunks need no sync
 	for index, st := range i.streams {
 		if index >= first { // its chunk is freed
 			st.uproot()
 		}
 	}
+	i.c.unsynced.dropFrom(i.id, first)
+	i.durable = durable
 	i.end, i.ackedEnd, i.growth = 0, 0, growth{}
 	i.content++
 	return i.merge(i.attr)
@@ -177,25 +188,4 @@ func (i *inode) abandon() {
 	}
 	i.end, i.ackedEnd, i.mtimeDirty, i.growth = 0, 0, false, growth{}
 	i.content++
-}
-
-// expireWrites is called when the session is gone: what was not committed in it
-// is lost, and every open file is told (L10). The chunks that were assigned in it
-// may have been given up by the master.
-func (i *inode) expireWrites() {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	i.expiries++
-	i.c.locations.dropFrom(i.id, 0)
-	unfinished, found := i.unfinished(false), i.foundByMaster()
-	for _, st := range i.streams {
-		st.uproot()
-	}
-	if !unfinished {
-		return
-	}
-	if i.abandon(); found { // by the master, on the replicas
-		return
-	}
-	i.fail(proto.E(proto.SessionExpired, "write", inodeName(i.id), "the session ended before the data was committed"))
 }

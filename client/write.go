@@ -26,6 +26,20 @@ type placement struct {
 // len(p) comes with an error. If p is a piece of the file, it may be all that is in a piece of memory: with n > 0 that
 // is the file's.
 func (i *inode) write(ctx context.Context, f *File, p []byte, piece *Piece, place placement) (n int, err error) {
+	err = i.modify(ctx, f, place.mapped, func(ctx context.Context) error {
+		if piece != nil {
+			piece.Bytes = p // an earlier attempt may have extended it
+		}
+		k, err := i.tryWrite(ctx, f, p[n:], piece, place)
+		if k > 0 {
+			n, place.off, place.found = n+k, place.off+int64(k), nil
+		}
+		return err
+	})
+	return n, err
+}
+
+func (i *inode) tryWrite(ctx context.Context, f *File, p []byte, piece *Piece, place placement) (n int, err error) {
 	release, held, err := i.c.exclusive(ctx, i.id, place.mapped)
 	if err != nil {
 		return 0, err
@@ -121,6 +135,9 @@ func (i *inode) gather(ctx context.Context, p []byte, off int64) (int, error) {
 	p = p[:min(int64(len(p)), pieceEnd(at)-at)]
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	if err := checkSession(ctx); err != nil {
+		return 0, err
+	}
 	st := i.stream(index)
 	if r := st.gathering; r == nil || !r.takes(at, len(p)) || !i.grow(r, at+int64(len(p))) {
 		size := i.runSize(off, at, len(p))
@@ -150,6 +167,9 @@ func (i *inode) take(ctx context.Context, piece *Piece, off int64) error {
 	r.sum(r.off, r.end()/proto.BlockSize*proto.BlockSize)
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	if err := checkSession(ctx); err != nil {
+		return err
+	}
 	if err := i.reserve(ctx, pieceSize); err != nil {
 		return err
 	}
@@ -217,11 +237,15 @@ func (i *inode) reserve(ctx context.Context, size int) error {
 	}
 	i.sealAll(false, nil)
 	i.mu.Unlock()
-	defer i.mu.Lock()
-	if i.c.writeBudget.Acquire(ctx, &i.buffered, int64(size)) != nil {
+	err := i.c.writeBudget.Acquire(ctx, &i.buffered, int64(size))
+	i.mu.Lock()
+	if err != nil {
 		return interrupted(ctx, "write")
 	}
-	return nil
+	if err = checkSession(ctx); err != nil {
+		i.c.writeBudget.Release(&i.buffered, int64(size))
+	}
+	return err
 }
 
 // sealAll ends all that gathers, has first send it, if that is not nil, and the streams what
@@ -287,6 +311,9 @@ func (i *inode) zeroGap(ctx context.Context, from, to int64, sync bool) error {
 	at := from % i.c.chunkSize
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	if err := checkSession(ctx); err != nil {
+		return err
+	}
 	st := i.stream(uint64(from / i.c.chunkSize))
 	st.seal()
 	st.keep(&run{off: at, n: min(to-from, i.c.chunkSize-at), sync: sync})

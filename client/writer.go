@@ -172,6 +172,7 @@ func (st *stream) work() {
 // file has now. No frame is in flight.
 func (st *stream) replant() {
 	st.dropAbandoned()
+	st.noteUnsynced()
 	st.uprooted, st.failure = false, nil
 	st.loc, st.made, st.uncommitted, st.syncedSeq, st.durableSeq = location{}, false, false, st.ackedSeq, st.ackedSeq
 	st.resend()
@@ -433,7 +434,7 @@ func (i *inode) prune(st *stream) {
 	idle := st.gathering == nil && len(st.kept) == 0 && !st.working
 	if idle && !st.uncommitted && (st.syncedSeq >= st.ackedSeq || len(i.files) == 0) && i.streams[st.index] == st {
 		delete(i.streams, st.index)
-		i.durable = i.durable && st.syncedSeq >= st.ackedSeq
+		st.noteUnsynced()
 	}
 }
 
@@ -521,7 +522,7 @@ func (c *Client) reportChainFailure(ctx context.Context, b *brokenChain) (locati
 	if errors.As(b.cause, &chain) && chain.FailedNode != 0 && !behind {
 		failed = []uint32{uint32(chain.FailedNode)}
 	}
-	reply, err := ask(ctx, c, c.cred, "report chain failure of", b.loc.chunk.String(), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocation, error) {
+	reply, err := ask(ctx, c, Cred{}, "report chain failure of", b.loc.chunk.String(), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocation, error) {
 		return c.master.ReportChainFailure(ctx, &pb.ReportChainFailureRequest{
 			Caller: who, Inode: uint64(b.ino), Chunk: uint64(b.loc.chunk), Version: uint64(b.loc.version),
 			Failed: failed, Reason: b.cause.Error(), Unwritten: b.unwritten, Full: proto.KindOf(b.cause) == proto.NoSpace,
