@@ -220,7 +220,7 @@ func (o *Options) grpcOptions() []grpc.DialOption {
 func newClient(opts Options, conn *grpc.ClientConn) *Client {
 	c := &Client{
 		opts: opts, cred: opts.Cred, conn: conn, master: pb.NewMasterClient(conn),
-		data:        pipeline.NewClient(pipeline.ClientOptions{Dial: opts.dialData(), Logger: opts.Logger}),
+		data:        pipeline.NewClient(pipeline.ClientOptions{Dial: opts.dialData(), Logger: opts.Logger, Levels: proto.SupportedLevels()}),
 		locations:   newLocations(),
 		unsynced:    newUnsyncedChunks(),
 		health:      newHealth(),

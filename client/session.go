@@ -56,6 +56,7 @@ type sessions struct {
 	changed   chan struct{}            // closed and replaced when current or welcomes change
 	cluster   string                   // of the first Welcome
 	epoch     uint64                   // of the last Welcome
+	logIndex  uint64                   // the highest that the master announced in that epoch
 	opens     map[proto.InodeID]uint32 // what the master should count, by inode
 	closed    map[proto.InodeID]uint32 // of these, what is to be released
 	here      opensHere
@@ -188,6 +189,11 @@ func (s *sessions) converse(stream pb.Master_SessionClient, hello time.Time, eve
 					}
 					sent = sent[1:]
 				}
+			case *pb.SessionEvent_Position:
+				s.mu.Lock()
+				s.logIndex = e.Position.GetIndex()
+				s.mu.Unlock()
+				continue // not a sign that keepalives are being answered
 			case *pb.SessionEvent_Recall:
 				s.leases.recalled(e.Recall)
 			case *pb.SessionEvent_LockTurn:
@@ -260,6 +266,7 @@ func (s *sessions) hello() *pb.Hello {
 	defer s.mu.Unlock()
 	s.hellos++
 	hello := &pb.Hello{Client: s.name, Version: softwareVersion, Cluster: s.cluster, Epoch: s.epoch, Leases: s.leases.wanted}
+	hello.LogIndex, hello.Levels = s.logIndex, proto.SupportedLevels().Wire()
 	if s.current != nil {
 		hello.Resume = uint64(s.current.id)
 		for ino, count := range s.opens {
@@ -299,7 +306,7 @@ func (s *sessions) adopt(w *pb.Welcome, hello time.Time) error {
 		s.mu.Unlock()
 		return proto.E(proto.WrongCluster, "resume session", w.Cluster, "this client belongs to "+s.cluster)
 	}
-	s.cluster, s.epoch = w.Cluster, w.Epoch
+	s.cluster, s.epoch, s.logIndex = w.Cluster, w.Epoch, w.LogIndex
 	resumed := s.current != nil && s.current.id == proto.SessionID(w.Session)
 	s.leases.welcomed(w, hello, resumed)
 	if !resumed {

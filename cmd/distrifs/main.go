@@ -24,6 +24,7 @@ distrifs down`
 	addDF(program, master)
 	addFsck(program, master)
 	addMoves(program, master)
+	addFeatureLevel(program, master)
 	addCopy(program, master)
 	addList(program, master)
 	addCat(program, master)

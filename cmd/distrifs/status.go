@@ -89,6 +89,10 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 	row("cluster", "%s", s.Cluster)
 	row("master", "%s, version %s, up %v, start %d, %s of memory", s.Address, s.Version,
 		time.Duration(s.UptimeSeconds)*time.Second, proto.Epoch(s.Epoch).Start(), humanize.IBytes(s.MemoryBytes))
+	if s.StaleDirectory != "" {
+		row("master", "REFUSES TO SERVE: %s", printable(s.StaleDirectory))
+	}
+	row("feature level", "%s", featureLevelText(s))
 	row("log", "at record %s, checkpoint at %s", count(s.LogIndex), count(s.CheckpointIndex))
 	if s.LogFault != "" {
 		row("log", "TAKES NO CHANGES: %s", s.LogFault)

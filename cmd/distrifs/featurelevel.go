@@ -1,0 +1,70 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+func addFeatureLevel(program *cli.Command, master *string) {
+	c := program.Sub("feature-level", "show the cluster's feature level, or raise it after an upgrade")
+	c.Args, c.MinArgs, c.MaxArgs = "[LEVEL]", 0, 1
+	c.Long = `The feature level selects the formats that a cluster uses. Installing new software does
+not change it, so every process can be rolled back. Raising it cannot be undone: older
+masters then refuse the directory. It is refused, with a list of the peers concerned,
+while a chunkserver or client does not support the new level.`
+	c.Examples = "distrifs feature-level\ndistrifs feature-level 2"
+	c.Run = func(ctx context.Context, args []string) (err error) {
+		var level uint64
+		if len(args) > 0 {
+			if level, err = strconv.ParseUint(args[0], 10, 32); err != nil || level == 0 {
+				return cli.Usagef("%q is not a feature level: give a number from 1", args[0])
+			}
+		}
+		return withRemotes(ctx, "feature-level", []string{":/"}, *master, func(c *client.Client, _ location) error {
+			status, err := c.Status(ctx)
+			if err != nil {
+				return err
+			}
+			if level := uint32(level); level != 0 && level != max(status.FeatureLevel, 1) {
+				if status.Levels == nil {
+					return fmt.Errorf("raise feature level to %d: the master supports level 1: upgrade it first", level)
+				}
+				if _, err := c.Operate(ctx, &pb.OperateRequest{FeatureLevel: level}); err != nil {
+					return err
+				}
+				status.FeatureLevel = level
+			}
+			_, err = fmt.Println("feature level", featureLevelText(status))
+			return err
+		})
+	}
+}
+
+// featureLevelText gives the level and the progress of an upgrade.
+func featureLevelText(s *pb.StatusReply) string {
+	level, newest := max(proto.FeatureLevel(s.FeatureLevel), proto.FeatureLevel1), proto.LevelRangeOf(s.Levels).Max
+	if level >= newest {
+		return fmt.Sprint(level)
+	}
+	var nodes, sessions int
+	for _, n := range s.Nodes {
+		if (n.Alive || !n.Decommissioned) && !proto.LevelRangeOf(n.Levels).Contains(newest) {
+			nodes++
+		}
+	}
+	for _, session := range s.Sessions {
+		if !proto.LevelRangeOf(session.Levels).Contains(newest) {
+			sessions++
+		}
+	}
+	if nodes+sessions == 0 {
+		return fmt.Sprintf("%d; 'distrifs feature-level %d' completes the upgrade", level, newest)
+	}
+	return fmt.Sprintf("%d; not ready for level %d: %d of the chunkservers, %d of the clients", level, newest, nodes, sessions)
+}
