@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 
@@ -12,25 +13,31 @@ import (
 
 // Chain replacement when chunkservers run out of space.
 
-// replaceOrReclaim is replaceChain, with a second attempt after reclaiming space. Members that
-// were full stay in the chain if they report space by then.
-func (m *Master) replaceOrReclaim(ctx context.Context, c state.Chunk, f failure) (state.Chunk, error) {
-	c, err := m.replaceChain(ctx, c, f)
-	if proto.KindOf(err) != proto.NoSpace {
-		return c, err
+// replaceOrReclaim is replaceChain for writers. It reclaims space before it first gives up a full
+// member, and before it answers NoSpace. Members that report space by then stay in the chain.
+func (m *Master) replaceOrReclaim(ctx context.Context, c state.Chunk, f failure) (_ state.Chunk, err error) {
+	measures := len(m.nodes.Reclaimers()) > 0
+	if !f.full || !measures || m.deletes.retries.has(c.ID) {
+		if c, err = m.replaceChain(ctx, c, f); proto.KindOf(err) != proto.NoSpace {
+			return c, err
+		}
 	}
-	noSpace := err
 	err = m.afterReclaim(ctx, func() (err error) {
+		short, least := m.nodes.ShortOf(0), int(m.cluster.MinReplicas)
+		isShort := func(node proto.NodeID) bool { return slices.Contains(short, node) }
+		roomy := len(slices.DeleteFunc(slices.Clone(c.Chain), isShort)) + m.nodes.Others(c.Chain)
 		deleted := m.deletes.sent.Load()
-		// Without either, the registry knows no more than before.
-		if deleted == 0 && len(m.nodes.Reclaimers()) == 0 || !m.deletes.retries.allow(c.ID, deleted) {
-			return noSpace
+		switch {
+		case f.full && roomy < least && !m.nodes.Awaits(c.Chain): // a shorter chain would fail too
+		case !measures && deleted == 0: // nothing new is known
+		case m.deletes.retries.allow(c.ID, deleted):
+			if f.full {
+				f.suspects = slices.DeleteFunc(slices.Clone(f.suspects), func(node proto.NodeID) bool { return !isShort(node) })
+			}
+			c, err = m.replaceChain(ctx, c, f)
+			return err
 		}
-		if full := m.nodes.ShortOf(0); f.full {
-			f.suspects = slices.DeleteFunc(slices.Clone(f.suspects), func(node proto.NodeID) bool { return !slices.Contains(full, node) })
-		}
-		c, err = m.replaceChain(ctx, c, f)
-		return err
+		return proto.E(proto.NoSpace, "", "", fmt.Sprintf("fewer than %d chunkservers have free space and inodes; delete files or add chunkservers", least))
 	})
 	if err != nil {
 		m.deletes.retries.forget(c.ID)
@@ -57,6 +64,13 @@ func (r *spaceRetries) allow(id proto.ChunkID, deleted uint64) bool {
 	}
 	r.last[id] = deleted
 	return !retried || last != deleted
+}
+
+func (r *spaceRetries) has(id proto.ChunkID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, retried := r.last[id]
+	return retried
 }
 
 func (r *spaceRetries) forget(id proto.ChunkID) {
