@@ -4,6 +4,8 @@ import (
 	"context"
 	"math"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -86,9 +88,35 @@ func (c *Client) acquireShared(ctx context.Context, ino proto.InodeID) (bool, er
 	return l.held[ino] != nil || reply.GetGrants() != nil, failure
 }
 
-// PinMapped acquires the exclusive lease as WriteMappedAt does and keeps it until release is
-// called, so that the caller can read, merge and write pages without another client in between.
-func (f *File) PinMapped(ctx context.Context) (release func(), err error) {
-	release, _, err = f.ino.c.exclusive(ctx, f.ino.id, true)
-	return release, err
+// MergeMappedAt is WriteMappedAt for bytes that depend on the file's contents. merge returns them;
+// it runs under the exclusive lease, may read the file, and runs again if that lease is lost.
+func (f *File) MergeMappedAt(ctx context.Context, off int64, merge func(LeaseGeneration) ([]byte, error)) error {
+	if err := f.check("write", unix.O_RDONLY); err != nil {
+		return err
+	}
+	for {
+		if written, err := f.mergeOnce(ctx, off, merge); err != nil {
+			return err
+		} else if written {
+			return f.SyncAs(ctx, f.flags)
+		}
+	}
+}
+
+func (f *File) mergeOnce(ctx context.Context, off int64, merge func(LeaseGeneration) ([]byte, error)) (written bool, err error) {
+	i := f.ino
+	release, held, err := i.c.exclusive(ctx, i.id, true)
+	if err != nil {
+		return false, err
+	}
+	defer release()
+	lease := f.Generation()
+	p, err := merge(lease)
+	if err != nil || held && (lease == 0 || f.Generation() != lease) {
+		return false, err
+	}
+	if _, err = i.gatherAll(ctx, f, p, nil, placement{off: off, mapped: true}); err == nil && !held {
+		err = i.flush(ctx, false)
+	}
+	return true, err
 }

@@ -32,8 +32,8 @@ func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fu
 	if err != nil {
 		return status(err)
 	}
-	s.fillAttrOut(out, &attr)
-	s.answered.add(attr.Inode, in.Pid, s.now())
+	out.SetTimeout(s.attrTTL(ctx, &attr))
+	s.fillAttr(&out.Attr, &attr)
 	s.notePlain(ctx, &attr)
 	return fuse.OK
 }
@@ -50,12 +50,18 @@ func (s *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fu
 	if in.Valid&^(fuse.FATTR_FH|fuse.FATTR_LOCKOWNER) == 0 {
 		return s.chownNothing(ctx, &in.Caller, ino, out)
 	}
+	if set.Size != nil {
+		defer s.nodes.beginTruncate(ctx, in.NodeId, *set.Size)()
+	}
 	attr, err := s.backend.SetAttr(ctx, cred, ino, set)
 	s.changes.Add(1)
 	if err != nil {
 		return status(err)
 	}
-	s.fillAttrOut(out, &attr)
+	if set.Size == nil { // during a truncation the kernel cannot write pages back
+		s.preparePages(ctx, &attr)
+	}
+	s.fillSetAttr(ctx, out, &attr)
 	return fuse.OK
 }
 
@@ -70,7 +76,8 @@ func (s *fileSystem) chownNothing(ctx *call, caller *fuse.Caller, ino proto.Inod
 	if err != nil {
 		return status(err)
 	}
-	s.fillAttrOut(out, &attr)
+	s.preparePages(ctx, &attr)
+	s.fillSetAttr(ctx, out, &attr)
 	return fuse.OK
 }
 
@@ -114,7 +121,7 @@ func (s *fileSystem) Statx(cancel <-chan struct{}, in *fuse.StatxIn, out *fuse.S
 	if err != nil {
 		return status(err)
 	}
-	out.SetTimeout(s.backend.AttrTTL(&attr))
+	out.SetTimeout(s.attrTTL(ctx, &attr))
 	s.owners.record(&attr)
 	out.Statx = fuse.Statx{
 		Mask:      unix.STATX_BASIC_STATS | unix.STATX_BTIME,
@@ -134,7 +141,6 @@ func (s *fileSystem) Statx(cancel <-chan struct{}, in *fuse.StatxIn, out *fuse.S
 		RdevMinor: unix.Minor(uint64(attr.Rdev)),
 	}
 	s.told.set(&attr)
-	s.answered.add(attr.Inode, in.Pid, s.now())
 	return fuse.OK
 }
 

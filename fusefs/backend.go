@@ -16,6 +16,7 @@ type backend interface {
 	CacheTTL() time.Duration
 	AttrTTL(attr *client.Attr) time.Duration
 	EntryTTL(dir proto.InodeID, name string, ino proto.InodeID) time.Duration // ino 0: there is no such name
+	EntriesApplied(dir proto.InodeID, names []string)
 	KeepsPages(ino proto.InodeID) bool
 	Written(ino proto.InodeID)
 	SetCaches(caches client.Caches)
@@ -61,7 +62,9 @@ type file interface {
 	AppendContext(ctx context.Context, p []byte, found func(off int64)) (int, error)
 	PlaceAt(ctx context.Context, p []byte, off int64) (int, error)
 	HandOver(ctx context.Context, piece *client.Piece, off int64) (int, error)
-	WriteMappedAt(ctx context.Context, p []byte, off int64) (int, error)
+	MergeMappedAt(ctx context.Context, off int64, merge func(client.LeaseGeneration) ([]byte, error)) error
+	Generation() client.LeaseGeneration
+	LeasePages(ctx context.Context) (client.LeaseGeneration, error)
 	Allocate(ctx context.Context, off, n int64, keepSize bool) error
 	ZeroRange(ctx context.Context, off, n int64, keepSize bool) error
 	SeekData(ctx context.Context, off int64) (int64, error)

@@ -32,7 +32,6 @@ type bypasses struct {
 
 type bypassed struct {
 	handles int
-	paged   bool         // pages have been read
 	writes  []*writeSpan // that are covered, the oldest first
 }
 
@@ -55,22 +54,6 @@ func (b *bypasses) close(node uint64) {
 	if b.nodes[node].handles--; b.nodes[node].handles == 0 {
 		delete(b.nodes, node)
 	}
-}
-
-// pageIn is called before pages of a node are read.
-func (b *bypasses) pageIn(node uint64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if n := b.nodes[node]; n != nil {
-		n.paged = true
-	}
-}
-
-// paged tells whether pages of an open node have been read.
-func (b *bypasses) paged(node uint64) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.nodes[node].paged
 }
 
 // cover has the bytes of a WRITE, which go to off, put into pages that are written back, until uncover is called.
@@ -111,10 +94,12 @@ func (s *fileSystem) endWrite(request uint64, w *writeSpan) {
 	switch {
 	case w.back: // a page that is written back was not dropped
 	case w.covered != span{}:
-		if s.bypasses.paged(w.node) {
+		if s.nodes.hasPages(w.node) {
 			s.dropPages(request, w.covered)
 		}
 		s.bypasses.uncover(w)
+	case w.reread:
+		s.dropReread(request, w.span)
 	case w.overtaken != span{}:
 		s.dropPages(request, w.overtaken)
 	}
@@ -129,9 +114,9 @@ const maxDropping = 96
 func (s *fileSystem) dropPages(request uint64, stale span) {
 	defer s.dropping.Add(-1)
 	if s.dropping.Add(1) > maxDropping {
-		s.notifier.drop(stale.node)
+		s.dropLater(stale.node)
 		return
 	}
 	s.waits(request)
-	s.kernel.InodeNotify(stale.node, int64(stale.start), int64(stale.end-stale.start))
+	s.notify(stale.node, int64(stale.start), int64(stale.end-stale.start))
 }

@@ -30,6 +30,7 @@ type call struct {
 	anySignal bool   // ends the call, fatal or not
 	dying     func(thread uint32) bool
 	sets      uint64 // plainTable.sets when it began
+	began     uint64 // nodeTable.clock then
 	number    uint64
 	waiting   func(number uint64) // device.waits
 
@@ -41,7 +42,10 @@ type call struct {
 // begin makes the context of a request; the handler defers its end.
 func (s *fileSystem) begin(interrupt <-chan struct{}, header *fuse.InHeader) *call {
 	s.arrivals.come(header.Unique)
-	return &call{interrupt: interrupt, thread: header.Pid, dying: s.dying, sets: s.plain.sets.Load(), number: header.Unique, waiting: s.waits}
+	if header.Opcode != opRead && header.Opcode != opGetXattr { // a page fault, a security module
+		s.movedOn(header.Pid)
+	}
+	return &call{interrupt: interrupt, began: s.nodes.clock.Load(), thread: header.Pid, dying: s.dying, sets: s.plain.sets.Load(), number: header.Unique, waiting: s.waits}
 }
 
 // beginInterruptible makes the context of a request that ends at any signal.

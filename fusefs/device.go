@@ -147,6 +147,14 @@ func (d *device) waits(number uint64) {
 	d.leave(d.duty[i])
 }
 
+// handling tells whether the reply to a request that was read has yet to be sent.
+func (d *device) handling(number uint64) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	has := func(r *reader) bool { return r.number == number }
+	return slices.ContainsFunc(d.duty, has) || slices.ContainsFunc(d.away, has)
+}
+
 // takes gives the piece of memory that a request's bytes lie in to its handler. nil: there are none.
 func (d *device) takes(number uint64) *client.Piece {
 	d.mu.Lock()
@@ -287,6 +295,33 @@ func (d *device) InodeNotify(node uint64, off, length int64) fuse.Status {
 	return d.send(m)
 }
 
+// unreadable is a byte of memory that faults. It is nil if there is none to be had.
+var unreadable = sync.OnceValue(func() []byte {
+	memory, _ := unix.Mmap(-1, 0, 1, unix.PROT_NONE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
+	return memory
+})
+
+// ExtendInode raises a file's i_size and changes no cached byte. It stores the file's last byte from
+// unreadable memory: fuse_notify_store sets the size before it copies, and then fails with EFAULT.
+// If it has no effect, the next attributes set the size. It may wait for the last page.
+//
+//	 0  uint32  length of all (fuse.h: fuse_out_header, fuse_notify_store_out)
+//	 4  uint32  4: FUSE_NOTIFY_STORE
+//	 8  uint64  0
+//	16  uint64  node
+//	24  uint64  offset
+//	32  uint32  1: bytes that follow at 40
+func (d *device) ExtendInode(node, size uint64) {
+	m := make([]byte, 40)
+	order := binary.NativeEndian
+	order.PutUint32(m[0:], uint32(len(m)+1))
+	order.PutUint32(m[4:], notifyStore)
+	order.PutUint64(m[16:], node)
+	order.PutUint64(m[24:], size-1)
+	order.PutUint32(m[32:], 1)
+	_ = d.conn.Control(func(fd uintptr) { _, _ = unix.Writev(int(fd), [][]byte{m, unreadable()}) })
+}
+
 // ExpireEntry has the time of a name end: what is mounted beneath stays.
 func (d *device) ExpireEntry(node uint64, name string) { d.entryNotify(node, name, expireOnly) }
 
@@ -316,6 +351,7 @@ func (d *device) entryNotify(node uint64, name string, flags uint32) {
 const (
 	notifyInvalInode = 2
 	notifyInvalEntry = 3
+	notifyStore      = 4
 	expireOnly       = 1
 )
 

@@ -82,7 +82,7 @@ func (s *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *f
 	defer ctx.end()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	answer := dirAnswer{out: out, sets: s.plain.sets.Load(), thread: in.Pid}
+	answer := dirAnswer{out: out, sets: s.plain.sets.Load(), call: ctx}
 	room := int(in.Size) / leastEntry
 	for offset := in.Offset; ; offset = h.lastCookie() {
 		rest, err := s.behind(ctx, h, offset, room)
@@ -101,11 +101,12 @@ const leastEntry = 128 + 24 + 8
 
 // dirAnswer is what a request is answered with.
 type dirAnswer struct {
-	out    *fuse.DirEntryList
-	sets   uint64    // plainTable.sets when the request came
-	thread uint32    // that asks
-	now    time.Time // when it began to be filled
-	sent   int       // entries in it
+	out     *fuse.DirEntryList
+	sets    uint64 // plainTable.sets when the request came
+	call    *call
+	tracked *reply    // nil without leases
+	now     time.Time // when it began to be filled
+	sent    int       // entries in it
 
 	entryTTL, attrTTL time.Duration // of names and attributes
 }
@@ -118,8 +119,18 @@ func (s *fileSystem) add(a *dirAnswer, e fuse.DirEntry, attr *client.Attr) bool 
 	}
 	a.sent++
 	if attr != nil {
-		s.fillEntryFor(entry, attr, a.entryTTL, a.attrTTL)
-		s.answered.add(attr.Inode, a.thread, a.now)
+		node, attrTTL := s.node(attr.Inode), a.attrTTL
+		if s.nodes.mayDropPages(node, attr) {
+			s.notify(node, -1, 0) // the kernel ignores these attributes: it must not resize the file by them
+		}
+		if known := s.nodes.addLookup(node); a.tracked != nil {
+			s.pending.addEntry(a.tracked, e.Name, node, known)
+		}
+		if !s.nodes.report(a.call, node, attr) {
+			attrTTL = 0
+		}
+		s.nodes.with(node, func(n *nodeState) { n.cachedEntry = true })
+		s.fillEntryFor(entry, attr, a.entryTTL, attrTTL)
 		if s.backend.CacheTTL() > 0 {
 			s.plain.note(a.sets, attr, a.now.Add(a.entryTTL))
 		}
@@ -198,7 +209,20 @@ func (s *fileSystem) send(h *dirHandle, entries []client.DirEntry, offset uint64
 			return true
 		}
 	}
-	answer.entryTTL, answer.attrTTL = s.keep(h, entries, answer.now)
+	s.pending.listings.RLock()
+	defer s.pending.listings.RUnlock()
+	defer func() {
+		if r := answer.tracked; r != nil && len(r.names) == 0 {
+			s.retire(r)
+		}
+	}()
+	leased := s.backend.CacheTTL() == 0
+	if leased && len(entries) > 0 {
+		answer.tracked = s.trackEntries(answer.call, h.ino)
+	}
+	if !leased || answer.tracked != nil {
+		answer.entryTTL, answer.attrTTL = s.keep(h, entries, answer.now)
+	}
 	for i := range entries {
 		e := &entries[i]
 		attr := e.Attr

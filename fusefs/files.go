@@ -31,6 +31,9 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 	if in.Flags&fuse.FMODE_EXEC != 0 {
 		cred = privileged // execve needs no permission to read
 	}
+	if in.Flags&unix.O_TRUNC != 0 {
+		defer s.nodes.beginTruncate(ctx, in.NodeId, 0)()
+	}
 	known := s.nowIncapable()
 	f, err := s.backend.OpenInode(ctx, cred, s.inode(in.NodeId), in.Flags)
 	if err != nil {
@@ -47,6 +50,8 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 	}
 	s.refresh(in.NodeId, f)
 	s.fillOpen(out, in.NodeId, h)
+	attr := f.Attr()
+	s.preparePages(ctx, &attr) // mappings and splice do not ask for attributes
 	return fuse.OK
 }
 
@@ -55,7 +60,7 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 // alone: else it may have taken the older one of two answers that overtook each other. This does not wait, as only pages would make it.
 func (s *fileSystem) refresh(node uint64, f file) {
 	if attr := f.Attr(); s.backend.CacheTTL() > 0 || !s.told.is(&attr) {
-		s.kernel.InodeNotify(node, -1, 0)
+		s.notify(node, -1, 0)
 	}
 }
 
@@ -93,13 +98,14 @@ func (s *fileSystem) created(ctx *call, f file, flags uint32, at entry, out *fus
 	h := &fileHandle{file: f, flags: flags, bypasses: s.mayBypass && at.dir != 0 && bypassSuits(flags)}
 	attr := f.Attr()
 	s.notePlain(ctx, &attr)
-	s.fillEntry(&out.EntryOut, at, &attr)
+	s.fillEntry(ctx, &out.EntryOut, fromCreate, at, &attr)
 	s.fillOpen(&out.OpenOut, out.NodeId, h)
 }
 
 // fillOpen adds the handle and tells the kernel how to use it.
 func (s *fileSystem) fillOpen(out *fuse.OpenOut, node uint64, h *fileHandle) {
-	if h.file.KeepCache() {
+	lacksBases := h.flags&unix.O_ACCMODE == unix.O_RDWR && s.bases.open(node) && s.nodes.hasPages(node)
+	if h.file.KeepCache() && !lacksBases {
 		out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
 	}
 	if h.flags&unix.O_ACCMODE == unix.O_RDONLY && s.localLocks {
@@ -116,6 +122,7 @@ func (s *fileSystem) fillOpen(out *fuse.OpenOut, node uint64, h *fileHandle) {
 		s.bypasses.open(node)
 		out.OpenFlags |= fuse.FOPEN_DIRECT_IO
 	}
+	s.nodes.countReader(node, h, 1)
 	out.Fh = s.files.add(h)
 }
 
@@ -131,15 +138,12 @@ func (s *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (
 	defer ctx.end()
 	var n int
 	var err error
-	paged := in.ReadFlags&fuse.READ_LOCKOWNER == 0 // pages are nobody's own
-	if paged {
-		s.bypasses.pageIn(in.NodeId)
-	}
-	s.writing.read(ctx, in, paged, func() {
-		n, err = h.file.ReadAtContext(ctx, buf[:in.Size], int64(in.Offset))
-	})
-	if paged {
-		s.keepPages(in.NodeId)
+	if in.ReadFlags&fuse.READ_LOCKOWNER == 0 { // pages are nobody's own
+		n, err = s.readPages(ctx, h, in, buf[:in.Size])
+	} else {
+		s.writing.read(ctx, in, false, func() {
+			n, err = h.file.ReadAtContext(ctx, buf[:in.Size], int64(in.Offset))
+		})
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, status(err)
@@ -181,14 +185,15 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	defer ctx.end()
 	w := s.writing.begin(in, data)
 	defer s.endWrite(in.Unique, w)
+	buffered := !w.back && !h.bypasses && in.Flags&unix.O_DIRECT == 0
+	if buffered || w.back {
+		defer s.beginPageWrite(ctx, h, w)()
+	}
 	if err := s.killPrivileges(ctx, h, &in.Caller, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0); err != nil {
 		return 0, status(err)
 	}
 	n, err := s.writeTo(ctx, h, in, w)
 	s.changes.Add(1)
-	if h.flags&unix.O_DIRECT == 0 {
-		s.keepPages(in.NodeId)
-	}
 	if err == nil && (in.Flags^h.flags)&unix.O_SYNC != 0 { // RWF_DSYNC, RWF_SYNC: the file itself was opened without
 		err = h.file.SyncAs(ctx, in.Flags)
 	}
@@ -196,9 +201,10 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 		return 0, status(err)
 	}
 	if in.Flags&unix.O_APPEND != 0 && h.file.Attr().Size != in.Offset+uint64(n) {
-		s.notifier.drop(in.NodeId) // the kernel takes the bytes to be at its offset
+		s.dropLater(in.NodeId) // the kernel takes the bytes to be at its offset
 	}
 	if in.WriteFlags&fuse.WRITE_CACHE == 0 {
+		s.nodes.wrote(in.NodeId, w.end)
 		s.backend.Written(s.inode(in.NodeId))
 	}
 	return uint32(n), fuse.OK
@@ -211,14 +217,14 @@ func (s *fileSystem) writeTo(ctx context.Context, h *fileHandle, in *fuse.WriteI
 	switch {
 	case w.back:
 		s.bypasses.mend(w)
-		return h.file.WriteMappedAt(ctx, w.data, off)
+		return s.writeBack(ctx, h, w)
 	case in.Flags&unix.O_APPEND != 0:
 		return h.file.AppendContext(ctx, w.data, func(end int64) {
 			if h.bypasses { // what is being written back by now goes no further than the file does
 				s.bypasses.cover(w, end)
 			}
 		})
-	case h.bypasses && s.bypasses.paged(w.node):
+	case h.bypasses && s.nodes.hasPages(w.node):
 		s.bypasses.cover(w, off)
 		await(ctx, s.writing.writtenBack(&w.span)) // they were not mended
 	case client.FillsPiece(off, len(w.data)):
@@ -227,14 +233,6 @@ func (s *fileSystem) writeTo(ctx context.Context, h *fileHandle, in *fuse.WriteI
 		}
 	}
 	return h.file.PlaceAt(ctx, w.data, off)
-}
-
-// keepPages has the kernel forget the pages that it is about to be answered with, if
-// they are another client's to change already.
-func (s *fileSystem) keepPages(node uint64) {
-	if !s.backend.KeepsPages(s.inode(node)) {
-		s.notifier.drop(node)
-	}
 }
 
 // Flush implements fuse.RawFileSystem: it is what close waits for.
@@ -278,6 +276,10 @@ func (s *fileSystem) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
 		if h.bypasses {
 			s.bypasses.close(in.NodeId)
 		}
+		if h.flags&unix.O_ACCMODE == unix.O_RDWR {
+			s.bases.close(in.NodeId)
+		}
+		s.nodes.countReader(in.NodeId, h, -1)
 		s.unlockReleased(h, in)
 		s.release(h)
 	}

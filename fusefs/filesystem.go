@@ -24,8 +24,10 @@ type fileSystem struct {
 	mountpoint  string
 	remounted   func() // called when the kernel's flags may have changed
 
-	now   func() time.Time
-	dying func(thread uint32) bool
+	now      func() time.Time
+	dying    func(thread uint32) bool
+	visible  func(thread uint32) bool // activity works for it
+	activity func(thread uint32) threadActivity
 
 	localLocks bool // locks are the kernel's: it is not to ask for them
 	mayBypass  bool // new files are written past the page cache
@@ -41,7 +43,9 @@ type fileSystem struct {
 	bypasses bypasses
 	plain    plainTable
 	told     toldTable
-	answered recipients
+	nodes    nodeTable
+	pending  pendingReplies
+	bases    basePages
 	homes    homes
 	renames  renames
 	lookedIn lookedIn
@@ -57,6 +61,7 @@ type fileSystem struct {
 
 	waits    func(number uint64)               // the handler of a request is about to wait for somebody
 	takes    func(number uint64) *client.Piece // and wants to keep what came with it; nil: that lies elsewhere
+	handling func(number uint64) bool          // the reply to a request has not been sent yet
 	expires  bool                              // the kernel knows how to have a name looked up again
 	kernel   kernel                            // set by attach, before the first request but INIT
 	notifier *notifier                         // likewise
@@ -72,6 +77,12 @@ func newFileSystem(b backend, log *slog.Logger) *fileSystem {
 		takes:         func(uint64) *client.Piece { return nil },
 		now:           time.Now,
 		dying:         threadDying,
+		visible:       func(uint32) bool { return true },
+		activity:      readThreadActivity,
+		handling:      func(uint64) bool { return false },
+		nodes:         newNodeTable(),
+		pending:       pendingReplies{byThread: map[uint32]*reply{}},
+		bases:         basePages{files: map[uint64]*baseFile{}},
 		threads:       threadCache{now: time.Now, read: readThreadStatus},
 	}
 	s.backend = &authorizer{b, &s.threads, &s.owners}
@@ -84,12 +95,9 @@ func (s *fileSystem) String() string { return "distrifs" }
 // attach begins to speak with a kernel.
 func (s *fileSystem) attach(k kernel) {
 	s.kernel = k
-	s.notifier = newNotifier(k)
+	s.notifier = newNotifier(s.dropAll)
 	s.backend.SetCaches(caches{s})
 }
-
-// OnUnmount implements fuse.RawFileSystem.
-func (s *fileSystem) OnUnmount() { s.notifier.close() }
 
 // inode is what a node of the kernel's stands for.
 func (s *fileSystem) inode(node uint64) proto.InodeID {
@@ -116,41 +124,22 @@ func status(err error) fuse.Status {
 	return fuse.Status(proto.KindOf(err).Errno())
 }
 
-// entry is a name of a directory.
-type entry struct {
-	dir  proto.InodeID
-	name string
-}
-
-// fillEntry answers a request that found or made an inode by a name; none: by something else.
-func (s *fileSystem) fillEntry(out *fuse.EntryOut, at entry, attr *client.Attr) {
-	attrTTL := s.backend.AttrTTL(attr)
-	s.fillEntryFor(out, attr, s.entryTTL(at, attr.Inode, attrTTL), attrTTL)
-}
-
-// entryTTL is how long the kernel may go by a name. Where it may not by the attributes, looking the
-// name up brings them, and costs less than asking for them.
-func (s *fileSystem) entryTTL(at entry, ino proto.InodeID, attrTTL time.Duration) time.Duration {
-	switch ttl := s.backend.CacheTTL(); {
-	case ttl > 0: // no leases
-		return ttl
-	case at == entry{} || attrTTL == 0 || !s.expires:
+// attrTTL prepares the reply to GETATTR or STATX, and returns its timeout.
+func (s *fileSystem) attrTTL(ctx *call, attr *client.Attr) time.Duration {
+	s.preparePages(ctx, attr)
+	if !s.nodes.report(ctx, s.node(attr.Inode), attr) {
 		return 0
 	}
-	return s.backend.EntryTTL(at.dir, at.name, ino)
+	return s.backend.AttrTTL(attr)
 }
 
-// fillEntryFor is fillEntry where how long the kernel may keep things is known.
-func (s *fileSystem) fillEntryFor(out *fuse.EntryOut, attr *client.Attr, entryTTL, attrTTL time.Duration) {
-	out.NodeId = s.node(attr.Inode)
-	out.Generation = s.generation(attr.Inode)
-	out.SetEntryTimeout(entryTTL)
-	out.SetAttrTimeout(attrTTL)
-	s.fillAttr(&out.Attr, attr)
-}
-
-func (s *fileSystem) fillAttrOut(out *fuse.AttrOut, attr *client.Attr) {
-	out.SetTimeout(s.backend.AttrTTL(attr))
+// fillSetAttr replies to SETATTR, which the kernel applies whatever came in between.
+func (s *fileSystem) fillSetAttr(ctx *call, out *fuse.AttrOut, attr *client.Attr) {
+	node := s.node(attr.Inode)
+	s.nodes.notified(node)
+	ctx.began = s.nodes.clock.Load()
+	s.nodes.report(ctx, node, attr)
+	out.SetTimeout(s.backend.CacheTTL())
 	s.fillAttr(&out.Attr, attr)
 }
 
@@ -171,13 +160,13 @@ func (s *fileSystem) fillAttr(out *fuse.Attr, attr *client.Attr) {
 }
 
 // newEntry finishes a handler that made an inode or a name.
-func (s *fileSystem) newEntry(out *fuse.EntryOut, in *fuse.InHeader, name string, attr *client.Attr, err error) fuse.Status {
+func (s *fileSystem) newEntry(ctx *call, out *fuse.EntryOut, in *fuse.InHeader, name string, attr *client.Attr, err error) fuse.Status {
 	if err != nil {
 		return status(err)
 	}
 	s.changes.Add(1)
 	s.outdate(in.Pid, in.NodeId)
-	s.fillEntry(out, entry{s.inode(in.NodeId), name}, attr)
+	s.fillEntry(ctx, out, fromCreate, entry{s.inode(in.NodeId), name}, attr)
 	return fuse.OK
 }
 
@@ -195,8 +184,8 @@ func (s *fileSystem) changed(ctx *call, err error, nodes ...uint64) fuse.Status 
 // not told that such answers are old, too (fuse_reverse_inval_inode and fuse_change_attributes of Linux). Then it asks for more than it
 // would have to: so this is done only where there may be such an answer.
 func (s *fileSystem) outdate(thread uint32, node uint64) {
-	if s.answered.others(s.inode(node), thread, s.now()) {
-		s.kernel.InodeNotify(node, -1, 0)
+	if s.nodes.changedBy(thread, node) {
+		s.notify(node, -1, 0)
 	}
 }
 

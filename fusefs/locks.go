@@ -122,14 +122,17 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 	if proto.KindOf(err) == proto.Conflict && s.releasedSince(ctx, before, &in.InHeader) {
 		seen, err = h.file.SetLock(ctx, l, wait)
 	}
-	if err != nil || l.Mode == client.LockNone || seen == client.SeenLeased {
+	if err != nil || l.Mode == client.LockNone {
 		return status(err)
+	}
+	if seen == client.SeenLeased && !s.nodes.hasStalePages(in.NodeId) {
+		return fuse.OK
 	}
 	// What was done under the lock before has to be seen under it now. This waits for
 	// pages that are being read or written, in other handlers, which do not wait for us.
-	if seen == client.SeenChanged {
+	if seen == client.SeenChanged || s.nodes.hasStalePages(in.NodeId) {
 		s.waits(in.Unique)
-		s.kernel.InodeNotify(in.NodeId, 0, 0)
+		s.dropAll(in.NodeId)
 	} else {
 		s.refresh(in.NodeId, h.file)
 	}

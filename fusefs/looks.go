@@ -70,7 +70,7 @@ func (s *fileSystem) serves(h *dirHandle, entries []client.DirEntry) bool {
 // not keep the name it looks it up before it uses the attributes, which brings them anew.
 func (s *fileSystem) keep(h *dirHandle, entries []client.DirEntry, now time.Time) (entryTTL, attrTTL time.Duration) {
 	leased := s.backend.CacheTTL() == 0
-	if !h.attrs || leased && !s.expires {
+	if !h.attrs {
 		return 0, 0
 	}
 	entryTTL, attrTTL = s.backend.Keep(h.ino, &h.page, entries)

@@ -84,6 +84,8 @@ func (m *memory) EntryTTL(proto.InodeID, string, proto.InodeID) time.Duration { 
 func (m *memory) KeepsPages(proto.InodeID) bool { return true }
 func (m *memory) Written(proto.InodeID)         {}
 
+func (m *memory) EntriesApplied(proto.InodeID, []string) {}
+
 func (m *memory) SetCaches(client.Caches) {}
 
 func (m *memory) SyncDir(context.Context, proto.InodeID) error { return nil }
@@ -522,6 +524,18 @@ func (f *memFile) PlaceAt(ctx context.Context, p []byte, off int64) (int, error)
 func (f *memFile) HandOver(ctx context.Context, piece *client.Piece, off int64) (int, error) {
 	defer piece.Release()
 	return f.PlaceAt(ctx, piece.Bytes, off)
+}
+
+func (f *memFile) Generation() client.LeaseGeneration { return 1 }
+
+func (f *memFile) LeasePages(context.Context) (client.LeaseGeneration, error) { return 1, nil }
+
+func (f *memFile) MergeMappedAt(ctx context.Context, off int64, merge func(client.LeaseGeneration) ([]byte, error)) error {
+	p, err := merge(1)
+	if err == nil {
+		_, err = f.WriteMappedAt(ctx, p, off)
+	}
+	return err
 }
 
 func (f *memFile) WriteMappedAt(ctx context.Context, p []byte, off int64) (int, error) {

@@ -85,7 +85,6 @@ func mount(b backend, mountpoint string, opts Options) (*Server, error) {
 	go func() {
 		defer close(s.ended)
 		kernel.serve()
-		fs.OnUnmount()
 		stopWatching()
 	}()
 	return s, nil
@@ -105,7 +104,9 @@ func connect(fs *fileSystem, fd int, opts *Options) (*device, error) {
 	offered.logMissing(opts.Logger)
 	fs.expires = offered.has(fuse.CAP_HAS_EXPIRE_ONLY)
 	fs.mayBypass = !opts.CacheNewFiles && offered.bypassesNewFiles()
-	fs.waits, fs.takes = d.waits, d.takes
+	fs.waits, fs.takes, fs.handling = d.waits, d.takes, d.handling
+	visible := threadsVisible()
+	fs.visible = func(thread uint32) bool { return visible && thread != 0 }
 	fs.attach(d)
 	return d, nil
 }

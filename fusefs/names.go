@@ -1,6 +1,8 @@
 package fusefs
 
 import (
+	"context"
+
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -26,22 +28,21 @@ func (s *fileSystem) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name stri
 		attr, err = s.backend.Find(ctx, s.cred(&in.Caller, 0), at.dir, name)
 	}
 	if err != nil {
-		return s.absent(out, at, err)
+		return s.absent(ctx, out, at, err)
 	}
 	s.settle(ctx, at, &attr)
 	s.lookedIn.note(at.dir)
-	s.fillEntry(out, at, &attr)
-	s.answered.add(attr.Inode, in.Pid, s.now())
+	s.fillEntry(ctx, out, fromLookup, at, &attr)
 	s.notePlain(ctx, &attr)
 	return fuse.OK
 }
 
 // absent answers a lookup that found nothing. Under a lease the kernel may keep that.
-func (s *fileSystem) absent(out *fuse.EntryOut, at entry, err error) fuse.Status {
-	if proto.KindOf(err) != proto.NotFound || at == (entry{}) || !s.expires || s.backend.CacheTTL() > 0 {
+func (s *fileSystem) absent(ctx *call, out *fuse.EntryOut, at entry, err error) fuse.Status {
+	if proto.KindOf(err) != proto.NotFound || at == (entry{}) || s.backend.CacheTTL() > 0 {
 		return status(err)
 	}
-	ttl := s.backend.EntryTTL(at.dir, at.name, 0)
+	ttl, _ := s.leaseEntry(ctx, at, 0, false)
 	if ttl == 0 {
 		return status(err)
 	}
@@ -50,9 +51,13 @@ func (s *fileSystem) absent(out *fuse.EntryOut, at entry, err error) fuse.Status
 	return fuse.OK
 }
 
-// Forget implements fuse.RawFileSystem. Nothing is kept for a node: its number is
-// the inode's, and those are never used again.
-func (s *fileSystem) Forget(node, lookups uint64) {}
+// Forget implements fuse.RawFileSystem.
+func (s *fileSystem) Forget(node, lookups uint64) {
+	if s.nodes.forget(node, lookups) {
+		// Older kernels lose track of a notification when they evict the inode.
+		go s.invalidateAttrs(context.Background(), node)
+	}
+}
 
 // Mkdir implements fuse.RawFileSystem.
 func (s *fileSystem) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
@@ -62,7 +67,7 @@ func (s *fileSystem) Mkdir(cancel <-chan struct{}, in *fuse.MkdirIn, name string
 	if err == nil {
 		s.homes.told(attr.Inode, entry{s.inode(in.NodeId), name})
 	}
-	return s.newEntry(out, &in.InHeader, name, &attr, err)
+	return s.newEntry(ctx, out, &in.InHeader, name, &attr, err)
 }
 
 // Mknod implements fuse.RawFileSystem.
@@ -70,7 +75,7 @@ func (s *fileSystem) Mknod(cancel <-chan struct{}, in *fuse.MknodIn, name string
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
 	attr, err := s.backend.Mknod(ctx, s.cred(&in.Caller, in.Umask), s.inode(in.NodeId), name, in.Mode, in.Rdev)
-	return s.newEntry(out, &in.InHeader, name, &attr, err)
+	return s.newEntry(ctx, out, &in.InHeader, name, &attr, err)
 }
 
 // Symlink implements fuse.RawFileSystem.
@@ -78,7 +83,7 @@ func (s *fileSystem) Symlink(cancel <-chan struct{}, in *fuse.InHeader, target, 
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
 	attr, err := s.backend.Symlink(ctx, s.cred(&in.Caller, 0), s.inode(in.NodeId), name, target)
-	return s.newEntry(out, in, name, &attr, err)
+	return s.newEntry(ctx, out, in, name, &attr, err)
 }
 
 // Readlink implements fuse.RawFileSystem. The kernel caches the answer: the
@@ -98,7 +103,7 @@ func (s *fileSystem) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, 
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
 	attr, err := s.backend.Link(ctx, s.cred(&in.Caller, 0), s.inode(in.Oldnodeid), s.inode(in.NodeId), name)
-	status := s.newEntry(out, &in.InHeader, name, &attr, err)
+	status := s.newEntry(ctx, out, &in.InHeader, name, &attr, err)
 	out.SetAttrTimeout(0) // the kernel takes this answer also when it was told meanwhile that the file has changed
 	return status
 }
@@ -126,6 +131,7 @@ func (s *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, new
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	defer s.beginRename(ctx, entry{s.inode(in.NodeId), name}, entry{s.inode(in.Newdir), newName})()
 	if in.NodeId != in.Newdir {
 		defer s.renames.begin()()
 	}

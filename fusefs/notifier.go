@@ -9,57 +9,48 @@ import (
 // kernel is what notifications need of the FUSE server.
 type kernel interface {
 	InodeNotify(node uint64, off, length int64) fuse.Status
+	ExtendInode(node, size uint64)
 	ExpireEntry(dir uint64, name string)
 	ForgetEntry(dir uint64, name string)
 }
 
-// notifier drops what the kernel cached of inodes, from a goroutine of its own:
-// within a handler that could wait for a page which waits for the handler.
-// Nodes that wait are remembered once each.
-type notifier struct {
-	kernel kernel
+// maxNotifying bounds the threads that wait for locked pages in the background.
+const maxNotifying = 64
 
-	mu      sync.Mutex
-	waiting map[uint64]struct{}
-	wake    chan struct{} // capacity 1
-	stop    chan struct{}
-	once    sync.Once
+// notifier drops pages in the background: within a handler that could wait for a page which waits
+// for the handler. A node whose pages stay locked does not delay the others.
+type notifier struct {
+	dropNow func(node uint64)
+	slots   chan struct{}
+
+	mu    sync.Mutex
+	again map[uint64]bool // the nodes being worked on; true: another drop is due
 }
 
-func newNotifier(k kernel) *notifier {
-	n := &notifier{kernel: k, waiting: make(map[uint64]struct{}), wake: make(chan struct{}, 1), stop: make(chan struct{})}
-	go n.run()
-	return n
+func newNotifier(dropNow func(node uint64)) *notifier {
+	return &notifier{dropNow: dropNow, slots: make(chan struct{}, maxNotifying), again: map[uint64]bool{}}
 }
 
 // drop has attributes and pages of a node forgotten soon. It does not block.
 func (n *notifier) drop(node uint64) {
 	n.mu.Lock()
-	n.waiting[node] = struct{}{}
-	n.mu.Unlock()
-	select {
-	case n.wake <- struct{}{}:
-	default:
+	defer n.mu.Unlock()
+	if _, running := n.again[node]; !running {
+		go n.run(node)
 	}
+	n.again[node] = true
 }
 
-func (n *notifier) run() {
-	for {
-		select {
-		case <-n.stop:
-			return
-		case <-n.wake:
-		}
-		n.mu.Lock()
-		nodes := n.waiting
-		n.waiting = make(map[uint64]struct{})
+func (n *notifier) run(node uint64) {
+	n.slots <- struct{}{}
+	defer func() { <-n.slots }()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for n.again[node] {
+		n.again[node] = false
 		n.mu.Unlock()
-		for node := range nodes {
-			// ENOENT says that nothing was cached; any other error comes with the unmount.
-			n.kernel.InodeNotify(node, 0, 0)
-		}
+		n.dropNow(node)
+		n.mu.Lock()
 	}
+	delete(n.again, node)
 }
-
-// close ends the goroutine; nodes that wait are let go, for the mount is gone.
-func (n *notifier) close() { n.once.Do(func() { close(n.stop) }) }

@@ -19,7 +19,11 @@ func (s *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fus
 		if err := s.killPrivileges(ctx, h, &in.Caller, s.clearsSetIDs(&in.Caller)); err != nil { // the request does not tell, unlike WRITE
 			return err
 		}
-		return how(h.file, ctx, int64(in.Offset), int64(in.Length), keepSize)
+		err := how(h.file, ctx, int64(in.Offset), int64(in.Length), keepSize)
+		if err == nil && in.Mode&^unix.FALLOC_FL_KEEP_SIZE != 0 {
+			s.bases.zeroed(span{in.NodeId, in.Offset, in.Offset + in.Length})
+		}
+		return err
 	})
 }
 

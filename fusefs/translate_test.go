@@ -42,6 +42,8 @@ func (k *fakeKernel) InodeNotify(node uint64, off, length int64) fuse.Status {
 	return fuse.ENOENT
 }
 
+func (k *fakeKernel) ExtendInode(node, size uint64) {}
+
 func (k *fakeKernel) ExpireEntry(uint64, string) {}
 
 func (k *fakeKernel) ForgetEntry(dir uint64, name string) {
@@ -69,7 +71,6 @@ func newFixture(t *testing.T) *fixture { return newFixtureOn(t, newMemory()) }
 func newFixtureOn(t *testing.T, m *memory) *fixture {
 	f := &fixture{fileSystem: newFileSystem(m, slog.New(slog.DiscardHandler)), m: m, kernel: &fakeKernel{}, t: t}
 	f.attach(f.kernel)
-	t.Cleanup(f.OnUnmount)
 	return f
 }
 

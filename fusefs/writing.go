@@ -47,6 +47,7 @@ type writeSpan struct {
 	span
 	data      []byte
 	back      bool // of pages that a mapping has changed
+	reread    bool // its pages may have been read again before it was sent (pagewrites.go)
 	overtaken span // the part that READs have overtaken
 	covered   span // where data is put into pages that are written back (bypass.go); an append's is not where the kernel thinks
 	done      chan struct{}
@@ -103,6 +104,11 @@ func (w *writing) overtaken(s *span, number uint64) (part span) {
 
 // read runs fn, a READ, behind the WRITEs in its range, and again if one began meanwhile.
 func (w *writing) read(ctx context.Context, in *fuse.ReadIn, paged bool, fn func()) {
+	w.readAgain(ctx, in, paged, fn, func() {})
+}
+
+// readAgain is read, and calls discard when a result of fn is not going to be used.
+func (w *writing) readAgain(ctx context.Context, in *fuse.ReadIn, paged bool, fn, discard func()) {
 	read := &readSpan{span: spanOf(in.NodeId, in.Offset, int(in.Size)), number: in.Unique, paged: paged}
 	for tries := 0; ; tries++ {
 		await(ctx, w.beginRead(read))
@@ -110,6 +116,7 @@ func (w *writing) read(ctx context.Context, in *fuse.ReadIn, paged bool, fn func
 		if !w.endRead(read, tries == maxDisturbed || ctx.Err() != nil) {
 			return
 		}
+		discard()
 	}
 }
 

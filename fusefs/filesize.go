@@ -1,0 +1,112 @@
+package fusefs
+
+import (
+	"os"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// The kernel pads a short READ with zeros, and readers see them wherever i_size says there is data.
+//
+// Growth. When attributes bring a new size, the calling thread raises i_size, then zeroes the last
+// page beyond that size, then drops the pages, all while others read (fuse_change_attributes). They
+// would see the old padding, or zeros over what a later size has added. So the mount does it in the
+// safe order before it replies: it drops the pages and then raises i_size by a notification.
+//
+// Truncation. Only a reply can lower i_size, and a notification cancels the replies in flight. So
+// notifications wait for the READs in progress, and for the reply that carries the smaller size.
+
+var kernelPage = os.Getpagesize()
+
+// errTruncated fails a read-ahead whose short count the kernel would ignore. No program sees it:
+// the kernel reads the page that it needs again.
+var errTruncated = proto.E(proto.IO, "read ahead", "", "the file was truncated meanwhile")
+
+// preparePages makes the page cache fit attributes that are about to be reported.
+func (s *fileSystem) preparePages(ctx *call, attr *client.Attr) {
+	node, needed := s.node(attr.Inode), false
+	s.nodes.with(node, func(n *nodeState) {
+		// The notifications cancel this reply, too, which a permission check cannot do without.
+		needed = n.inPageCache() && n.access == accessOf(attr) &&
+			(n.growsTo(ctx, attr) || n.pages.dropped < n.pages.stale)
+	})
+	if !needed {
+		return
+	}
+	ctx.waits()
+	s.awaitUnapplied(ctx, node)
+	s.dropAll(node)
+	grows := false
+	s.nodes.with(node, func(n *nodeState) {
+		if grows = n.growsTo(ctx, attr); grows {
+			n.maxSize = max(n.maxSize, attr.Size)
+		}
+	})
+	if grows {
+		s.kernel.ExtendInode(node, attr.Size)
+		s.notify(node, int64(attr.Size-1), 1) // the empty page that this left
+		s.nodes.with(node, func(n *nodeState) {
+			if n.growsTo(ctx, attr) {
+				n.size = attr.Size
+			}
+		})
+	}
+}
+
+// growsTo tells whether attributes have a larger size than the kernel, and are still the latest.
+func (n *nodeState) growsTo(ctx *call, attr *client.Attr) bool {
+	return attr.Size > n.size && attr.Change >= n.change && n.truncations == 0 && n.changedAt <= ctx.began
+}
+
+// resize records the size that the reply to a request sets.
+func (n *nodeState) resize(ctx *call, size uint64) {
+	if size < n.maxSize && n.inPageCache() {
+		n.unapplied = &reply{thread: ctx.thread, request: ctx.number}
+	}
+	n.size, n.maxSize = size, size
+}
+
+// shortRead records that a READ found the end of the file. It returns false if the kernel may keep
+// a larger size (fuse_read_update_size).
+func (s *fileSystem) shortRead(ctx *call, id, end uint64) bool {
+	t := &s.nodes
+	// A truncation through this mount sets i_size by its own reply, unless it waits for a recall.
+	s.poll(ctx, func() bool {
+		truncating := false
+		t.with(id, func(n *nodeState) { truncating = n.truncations > 0 && end < n.maxSize && t.revoked[id] == 0 })
+		return !truncating
+	})
+	s.awaitUnapplied(ctx, id)
+	heeded := true
+	t.with(id, func(n *nodeState) {
+		if end < n.maxSize {
+			if heeded = n.notifiedAt <= ctx.began; heeded {
+				n.resize(ctx, end)
+			}
+		}
+	})
+	return heeded
+}
+
+// wrote records that the kernel extends the file to the end of a WRITE.
+func (t *nodeTable) wrote(id, end uint64) {
+	t.with(id, func(n *nodeState) {
+		n.maxSize, n.notifiedAt, n.unchanged = max(n.maxSize, end), t.clock.Add(1), false
+	})
+}
+
+// beginTruncate keeps preparePages from restoring the size that a truncation takes away.
+func (t *nodeTable) beginTruncate(ctx *call, id, size uint64) (end func()) {
+	t.with(id, func(n *nodeState) { n.truncations++ })
+	return func() {
+		t.with(id, func(n *nodeState) {
+			n.truncations--
+			if n.pages != nil && n.pages.used {
+				n.unapplied = &reply{thread: ctx.thread, request: ctx.number}
+			}
+			now := t.clock.Add(1)
+			n.size, n.changedAt, n.notifiedAt, n.unchanged = min(n.size, size), now, now, false
+		})
+	}
+}
