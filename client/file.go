@@ -21,9 +21,10 @@ type File struct {
 	keep  bool
 	ahead *readAhead // nil: none
 
-	seen   uint64 // failures of the inode that were reported here; ino.mu
-	locks  fileLocks
-	closed atomic.Bool
+	seen       uint64     // failures of the inode that were reported here; ino.mu
+	closeError closeError // until the next sync; ino.mu
+	locks      fileLocks
+	closed     atomic.Bool
 
 	posMu sync.Mutex
 	pos   int64 // of Read, Write and Seek
@@ -359,6 +360,10 @@ func (f *File) finished(ctx context.Context, sync bool, interrupt error) error {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
 	if err := f.takeError(); err != nil {
+		return err
+	}
+	if err := f.closeError.err; sync && err != nil {
+		f.closeError = closeError{}
 		return err
 	}
 	return interrupt
