@@ -58,6 +58,7 @@ type inode struct {
 	locking    token // one request for a lock at a time
 
 	holes    atomic.Uint64  // places without bytes that reads met
+	cuts     atomic.Uint64  // changes that may have freed a tail; see freetail.go
 	retrying atomic.Int64   // reads that are waiting to try the replicas again
 	buffered budget.Account // of c.writeBudget
 
@@ -208,6 +209,7 @@ func (i *inode) absorb(attr Attr, own bool) {
 		return
 	}
 	i.growth, i.durable = growth{}, false
+	i.cuts.Add(1)
 	if !i.c.locations.saw(i.id, attr.Change, i.c.locations.asking()) {
 		i.content++
 	}

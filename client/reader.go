@@ -31,19 +31,20 @@ const (
 //
 // Where no chunk is, or a replica ends, there are zeros, if the file has not been cut
 // meanwhile: then there was something else, or is nothing. So a read that met such a place
-// while the file changed is made again.
+// while the file changed is made again. So is one that met zeros which may be a freed tail.
 func (i *inode) read(ctx context.Context, ahead *readAhead, p []byte, off int64) (int, error) {
 	if off < 0 {
 		return 0, proto.E(proto.Invalid, "read", inodeName(i.id), "negative offset")
 	}
 	for again := 0; ; again++ {
-		holes := i.holes.Load()
+		holes, cuts := i.holes.Load(), i.cuts.Load()
 		n, content, err := i.readOnce(ctx, ahead, p, off)
-		if err != nil || i.holes.Load() == holes || again == maxRereads {
+		metHole := i.holes.Load() != holes
+		if err != nil || !metHole && !hasZeroBlock(p[:n], off) || again == maxRereads {
 			return ended(n, len(p), err)
 		}
 		same, err := i.isSame(ctx, content)
-		if err != nil || same {
+		if err != nil || same || !metHole && i.cuts.Load() == cuts {
 			return ended(n, len(p), err)
 		}
 	}

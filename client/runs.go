@@ -32,13 +32,14 @@ func FillsPiece(off int64, n int) bool {
 
 // run is a contiguous range of unwritten bytes, or of zeros to be written.
 type run struct {
-	off  int64            // in the chunk
-	n    int64            // bytes
-	buf  []byte           // the bytes are buf[:n]; nil: zeros
-	mem  *pipeline.Buffer // that buf lies in: the run owns it until it is done
-	sums []uint32         // CRC-32C of the first blocks of buf, as far as large writes brought them in order
-	seq  uint64           // in the order in which the runs of an inode were sealed
-	sync bool             // ask for fdatasync on every replica
+	off      int64            // in the chunk
+	n        int64            // bytes
+	buf      []byte           // the bytes are buf[:n]; nil: zeros
+	mem      *pipeline.Buffer // that buf lies in: the run owns it until it is done
+	sums     []uint32         // CRC-32C of the first blocks of buf, as far as large writes brought them in order
+	seq      uint64           // in the order in which the runs of an inode were sealed
+	sync     bool             // ask for fdatasync on every replica
+	optional bool             // it only frees space: no data is lost if it fails
 
 	acked bool // by the whole chain
 }

@@ -23,12 +23,14 @@ func (i *inode) tryTruncate(ctx context.Context, cred Cred, set SetAttr) (Attr, 
 		return Attr{}, proto.E(proto.FileTooBig, "truncate", inodeName(i.id), "size over 2^63-1 bytes")
 	}
 	size := int64(*set.Size)
+	leased := false
 	if size > 0 {
-		release, _, err := i.c.exclusive(ctx, i.id, false)
+		release, held, err := i.c.exclusive(ctx, i.id, false)
 		if err != nil {
 			return Attr{}, err
 		}
 		defer release()
+		leased = held
 	}
 	if err := i.beginChange(ctx, "truncate"); err != nil {
 		return Attr{}, err
@@ -45,11 +47,19 @@ func (i *inode) tryTruncate(ctx context.Context, cred Cred, set SetAttr) (Attr, 
 	if err := i.committing.acquire(ctx, "truncate"); err != nil {
 		return Attr{}, err
 	}
-	defer i.committing.release()
+	i.mu.Lock()
+	old := i.size()
+	i.mu.Unlock()
 	if _, err := i.c.sendSetAttr(ctx, cred, i.id, set); err != nil {
+		i.committing.release()
 		return Attr{}, err
 	}
-	return i.truncated(size), nil
+	attr := i.truncated(size)
+	i.committing.release()
+	if leased {
+		i.freeTail(ctx, size, old)
+	}
+	return attr, nil
 }
 
 // settleBefore drops what is unwritten behind size and finishes the rest.

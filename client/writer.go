@@ -392,8 +392,9 @@ func (st *stream) moveTo(loc location) {
 func (st *stream) giveUp(err error) {
 	i := st.ino
 	st.dropAbandoned()
-	wanted := len(st.kept) > 0
+	wanted := false
 	for _, r := range st.kept {
+		wanted = wanted || !r.optional
 		i.free(r)
 	}
 	st.kept, st.next, st.failure = nil, 0, nil

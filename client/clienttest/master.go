@@ -34,6 +34,8 @@ type Options struct {
 	Slots          uint32        // default 64
 	Free           uint64        // bytes there is room for; default 1 TiB
 	Logger         *slog.Logger
+
+	FeatureLevel proto.FeatureLevel // told to clients; default 1
 }
 
 // Cluster is a master and its chunkservers.
@@ -383,7 +385,7 @@ func (c *Cluster) Session(stream pb.Master_SessionServer) error {
 		Session: s.id, Cluster: c.id.String(), Epoch: epoch, TimeoutMs: uint32(c.opts.SessionTimeout.Milliseconds()),
 		Slots: c.opts.Slots, ChunkSize: c.opts.ChunkSize, Replicas: uint32(c.opts.Replicas),
 		MinReplicas: uint32(c.opts.MinReplicas), Root: uint64(proto.RootInode),
-		LeaseMs: uint32(c.opts.LeaseTime.Milliseconds()),
+		LeaseMs: uint32(c.opts.LeaseTime.Milliseconds()), FeatureLevel: uint32(c.opts.FeatureLevel),
 	}
 	if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Welcome{Welcome: welcome}}); err != nil {
 		return err
