@@ -119,26 +119,32 @@ func (a *agent) session(ctx context.Context, nodes pb.DataNodesClient) (register
 }
 
 func (a *agent) register(ctx context.Context, nodes pb.DataNodesClient) (terms, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if saved := a.store.savedIncarnation(); saved > a.store.incarnation {
 		a.store.incarnation = saved
 	}
 	request := &pb.RegisterDataNodeRequest{
-		Incarnation: a.store.incarnation,
-		Address:     a.address,
-		Version:     a.version,
-		Chunks:      uint64(a.store.count()),
-		Disks:       a.store.disks(),
-		Instance:    a.store.instance.String(),
+		Incarnation:  a.store.incarnation,
+		Address:      a.address,
+		Version:      a.version,
+		Chunks:       uint64(a.store.count()),
+		Disks:        a.store.disks(),
+		Instance:     a.store.instance.String(),
+		Levels:       proto.SupportedLevels().Wire(),
+		Position:     a.store.position.wire(),
+		NewestChunks: a.store.newestChunks(),
 	}
 	if m := a.store.membership.Load(); m != nil {
 		request.Cluster, request.Node, request.Epoch = m.cluster.String(), uint32(m.node), uint64(m.epoch)
 	}
 	sent := boottime.Now()
-	reply, err := nodes.RegisterDataNode(ctx, request)
+	reply, err := nodes.RegisterDataNode(call, request)
 	if err != nil {
 		return terms{}, a.refused(proto.FromStatus(err))
+	}
+	if r := reply.Reconciliation; r != nil {
+		return terms{}, a.reconcile(ctx, nodes, request, r.Position)
 	}
 	if reply.Newest != 0 {
 		return terms{}, a.setBack(reply.Newest)
@@ -288,6 +294,8 @@ func (s *session) receive(ctx context.Context) error {
 		case *pb.NodeCommand_Acknowledge:
 			s.acknowledged()
 			s.store.compareWith(time.Duration(c.Acknowledge.TypicalLatencyUs) * time.Microsecond)
+		case *pb.NodeCommand_Position:
+			s.store.position.advance(c.Position.GetEpoch(), c.Position.GetIndex())
 		case *pb.NodeCommand_Register:
 			return proto.E(proto.Unavailable, "heartbeat to", s.master, "the master asks to register again")
 		case *pb.NodeCommand_Copy:

@@ -67,6 +67,7 @@ func OpenStore(o StoreOptions) (*Store, error) {
 	for _, f := range s.folders {
 		f.noteBoot(o.Boot)
 	}
+	s.loadPosition()
 	s.refresh()
 	return s, nil
 }

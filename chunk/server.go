@@ -87,7 +87,7 @@ func Open(c Config) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{config: c, store: store, lease: newLease(), borrow: borrow}
-	s.client = pipeline.NewClient(pipeline.ClientOptions{Dial: dial, Logger: c.Logger})
+	s.client = pipeline.NewClient(pipeline.ClientOptions{Dial: dial, Logger: c.Logger, Levels: proto.SupportedLevels()})
 	s.plane = pipeline.NewServer(&leased{store, s.lease}, s.client, pipeline.ServerOptions{Logger: c.Logger, Broken: store.noteBroken, Lags: store.doubtDisks, Node: store.node})
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s, nil
@@ -113,6 +113,7 @@ func (s *Server) Serve(listener net.Listener) error {
 		s.each(func(f *folder) { s.store.probe(s.ctx, f) }),
 		s.each(func(f *folder) { s.store.clearLeftovers(s.ctx, f) }),
 		s.each(func(f *folder) { f.writeOut(s.ctx) }),
+		s.each(func(f *folder) { s.store.persistPosition(s.ctx, f) }),
 	)
 	if _, ok := listener.Addr().(*net.TCPAddr); ok { // a network of its own has no other processes on this host
 		run = append(run, s.lender(address), s.neighbours(samehost.Data, address), s.neighbours(samehost.Shared, address))

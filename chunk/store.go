@@ -26,6 +26,7 @@ type Store struct {
 	reused      bool                       // the process began under the incarnation of the previous one
 	membership  atomic.Pointer[membership] // nil: joined no cluster yet
 	joining     sync.Mutex                 // serializes join and obey
+	position    positionTracker
 
 	cache    cache
 	dirty    dirtySet

@@ -145,6 +145,8 @@ func (m *Master) applied(c state.Command, before []state.Chunk, r *state.Result)
 	if r.Repeated {
 		return
 	}
+	m.confirmByUse(c, r)
+	m.announcer.applied(c)
 	for _, chunk := range r.Freed {
 		m.writers.forget(chunk.ID)
 		for _, node := range m.nodes.Freed(chunk) {
@@ -155,6 +157,8 @@ func (m *Master) applied(c state.Command, before []state.Chunk, r *state.Result)
 		return
 	}
 	switch c := c.(type) {
+	case *state.EndSession:
+		m.levels.forgetSession(c.Session)
 	case *state.Reap:
 		m.leases.forget(c.Inodes)
 	case *state.Make:

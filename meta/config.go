@@ -25,6 +25,11 @@ type Config struct {
 	MinReplicas uint32 // 1 to Replicas; default 2, or Replicas if less
 	// RootUID and RootGID own the root directory of a cluster that is made.
 	RootUID, RootGID uint32
+	// InitialFeatureLevel is the level of a new cluster; default: the highest supported.
+	InitialFeatureLevel proto.FeatureLevel
+	// AcceptStaleDir is the epoch of a start that was refused as stale. The directory is then used
+	// anyway and all later changes are lost. 0: refuse stale directories.
+	AcceptStaleDir proto.Epoch
 
 	SessionTimeout time.Duration // silence that ends a session; default 30 s
 	// LeaseTime is how long a client's leases outlive the last answer to a keepalive; at
@@ -75,6 +80,9 @@ func (c *Config) setDefaults() error {
 	set(&c.Grace, 60*time.Second)
 	set(&c.OrderTimeout, 5*time.Second)
 	set(&c.CopyTimeout, 5*time.Minute)
+	if c.InitialFeatureLevel == 0 {
+		c.InitialFeatureLevel = proto.SupportedLevels().Max
+	}
 	if c.RepairStreams == 0 {
 		c.RepairStreams = 4
 	}
@@ -102,6 +110,8 @@ func (c *Config) check() error {
 		return invalid("a folder for log and checkpoints is required")
 	case c.ChunkSize != 0 && (c.ChunkSize&(c.ChunkSize-1) != 0 || c.ChunkSize < proto.MinChunkSize || c.ChunkSize > proto.MaxChunkSize):
 		return invalid("the chunk size must be a power of two from 1MiB to 1GiB")
+	case !proto.SupportedLevels().Contains(c.InitialFeatureLevel):
+		return invalid("initial-feature-level: this software supports " + proto.SupportedLevels().String())
 	case c.Replicas > maxReplicas:
 		return invalid("a chunk has at most 8 replicas")
 	case c.Replicas != 0 && c.MinReplicas > c.Replicas:

@@ -109,7 +109,7 @@ func (m *Master) deleteReplicas(ctx context.Context) {
 }
 
 func (m *Master) deleteRound(ctx context.Context) {
-	if m.deletes.waiting() == 0 || m.inSafeMode() {
+	if m.deletes.waiting() == 0 || m.inSafeMode() || !m.freshness.isConfirmed() {
 		return
 	}
 	var group sync.WaitGroup

@@ -35,6 +35,11 @@ type Master struct {
 	cluster state.Config // never changes after Open
 	started time.Time
 
+	history   epochHistory
+	freshness *freshness
+	announcer *announcer
+	levels    *peerLevels
+
 	sessions *sessions
 	locks    *locking
 	leases   *leasing
@@ -95,6 +100,8 @@ func Open(cfg Config) (*Master, error) {
 	}
 	m.server = newServer(m)
 	m.run(m.expireSessions)
+	m.run(m.limitChunkserverWait)
+	m.run(m.announcer.run)
 	m.run(m.reapOrphans)
 	m.run(m.watchNodes)
 	m.run(m.repair)
@@ -113,9 +120,11 @@ func (m *Master) begin() error {
 	} else if err := m.agree(m.machine.config()); err != nil {
 		return err
 	}
-	next := m.machine.config().Epoch.Next(uuid.New().ID())
-	if _, err := m.propose(&state.BeginEpoch{Epoch: next}); err != nil {
-		return fmt.Errorf("begin start %d: %w", next.Start(), err)
+	if err := m.initFeatureLevel(); err != nil {
+		return err
+	}
+	if err := m.beginEpoch(); err != nil {
+		return err
 	}
 	m.cluster = m.machine.config()
 	clock := newAttention(m.cfg.Now).now
@@ -124,10 +133,15 @@ func (m *Master) begin() error {
 		m.nodes = registry.New(registry.Options{
 			Now: clock, DeadAfter: m.cfg.DeadAfter, Recent: m.cfg.Quiet, MinRoom: min(m.cluster.ChunkSize, minRoom),
 		}, st.Nodes())
+		m.freshness = newFreshness(st.Nodes(), m.stopping.Done())
 	})
 	if m.tombstones.loaded != 0 { // the last start may not have fenced their writes
 		m.renewals.suspectAll()
 	}
+	if m.history.lastAccepted() == m.cluster.Epoch {
+		m.freshness.confirm()
+	}
+	m.announcer, m.levels = newAnnouncer(), newPeerLevels()
 	m.locks = newLocking(m.sessions)
 	m.leases = newLeasing(m.sessions, m.cfg.LeaseTime)
 	m.leases.abandoned = m.abandoned

@@ -28,6 +28,9 @@ const maxMaintenance = 7 * 24 * time.Hour
 
 // Operate begins or ends what an operator wants.
 func (m *Master) Operate(_ context.Context, req *pb.OperateRequest) (*pb.OperateReply, error) {
+	if req.FeatureLevel != 0 {
+		return &pb.OperateReply{}, m.raiseFeatureLevel(req)
+	}
 	node := proto.NodeID(req.Node)
 	refuse := func(kind proto.Kind, detail string) error {
 		return proto.E(kind, moveNames[req.Move], fmt.Sprintf("chunkserver %d", node), detail)

@@ -28,8 +28,8 @@ func newServer(m *Master) *grpc.Server {
 		grpc.StaticConnWindowSize(proto.ConnectionWindow),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPingEvery, PermitWithoutStream: true}),
-		grpc.ChainUnaryInterceptor(unaryErrors, m.withholdLocations),
-		grpc.StreamInterceptor(streamErrors),
+		grpc.ChainUnaryInterceptor(unaryErrors, m.guardCall, m.withholdLocations),
+		grpc.ChainStreamInterceptor(streamErrors, m.guardStream),
 	)
 	pb.RegisterMasterServer(server, m)
 	pb.RegisterRecoveryServer(server, recoveryServer{master: m})

@@ -36,8 +36,17 @@ func (m *Master) register(ctx context.Context, req *pb.RegisterDataNodeRequest) 
 	if err != nil || proto.Incarnation(req.Incarnation).Start() == 0 || req.Address == "" || len(req.Address) > state.MaxAddress {
 		return nil, refuse(proto.Malformed, "an instance, an incarnation and an address are needed")
 	}
+	if err := m.checkChunkserverHistory(ctx, req); err != nil {
+		return nil, err
+	}
 	if err := m.belongs(req, instance, refuse); err != nil {
 		return nil, err
+	}
+	if err := m.checkPeerLevels("register chunkserver", req.Address, req.Levels); err != nil {
+		return nil, err
+	}
+	if m.abandonedEpoch(newestEpoch(req)) {
+		return m.reconcile(req)
 	}
 	if !m.refused.admissions.begin(instance) {
 		return nil, refuse(proto.Unavailable, "another registration of this chunkserver is under way")
@@ -67,9 +76,10 @@ func (m *Master) register(ctx context.Context, req *pb.RegisterDataNodeRequest) 
 		return nil, err
 	}
 	m.refused.forget(req.Address)
+	m.levels.setNode(node, req.Levels)
 	m.log.Info("chunkserver registered", "node", node, "address", req.Address, "incarnation", req.Incarnation, "chunks", req.Chunks)
 	return &pb.RegisterDataNodeReply{
-		Cluster: m.cluster.Cluster.String(), Node: uint32(node), Epoch: uint64(m.cluster.Epoch),
+		Cluster: m.cluster.Cluster.String(), Node: uint32(node), Epoch: m.epochToStore(req), FeatureLevel: uint32(m.featureLevel()),
 		HeartbeatMs: uint32(m.cfg.Heartbeat.Milliseconds()), DeadAfterMs: uint32(m.cfg.DeadAfter.Milliseconds()), ReportMs: uint32(m.cfg.Report.Milliseconds()),
 		ChunkSize: m.cluster.ChunkSize, Buckets: registry.Buckets,
 	}, nil
@@ -85,8 +95,6 @@ func (m *Master) belongs(req *pb.RegisterDataNodeRequest, instance uuid.UUID, re
 		return refuse(proto.WrongCluster, "it holds chunks and does not know of which cluster; they are not taken over")
 	case cluster != (proto.ClusterID{}) && cluster != m.cluster.Cluster:
 		return refuse(proto.WrongCluster, fmt.Sprintf("it belongs to cluster %v and this master to %v: start the master of its cluster, with the folder of that, or point it there", cluster, m.cluster.Cluster))
-	case !m.remembers(req.Epoch):
-		return refuse(proto.WrongCluster, olderCopy)
 	case req.Node == 0:
 		return nil
 	}
@@ -95,16 +103,6 @@ func (m *Master) belongs(req *pb.RegisterDataNodeRequest, instance uuid.UUID, re
 		return refuse(proto.WrongCluster, fmt.Sprintf("chunkserver %d of this cluster is not this one", req.Node))
 	}
 	return nil
-}
-
-// olderCopy is what a master says to who has seen a start of it that it does not know of. It would
-// give names and numbers away again that are in use (G1, G10).
-const olderCopy = "this master was started with an older copy of its folder: stop it, and start it with the newest"
-
-// remembers tells whether the master's folder knows of a start that somebody else has seen.
-func (m *Master) remembers(epoch uint64) (known bool) {
-	m.machine.read(func(st *state.State) { known = st.Remembers(proto.Epoch(epoch)) })
-	return known
 }
 
 func (m *Master) nodeInfo(id proto.NodeID) (info state.NodeInfo, ok bool) {
@@ -172,6 +170,8 @@ func (m *Master) Heartbeat(stream heartbeatStream) error {
 // converse takes heartbeats in and sends commands until the stream ends.
 func (m *Master) converse(stream heartbeatStream, connection *registry.Stream, request *pb.HeartbeatRequest, requests <-chan *pb.HeartbeatRequest, broken <-chan error) error {
 	var logged atomic.Uint64
+	announce, unsubscribe := m.announcer.subscribe(everyChange, m.levels.ofNode(proto.NodeID(request.Node)))
+	defer unsubscribe()
 	for {
 		if request != nil {
 			m.logIncarnation(request, &logged)
@@ -186,6 +186,10 @@ func (m *Master) converse(stream heartbeatStream, connection *registry.Stream, r
 		}
 		select {
 		case request = <-requests:
+		case <-announce:
+			if err := m.announceToChunkserver(stream); err != nil {
+				return err
+			}
 		case command := <-connection.Commands():
 			if err := stream.Send(command); err != nil {
 				return err
@@ -195,6 +199,9 @@ func (m *Master) converse(stream heartbeatStream, connection *registry.Stream, r
 		case <-connection.Done():
 			return proto.E(proto.Unavailable, "heartbeat", "", "the stream was replaced by a later one, or was silent for too long; register again")
 		case <-m.stopping.Done():
+			if announce != nil {
+				_ = m.announceToChunkserver(stream) // the stream ends either way
+			}
 			return m.goingDown("heartbeat")
 		}
 	}

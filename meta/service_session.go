@@ -21,11 +21,23 @@ func (m *Master) Session(stream sessionStream) error {
 	requests := make(chan *pb.SessionRequest)
 	broken := make(chan error, 1)
 	go receive(stream, requests, broken)
-	one, err := m.greet(stream, requests, broken)
+	hello, err := m.awaitHello(requests, broken)
+	if hello == nil {
+		return err
+	}
+	one, err := m.greet(stream, hello)
 	if one == nil || err != nil {
 		return err
 	}
 	feed := m.sessions.attach(one)
+	if hello.Epoch != 0 { // a Welcome from a stale master would lock it out of the true one
+		if err := m.freshness.await(stream.Context()); err != nil {
+			return err
+		}
+	}
+	m.levels.setSession(one, hello.Levels)
+	announce, unsubscribe := m.announcer.subscribe(one.id, hello.Levels)
+	defer unsubscribe()
 	if !m.sessions.lives(one.id) { // a Welcome would renew its leases
 		return sendExpired(stream)
 	}
@@ -65,6 +77,10 @@ func (m *Master) Session(stream sessionStream) error {
 				return err
 			}
 			if err := m.sendRecalls(stream, m.leases.take(one, feed)); err != nil {
+				return err
+			}
+		case <-announce:
+			if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Position{Position: m.logPosition()}}); err != nil {
 				return err
 			}
 		case <-feed.replaced:
@@ -128,9 +144,8 @@ func sendTurns(stream sessionStream, f *feed) error {
 // helloWithin is how long a new stream may take to say who it is.
 const helloWithin = 10 * time.Second
 
-// greet waits for Hello and finds or opens the session; nil without an error when
-// the session that was to be resumed is gone and the client was told.
-func (m *Master) greet(stream sessionStream, requests <-chan *pb.SessionRequest, broken <-chan error) (*session, error) {
+// awaitHello returns the first message of a stream, or nil if none comes.
+func (m *Master) awaitHello(requests <-chan *pb.SessionRequest, broken <-chan error) (*pb.Hello, error) {
 	timer := time.NewTimer(helloWithin)
 	defer timer.Stop()
 	var hello *pb.Hello
@@ -146,6 +161,12 @@ func (m *Master) greet(stream sessionStream, requests <-chan *pb.SessionRequest,
 	case <-m.stopping.Done():
 		return nil, m.goingDown("open session")
 	}
+	return hello, nil
+}
+
+// greet finds or opens the session; nil without an error when the session that was to be
+// resumed is gone and the client was told.
+func (m *Master) greet(stream sessionStream, hello *pb.Hello) (*session, error) {
 	cluster, err := proto.ParseClusterID(hello.Cluster)
 	if err != nil {
 		return nil, err
@@ -154,8 +175,11 @@ func (m *Master) greet(stream sessionStream, requests <-chan *pb.SessionRequest,
 		return nil, proto.E(proto.WrongCluster, "open session", hello.Client,
 			fmt.Sprintf("this is the master of cluster %v, not of %v", m.cluster.Cluster, cluster))
 	}
-	if !m.remembers(hello.Epoch) {
-		return nil, proto.E(proto.WrongCluster, "open session", hello.Client, olderCopy)
+	if err := m.checkClientHistory(hello); err != nil {
+		return nil, err
+	}
+	if err := m.checkPeerLevels("open session", hello.Client, hello.Levels); err != nil {
+		return nil, err
 	}
 	if hello.Resume == 0 {
 		return m.openSession(hello)
@@ -208,6 +232,7 @@ func (m *Master) welcome(one *session) *pb.SessionEvent {
 		Session: uint64(one.id), Cluster: m.cluster.Cluster.String(), Epoch: uint64(m.cluster.Epoch),
 		TimeoutMs: uint32(m.cfg.SessionTimeout.Milliseconds()), Slots: slots,
 		ChunkSize: m.cluster.ChunkSize, Replicas: m.cluster.Replicas, MinReplicas: m.cluster.MinReplicas,
+		LogIndex: m.logIndex(), FeatureLevel: uint32(m.featureLevel()),
 		Root: uint64(proto.RootInode), LeaseMs: uint32(m.leases.period.Milliseconds()),
 	}}}
 }

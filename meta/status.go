@@ -29,8 +29,9 @@ func (m *Master) Status(context.Context, *pb.StatusRequest) (*pb.StatusReply, er
 		Replicas: m.cluster.Replicas, MinReplicas: m.cluster.MinReplicas, ChunkSize: m.cluster.ChunkSize,
 		Sessions: sessions, SafeMode: m.inSafeMode(),
 		Repair: m.repairs.status(m.cfg.Now(), m.cfg.RepairRate), Rebalancing: m.rebalancing(),
-		Refused: m.refused.status(m.cfg.Now()),
+		Refused: m.refused.status(m.cfg.Now()), StaleDirectory: m.freshness.staleReason(),
 	}
+	m.addLevels(reply)
 	if log.Full != nil {
 		reply.LogFault = log.Full.Error()
 	}

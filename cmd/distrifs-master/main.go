@@ -46,6 +46,8 @@ type options struct {
 	streams   int
 	every     time.Duration
 	bytes     *cli.Size
+	level     uint32
+	stale     uint64
 	logging   *cli.Logging
 }
 
@@ -74,6 +76,8 @@ func command() *cli.Command {
 	o.flags.IntVar(&o.streams, "repair-streams", 4, "copies for repair that one chunkserver takes part in at a time")
 	o.flags.DurationVar(&o.every, "checkpoint-every", 10*time.Minute, "longest time between checkpoints")
 	o.bytes = cmd.SizeFlag("checkpoint-bytes", 64<<20, "most bytes of log between checkpoints")
+	o.flags.Uint32Var(&o.level, "initial-feature-level", uint32(proto.SupportedLevels().Max), "feature level of a new cluster; 'distrifs feature-level' raises that of an existing one")
+	o.flags.Uint64Var(&o.stale, "accept-stale-dir", 0, "use a directory that was refused as an older copy and LOSE all later changes; takes the `number` from the refusal")
 	o.logging = cli.LogFlags(o.flags)
 	cmd.Run = func(ctx context.Context, _ []string) error { return o.run(ctx) }
 	return cmd
@@ -120,6 +124,7 @@ func (o *options) config(log *slog.Logger) meta.Config {
 		SessionTimeout: o.session, LeaseTime: o.lease, ReclaimTime: o.reclaim, DeadAfter: o.dead, RepairDelay: o.delay, RepairRate: uint64(*o.rate), RepairStreams: o.streams,
 		Heartbeat:       min(3*time.Second, o.dead/3),
 		CheckpointEvery: o.every, CheckpointBytes: int64(*o.bytes),
+		InitialFeatureLevel: proto.FeatureLevel(o.level), AcceptStaleDir: proto.Epoch(o.stale),
 		RootUID: uint32(os.Geteuid()), RootGID: uint32(os.Getegid()),
 	}
 	if o.flags.Changed("chunk-size") {

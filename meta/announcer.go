@@ -1,0 +1,121 @@
+package meta
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	announceEvery = 25 * time.Millisecond  // between rounds while the log keeps growing
+	announceCost  = 500 * time.Microsecond // pause per message: at most 2,000 a second in total
+)
+
+// announcer tells streams when to send the log position to their peers, who keep it as evidence
+// against stale directories. Chunkservers hear of every change, a client only of its own.
+type announcer struct {
+	changed chan struct{} // the log has grown
+	urgent  chan struct{} // a session began or ended: a command may be all that a copy lacks
+
+	mu      sync.Mutex // a leaf
+	streams map[proto.SessionID]map[chan struct{}]bool
+	pending map[proto.SessionID]bool
+}
+
+// everyChange subscribes to the changes of all sessions and of the master itself.
+const everyChange proto.SessionID = 0
+
+func newAnnouncer() *announcer {
+	return &announcer{
+		changed: make(chan struct{}, 1), urgent: make(chan struct{}, 1),
+		streams: map[proto.SessionID]map[chan struct{}]bool{}, pending: map[proto.SessionID]bool{},
+	}
+}
+
+func notify(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// subscribe returns a channel that fires after changes by a session. It never fires for a peer
+// that supports only level 1, which does not know the message.
+func (a *announcer) subscribe(id proto.SessionID, levels *pb.LevelRange) (due <-chan struct{}, cancel func()) {
+	if proto.LevelRangeOf(levels).Max == proto.FeatureLevel1 {
+		return nil, func() {}
+	}
+	stream := make(chan struct{}, 1)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.streams[id] == nil {
+		a.streams[id] = map[chan struct{}]bool{}
+	}
+	a.streams[id][stream] = true
+	if id == everyChange {
+		notify(a.changed)
+	}
+	return stream, func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if delete(a.streams[id], stream); len(a.streams[id]) == 0 {
+			delete(a.streams, id)
+		}
+	}
+}
+
+// applied runs in Apply.
+func (a *announcer) applied(c state.Command) {
+	a.mu.Lock()
+	a.pending[state.SessionOf(c)] = true
+	a.mu.Unlock()
+	notify(a.changed)
+	if op := c.Op(); op == state.OpOpenSession || op == state.OpEndSession {
+		notify(a.urgent)
+	}
+}
+
+func (a *announcer) run(ctx context.Context) {
+	sleep := func(timeout <-chan time.Time, wake <-chan struct{}) {
+		select {
+		case <-timeout:
+		case <-wake:
+		case <-ctx.Done():
+		}
+	}
+	for ctx.Err() == nil {
+		sleep(nil, a.changed)
+		sleep(time.After(time.Duration(a.round())*announceCost), nil)
+		sleep(time.After(announceEvery), a.urgent)
+	}
+}
+
+func (a *announcer) round() (messages int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.pending[everyChange] = true
+	for id := range a.pending {
+		for stream := range a.streams[id] {
+			notify(stream)
+			messages++
+		}
+	}
+	clear(a.pending)
+	return messages
+}
+
+func (m *Master) logPosition() *pb.LogPosition {
+	return &pb.LogPosition{Epoch: uint64(m.cluster.Epoch), Index: m.logIndex()}
+}
+
+// announceToChunkserver sends nothing before confirmation, for the reason given at epochToStore.
+func (m *Master) announceToChunkserver(stream heartbeatStream) error {
+	if !m.freshness.isConfirmed() {
+		return nil
+	}
+	return stream.Send(&pb.NodeCommand{Command: &pb.NodeCommand_Position{Position: m.logPosition()}})
+}

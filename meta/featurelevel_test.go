@@ -1,0 +1,63 @@
+package meta
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+func TestFeatureLevelIsRaisedOnlyWhenAllPeersSupportIt(t *testing.T) {
+	inCluster(t, 1, Config{InitialFeatureLevel: proto.FeatureLevel1}, func(c *cluster) {
+		raise := func(level uint32, kind proto.Kind, mentions ...string) {
+			c.t.Helper()
+			_, err := c.master.Operate(c.t.Context(), &pb.OperateRequest{FeatureLevel: level})
+			if proto.KindOf(err) != kind {
+				c.t.Fatalf("raise to %d: %v, want %v", level, err, kind)
+			}
+			for _, text := range mentions {
+				if !strings.Contains(err.Error(), text) {
+					c.t.Errorf("%v: no mention of %q", err, text)
+				}
+			}
+		}
+		node, old := c.nodes[0], c.connect(&pb.Hello{Client: "old mount"})
+		raise(1, proto.OK)
+		raise(2, proto.Busy, node.address, "old mount")
+		raise(99, proto.NotSupported)
+
+		old.vanish()
+		node.kill()
+		c.nodes, c.cfg.InitialFeatureLevel = nil, 0
+		c.crash(0)
+		raise(2, proto.Busy, node.address, "old mount", "has not connected")
+		time.Sleep(time.Minute)
+		upgraded := node.registration()
+		upgraded.Levels = proto.SupportedLevels().Wire()
+		must[*pb.RegisterDataNodeReply](c.t)(c.master.RegisterDataNode(c.t.Context(), upgraded))
+		raise(2, proto.OK)
+		c.crash(0)
+		raise(1, proto.Invalid, "at level 2")
+	})
+}
+
+func TestPeersAreAdmittedByFeatureLevel(t *testing.T) {
+	inCluster(t, 1, Config{}, func(c *cluster) {
+		old := c.connect(&pb.Hello{})
+		defer old.vanish()
+		if s := c.status(); s.FeatureLevel != 2 || old.welcome.FeatureLevel != 2 || s.Nodes[0].Levels.GetMax() != 1 {
+			t.Errorf("a new cluster with level 1 peers: %v", s)
+		}
+		future := c.nodes[0].registration()
+		future.Levels = &pb.LevelRange{Min: 98, Max: 99}
+		_, err := pb.NewDataNodesClient(c.conn).RegisterDataNode(c.t.Context(), future)
+		wantKind(t, err, proto.NotSupported)
+		mount := c.dial(&pb.Hello{Levels: future.Levels})
+		defer mount.vanish()
+		if event, ok := <-mount.events; ok {
+			t.Errorf("a client that needs level 98 received %v", event)
+		}
+	})
+}
