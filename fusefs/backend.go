@@ -69,7 +69,7 @@ type file interface {
 	ZeroRange(ctx context.Context, off, n int64, keepSize bool) error
 	SeekData(ctx context.Context, off int64) (int64, error)
 	SeekHole(ctx context.Context, off int64) (int64, error)
-	Flush(ctx context.Context) error
+	FlushFor(ctx context.Context, process uint64) error
 	SyncAs(ctx context.Context, flags uint32) error // O_SYNC: fsync, O_DSYNC: fdatasync
 	SetLock(ctx context.Context, l client.Lock, wait bool) (client.Seen, error)
 	TestLock(ctx context.Context, l client.Lock) (other client.Lock, ok bool, err error)

@@ -238,7 +238,7 @@ func (s *fileSystem) writeTo(ctx context.Context, h *fileHandle, in *fuse.WriteI
 // Flush implements fuse.RawFileSystem: it is what close waits for.
 func (s *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	return s.write(cancel, &in.InHeader, in.Fh, func(ctx context.Context, h *fileHandle) error {
-		err := h.file.Flush(ctx)
+		err := h.file.FlushFor(ctx, in.LockOwner)
 		s.closedBy(ctx, h, in.LockOwner)
 		return err
 	})

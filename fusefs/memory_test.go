@@ -548,7 +548,7 @@ func (f *memFile) WriteMappedAt(ctx context.Context, p []byte, off int64) (int, 
 	return copy(f.n.data[off:], p), nil
 }
 
-func (f *memFile) Flush(ctx context.Context) error {
+func (f *memFile) FlushFor(ctx context.Context, _ uint64) error {
 	f.m.mu.Lock()
 	defer f.m.mu.Unlock()
 	f.m.flushes++
@@ -609,4 +609,4 @@ func (f *memFile) Unlock(ctx context.Context, owner uint64, flock bool) error {
 	return nil
 }
 
-func (f *memFile) Close() error { return f.Flush(context.Background()) }
+func (f *memFile) Close() error { return f.FlushFor(context.Background(), 0) }
