@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"runtime"
+	"time"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
@@ -111,7 +112,7 @@ func end(ctx context.Context, server *fusefs.Server, c *client.Client, log *slog
 		log.Info("unmounted")
 	case <-ctx.Done():
 		log.Info("unmounting", "cause", context.Cause(ctx))
-		if err := server.Unmount(); err != nil {
+		if err := unmount(server); err != nil {
 			// Programs still use it. What they have written is saved below; their
 			// descriptors die with this process.
 			log.Warn("the mount is in use, and goes nevertheless", "error", err)
@@ -124,6 +125,22 @@ func end(ctx context.Context, server *fusefs.Server, c *client.Client, log *slog
 		return fmt.Errorf("%s is unmounted, but not all that was written could be saved: %w", server.Mountpoint(), err)
 	}
 	return nil
+}
+
+// unmountWait is how long the kernel gets to end the connection after an unmount.
+const unmountWait = 5 * time.Second
+
+// unmount does not wait for good: a bind mount, or a copy of the mount in a container, keeps the
+// connection open. The caller then saves what was written, as for any mount that is in use.
+func unmount(server *fusefs.Server) error {
+	done := make(chan error, 1)
+	go func() { done <- server.Unmount() }()
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(unmountWait):
+		return errors.New("a bind mount or another mount namespace may still hold it")
+	}
 }
 
 func (s *settings) dial(ctx context.Context, p plan, log *slog.Logger) (*client.Client, error) {
