@@ -143,13 +143,18 @@ func (a *authorizer) keepingSetGID(ctx context.Context, cred client.Cred, ino pr
 	return cred, err
 }
 
-// keepingPresentSetGID is keepingSetGID for a request that may clear the bit as a side effect. The
-// kernel gives no verdict on that, so a caller that cannot be inspected gets no privilege.
+// keepingPresentSetGID is keepingSetGID for a request that may clear the bit as a side effect. A
+// caller that cannot be inspected keeps it only if cred arrives with the kernel's consent.
 func (a *authorizer) keepingPresentSetGID(ctx context.Context, cred client.Cred, ino proto.InodeID) (client.Cred, error) {
+	mayKeep := cred.Privileges&proto.PrivilegeSetID != 0
+	cred.Privileges &^= proto.PrivilegeSetID
 	if cred.UID == 0 {
 		return cred, nil
 	}
-	if status := a.threads.of(callerOf(ctx, &cred)); status == nil || status.capabilities&capFSetID == 0 {
+	if status := a.threads.of(callerOf(ctx, &cred)); status != nil {
+		mayKeep = status.capabilities&capFSetID != 0
+	}
+	if !mayKeep {
 		return cred, nil
 	}
 	attr, err := a.GetAttr(ctx, ino)

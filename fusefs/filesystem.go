@@ -29,8 +29,9 @@ type fileSystem struct {
 	visible  func(thread uint32) bool // activity works for it
 	activity func(thread uint32) threadActivity
 
-	localLocks bool // locks are the kernel's: it is not to ask for them
-	mayBypass  bool // new files are written past the page cache
+	localLocks  bool // locks are the kernel's: it is not to ask for them
+	aclVerdicts bool // the kernel says whether setting an ACL clears the set-group-ID bit
+	mayBypass   bool // new files are written past the page cache
 
 	threads threadCache
 	owners  ownerTable

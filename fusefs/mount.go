@@ -37,7 +37,7 @@ const (
 // READDIRPLUS_AUTO is not among them, so that the kernel asks for attributes with all listings (looks.go).
 const capabilities = fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_DONT_MASK |
 	fuse.CAP_HANDLE_KILLPRIV_V2 | fuse.CAP_ASYNC_DIO | fuse.CAP_DIRECT_IO_ALLOW_MMAP |
-	fuse.CAP_EXPORT_SUPPORT
+	fuse.CAP_SETXATTR_EXT | fuse.CAP_EXPORT_SUPPORT
 
 // Server is a mount.
 type Server struct {
@@ -103,6 +103,7 @@ func connect(fs *fileSystem, fd int, opts *Options) (*device, error) {
 	fs.arrivals.come(step) // that request
 	offered.logMissing(opts.Logger)
 	fs.expires = offered.has(fuse.CAP_HAS_EXPIRE_ONLY)
+	fs.aclVerdicts = offered.has(fuse.CAP_SETXATTR_EXT)
 	fs.mayBypass = !opts.CacheNewFiles && offered.bypassesNewFiles()
 	fs.waits, fs.takes, fs.handling = d.waits, d.takes, d.handling
 	visible := threadsVisible()

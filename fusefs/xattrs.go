@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
@@ -65,7 +66,11 @@ func (s *fileSystem) SetXAttr(cancel <-chan struct{}, in *fuse.SetXAttrIn, name 
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
 	ino := s.inode(in.NodeId)
-	err := s.backend.SetXattr(ctx, s.cred(&in.Caller, 0), ino, name, value, in.Flags)
+	cred := s.cred(&in.Caller, 0)
+	if name == acl.AccessXattr && s.aclVerdicts && in.SetXAttrFlags&fuse.SETXATTR_ACL_KILL_SGID == 0 {
+		cred.Privileges |= proto.PrivilegeSetID // the authorizer verifies it
+	}
+	err := s.backend.SetXattr(ctx, cred, ino, name, value, in.Flags)
 	result := s.changed(ctx, err, in.NodeId)
 	s.plain.set(ino)
 	if name == proto.CapabilityXattr {

@@ -106,9 +106,13 @@ func (m *Master) enterChange(ctx context.Context, caller *pb.Caller, op, subject
 
 // header opens the command that a request becomes.
 func (m *Master) header(r *request) state.Header {
+	cred := r.cred
+	if cred.Privileges != 0 && m.featureLevel() < proto.FeatureLevel2 {
+		cred.Privileges = 0 // the previous release could not replay the record
+	}
 	return state.Header{
 		Origin: state.Origin{Session: proto.SessionID(r.caller.Session), Slot: r.caller.Slot, Sequence: r.caller.Sequence},
-		Cred:   r.cred, Now: m.now(),
+		Cred:   cred, Now: m.now(),
 	}
 }
 

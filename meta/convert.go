@@ -12,7 +12,10 @@ import (
 // Between the wire's types and the state's.
 
 func credOf(c *pb.Caller) state.Cred {
-	return state.Cred{UID: c.GetUid(), GID: c.GetGid(), Groups: c.GetGroups()}
+	return state.Cred{
+		UID: c.GetUid(), GID: c.GetGid(), Groups: c.GetGroups(),
+		Privileges: proto.Privileges(c.GetPrivileges()) & state.KnownPrivileges,
+	}
 }
 
 func attrOf(a state.Attr) *pb.Attr {

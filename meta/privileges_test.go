@@ -7,6 +7,40 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
+func TestPrivilegesAreLoggedFromFeatureLevel2(t *testing.T) {
+	for _, level := range []proto.FeatureLevel{proto.FeatureLevel1, proto.FeatureLevel2} {
+		inCluster(t, 1, Config{InitialFeatureLevel: level}, func(c *cluster) {
+			t, one := c.t, c.connect(&pb.Hello{})
+			_, err := one.api().Mkdir(t.Context(), &pb.MkdirRequest{Caller: capableUser(one), Parent: 1, Name: []byte("d")})
+			one.vanish()
+			if level == proto.FeatureLevel1 {
+				wantKind(t, err, proto.Access)
+				return
+			}
+			c.crash(0)
+			if a := must[*pb.AttrReply](t)(c.master.Lookup(t.Context(), &pb.LookupRequest{Parent: 1, Name: []byte("d")})).Attr; err != nil || a.Uid != 4000 {
+				t.Errorf("mkdir: %v; after replay the owner is %d", err, a.Uid)
+			}
+		})
+	}
+}
+
+func TestCreateOpensAnExistingFileWithoutPrivileges(t *testing.T) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		defer one.vanish()
+		one.file("f")
+		_, err := one.api().Create(c.t.Context(), &pb.CreateRequest{Caller: capableUser(one), Parent: 1, Name: []byte("f"), Open: true, Truncate: true})
+		wantKind(c.t, err, proto.Access)
+	})
+}
+
+func capableUser(c *client) *pb.Caller {
+	who := c.changes()
+	who.Uid, who.Gid, who.Privileges = 4000, 4000, uint32(proto.PrivilegeAccess)
+	return who
+}
+
 // Whoever has a file open for writing takes its set-id bits by writing, whatever its mode has
 // become: a session that has it open may say so for him.
 func TestWritersTakeSetIDsOfWhatTheyHaveOpen(t *testing.T) {
