@@ -45,6 +45,8 @@
 //   - The age of a version is raised when acknowledged bytes may be lost by a change (L9).
 //   - A replica is deleted only if its chunk was freed by this log, or its version is
 //     older than, or its server outside, a chain whose replicas are good (G10, L2).
+//   - Rebalancing, relocation and trimming never cost a chunk a host that it needs (misplaced.go).
+//   - Deleted data is reclaimed before a writer is told that chunkservers are full (reclaim.go).
 //   - A request is carried out once: its slot is held while it is under way, and the
 //     log keeps the answer. Opens, which are not logged, are counted once likewise.
 //   - Before a request takes effect that leases of other sessions exclude, they have been
