@@ -11,9 +11,10 @@ import (
 
 // threadActivity is a thread's scheduler state. The zero value proves no progress.
 type threadActivity struct {
-	idle    bool // gone, stopped or in an interruptible sleep
-	blocked bool // in an uninterruptible sleep
-	running bool // or waiting for a processor
+	idle         bool // gone, stopped or in an interruptible sleep
+	blocked      bool // in an uninterruptible sleep
+	waitsForPage bool // blocked, possibly on a page lock
+	running      bool // or waiting for a processor
 
 	user, system uint64 // processor time in ticks of 10 ms
 }
@@ -21,8 +22,8 @@ type threadActivity struct {
 // progressedSince tells whether a thread that was runnable has since run until it slept, or for
 // far more processor time than applying a reply takes.
 func (a threadActivity) progressedSince(first threadActivity) bool {
-	return first.idle || first.blocked || a.idle || a.blocked ||
-		first.running && (a.user >= first.user+2 || a.system >= first.system+20)
+	return first.idle || a.idle || a.blocked ||
+		(first.running || first.blocked) && (a.user >= first.user+2 || a.system >= first.system+20)
 }
 
 // threadsVisible tells whether /proc shows all threads by the numbers that requests carry.
@@ -36,7 +37,12 @@ func readThreadActivity(thread uint32) threadActivity {
 	if err != nil {
 		return threadActivity{idle: unix.Kill(int(thread), 0) == unix.ESRCH}
 	}
-	return parseThreadActivity(text)
+	a := parseThreadActivity(text)
+	if a.blocked { // the name of the function that sleeps, or 0 if the thread has woken up since
+		where, _ := os.ReadFile(fmt.Sprintf("/proc/%d/wchan", thread))
+		a.waitsForPage = string(where) == "0" || bytes.Contains(where, []byte("folio")) || bytes.Contains(where, []byte("page"))
+	}
+	return a
 }
 
 // parseThreadActivity reads the format of proc_pid_stat(5).

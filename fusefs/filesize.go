@@ -2,6 +2,7 @@ package fusefs
 
 import (
 	"os"
+	"slices"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
@@ -36,6 +37,7 @@ func (s *fileSystem) preparePages(ctx *call, attr *client.Attr) {
 	}
 	ctx.waits()
 	s.awaitUnapplied(ctx, node)
+	s.awaitShrinking(ctx, node)
 	s.dropAll(node)
 	grows := false
 	s.nodes.with(node, func(n *nodeState) {
@@ -50,6 +52,41 @@ func (s *fileSystem) preparePages(ctx *call, attr *client.Attr) {
 			if n.growsTo(ctx, attr) {
 				n.size = attr.Size
 			}
+		})
+	}
+}
+
+// maxShrinking bounds the replies that are remembered for one truncation.
+const maxShrinking = 64
+
+// noteShrinking records a reply that may be the first to bring the kernel a smaller size.
+func (n *nodeState) noteShrinking(ctx *call, size uint64) {
+	if !n.inPageCache() {
+		return
+	}
+	p := n.pages
+	p.shrinking = slices.DeleteFunc(p.shrinking, func(r *reply) bool { return r.thread == ctx.thread })
+	if (size < n.maxSize || len(p.shrinking) > 0) && len(p.shrinking) < maxShrinking {
+		p.shrinking = append(p.shrinking, &reply{thread: ctx.thread, request: ctx.number})
+	}
+}
+
+// awaitShrinking waits for the threads that would zero a page beyond an earlier, smaller size.
+func (s *fileSystem) awaitShrinking(ctx *call, node uint64) {
+	var replies []*reply
+	s.nodes.with(node, func(*nodeState) { replies = slices.Clone(s.nodes.pagesOf(node).shrinking) })
+	for _, r := range replies {
+		if r.thread != ctx.thread && s.visible(r.thread) {
+			s.poll(ctx, func() bool { return !s.handling(r.request) })
+			first := s.activity(r.thread)
+			s.poll(ctx, func() bool {
+				now := s.activity(r.thread)
+				return now.progressedSince(first) && !now.waitsForPage
+			})
+		}
+		s.nodes.with(node, func(*nodeState) {
+			p := s.nodes.pagesOf(node)
+			p.shrinking = slices.DeleteFunc(p.shrinking, func(other *reply) bool { return other == r })
 		})
 	}
 }

@@ -103,6 +103,7 @@ func (t *nodeTable) report(ctx *call, id uint64, attr *client.Attr) (cacheable b
 	} else {
 		n.recipient = severalThreads
 	}
+	n.noteShrinking(ctx, attr.Size)
 	n.change, n.maxSize = max(n.change, attr.Change), max(n.maxSize, attr.Size)
 	if n.notifiedAt <= ctx.began {
 		n.access, n.unchanged = accessOf(attr), true

@@ -18,6 +18,7 @@ type pageState struct {
 	used        bool // the kernel has been given pages
 	requests    []*pageRequest
 	recentReads []recentRead
+	shrinking   []*reply // whose threads may still be cutting the pages to a smaller size
 
 	// Pages without a lease may exist while dropped is less than stale.
 	stale, dropped uint64
