@@ -42,10 +42,9 @@ func (l *leases) generation(ino proto.InodeID) LeaseGeneration {
 	return LeaseGeneration(h.granted)
 }
 
-// LeasePages is Generation, but it queues for a shared lease if none is held. A plain read gets no
+// LeasePages is File.Generation, but it queues for a shared lease if none is held. A plain read gets no
 // lease while a writer is waiting.
-func (f *File) LeasePages(ctx context.Context) (LeaseGeneration, error) {
-	c, ino := f.ino.c, f.ino.id
+func (c *Client) LeasePages(ctx context.Context, ino proto.InodeID) (LeaseGeneration, error) {
 	l := c.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()

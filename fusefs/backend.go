@@ -17,6 +17,7 @@ type backend interface {
 	AttrTTL(attr *client.Attr) time.Duration
 	EntryTTL(dir proto.InodeID, name string, ino proto.InodeID) time.Duration // ino 0: there is no such name
 	EntriesApplied(dir proto.InodeID, names []string)
+	LeasePages(ctx context.Context, ino proto.InodeID) (client.LeaseGeneration, error)
 	KeepsPages(ino proto.InodeID) bool
 	Written(ino proto.InodeID)
 	SetCaches(caches client.Caches)
@@ -64,7 +65,6 @@ type file interface {
 	HandOver(ctx context.Context, piece *client.Piece, off int64) (int, error)
 	MergeMappedAt(ctx context.Context, off int64, merge func(client.LeaseGeneration) ([]byte, error)) error
 	Generation() client.LeaseGeneration
-	LeasePages(ctx context.Context) (client.LeaseGeneration, error)
 	Allocate(ctx context.Context, off, n int64, keepSize bool) error
 	ZeroRange(ctx context.Context, off, n int64, keepSize bool) error
 	SeekData(ctx context.Context, off int64) (int64, error)

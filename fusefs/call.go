@@ -33,6 +33,7 @@ type call struct {
 	began     uint64 // nodeTable.clock then
 	number    uint64
 	waiting   func(number uint64) // device.waits
+	finish    func()              // called when the handler returns; may be nil
 
 	mu     sync.Mutex
 	ctx    context.Context // nil until Done or Value
@@ -56,6 +57,9 @@ func (s *fileSystem) beginInterruptible(interrupt <-chan struct{}, header *fuse.
 
 // end releases what the call holds. The context has ended then.
 func (c *call) end() {
+	if c.finish != nil {
+		c.finish()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.cancel != nil {

@@ -15,22 +15,49 @@ import (
 // would see the old padding, or zeros over what a later size has added. So the mount does it in the
 // safe order before it replies: it drops the pages and then raises i_size by a notification.
 //
-// Truncation. Only a reply can lower i_size, and a notification cancels the replies in flight. So
-// notifications wait for the READs in progress, and for the reply that carries the smaller size.
+// Truncation. Only a reply can lower i_size, and any notification or other attributes cancel the
+// replies in flight. So while a file has readers, its size and its pages are reported only under a
+// lease, and a recall waits for those replies. A READ whose short count the kernel would ignore all
+// the same is failed.
 
 var kernelPage = os.Getpagesize()
 
-// errTruncated fails a read-ahead whose short count the kernel would ignore. No program sees it:
-// the kernel reads the page that it needs again.
-var errTruncated = proto.E(proto.IO, "read ahead", "", "the file was truncated meanwhile")
+// errTruncated usually fails a read-ahead, and the kernel reads the page again. Otherwise the
+// program gets an error in place of zeros.
+var errTruncated = proto.E(proto.IO, "read", "", "another client truncated the file meanwhile")
 
-// preparePages makes the page cache fit attributes that are about to be reported.
+// preparePages makes the page cache fit attributes that are about to be reported. It may replace
+// them with newer ones.
 func (s *fileSystem) preparePages(ctx *call, attr *client.Attr) {
+	node, hasReaders := s.node(attr.Inode), false
+	s.nodes.with(node, func(n *nodeState) { hasReaders = n.pages != nil && n.pages.readers > 0 })
+	if hasReaders && s.backend.CacheTTL() == 0 {
+		r := s.nodes.beginPages(span{node: node}, phaseQueued)
+		ctx.finish = func() { s.nodes.endPages(r) }
+		s.leaseAttr(ctx, r, attr)
+	}
+	s.fitPages(ctx, attr)
+}
+
+// leaseAttr replaces attributes with ones that a lease covers, if it can get one.
+func (s *fileSystem) leaseAttr(ctx *call, r *pageRequest, attr *client.Attr) {
+	if s.nodes.admit(ctx, r) != nil || attr.Nlink == 0 {
+		return
+	}
+	if lease, _ := s.backend.LeasePages(ctx, attr.Inode); lease != 0 {
+		if leased, err := s.backend.GetAttr(ctx, attr.Inode); err == nil {
+			*attr = leased
+		}
+	}
+}
+
+// fitPages drops pages without a lease, and grows the file to the size in attr.
+func (s *fileSystem) fitPages(ctx *call, attr *client.Attr) {
 	node, needed := s.node(attr.Inode), false
 	s.nodes.with(node, func(n *nodeState) {
-		// The notifications cancel this reply, too, which a permission check cannot do without.
+		// The notifications cancel this reply, too, and with it new permissions or a smaller size.
 		needed = n.inPageCache() && n.access == accessOf(attr) &&
-			(n.growsTo(ctx, attr) || n.pages.dropped < n.pages.stale)
+			(n.growsTo(ctx, attr) || n.pages.dropped < n.pages.stale && attr.Size >= n.maxSize)
 	})
 	if !needed {
 		return
@@ -106,18 +133,12 @@ func (n *nodeState) resize(ctx *call, size uint64) {
 
 // shortRead records that a READ found the end of the file. It returns false if the kernel may keep
 // a larger size (fuse_read_update_size).
-func (s *fileSystem) shortRead(ctx *call, id, end uint64) bool {
+func (s *fileSystem) shortRead(ctx *call, id, end, expected uint64) bool {
 	t := &s.nodes
-	// A truncation through this mount sets i_size by its own reply, unless it waits for a recall.
-	s.poll(ctx, func() bool {
-		truncating := false
-		t.with(id, func(n *nodeState) { truncating = n.truncations > 0 && end < n.maxSize && t.revoked[id] == 0 })
-		return !truncating
-	})
 	s.awaitUnapplied(ctx, id)
 	heeded := true
 	t.with(id, func(n *nodeState) {
-		if end < n.maxSize {
+		if end < min(expected, n.maxSize) {
 			if heeded = n.notifiedAt <= ctx.began; heeded {
 				n.resize(ctx, end)
 			}
@@ -133,6 +154,13 @@ func (t *nodeTable) wrote(id, end uint64) {
 	})
 }
 
+// truncating tells whether this mount is truncating a file. Until the reply, the kernel accepts no
+// other size and writes no page back.
+func (t *nodeTable) truncating(id uint64) (is bool) {
+	t.with(id, func(n *nodeState) { is = n.truncations > 0 })
+	return is
+}
+
 // beginTruncate keeps preparePages from restoring the size that a truncation takes away.
 func (t *nodeTable) beginTruncate(ctx *call, id, size uint64) (end func()) {
 	t.with(id, func(n *nodeState) { n.truncations++ })
@@ -142,6 +170,7 @@ func (t *nodeTable) beginTruncate(ctx *call, id, size uint64) (end func()) {
 			if n.pages != nil && n.pages.used {
 				n.unapplied = &reply{thread: ctx.thread, request: ctx.number}
 			}
+			n.maxSize = min(n.maxSize, size)
 			now := t.clock.Add(1)
 			n.size, n.changedAt, n.notifiedAt, n.unchanged = min(n.size, size), now, now, false
 		})

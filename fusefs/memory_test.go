@@ -528,7 +528,9 @@ func (f *memFile) HandOver(ctx context.Context, piece *client.Piece, off int64) 
 
 func (f *memFile) Generation() client.LeaseGeneration { return 1 }
 
-func (f *memFile) LeasePages(context.Context) (client.LeaseGeneration, error) { return 1, nil }
+func (m *memory) LeasePages(context.Context, proto.InodeID) (client.LeaseGeneration, error) {
+	return 1, nil
+}
 
 func (f *memFile) MergeMappedAt(ctx context.Context, off int64, merge func(client.LeaseGeneration) ([]byte, error)) error {
 	p, err := merge(1)

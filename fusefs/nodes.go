@@ -104,7 +104,9 @@ func (t *nodeTable) report(ctx *call, id uint64, attr *client.Attr) (cacheable b
 		n.recipient = severalThreads
 	}
 	n.noteShrinking(ctx, attr.Size)
-	n.change, n.maxSize = max(n.change, attr.Change), max(n.maxSize, attr.Size)
+	if attr.Change >= n.change {
+		n.change, n.maxSize = attr.Change, max(n.maxSize, attr.Size)
+	}
 	if n.notifiedAt <= ctx.began {
 		n.access, n.unchanged = accessOf(attr), true
 		n.resize(ctx, attr.Size)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -28,7 +29,8 @@ func (n *nodeState) inPageCache() bool {
 	return n.pages != nil && (n.pages.used || n.pages.readers > 0)
 }
 
-// pageRequest is a READ or WRITE in progress, for which the kernel keeps pages locked.
+// pageRequest is a READ or WRITE in progress, for which the kernel keeps pages locked. A
+// request for attributes is one with an empty span.
 type pageRequest struct {
 	span
 	pages    *pageState
@@ -36,6 +38,8 @@ type pageRequest struct {
 	write    *writeSpan    // nil for a READ
 	admitted chan struct{} // closed when it stops being held
 }
+
+func (r *pageRequest) locksPages() bool { return r.end > r.start }
 
 type pagePhase int
 
@@ -83,7 +87,7 @@ func (t *nodeTable) beginPages(at span, phase pagePhase) *pageRequest {
 	defer t.mu.Unlock()
 	p := t.pagesOf(at.node)
 	r := &pageRequest{span: at, pages: p, phase: phase}
-	p.used, p.requests = true, append(p.requests, r)
+	p.used, p.requests = p.used || r.locksPages(), append(p.requests, r)
 	return r
 }
 
@@ -122,20 +126,31 @@ func (s *fileSystem) readPages(ctx *call, h *fileHandle, in *fuse.ReadIn, buf []
 	r := s.nodes.beginPages(spanOf(in.NodeId, in.Offset, len(buf)), phaseQueued)
 	defer s.nodes.endPages(r)
 	s.nodes.noteRead(r, ctx.thread)
+	var expected uint64 // the size that the kernel may have
 	var lease client.LeaseGeneration
-	s.writing.readAgain(ctx, in, true, func() {
+	fetch := func() {
 		if err = s.nodes.admit(ctx, r); err != nil {
 			return
 		}
-		if lease, err = h.file.LeasePages(ctx); err == nil {
+		s.nodes.with(in.NodeId, func(n *nodeState) { expected = n.maxSize })
+		if lease, err = s.backend.LeasePages(ctx, s.inode(in.NodeId)); err == nil {
 			n, err = h.file.ReadAtContext(ctx, buf, int64(in.Offset))
 		}
-	}, func() { s.nodes.setPhase(r, phaseQueued) })
+	}
+	discard := func() { s.nodes.setPhase(r, phaseQueued) }
+	s.writing.readAgain(ctx, in, true, fetch, discard)
+	for errors.Is(err, io.EOF) && s.nodes.truncating(in.NodeId) && ctx.Err() == nil {
+		discard() // the kernel would ignore the short count
+		for ctx.waits(); s.nodes.truncating(in.NodeId); {
+			time.Sleep(passCheck)
+		}
+		s.writing.readAgain(ctx, in, true, fetch, discard)
+	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return 0, err
 	}
 	s.nodes.setPhase(r, phaseReplying)
-	if n < len(buf) && !s.shortRead(ctx, in.NodeId, in.Offset+uint64(n)) && len(buf) > kernelPage {
+	if n < len(buf) && !s.shortRead(ctx, in.NodeId, in.Offset+uint64(n), expected) {
 		return 0, errTruncated
 	}
 	s.bases.filled(r.span, buf[:n], lease)

@@ -44,28 +44,30 @@ func (t *nodeTable) holdReads(id uint64) (resume func()) {
 		defer t.mu.Unlock()
 		if t.revoked[id]--; t.revoked[id] == 0 {
 			delete(t.revoked, id)
-			t.nodes[id].admitHeld()
+			t.nodes[id].admitHeld(true)
 		}
 	}
 }
 
-func (n *nodeState) admitHeld() {
+func (n *nodeState) admitReads() { n.admitHeld(false) }
+
+func (n *nodeState) admitHeld(attributes bool) {
 	if n == nil || n.pages == nil {
 		return
 	}
 	for _, r := range n.pages.requests {
-		if r.phase == phaseHeld {
+		if r.phase == phaseHeld && (attributes || r.locksPages()) {
 			r.phase = phaseReading
 			close(r.admitted)
 		}
 	}
 }
 
-// requestsIn returns a node's requests that are in one of the phases.
+// requestsIn returns a node's READs and WRITEs that are in one of the phases.
 func (t *nodeTable) requestsIn(id uint64, phases ...pagePhase) (found []*pageRequest) {
 	t.with(id, func(*nodeState) {
 		for _, r := range t.pagesOf(id).requests {
-			if slices.Contains(phases, r.phase) {
+			if r.locksPages() && slices.Contains(phases, r.phase) {
 				found = append(found, r)
 			}
 		}
@@ -74,17 +76,19 @@ func (t *nodeTable) requestsIn(id uint64, phases ...pagePhase) (found []*pageReq
 }
 
 func (v revocation) run(ctx context.Context) {
-	if !v.nodes.hasPages(v.id) {
+	cached := false
+	v.nodes.with(v.id, func(n *nodeState) { cached = n.inPageCache() })
+	if !cached {
 		v.invalidateAttrs(ctx, v.id)
 		return
 	}
 	for round := 0; round < maxRounds && ctx.Err() == nil; round++ {
 		draining := round < drainRounds && !v.leaseLost
 		if draining {
-			v.nodes.with(v.id, (*nodeState).admitHeld)
+			v.nodes.with(v.id, (*nodeState).admitReads)
 		}
-		for !v.leaseLost && ctx.Err() == nil && len(v.nodes.requestsIn(v.id, phaseReading, phaseReplying)) > 0 {
-			time.Sleep(passCheck / 4)
+		if !v.leaseLost {
+			v.awaitAdmitted(ctx)
 		}
 		v.awaitUnapplied(ctx, v.id)
 		if draining && len(v.nodes.requestsIn(v.id, phaseHeld)) > 0 {
@@ -98,14 +102,45 @@ func (v revocation) run(ctx context.Context) {
 	v.invalidateAttrs(ctx, v.id)
 }
 
-// blockedWrites returns the WRITEs that may be waiting for this revocation.
-func (v revocation) blockedWrites() []*pageRequest {
+// awaitAdmitted waits for the requests that are being answered under the lease. One for attributes
+// may itself wait for the pages of held READs and blocked WRITEs.
+func (v revocation) awaitAdmitted(ctx context.Context) {
+	for ; ctx.Err() == nil; time.Sleep(passCheck / 4) {
+		reporting := false
+		if !v.pagesBlocked() {
+			v.nodes.with(v.id, func(n *nodeState) {
+				reporting = slices.ContainsFunc(v.nodes.pagesOf(v.id).requests, func(r *pageRequest) bool {
+					return !r.locksPages() && r.phase == phaseReading
+				})
+				if reporting {
+					n.admitReads()
+				}
+			})
+		}
+		if !reporting && len(v.nodes.requestsIn(v.id, phaseReading, phaseReplying)) == 0 {
+			return
+		}
+	}
+}
+
+// pagesBlocked tells whether dropping all pages may have to wait for the end of this revocation.
+func (v revocation) pagesBlocked() bool {
+	return v.nodes.truncating(v.id) || v.writersWait() && len(v.nodes.requestsIn(v.id, phaseWriting, phaseQueued)) > 0
+}
+
+func (v revocation) writersWait() bool {
 	select {
 	case <-v.writesBlocked:
+		return true
 	default:
-		if !v.leaseLost {
-			return nil
-		}
+		return v.leaseLost
+	}
+}
+
+// blockedWrites returns the WRITEs that may be waiting for this revocation.
+func (v revocation) blockedWrites() []*pageRequest {
+	if !v.writersWait() {
+		return nil
 	}
 	return v.nodes.requestsIn(v.id, phaseWriting)
 }
@@ -145,8 +180,11 @@ func (v revocation) pass(ctx context.Context) (complete bool) {
 		if slices.ContainsFunc(append(v.blockedReads(), v.blockedWrites()...), isNew) {
 			return false
 		}
+		if checks >= maxPassChecks/maxRounds && v.nodes.truncating(v.id) {
+			return false // dirty pages wait for it, and it may wait for the master
+		}
 		if checks >= maxPassChecks && !v.leaseLost && len(v.nodes.requestsIn(v.id, phaseHeld)) > 0 {
-			v.nodes.with(v.id, (*nodeState).admitHeld)
+			v.nodes.with(v.id, (*nodeState).admitReads)
 			return false
 		}
 	}
