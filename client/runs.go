@@ -96,13 +96,6 @@ func (r *run) read(p []byte, off int64) {
 	incache.Copy(p, r.buf[off-r.off:r.n])
 }
 
-// cut removes what is at or behind end and tells whether anything is left.
-func (r *run) cut(end int64) bool {
-	r.n = min(r.n, max(end-r.off, 0))
-	r.forgetSums(r.end())
-	return r.n > 0
-}
-
 // Buffers of runs come in these sizes; a run that outgrows one moves to the next.
 var bufferSizes = [...]int{4 << 10, 16 << 10, 64 << 10, 256 << 10, pieceSize}
 

@@ -63,19 +63,6 @@ func TestRunTakes(t *testing.T) {
 	}
 }
 
-func TestRunCut(t *testing.T) {
-	for _, c := range []struct {
-		end  int64
-		left bool
-		n    int64
-	}{{200, true, 50}, {150, true, 50}, {149, true, 49}, {101, true, 1}, {100, false, 0}, {0, false, 0}, {-5, false, 0}} {
-		r := &run{off: 100, n: 50, buf: make([]byte, 64)}
-		if left := r.cut(c.end); left != c.left || r.n != c.n {
-			t.Errorf("cut(%d) = %v, n %d", c.end, left, r.n)
-		}
-	}
-}
-
 // TestGatheringKeepsOrder gathers random writes into runs as write.go does and
 // plays the runs back in order: the result must be that of the writes.
 func TestGatheringKeepsOrder(t *testing.T) {
@@ -122,11 +109,6 @@ func TestGatheringKeepsOrder(t *testing.T) {
 					t.Fatal("a run left its piece")
 				}
 				checkSums(t, gathering)
-				if rnd.IntN(20) == 0 {
-					cut := *gathering
-					cut.cut(cut.off + rnd.Int64N(cut.n+1))
-					checkSums(t, &cut)
-				}
 				if gathering.full() {
 					seal()
 				}

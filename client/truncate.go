@@ -7,9 +7,8 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// truncate sets the size, and whatever else set asks for. What is unwritten
-// behind the new end is dropped, the rest is written and committed first, so
-// that the truncation at the master comes after the writes before it.
+// truncate sets the size, and whatever else set asks for. All earlier writes are committed
+// first, those beyond the new end too, because the master may refuse the truncation.
 func (i *inode) truncate(ctx context.Context, f *File, cred Cred, set SetAttr) (attr Attr, err error) {
 	err = i.modify(ctx, f, false, func(ctx context.Context) error {
 		attr, err = i.tryTruncate(ctx, cred, set)
@@ -36,7 +35,7 @@ func (i *inode) tryTruncate(ctx context.Context, cred Cred, set SetAttr) (Attr, 
 		return Attr{}, err
 	}
 	defer i.writing.release()
-	if err := i.settleBefore(ctx, size); err != nil {
+	if err := i.flushUnlessLost(ctx); err != nil {
 		return Attr{}, err
 	}
 	if size > 0 {
@@ -62,36 +61,27 @@ func (i *inode) tryTruncate(ctx context.Context, cred Cred, set SetAttr) (Attr, 
 	return attr, nil
 }
 
-// settleBefore drops what is unwritten behind size and finishes the rest.
-func (i *inode) settleBefore(ctx context.Context, size int64) error {
+// flushUnlessLost commits all writes so far, or reports why the file can no longer be changed.
+func (i *inode) flushUnlessLost(ctx context.Context) error {
 	i.mu.Lock()
-	if i.lost != nil {
-		defer i.mu.Unlock()
-		return i.lost
-	}
-	for _, st := range i.streams {
-		st.cut(size - int64(st.index)*i.c.chunkSize)
-	}
-	i.recountEnd()
+	lost := i.lost
 	i.mu.Unlock()
+	if lost != nil {
+		return lost
+	}
 	return i.flush(ctx, false)
 }
 
-// cut drops what was not sent of the bytes behind end, an offset in the chunk.
-func (st *stream) cut(end int64) {
-	if r := st.gathering; r != nil && !r.cut(end) {
+// dropUnsent discards the writes that were not sent.
+func (st *stream) dropUnsent() {
+	if r := st.gathering; r != nil {
 		st.ino.free(r)
 		st.gathering = nil
 	}
-	kept := st.kept[:st.next]
 	for _, r := range st.kept[st.next:] {
-		if r.cut(end) {
-			kept = append(kept, r)
-		} else {
-			st.ino.free(r)
-		}
+		st.ino.free(r)
 	}
-	st.kept = kept
+	st.kept = st.kept[:st.next]
 	st.attend()
 	st.ino.changed.broadcast()
 }
@@ -191,7 +181,7 @@ func (i *inode) emptied() {
 // again. i.mu is held.
 func (i *inode) abandon() {
 	for _, st := range i.streams {
-		st.cut(math.MinInt64 / 2)
+		st.dropUnsent()
 		st.abandoned = i.sealed
 		st.uncommitted = false
 		i.prune(st)

@@ -36,6 +36,20 @@ func TestRefusedTruncationKeepsData(t *testing.T) { // L10
 	}
 }
 
+func TestRefusedFtruncateKeepsBufferedWrites(t *testing.T) {
+	cluster := clienttest.New(t, clienttest.Options{})
+	c := connect(t, cluster)
+	f := create(t, c, "/f")
+	data := noise(1, 1000)
+	mustWrite(t, f, data, 0)
+	cluster.Hook(failing("SetAttr", proto.NoSpace))
+	wantKind(t, "truncate", f.Truncate(t.Context(), 10), proto.NoSpace)
+	must(t, f.Close())
+	if got := contents(t, open(t, c, "/f", unix.O_RDONLY)); !bytes.Equal(got, data) {
+		t.Errorf("%d bytes are left of %d", len(got), len(data))
+	}
+}
+
 // TestTruncationOvertakesWrites: an open with O_TRUNC does not wait for frames that
 // are on their way; they do no harm to what is written after it.
 func TestTruncationOvertakesWrites(t *testing.T) {

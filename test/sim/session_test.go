@@ -58,7 +58,7 @@ func TestNothingIsCommittedInTheNextSession(t *testing.T) {
 			a, b := s.mount(), s.mount()
 			f := s.log(a, half%2*5)
 			s.part(a, true)
-			time.Sleep(4*time.Second + time.Duration(half)*500*time.Millisecond)
+			time.Sleep(3*time.Second + time.Duration(half)*500*time.Millisecond) // the lease is still valid
 			go func() {
 				_, _ = f.WriteAt(make([]byte, 100), 1500)
 				_ = f.Sync(s.Context())
