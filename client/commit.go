@@ -332,6 +332,11 @@ func (i *inode) commit(ctx context.Context, sync bool) error {
 			return nil
 		}
 		p.growing = false // the call that follows does not say so
+		i.mu.Lock()
+		if !p.mtime.Equal(i.attr.Mtime) {
+			i.sentMtime = p.mtime.UnixNano()
+		}
+		i.mu.Unlock()
 		own := i.c.leases.changing(i.id)
 		reply, err := i.sendCommit(ctx, p)
 		if proto.KindOf(err) == proto.SessionExpired { // a commit may be repeated if recovery keeps its data

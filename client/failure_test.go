@@ -25,7 +25,7 @@ func written(t *testing.T, cluster *clienttest.Cluster, n int, change ...func(*O
 	data := noise(9, n)
 	f := create(t, connect(t, cluster), "/f")
 	mustWrite(t, f, data, 0)
-	must(t, f.Close())
+	must(t, f.ino.c.Close()) // syncs, before the test damages the chain
 	return open(t, connect(t, cluster, change...), "/f", unix.O_RDONLY), data
 }
 

@@ -96,6 +96,7 @@ type inode struct {
 	made   mark // likewise, the one that made it
 
 	expiries   uint64  // how often the end of a session discarded what was not committed
+	sentMtime  int64   // of the last Commit call that carried a write, in Unix nanoseconds
 	reclaiming int     // recoveries that have yet to commit its data; modifications wait
 	fenced     []*File // that lost a lock
 

@@ -39,14 +39,14 @@ func checkSession(ctx context.Context) error {
 }
 
 // modify runs a modification through f, which is nil for one by path. mapped says that it is the
-// write-back of a mapping, which is not repeated because its pages may be stale by then.
+// write-back of a mapping.
 func (i *inode) modify(ctx context.Context, f *File, mapped bool, attempt func(context.Context) error) error {
 	for {
 		s, err := i.admit(ctx, f, mapped)
 		if err != nil {
 			return err
 		}
-		if err = attempt(&boundContext{ctx, s}); mapped || !errors.Is(err, errSessionChanged) {
+		if err = attempt(&boundContext{ctx, s}); !errors.Is(err, errSessionChanged) {
 			return err
 		}
 	}

@@ -94,7 +94,12 @@ func (f *File) MergeMappedAt(ctx context.Context, off int64, merge func(LeaseGen
 		return err
 	}
 	for {
-		if written, err := f.mergeOnce(ctx, off, merge); err != nil {
+		var written bool
+		err := f.ino.modify(ctx, f, true, func(ctx context.Context) (err error) {
+			written, err = f.mergeOnce(ctx, off, merge)
+			return err
+		})
+		if err != nil {
 			return err
 		} else if written {
 			return f.SyncAs(ctx, f.flags)

@@ -200,7 +200,7 @@ func (e *expiry) claims(ops []*pb.ChangeBehind, dirty map[proto.InodeID]*pb.Recl
 	for ino, data := range dirty {
 		claim := claims[ino]
 		if claim == nil {
-			claim = &pb.ReclaimRequest{Inode: uint64(ino), Change: max(e.changes[ino], data.Change)}
+			claim = &pb.ReclaimRequest{Inode: uint64(ino), Change: max(e.changes[ino], data.Change), CommitMtime: data.CommitMtime}
 			claims[ino] = claim
 		}
 		claim.Chunks, claim.Locked, claim.Open = append(claim.Chunks, data.Chunks...), data.Locked, true
@@ -276,6 +276,9 @@ func (i *inode) expire() *pb.ReclaimRequest {
 	i.reclaiming++
 	i.growth.chunk = 0
 	claim := &pb.ReclaimRequest{Change: i.attr.Change, Locked: i.hasLostLocks()}
+	if i.sentMtime != i.attr.Mtime.UnixNano() { // the commit is unanswered
+		claim.CommitMtime = i.sentMtime
+	}
 	for _, st := range i.streams {
 		if st.doubt(); st.loc.chunk != 0 && !st.uprooted && !st.loc.shared {
 			claim.Chunks = append(claim.Chunks, uint64(st.loc.chunk))

@@ -53,7 +53,7 @@ func (s *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fu
 	if set.Size != nil {
 		defer s.nodes.beginTruncate(ctx, in.NodeId, *set.Size)()
 	}
-	attr, err := s.backend.SetAttr(ctx, cred, ino, set)
+	attr, err := s.applySetAttr(ctx, in, cred, set)
 	s.changes.Add(1)
 	if err != nil {
 		return status(err)
@@ -63,6 +63,16 @@ func (s *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fu
 	}
 	s.fillSetAttr(ctx, out, &attr)
 	return fuse.OK
+}
+
+// applySetAttr sends ftruncate through its open file, which may have lost a lock.
+func (s *fileSystem) applySetAttr(ctx *call, in *fuse.SetAttrIn, cred client.Cred, set client.SetAttr) (client.Attr, error) {
+	if fh, ok := in.GetFh(); ok && set.Size != nil {
+		if h, ok := s.files.get(fh); ok {
+			return h.file.SetAttr(ctx, cred, set)
+		}
+	}
+	return s.backend.SetAttr(ctx, cred, s.inode(in.NodeId), set)
 }
 
 // chownNothing handles a request that sets nothing: chown with neither owner nor group, or the

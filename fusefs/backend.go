@@ -67,6 +67,7 @@ type file interface {
 	Generation() client.LeaseGeneration
 	Allocate(ctx context.Context, off, n int64, keepSize bool) error
 	ZeroRange(ctx context.Context, off, n int64, keepSize bool) error
+	SetAttr(ctx context.Context, cred client.Cred, set client.SetAttr) (client.Attr, error)
 	SeekData(ctx context.Context, off int64) (int64, error)
 	SeekHole(ctx context.Context, off int64) (int64, error)
 	FlushFor(ctx context.Context, process uint64) error

@@ -550,6 +550,10 @@ func (f *memFile) WriteMappedAt(ctx context.Context, p []byte, off int64) (int, 
 	return copy(f.n.data[off:], p), nil
 }
 
+func (f *memFile) SetAttr(ctx context.Context, cred client.Cred, set client.SetAttr) (client.Attr, error) {
+	return f.m.SetAttr(ctx, cred, f.Attr().Inode, set)
+}
+
 func (f *memFile) FlushFor(ctx context.Context, _ uint64) error {
 	f.m.mu.Lock()
 	defer f.m.mu.Unlock()

@@ -106,6 +106,8 @@ func (m *Master) reclaimConflict(st *state.State, t *tombstone, req *pb.ReclaimR
 		return "it was removed"
 	case m.tombstones.superseded(t, ino, req.Attempts):
 		return "another client may have written to it"
+	case req.CommitMtime != 0 && attr.Change == req.Change+1 && attr.Mtime.Sec*1e9+int64(attr.Mtime.Nsec) == req.CommitMtime:
+		// The one change that the client does not know of is its own commit.
 	case !m.tombstones.unchanged(attr, cmp.Or(t.files[ino], req.Change)) && !namesFree(st, attr, req.Names):
 		return "another client has changed it"
 	}

@@ -7089,12 +7089,13 @@ type ReclaimRequest struct {
 	Expired       uint64                 `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"`          // the session that accepted the work
 	Attempts      []uint64               `protobuf:"varint,3,rep,packed,name=attempts,proto3" json:"attempts,omitempty"` // sessions of this client that expired while reclaiming it
 	Inode         uint64                 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"`
-	Change        uint64                 `protobuf:"varint,5,opt,name=change,proto3" json:"change,omitempty"`        // Attr.change as that session left it; 0: unknown
-	Chunks        []uint64               `protobuf:"varint,6,rep,packed,name=chunks,proto3" json:"chunks,omitempty"` // that hold uncommitted data
-	Names         [][]byte               `protobuf:"bytes,7,rep,name=names,proto3" json:"names,omitempty"`           // if the work only adds entries to this directory: their names
-	Locked        bool                   `protobuf:"varint,8,opt,name=locked,proto3" json:"locked,omitempty"`        // it was written under a lock: refuse if another client has one
-	Open          bool                   `protobuf:"varint,9,opt,name=open,proto3" json:"open,omitempty"`            // count one open for writing
-	Done          bool                   `protobuf:"varint,10,opt,name=done,proto3" json:"done,omitempty"`           // the master may free what was not reclaimed
+	Change        uint64                 `protobuf:"varint,5,opt,name=change,proto3" json:"change,omitempty"`                               // Attr.change as that session left it; 0: unknown
+	Chunks        []uint64               `protobuf:"varint,6,rep,packed,name=chunks,proto3" json:"chunks,omitempty"`                        // that hold uncommitted data
+	Names         [][]byte               `protobuf:"bytes,7,rep,name=names,proto3" json:"names,omitempty"`                                  // if the work only adds entries to this directory: their names
+	Locked        bool                   `protobuf:"varint,8,opt,name=locked,proto3" json:"locked,omitempty"`                               // it was written under a lock: refuse if another client has one
+	Open          bool                   `protobuf:"varint,9,opt,name=open,proto3" json:"open,omitempty"`                                   // count one open for writing
+	Done          bool                   `protobuf:"varint,10,opt,name=done,proto3" json:"done,omitempty"`                                  // the master may free what was not reclaimed
+	CommitMtime   int64                  `protobuf:"varint,11,opt,name=commit_mtime,json=commitMtime,proto3" json:"commit_mtime,omitempty"` // Unix nanoseconds sent with the last Commit, whose reply may be lost
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7197,6 +7198,13 @@ func (x *ReclaimRequest) GetDone() bool {
 		return x.Done
 	}
 	return false
+}
+
+func (x *ReclaimRequest) GetCommitMtime() int64 {
+	if x != nil {
+		return x.CommitMtime
+	}
+	return 0
 }
 
 type ReclaimReply struct {
@@ -7852,7 +7860,7 @@ const file_master_proto_rawDesc = "" +
 	"\x0eCopyRangeReply\x12\"\n" +
 	"\x04from\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04from\x12\x1e\n" +
 	"\x02to\x18\x02 \x01(\v2\x0e.distrifs.AttrR\x02to\x12(\n" +
-	"\x06grants\x18\x03 \x01(\v2\x10.distrifs.GrantsR\x06grants\"\x8c\x02\n" +
+	"\x06grants\x18\x03 \x01(\v2\x10.distrifs.GrantsR\x06grants\"\xaf\x02\n" +
 	"\x0eReclaimRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x18\n" +
 	"\aexpired\x18\x02 \x01(\x04R\aexpired\x12\x1a\n" +
@@ -7864,7 +7872,8 @@ const file_master_proto_rawDesc = "" +
 	"\x06locked\x18\b \x01(\bR\x06locked\x12\x12\n" +
 	"\x04open\x18\t \x01(\bR\x04open\x12\x12\n" +
 	"\x04done\x18\n" +
-	" \x01(\bR\x04done\"(\n" +
+	" \x01(\bR\x04done\x12!\n" +
+	"\fcommit_mtime\x18\v \x01(\x03R\vcommitMtime\"(\n" +
 	"\fReclaimReply\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied*B\n" +
 	"\tLeaseMode\x12\x0e\n" +

@@ -321,3 +321,54 @@ func TestSyncCoversClosedFiles(t *testing.T) {
 		}
 	}
 }
+
+func TestOwnUnansweredCommitIsNoConflict(t *testing.T) {
+	stage(t, func(s *scene) {
+		a := s.mount()
+		f := s.newFile(a, proto.RootInode, "f")
+		s.write(f, 'a', 2*chunkSize, 0) // several new chunks are committed by a call
+		time.Sleep(500 * time.Millisecond)
+		s.c.network.part(link{"master", a.process.host})
+		closed := make(chan error)
+		go func() { closed <- f.Close() }()
+		time.Sleep(time.Second)
+		s.part(a, true)
+		s.crashMaster()
+		time.Sleep(away)
+		s.part(a, false)
+		s.must(<-closed)
+		s.want(s.open(s.mount(), f.Inode()), fmt.Sprint(2*chunkSize, "a"))
+	})
+}
+
+// The link comes back just long enough for a part of the recovery, in steps of half a round trip.
+func TestSessionExpiresDuringRecovery(t *testing.T) {
+	const latency = 100 * time.Millisecond
+	for step := range 14 {
+		stage(t, func(s *scene) {
+			a := s.mount()
+			dir := s.ownDirectory(a)
+			s.part(a, true)
+			f := s.newFile(a, dir, "f")
+			s.write(f, 'a', 100, 0)
+			time.Sleep(away)
+			s.c.network.slowDown(link{"master", a.process.host}, 2*latency)
+			observer := s.mount()
+			sessions := func() int {
+				status, err := observer.client.Status(s.Context())
+				s.must(err)
+				return len(status.Sessions)
+			}
+			before := sessions()
+			for s.part(a, false); sessions() == before; {
+				time.Sleep(latency / 2)
+			}
+			time.Sleep(time.Duration(step) * latency)
+			s.part(a, true)
+			time.Sleep(away)
+			s.part(a, false)
+			s.must(f.Close())
+			s.wantEntry(observer, dir, "f", "100a")
+		})
+	}
+}
