@@ -67,7 +67,7 @@ func (m *Master) Session(stream sessionStream) error {
 			if !m.sessions.keepAlive(one) {
 				return sendExpired(stream)
 			}
-			if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Alive{Alive: &pb.Alive{}}}); err != nil {
+			if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Alive{Alive: &pb.Alive{UnixNanos: m.cfg.Now().UnixNano()}}}); err != nil {
 				return err
 			}
 		case err := <-broken:
