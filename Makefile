@@ -9,7 +9,7 @@ PREFIX     ?= /usr/local
 SBIN       ?= /sbin
 BENCHFLAGS ?= -benchtime 1s
 
-.PHONY: build up down test test-kernels fuzz chaos bench bench-peers lint proto install install-helpers clean
+.PHONY: build up down test test-upgrade test-kernels fuzz chaos bench bench-peers lint proto install install-helpers clean
 
 build:
 	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/...
@@ -32,6 +32,14 @@ test-kernels:
 	test/deps test
 	test/deps kernels
 	GO=$(GO) test/kernels/run $(TESTS)
+
+# Upgrades a running cluster of the last release under load and rolls it back. Needs git history.
+RELEASE ?= 609711c
+test-upgrade:
+	test/deps test
+	src=$$(mktemp -d) && trap 'rm -rf "$$src"' EXIT && git archive -o "$$src/src.tar" $(RELEASE) && cd "$$src" && \
+		tar -xf src.tar && CGO_ENABLED=0 $(GO) build -o "$(CURDIR)/bin/release/$(RELEASE)/" ./cmd/...
+	$(GO) test -count=1 -timeout 20m -tags release ./test/upgrade -v -release "$(CURDIR)/bin/release/$(RELEASE)" $(UPGRADEFLAGS)
 
 # Every fuzz target, for 30 s or as T=5m says; what failed is in its package's testdata/fuzz then.
 fuzz:
@@ -59,6 +67,7 @@ bench-peers: build
 lint:
 	@files=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$files" ]; then echo "gofmt -w needed: $$files" >&2; exit 1; fi
 	$(GO) vet ./...
+	$(GO) vet -tags release ./test/upgrade
 	$(GO) tool staticcheck ./...
 	$(GO) test -count=1 ./test/lint
 

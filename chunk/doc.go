@@ -54,7 +54,7 @@
 //	folder.saving  one write of a superblock; it may last as long as its disk hangs
 //	replica.mu     one replica: held for writing by writes, for reading by reads
 //	Store.mu       the index of replicas
-//	cache.mu, folder.mu, leftovers.mu, changes.mu, dirtySet.mu   leaves
+//	cache.mu, folder.mu, leftovers.mu, changes.mu, dirtySet.mu, positionTracker.mu   leaves
 //
 // A replica that is being made or copied is locked before it enters the index; only
 // then is a second replica.mu taken, that of the one it replaces.

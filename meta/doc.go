@@ -61,6 +61,8 @@
 //   - A session whose leases others wait for is ended when it has not been heard of for
 //     the lease time, counted from when its last keepalive was answered (L8); if it keeps
 //     alive but does not answer the recall, its keepalives are not answered any more.
+//   - A master that a peer has shown to be stale serves only Status (freshness.go).
+//   - Log and checkpoints use no format above the cluster's feature level.
 //   - The soft state follows the log inside Apply, before anybody can see the change.
 //
 // # Locks, in order
@@ -77,6 +79,7 @@
 //	behindStream.mu        a leaf
 //	sessions.mu, feed.mu   in this order; then leaves, as are
 //	Registry.mu, deletes.mu, blames.mu, chunkWork.mu, renewals.mu
+//	freshness.mu, announcer.mu, peerLevels.mu
 //
 // Where several are needed: machine.mu before the rest.
 //
