@@ -54,11 +54,7 @@ func newAgent(store *Store, o agentOptions) *agent {
 	if o.lease == nil {
 		o.lease = newLease()
 	}
-	a := &agent{agentOptions: o, store: store}
-	if store.reused { // the master ignores numbers that the previous process has used
-		a.sequence.Store(uint64(time.Now().UnixNano()))
-	}
-	return a
+	return &agent{agentOptions: o, store: store}
 }
 
 // run keeps a session with the master until ctx ends. It fails only when the first
@@ -70,6 +66,9 @@ func (a *agent) run(ctx context.Context) error {
 	}
 	defer conn.Close()
 	defer a.under.Wait()
+	if a.store.reused { // the master ignores numbers that the previous process has used
+		a.sequence.Store(uint64(time.Now().UnixNano()))
+	}
 	nodes := pb.NewDataNodesClient(conn)
 	var attempts again.Attempts
 	for {

@@ -64,3 +64,14 @@ func TestStartWhereNothingCanBeWritten(t *testing.T) {
 		}
 	}
 }
+
+func TestLastWritesBeforeTheDiskFilledStayReadable(t *testing.T) {
+	mem := disk.NewMem()
+	s := openAtBoot(t, mem, "this")
+	must(t, write(s, testChunk(1), 1, 0, []byte("x"), true))
+	mem.Inject(disk.Fault{Op: disk.OpWrite, Err: syscall.ENOSPC})
+	must(t, s.Close())
+	s = openAtBoot(t, mem, "this")
+	must(t, s.LetStand(1, 1))
+	wantContent(t, s, 1, "x")
+}

@@ -92,9 +92,11 @@ func (r *replica) setVersion(v proto.Version, stands bool) error {
 		flags = r.flags | flagWriting
 		r.store.dirty.add(r)
 	}
-	if err := r.writeFooter(flags); err != nil {
-		r.version, r.unclean, r.gaps, r.stale = before, unclean, gaps, true
-		return err
+	if v != before || flags != r.flags { // else it works on a full copy-on-write disk too
+		if err := r.writeFooter(flags); err != nil {
+			r.version, r.unclean, r.gaps, r.stale = before, unclean, gaps, true
+			return err
+		}
 	}
 	if goesOn {
 		r.firm = v

@@ -113,7 +113,9 @@ func (r *replica) endPeriod() error {
 	if r.flags&flagWriting == 0 || r.stale || differs {
 		return nil
 	}
-	if err := r.writeFooter(r.ownFlags()); err != nil {
+	if err := r.writeFooter(r.ownFlags()); isShortage(err) {
+		return nil // the data is durable, and the next round tries again
+	} else if err != nil {
 		return err
 	}
 	r.store.dirty.remove(r)

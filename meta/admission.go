@@ -79,8 +79,8 @@ func (m *Master) checkIdentity(ctx context.Context, who applicant) error {
 	switch {
 	case !ok || known.Incarnation == who.incarnation && known.Address == who.address:
 		return nil
-	case m.refused.admissions.isClone(who) || m.responds(ctx, known.ID):
-		m.refused.admissions.noteClone(who)
+	case m.admissions.isClone(who) || m.responds(ctx, known.ID):
+		m.admissions.noteClone(who)
 		return who.refusal(proto.InUse, "its data directories are a copy of those of chunkserver %d on %s: "+
 			"start it with empty directories or, to replace that server, stop both and start only this one", known.ID, known.Address)
 	case known.Address != who.address && !m.hasLeft(ctx, known):

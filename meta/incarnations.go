@@ -17,11 +17,11 @@ func (m *Master) logIncarnation(beat *pb.HeartbeatRequest, logged *atomic.Uint64
 		return
 	}
 	known, ok := m.nodeInfo(proto.NodeID(beat.Node))
-	if !ok || !m.refused.admissions.begin(known.Instance) {
+	if !ok || !m.admissions.begin(known.Instance) {
 		return
 	}
 	m.run(func(context.Context) {
-		defer m.refused.admissions.end(known.Instance)
+		defer m.admissions.end(known.Instance)
 		if !m.nodes.Known(known.ID, beat.Incarnation) {
 			return // another process has registered
 		}

@@ -40,25 +40,26 @@ type Master struct {
 	announcer *announcer
 	levels    *peerLevels
 
-	sessions *sessions
-	locks    *locking
-	leases   *leasing
-	nodes    *registry.Registry
-	work     chunkWork
-	blames   blames
-	deletes  *deletes
-	repairs  *repairs
-	renewals *renewals
-	refused  turnedAway
-	hot      hot
-	mends    mends
-	writers  writers
-	sharings sharings
-	safe     safeMode
-	census   census
-	foreign  atomic.Uint64 // replicas seen of chunks that were never issued
-	kick     chan struct{} // has one when the repair loop has reason to look at once
-	address  atomic.Pointer[string]
+	sessions   *sessions
+	locks      *locking
+	leases     *leasing
+	nodes      *registry.Registry
+	work       chunkWork
+	blames     blames
+	deletes    *deletes
+	repairs    *repairs
+	renewals   *renewals
+	admissions admissions
+	refused    turnedAway
+	hot        hot
+	mends      mends
+	writers    writers
+	sharings   sharings
+	safe       safeMode
+	census     census
+	foreign    atomic.Uint64 // replicas seen of chunks that were never issued
+	kick       chan struct{} // has one when the repair loop has reason to look at once
+	address    atomic.Pointer[string]
 
 	tombstones tombstones
 

@@ -13,9 +13,9 @@ import (
 
 // Limits of the gRPC server.
 const (
-	maxMessage   = 16 << 20 // bytes received: a bucket of a block report is the largest
-	maxStreams   = 1 << 14  // calls under way on one connection
-	pingAfter    = 10 * time.Second
+	maxMessage   = 16 << 20        // bytes received: a bucket of a block report is the largest
+	maxStreams   = 1 << 14         // calls under way on one connection
+	pingAfter    = 4 * time.Second // with pingTimeout, how long a silent connection lasts
 	pingTimeout  = 10 * time.Second
 	minPingEvery = time.Second // by clients; more often is abuse
 )
@@ -26,6 +26,7 @@ func newServer(m *Master) *grpc.Server {
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.StaticStreamWindowSize(proto.StreamWindow),
 		grpc.StaticConnWindowSize(proto.ConnectionWindow),
+		grpc.ConnectionTimeout(pingTimeout),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPingEvery, PermitWithoutStream: true}),
 		grpc.ChainUnaryInterceptor(unaryErrors, m.guardCall, m.withholdLocations),

@@ -48,10 +48,10 @@ func (m *Master) register(ctx context.Context, req *pb.RegisterDataNodeRequest) 
 	if m.abandonedEpoch(newestEpoch(req)) {
 		return m.reconcile(req)
 	}
-	if !m.refused.admissions.begin(instance) {
+	if !m.admissions.begin(instance) {
 		return nil, refuse(proto.Unavailable, "another registration of this chunkserver is under way")
 	}
-	defer m.refused.admissions.end(instance)
+	defer m.admissions.end(instance)
 	process := applicant{instance, req.Incarnation, req.Address}
 	if err := m.checkAddress(ctx, process); err != nil {
 		return nil, err

@@ -21,8 +21,6 @@ const (
 type turnedAway struct {
 	mu   sync.Mutex
 	list map[string]refusal // by address
-
-	admissions admissions
 }
 
 type refusal struct {
