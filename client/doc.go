@@ -56,6 +56,9 @@
 //   - What is changed here is what the master will make of it, to the last attribute; it is
 //     sent in the order in which it was cached. Nothing asks the master before all of it
 //     is carried out there, and no recall is answered before.
+//   - After a session expired, no call uses the next one until its pending work is reclaimed or
+//     discarded (reclaim.go). A modification takes effect only in the session that checked it.
+//   - A committed chunk with unsynced writes has a stream or is in unsyncedChunks.
 //   - Read-ahead and unwritten data never exceed ReadBuffer and WriteBuffer.
 //   - A pooled buffer belongs to one run or one piece, which releases it (L12).
 //
@@ -74,7 +77,7 @@
 //	inode.mu          all state of one inode; never held while waiting for a
 //	                  server (inode.wait lets it go)
 //	sessions.mu before leases.mu, heldLocks.mu, locations.mu, health.mu, hedges.mu, race.mu, readAhead.mu,
-//	accesses.mu, shortcuts.mu, filesAhead.mu, pagesAhead.mu: leaves, but for behind.mu and heldLocks.mu, which are below leases.mu
+//	unsyncedChunks.mu, accesses.mu, shortcuts.mu, filesAhead.mu, pagesAhead.mu: leaves, but for behind.mu and heldLocks.mu, which are below leases.mu
 //
 // # What may block
 //

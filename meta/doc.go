@@ -63,6 +63,8 @@
 //     alive but does not answer the recall, its keepalives are not answered any more.
 //   - A master that a peer has shown to be stale serves only Status (freshness.go).
 //   - Log and checkpoints use no format above the cluster's feature level.
+//   - The end of a session is logged before its leases and locks are freed, and the grace period
+//     after a start lasts until every logged session has resumed or ended (expiry.go).
 //   - The soft state follows the log inside Apply, before anybody can see the change.
 //
 // # Locks, in order
@@ -74,6 +76,7 @@
 //	machine.mu             read by handlers, written by Apply; never held over anything that blocks
 //	locking.mu             the table of locks
 //	leasing.mu             the table of leases
+//	tombstones.mu          over renewals.mu
 //	writers.mu             over sessions.mu
 //	changesBehind.mu       held over a wait for the log
 //	behindStream.mu        a leaf
