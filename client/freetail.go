@@ -3,8 +3,6 @@ package client
 import (
 	"bytes"
 	"context"
-
-	"github.com/distrifs/distrifs/proto"
 )
 
 // The master frees the chunks beyond the new end of a truncated file. The rest of the chunk that
@@ -22,10 +20,6 @@ func (i *inode) freeTail(ctx context.Context, size, old int64) {
 	from := (at + tailBlock - 1) / tailBlock * tailBlock
 	to := min(old-size+at, i.c.chunkSize) / tailBlock * tailBlock
 	if to-from < minFreedTail {
-		return
-	}
-	// Clients of level 1 do not recheck a read that met zeros, and could return them as data.
-	if s, err := i.c.sessions.get(ctx); err != nil || proto.FeatureLevel(s.welcome.FeatureLevel) < proto.FeatureLevel2 {
 		return
 	}
 	loc, err := i.lastChunk(ctx, size)

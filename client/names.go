@@ -162,16 +162,22 @@ func (c *Client) setAttr(ctx context.Context, cred Cred, ino proto.InodeID, set 
 }
 
 func (c *Client) sendSetAttr(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, error) {
+	attr, _, err := c.sendSetAttrWithLevel(ctx, cred, ino, set)
+	return attr, err
+}
+
+// sendSetAttrWithLevel also returns AttrReply.ClientLevel.
+func (c *Client) sendSetAttrWithLevel(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, proto.FeatureLevel, error) {
 	if set.Atime != nil {
 		if err := c.accesses.forget(ctx, ino); err != nil {
-			return Attr{}, err
+			return Attr{}, 0, err
 		}
 	}
 	if attr, at, done := c.setAttrHere(cred, ino, set); done {
 		if set.Mtime != nil {
 			c.forgetMtime(ino)
 		}
-		return c.changedHere(attr, at), nil
+		return c.changedHere(attr, at), 0, nil
 	}
 	own := c.leases.changingModes(ino)
 	reply, _, err := change(ctx, c, cred, "setattr", inodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
@@ -184,12 +190,12 @@ func (c *Client) sendSetAttr(ctx context.Context, cred Cred, ino proto.InodeID, 
 	})
 	own.ended(reply.GetGrants(), err)
 	if err != nil {
-		return Attr{}, err
+		return Attr{}, 0, err
 	}
 	if set.Mtime != nil {
 		c.forgetMtime(ino)
 	}
-	return c.learnedOwn(own, reply.Grants, reply.Attr), nil
+	return c.learnedOwn(own, reply.Grants, reply.Attr), proto.FeatureLevel(reply.ClientLevel), nil
 }
 
 // ListAttrs says which attributes a listing comes with.

@@ -49,13 +49,15 @@ func (i *inode) tryTruncate(ctx context.Context, cred Cred, set SetAttr) (Attr, 
 	i.mu.Lock()
 	old := i.size()
 	i.mu.Unlock()
-	if _, err := i.c.sendSetAttr(ctx, cred, i.id, set); err != nil {
+	_, clientLevel, err := i.c.sendSetAttrWithLevel(ctx, cred, i.id, set)
+	if err != nil {
 		i.committing.release()
 		return Attr{}, err
 	}
 	attr := i.truncated(size)
 	i.committing.release()
-	if leased {
+	// Clients of level 1 do not recheck a read that met zeros, and could return them as data.
+	if leased && clientLevel >= proto.FeatureLevel2 {
 		i.freeTail(ctx, size, old)
 	}
 	return attr, nil

@@ -84,6 +84,18 @@ func (m *Master) checkPeerLevels(op, peer string, stated *pb.LevelRange) error {
 		"it supports feature %v and the cluster is at level %d: upgrade the cluster first", supported, level))
 }
 
+// clientLevel is the cluster's level, lowered to what every live session is known to support.
+// Behavior that older clients must not meet depends on this, not on featureLevel.
+func (m *Master) clientLevel() proto.FeatureLevel {
+	level := m.featureLevel()
+	m.sessions.mu.RLock()
+	defer m.sessions.mu.RUnlock()
+	for id := range m.sessions.byID {
+		level = min(level, proto.LevelRangeOf(m.levels.ofSession(id)).Max)
+	}
+	return level
+}
+
 // addLevels completes a status that already lists the peers.
 func (m *Master) addLevels(status *pb.StatusReply) {
 	status.FeatureLevel, status.Levels = uint32(m.featureLevel()), proto.SupportedLevels().Wire()

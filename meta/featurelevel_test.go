@@ -61,3 +61,20 @@ func TestPeersAreAdmittedByFeatureLevel(t *testing.T) {
 		}
 	})
 }
+
+func TestTruncationReportsOlderClients(t *testing.T) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{Levels: proto.SupportedLevels().Wire()})
+		defer one.vanish()
+		f := one.file("f")
+		want := func(level uint32) {
+			request := &pb.SetAttrRequest{Caller: one.changes(), Inode: f.Attr.Inode, Size: new(uint64(1))}
+			if reply, err := one.api().SetAttr(c.t.Context(), request); reply.GetClientLevel() != level {
+				t.Errorf("client level %d (%v), want %d", reply.GetClientLevel(), err, level)
+			}
+		}
+		want(2)
+		defer c.connect(&pb.Hello{}).vanish()
+		want(1)
+	})
+}

@@ -44,7 +44,11 @@ func (m *Master) SetAttr(ctx context.Context, req *pb.SetAttrRequest) (*pb.AttrR
 	if err != nil {
 		return nil, err
 	}
-	return m.changed(r, c.Inode, result.Attr), nil
+	reply := m.changed(r, c.Inode, result.Attr)
+	if req.GetSize() > 0 { // a session that opens from now on sees only the new size
+		reply.ClientLevel = uint32(m.clientLevel())
+	}
+	return reply, nil
 }
 
 func fillSetAttr(c *state.SetAttr, req *pb.SetAttrRequest) proto.Kind {

@@ -36,7 +36,7 @@ func TestUncommittedWorkIsKeptForTheReclaimTime(t *testing.T) {
 	cfg.ReclaimTime = 5 * time.Minute
 	inCluster(t, 3, cfg, func(c *cluster) {
 		a := c.holder()
-		must[*pb.ReserveReply](t)(a.api().Reserve(t.Context(), &pb.ReserveRequest{Caller: a.asks(), Files: 2}))
+		must[*pb.ReserveReply](t)(a.api().Reserve(c.t.Context(), &pb.ReserveRequest{Caller: a.asks(), Files: 2}))
 		a.vanish()
 		check := func(after time.Duration, chunks uint64, records int) {
 			t.Helper()

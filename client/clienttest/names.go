@@ -166,7 +166,9 @@ func (c *Cluster) SetAttr(_ context.Context, r *pb.SetAttrRequest) (*pb.AttrRepl
 	if t := r.Atime; t != nil {
 		i.attr.AtimeSec, i.attr.AtimeNsec = t.Sec, t.Nsec
 	}
-	return i.reply(), nil
+	reply := i.reply()
+	reply.ClientLevel = uint32(c.opts.FeatureLevel)
+	return reply, nil
 }
 
 func (i *inode) setMtime(t *pb.TimeChange) {

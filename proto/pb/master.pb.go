@@ -2187,6 +2187,7 @@ type AttrReply struct {
 	Grants        *Grants                `protobuf:"bytes,2,opt,name=grants,proto3" json:"grants,omitempty"`
 	ParentChange  uint64                 `protobuf:"varint,3,opt,name=parent_change,json=parentChange,proto3" json:"parent_change,omitempty"` // Attr.change of the directory as of which the name is, or is not, in it; 0: unknown
 	First         *ChunkLocation         `protobuf:"bytes,4,opt,name=first,proto3" json:"first,omitempty"`                                    // of index 0, if it was asked for and can be read
+	ClientLevel   uint32                 `protobuf:"varint,5,opt,name=client_level,json=clientLevel,proto3" json:"client_level,omitempty"`    // after a truncation: the highest feature level that all sessions may use
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2247,6 +2248,13 @@ func (x *AttrReply) GetFirst() *ChunkLocation {
 		return x.First
 	}
 	return nil
+}
+
+func (x *AttrReply) GetClientLevel() uint32 {
+	if x != nil {
+		return x.ClientLevel
+	}
+	return 0
 }
 
 type SetAttrRequest struct {
@@ -7421,12 +7429,13 @@ const file_master_proto_rawDesc = "" +
 	"\x05first\x18\x05 \x01(\bR\x05first\"P\n" +
 	"\x0eGetAttrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
-	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\xad\x01\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\xd0\x01\n" +
 	"\tAttrReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12(\n" +
 	"\x06grants\x18\x02 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12#\n" +
 	"\rparent_change\x18\x03 \x01(\x04R\fparentChange\x12-\n" +
-	"\x05first\x18\x04 \x01(\v2\x17.distrifs.ChunkLocationR\x05first\"\xf5\x02\n" +
+	"\x05first\x18\x04 \x01(\v2\x17.distrifs.ChunkLocationR\x05first\x12!\n" +
+	"\fclient_level\x18\x05 \x01(\rR\vclientLevel\"\xf5\x02\n" +
 	"\x0eSetAttrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x17\n" +
