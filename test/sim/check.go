@@ -17,6 +17,10 @@ func (h *history) check() (violations []string) {
 			violations = append(violations, fmt.Sprintf("an application saw an error: %v", c))
 		}
 	}
+	if len(violations) > 0 { // the models cannot tell what a failed call did
+		return append(violations, h.violations...)
+	}
+	violations = append(violations, h.violations...)
 	for _, object := range append([]string{namesObject}, dataFiles...) {
 		if err := checkObject(object, h.operations(object)); err != nil {
 			violations = append(violations, fmt.Sprintf("%s: %v", object, err))

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -26,6 +27,7 @@ const (
 
 // cluster is all machines, and what happened to them.
 type cluster struct {
+	shape
 	seed    uint64
 	random  *rand.Rand // of faults
 	network *network
@@ -38,14 +40,42 @@ type cluster struct {
 	chunks []*machine
 	mounts []*mount
 	ghosts sync.WaitGroup // clients that lost their power
+
+	names       atomic.Int32 // see uniqueName
+	logFull     atomic.Bool  // the master may refuse changes with ENOSPC
+	masterSwaps atomic.Int32 // odd while a master runs from a stale directory
 }
 
+// shape is the configuration that varies between seeds.
+type shape struct {
+	chunkservers    [chunkServers]string // endpoints
+	openChunks      int                  // few, so that chunk files are opened again
+	checkpointEvery time.Duration
+}
+
+var layouts = [][chunkServers]string{
+	{"chunk1", "chunk2", "chunk3", "chunk4", "chunk5"},
+	{"chunk1", "chunk1:9001", "chunk2", "chunk3", "chunk4"},
+	{"chunk1", "chunk1:9001", "chunk2", "chunk2:9001", "chunk3"},
+	{"chunk1", "chunk2", "chunk3", "chunk3:9001", "chunk3:9002"},
+}
+
+func randomShape(seed uint64) shape {
+	random := rand.New(rand.NewPCG(seed, 2))
+	return shape{oneOf(random, layouts...), oneOf(random, 0, 4), oneOf(random, 0, 7*time.Second)}
+}
+
+// newCluster starts a cluster with default settings and one chunkserver per host.
 func newCluster(seed uint64, log *slog.Logger) *cluster {
-	c := &cluster{seed: seed, random: rand.New(rand.NewPCG(seed, 1)), network: newNetwork(seed), history: newHistory(), log: log}
+	return shape{chunkservers: layouts[0]}.start(seed, log)
+}
+
+func (s shape) start(seed uint64, log *slog.Logger) *cluster {
+	c := &cluster{shape: s, seed: seed, random: rand.New(rand.NewPCG(seed, 1)), network: newNetwork(seed), history: newHistory(), log: log}
 	c.master = c.machine("master", c.openMaster)
 	c.master.start()
-	for i := range chunkServers {
-		m := c.machine(fmt.Sprintf("chunk%d", i+1), c.openChunkServer)
+	for _, name := range s.chunkservers {
+		m := c.machine(name, c.openChunkServer)
 		c.chunks = append(c.chunks, m)
 		m.start()
 	}
@@ -59,14 +89,14 @@ func (c *cluster) machine(name string, open func(*machine, *process) (server, er
 func (c *cluster) openMaster(m *machine, p *process) (server, error) {
 	return meta.Open(meta.Config{
 		Dir: "/master", FS: m.view(p), Dial: p.dial, Logger: c.log.With("on", m.name), LeaseTime: leaseTime,
-		ChunkSize: chunkSize, Replicas: replicas, MinReplicas: minReplicas,
+		ChunkSize: chunkSize, Replicas: replicas, MinReplicas: minReplicas, CheckpointEvery: c.checkpointEvery,
 	})
 }
 
 func (c *cluster) openChunkServer(m *machine, p *process) (server, error) {
 	return chunk.Open(chunk.Config{
 		Dirs: []string{"/disk"}, Master: address("master"), FS: m.view(p), Dial: p.dial, Boot: m.bootName(),
-		Logger: c.log.With("on", m.name), Together: 2,
+		Logger: c.log.With("on", m.name), Together: 2, OpenChunks: c.openChunks,
 	})
 }
 
@@ -97,19 +127,47 @@ type mount struct {
 	lost    bool // its power
 }
 
-// mount adds a client.
+// uniqueName names a host or file that a fault needs for itself.
+func (c *cluster) uniqueName(prefix string) string { return fmt.Sprint(prefix, c.names.Add(1)) }
+
+// mount adds a client that stays until the cluster stops.
 func (c *cluster) mount() (*mount, error) {
-	p := &process{host: fmt.Sprintf("client%d", len(c.mounts)+1), network: c.network}
-	connection, err := client.Dial(context.Background(), address("master"), client.Options{
-		Name: p.host, Cred: client.Cred{Groups: []uint32{}}, Logger: c.log.With("on", p.host), PermissionsChecked: true, NamesBehind: c.namesBehind, Dial: p.dial,
-		DialTimeout: time.Minute, DialOptions: []grpc.DialOption{grpc.WithContextDialer(p.dial)},
+	m, err := c.dial(context.Background(), fmt.Sprintf("client%d", len(c.mounts)+1), client.DefaultIOTimeout)
+	if err == nil {
+		c.mounts = append(c.mounts, m)
+	}
+	return m, err
+}
+
+// visitor starts a client that belongs to one fault, which closes it. Like a hard mount it
+// outwaits every fault, but a hang still ends in an error.
+func (c *cluster) visitor(role string) (*mount, error) {
+	for ; ; time.Sleep(time.Second) {
+		swaps := c.masterSwaps.Load()
+		if swaps%2 == 1 {
+			continue
+		}
+		m, err := c.dial(context.Background(), c.uniqueName(role), healTime)
+		if err != nil || c.masterSwaps.Load() == swaps {
+			return m, err
+		}
+		_ = m.close() // a client that a stale master has welcomed must mount again
+	}
+}
+
+// dial starts a client with the options of distrifs-mount.
+func (c *cluster) dial(ctx context.Context, host string, timeout time.Duration) (*mount, error) {
+	p := &process{host: host, network: c.network}
+	connection, err := client.Dial(ctx, address("master"), client.Options{
+		Name: host, Cred: root, Logger: c.log.With("on", host), DialTimeout: timeout, IOTimeout: timeout,
+		PermissionsChecked: true, KeepSetIDs: true, Atime: client.RelAtime, NamesBehind: c.namesBehind,
+		Dial: p.dial, DialOptions: []grpc.DialOption{grpc.WithContextDialer(p.dial)},
 	})
 	if err != nil {
+		p.kill()
 		return nil, err
 	}
-	m := &mount{process: p, client: connection, files: map[string]*client.File{}}
-	c.mounts = append(c.mounts, m)
-	return m, nil
+	return &mount{process: p, client: connection, files: map[string]*client.File{}}, nil
 }
 
 func (m *mount) close() error {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -296,6 +297,14 @@ type listener struct {
 func (l *listener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.ready:
+		if err := l.process.descriptor(); errors.Is(err, syscall.EMFILE) {
+			select {
+			case l.ready <- c: // it stays in the backlog
+			default:
+				c.refuse()
+			}
+			return nil, &net.OpError{Op: "accept", Net: "tcp", Err: err}
+		}
 		return c, nil
 	case <-l.closed:
 		return nil, net.ErrClosed

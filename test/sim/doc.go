@@ -1,19 +1,36 @@
-// Package sim runs a whole cluster, the real master, chunkservers and clients, in one
-// process, in fake time, over a simulated network and on simulated disks, while clients
-// write, read, append, truncate, sync, make, rename and remove, and read what lost its name while it was open, and faults happen to it. What the
-// clients saw must be what one filesystem on one machine could have shown them (G3, G4), nothing that was
-// acknowledged and synced may be missing (G1, G2), and no application may see an error
-// of faults that the cluster is to survive (G7, G8).
+// Package sim runs the real master, chunkservers and clients in one process, in fake time, over a
+// simulated network and simulated disks. Workers call the filesystem at random while rounds of
+// overlapping faults happen. The seed also chooses how chunkservers share hosts, the pace of the
+// workers, and whether clients use metadata write-back, which three seeds in four do.
+//
+// # What is checked
+//
+//   - The workers' history is linearizable (G3, G4) and has no errors (G7, G8), except ENOSPC
+//     from a full master disk. A call refused that way has no effect.
+//   - Synced data survives a blackout (G1, G2), and closed files a full master disk (fulllog.go).
+//   - A client that was away overwrites nothing newer, cannot write under a lost lock, and loses
+//     no write to a file that nobody else changed (pausescripts.go).
+//   - A server started from a copied directory serves no old data and harms nothing (copies.go).
+//   - The cluster heals after each round. Repair ends with replicas on distinct hosts, and
+//     rebalancing keeps them there (placement.go).
+//
+// A fault that may cause errors brings its own clients, files and checks, as an episode. Add such
+// a fault that way: shortening it until no worker sees an error leaves recovery untested.
+//
+// # What is left out
+//
+// There is no kernel, so no page cache or mapping. A pause holds a client's links; its timers keep
+// running. Faults that destroy data hit fewer chunkservers than there are replicas, a stale master
+// can reach a majority of them, and a restored snapshot is older than snapshotWindow.
 //
 // # How to run it
 //
-//	go test ./test/sim                        two thousand seeds, at most a minute, as make test does
-//	go test ./test/sim -seeds 5000            more of them
+//	go test ./test/sim                        seeds from 1 on for a minute, as make test does
+//	go test ./test/sim -seeds 5000            so many seeds; -survey goes on after failures
 //	go test ./test/sim -for 8h -timeout 0     new seeds for so long
 //	go test ./test/sim -seed 4711             one seed; -log shows what the parts log
 //	go test ./test/sim -cores 1               in one process, where -cpuprofile shows something
-//	go test ./test/sim -faults sick,power     some kinds of faults, in place of all: break, slow, part, kill,
-//	                                          power, flip, sick, blackout; or none
+//	go test ./test/sim -faults pause,full     only these kinds of faults (see faults.go), or none
 //
 // A failing seed prints what was violated and the timeline of calls and faults. The same
 // seed gives the same workload, the same faults at the same moments and the same delays; what
@@ -22,7 +39,8 @@
 //
 // # Words
 //
-//   - host: what the network knows by an address; machine: a host with a disk and a process.
+//   - endpoint: what the network knows by an address; machine: an endpoint with a disk and a
+//     process. Machines whose addresses differ only in the port count as one host for placement.
 //   - process: a master, a chunkserver or a client. It is killed by cutting it off from its disk
 //     and from the network, and closing what then does no harm any more.
 //   - power loss: the process is killed, and of its disk is left what was synced and a

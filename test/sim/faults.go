@@ -22,15 +22,28 @@ const (
 	flips  fault = "flip"  // bits of replicas flip
 	sick   fault = "sick"  // disks fail calls, until the disk is cured and its chunkserver restarted
 
+	pauses       fault = "pause"     // a client is unreachable, up to beyond its session timeout
+	fullLogs     fault = "full"      // the master's disk is full
+	staleMasters fault = "stale"     // the master is started from an old copy of its directory
+	clones       fault = "clone"     // a copy of a chunkserver's directory runs at another address
+	rollbacks    fault = "rollback"  // a chunkserver restarts from an old copy of its directory
+	descriptors  fault = "emfile"    // servers run out of file descriptors
+	rebalances   fault = "rebalance" // the operator rebalances, or decommissions for a while
+
 	// blackouts are power losses of more machines than the cluster survives without losing
 	// what was not synced: one at most, at the end of a run.
 	blackouts fault = "blackout"
 )
 
 // takesAway tells whether a fault takes away what was written.
-func (f fault) takesAway() bool { return f == powers || f == flips || f == sick }
+func (f fault) takesAway() bool {
+	return f == powers || f == flips || f == sick || f == clones || f == rollbacks
+}
 
-var allFaults = []fault{breaks, slows, parts, kills, powers, flips, sick, blackouts}
+var allFaults = []fault{
+	breaks, slows, parts, kills, powers, flips, sick, blackouts,
+	pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances,
+}
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
 func parseFaults(list string) (faults []fault, err error) {
@@ -54,6 +67,8 @@ func parseFaults(list string) (faults []fault, err error) {
 // chunkservers at a time, not all of them one after the other before it had time.
 type round struct {
 	*cluster
+	load    *workload
+	begun   []fault // see episode
 	random  *rand.Rand
 	faults  []fault
 	victims []*machine // chunkservers
@@ -68,19 +83,15 @@ const clientSilence = 2 * time.Second
 // newRound picks what will happen. What takes away bytes that were written and not
 // synced happens to fewer chunkservers than there are replicas. Of a flipped bit nobody knows
 // before somebody reads it, so where there are any nothing is ever taken away from others.
-func (c *cluster) newRound(of []fault) *round {
-	r := &round{cluster: c, random: rand.New(rand.NewPCG(c.random.Uint64(), 0)), master: c.random.IntN(3) == 0}
-	for _, f := range of {
-		if c.random.IntN(2) == 0 {
-			r.faults = append(r.faults, f)
-		}
-	}
-	if len(r.faults) == 0 {
-		r.faults = []fault{of[c.random.IntN(len(of))]}
+func (c *cluster) newRound(load *workload, of []fault) *round {
+	r := &round{cluster: c, load: load, random: rand.New(rand.NewPCG(c.random.Uint64(), 0)), master: c.random.IntN(3) == 0}
+	for _, i := range c.random.Perm(len(of))[:min(len(of), 1+c.random.IntN(4))] {
+		r.faults = append(r.faults, of[i])
 	}
 	victims := slices.Clone(c.chunks)
 	most := len(victims)
-	if slices.ContainsFunc(r.faults, fault.takesAway) {
+	// Only chunkservers that it can reach tell a master that its directory is stale.
+	if slices.ContainsFunc(r.faults, fault.takesAway) || slices.Contains(r.faults, staleMasters) {
 		most = replicas - 1
 		if slices.Contains(of, flips) {
 			victims = victims[:most]
@@ -94,9 +105,13 @@ func (c *cluster) newRound(of []fault) *round {
 // run has faults happen, and undoes them.
 func (r *round) run() {
 	r.history.note("a round of %v begins, to %s", r.faults, r.names())
-	for range 1 + r.random.IntN(4) {
+	for range len(r.faults) + r.random.IntN(3) {
 		r.happen(r.faults[r.random.IntN(len(r.faults))])
-		time.Sleep(time.Duration(r.random.Int64N(int64(time.Second))))
+		gap := time.Second
+		if len(r.begun) > 0 { // reach the later steps of episodes too
+			gap = oneOf(r.random, time.Second, leaseTime)
+		}
+		time.Sleep(upTo(r.random, gap))
 	}
 	r.ends.Wait()
 	r.network.healAll()
@@ -149,6 +164,24 @@ func (r *round) happen(f fault) {
 			m.kill()
 			m.start()
 		})
+	case descriptors:
+		for _, m := range r.machines() {
+			r.history.note("%s has no file descriptors, for %v", m.name, lasts)
+			m.limits.noDescriptors.Add(1)
+			r.after(lasts, func() { m.limits.noDescriptors.Add(-1) })
+		}
+	case pauses:
+		r.episode(f, r.pauseClient)
+	case fullLogs:
+		r.episode(f, r.fillLog)
+	case staleMasters:
+		r.episode(f, r.startStaleMaster)
+	case clones:
+		r.episode(f, r.cloneChunkserver)
+	case rollbacks:
+		r.episode(f, r.rollBackChunkserver)
+	case rebalances:
+		r.episode(f, r.moveReplicas)
 	default:
 		l := r.link(m)
 		if m == r.cluster.master {
@@ -156,6 +189,21 @@ func (r *round) happen(f fault) {
 		}
 		r.onLink(f, l, lasts)
 	}
+}
+
+// episode starts a fault of several steps, which runs beside the round's other faults and
+// returns what it finds violated. A round has at most one of each kind.
+func (r *round) episode(f fault, run func(*rand.Rand) error) {
+	if slices.Contains(r.begun, f) {
+		return
+	}
+	r.begun = append(r.begun, f)
+	random := fork(r.random)
+	r.ends.Go(func() {
+		if err := run(random); err != nil {
+			r.history.violate(fmt.Errorf("%s: %w", f, err))
+		}
+	})
 }
 
 // link is one that has a victim at one end. At the other is anybody whom nothing is

@@ -21,6 +21,7 @@ type call struct {
 	at, until   time.Duration // since the start of the run
 	err         error         // that no application should see
 	interrupted bool          // its client was killed meanwhile: it may have been done, or not
+	refused     bool
 }
 
 func (c *call) String() string {
@@ -49,6 +50,8 @@ type history struct {
 	clock  int64
 	calls  []*call
 	events []event
+
+	violations []string // found while the run went on
 }
 
 func newHistory() *history { return &history{start: time.Now()} }
@@ -79,10 +82,24 @@ func (h *history) note(format string, args ...any) {
 	h.events = append(h.events, event{time.Since(h.start), h.clock, fmt.Sprintf(format, args...)})
 }
 
+// violate records a broken promise.
+func (h *history) violate(err error) {
+	h.note("VIOLATED: %v", err)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.violations = append(h.violations, err.Error())
+}
+
+// refuse ends a call that was rightly refused. The checks leave it out, so it must have no effect.
+func (h *history) refuse(c *call, err error) {
+	c.refused = true
+	h.end(c, err, nil)
+}
+
 // operations are the calls of one object, as porcupine takes them.
 func (h *history) operations(object string) (list []porcupine.Operation) {
 	for _, c := range h.calls {
-		if c.object == object {
+		if c.object == object && !c.refused {
 			list = append(list, porcupine.Operation{ClientId: c.worker, Input: c.input, Call: c.began, Output: c.output, Return: c.ended})
 		}
 	}

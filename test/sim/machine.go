@@ -24,6 +24,7 @@ type machine struct {
 	open    func(m *machine, p *process) (server, error)
 	note    func(format string, args ...any)
 	ghosts  sync.WaitGroup // what of killed processes has not ended
+	limits  limits
 
 	mu      sync.Mutex // protects below
 	disk    *disk.Mem
@@ -51,7 +52,7 @@ func (m *machine) startLocked() {
 	if m.downs > 0 || m.process != nil {
 		return
 	}
-	p := &process{host: m.name, network: m.network}
+	p := &process{host: m.name, network: m.network, limits: &m.limits}
 	m.process = p
 	m.ghosts.Go(func() { m.run(p) })
 }
@@ -61,7 +62,9 @@ func (m *machine) run(p *process) {
 	s, err := m.open(m, p)
 	if err == nil {
 		m.mu.Lock()
-		m.server = s
+		if m.process == p {
+			m.server = s
+		}
 		m.mu.Unlock()
 		if p.dead.Load() {
 			s.Close()
@@ -146,6 +149,7 @@ func (m *machine) stop() error {
 	m.mu.Lock()
 	m.downs++
 	p, s := m.process, m.server
+	m.process, m.server = nil, nil
 	m.mu.Unlock()
 	var err error
 	if s != nil {
@@ -156,6 +160,25 @@ func (m *machine) stop() error {
 	}
 	m.ghosts.Wait()
 	return err
+}
+
+// copyDisk takes a snapshot of the disk while the machine runs.
+func (m *machine) copyDisk(seed uint64) *disk.Mem {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	snapshot := m.disk.CrashClone(seed)
+	snapshot.SetCapacity(0)
+	return snapshot
+}
+
+// restoreDisk reboots the machine from a snapshot.
+func (m *machine) restoreDisk(snapshot *disk.Mem) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.end()
+	m.disk = snapshot
+	m.boot++
+	m.startLocked()
 }
 
 // bootName names the boot of the machine.

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -42,13 +43,18 @@ func newNetwork(seed uint64) *network {
 	}
 }
 
-// address of a host: what others dial, and what the registry takes for another machine.
-func address(host string) string { return host + ":9000" }
+const defaultPort = ":9000"
 
-func hostOf(address string) string {
-	host, _, _ := net.SplitHostPort(address)
-	return host
+// address is what others dial to reach an endpoint. The first endpoint of a host is named after
+// the host, further ones host:port.
+func address(endpoint string) string {
+	if strings.Contains(endpoint, ":") {
+		return endpoint
+	}
+	return endpoint + defaultPort
 }
+
+func endpointOf(address string) string { return strings.TrimSuffix(address, defaultPort) }
 
 // listen gives a process of the host a port.
 func (n *network) listen(p *process) *listener {
@@ -68,7 +74,7 @@ const (
 
 // dial connects a process with a host.
 func (n *network) dial(ctx context.Context, p *process, to string) (net.Conn, error) {
-	out, back := link{p.host, hostOf(to)}, link{hostOf(to), p.host}
+	out, back := link{p.host, endpointOf(to)}, link{endpointOf(to), p.host}
 	n.mu.Lock()
 	n.dials[out]++
 	random := n.random(out, n.dials[out])

@@ -2,11 +2,13 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"io"
 	"io/fs"
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/distrifs/distrifs/internal/disk"
 )
@@ -16,13 +18,39 @@ type process struct {
 	host    string
 	network *network
 	dead    atomic.Bool
+	limits  *limits // of its machine; nil for a client
 
 	mu    sync.Mutex // protects below
 	conns []*conn
 	locks []io.Closer
 }
 
+// limits are the resources that a machine lacks. They outlast its processes.
+type limits struct {
+	noDescriptors atomic.Int32  // faults in force that make every open, dial and accept fail
+	ballast       atomic.Uint64 // percent of the disk that other data takes
+}
+
+// descriptor fails if the process cannot get a new file descriptor.
+func (p *process) descriptor() error {
+	if p.limits != nil && p.limits.noDescriptors.Load() > 0 {
+		return syscall.EMFILE
+	}
+	return p.alive()
+}
+
+// open is run for a call that needs a new descriptor.
+func (p *process) open(name string, call func() error) error {
+	if err := p.descriptor(); err != nil {
+		return &fs.PathError{Op: "open", Path: name, Err: err}
+	}
+	return call()
+}
+
 func (p *process) dial(ctx context.Context, address string) (net.Conn, error) {
+	if err := p.descriptor(); errors.Is(err, syscall.EMFILE) {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
+	}
 	return p.network.dial(ctx, p, address)
 }
 
@@ -63,10 +91,8 @@ func (p *process) alive() error {
 }
 
 func (f *processFS) OpenFile(name string, flag int, perm fs.FileMode) (disk.File, error) {
-	if err := f.process.alive(); err != nil {
-		return nil, err
-	}
-	file, err := f.disk.OpenFile(name, flag, perm)
+	var file disk.File
+	err := f.process.open(name, func() (err error) { file, err = f.disk.OpenFile(name, flag, perm); return err })
 	if err != nil {
 		return nil, err
 	}
@@ -98,11 +124,11 @@ func (f *processFS) Rename(from, to string) error {
 }
 
 func (f *processFS) SyncDir(dir string) error {
-	return f.process.run(func() error { return f.disk.SyncDir(dir) })
+	return f.process.open(dir, func() error { return f.disk.SyncDir(dir) })
 }
 
 func (f *processFS) ReadDir(name string) (list []fs.DirEntry, err error) {
-	err = f.process.run(func() error { list, err = f.disk.ReadDir(name); return err })
+	err = f.process.open(name, func() error { list, err = f.disk.ReadDir(name); return err })
 	return list, err
 }
 
@@ -113,19 +139,24 @@ func (f *processFS) Stat(name string) (info fs.FileInfo, err error) {
 
 func (f *processFS) Usage(dir string) (total, free uint64, err error) {
 	err = f.process.run(func() error { total, free, err = f.disk.Usage(dir); return err })
-	return total, free, err
+	return total, free - min(free, total/100*f.process.limits.ballast.Load()), err
 }
 
 func (f *processFS) Lock(name string) (lock io.Closer, err error) {
-	err = f.process.run(func() error { lock, err = f.disk.Lock(name); return err })
+	err = f.process.open(name, func() error { lock, err = f.disk.Lock(name); return err })
 	if err != nil {
 		return nil, err
 	}
 	f.process.mu.Lock()
 	defer f.process.mu.Unlock()
+	lock = closer(sync.OnceValue(lock.Close)) // a killed process must not release its successor's lock
 	f.process.locks = append(f.process.locks, lock)
 	return lock, nil
 }
+
+type closer func() error
+
+func (c closer) Close() error { return c() }
 
 // processFile is an open file of a process.
 type processFile struct {

@@ -23,8 +23,9 @@ var (
 	forFlag    = flag.Duration("for", 0, "new seeds for so long, unless -seeds says how many")
 	coresFlag  = flag.Int("cores", runtime.NumCPU(), "so many processes share the seeds; a profile shows what one of one core does")
 	callsFlag  = flag.Int("calls", 30, "of each worker")
-	faultsFlag = flag.String("faults", "all", "kinds of faults, with commas between: break, slow, part, kill, power, flip, sick, blackout; or none, or all")
-	behindFlag = flag.Bool("behind", false, "in all runs, and not every other one, clients answer changes of names before they are durable")
+	faultsFlag = flag.String("faults", "all", fmt.Sprintf("comma-separated kinds of faults out of %v, or none, or all", allFaults))
+	behindFlag = flag.Bool("behind", false, "in all runs, and not three in four, clients answer changes of names before they are durable")
+	surveyFlag = flag.Bool("survey", false, "go on after a failing seed, and print no timelines")
 	logFlag    = flag.Bool("log", false, "show what the parts log")
 )
 
@@ -71,7 +72,10 @@ func (w work) run(t *testing.T) (done int) {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	for done < w.count && (w.budget == 0 || time.Since(began) < w.budget) && runSeed(t, w.first+uint64(done), faults) {
+	for done < w.count && (w.budget == 0 || time.Since(began) < w.budget) {
+		if !runSeed(t, w.first+uint64(done), faults) && !*surveyFlag {
+			break
+		}
 		done++
 	}
 	return done
@@ -89,7 +93,8 @@ func (w work) inProcesses(t *testing.T, count int) (done int) {
 		all.Go(func() {
 			output, err := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestSimulation$", "-test.v", "-test.timeout", "0", "-cores", "1",
 				"-seed", fmt.Sprint(w.first+uint64(from)), "-seeds", fmt.Sprint(to-from), "-for", w.budget.String(),
-				"-calls", fmt.Sprint(*callsFlag), "-faults", *faultsFlag, fmt.Sprintf("-behind=%v", *behindFlag), fmt.Sprintf("-log=%v", *logFlag)).CombinedOutput()
+				"-calls", fmt.Sprint(*callsFlag), "-faults", *faultsFlag, fmt.Sprintf("-behind=%v", *behindFlag),
+				fmt.Sprintf("-survey=%v", *surveyFlag), fmt.Sprintf("-log=%v", *logFlag)).CombinedOutput()
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -121,8 +126,8 @@ func runSeed(t *testing.T, seed uint64, faults []fault) bool {
 	var h *history
 	var wrong []string
 	synctest.Test(t, func(*testing.T) {
-		c := newCluster(seed, log)
-		h, c.namesBehind = c.history, *behindFlag || seed%2 == 1
+		c := randomShape(seed).start(seed, log)
+		h, c.namesBehind = c.history, *behindFlag || seed%4 != 0
 		if err := simulate(c, *callsFlag, faults); err != nil {
 			wrong = append(wrong, err.Error())
 		}
@@ -137,6 +142,8 @@ func runSeed(t *testing.T, seed uint64, faults []fault) bool {
 	for _, w := range wrong {
 		t.Errorf("seed %d: %s", seed, w)
 	}
-	t.Logf("seed %d was:\n%s", seed, h.timeline())
+	if !*surveyFlag {
+		t.Logf("seed %d was:\n%s", seed, h.timeline())
+	}
 	return false
 }

@@ -42,7 +42,7 @@ func simulate(c *cluster, calls int, faults []fault) error {
 	faults = slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return f == blackouts })
 	var ended atomic.Bool
 	trouble := make(chan error, 1)
-	go func() { trouble <- c.trouble(operator, faults, &ended) }()
+	go func() { trouble <- c.trouble(operator, load, faults, &ended) }()
 	together(workers, calls)
 	ended.Store(true)
 	if err := <-trouble; err != nil {
@@ -54,15 +54,18 @@ func simulate(c *cluster, calls int, faults []fault) error {
 		}
 		return c.blackout(load, len(workers))
 	}
+	if err := c.checkPlacement(load, slices.Contains(faults, rebalances) && c.random.IntN(4) == 0); err != nil {
+		return fmt.Errorf("placement: %w", err)
+	}
 	workers[c.random.IntN(mountCount)].lookAtAll()
 	return nil
 }
 
 // trouble has faults happen, round after round, until the workers have ended.
-func (c *cluster) trouble(operator *mount, faults []fault, ended *atomic.Bool) error {
+func (c *cluster) trouble(operator *mount, load *workload, faults []fault, ended *atomic.Bool) error {
 	for len(faults) > 0 && !ended.Load() {
 		time.Sleep(time.Duration(c.random.Int64N(int64(time.Second))))
-		c.newRound(faults).run()
+		c.newRound(load, faults).run()
 		if err := c.healed(operator, false); err != nil {
 			return err
 		}
@@ -82,6 +85,6 @@ func (c *cluster) apart(faults []fault) []fault {
 		if noFlips {
 			return f == flips
 		}
-		return f == powers || f == blackouts
+		return f == powers || f == blackouts || f == clones || f == rollbacks
 	})
 }

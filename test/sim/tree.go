@@ -18,6 +18,10 @@ func (w *worker) nameCall() {
 func (w *worker) makeNameCall(c nameCall) {
 	noted := w.cluster.history.begin(w.id, namesObject, c)
 	a, err := w.name(c)
+	if c.what != "stat" && c.what != "list" && a.inode == 0 && w.cluster.refusedForSpace(err) {
+		w.cluster.history.refuse(noted, err)
+		return
+	}
 	w.cluster.history.end(noted, a, err)
 	if a.inode != 0 {
 		w.seen = append(w.seen, a.inode)

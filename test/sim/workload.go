@@ -42,7 +42,9 @@ type workload struct {
 // newWorkload makes the files that all share.
 func newWorkload(c *cluster, m *mount) (*workload, error) {
 	ctx := context.Background()
-	w := &workload{cluster: c, inodes: map[string]proto.InodeID{}, numbers: map[string]*atomic.Int32{}, pause: 50 * time.Millisecond}
+	w := &workload{cluster: c, inodes: map[string]proto.InodeID{}, numbers: map[string]*atomic.Int32{}}
+	// Fast workers race with each other; slow ones are still at work when long faults end.
+	w.pause = oneOf(c.random, 50*time.Millisecond, 50*time.Millisecond, time.Second)
 	for i := range w.dirs {
 		attr, err := m.client.Mkdir(ctx, root, proto.RootInode, fmt.Sprint("d", i), 0o777)
 		if err != nil {
@@ -217,6 +219,10 @@ func (w *worker) fileCall(name string) {
 func (w *worker) makeFileCall(name string, c fileCall) {
 	noted := w.cluster.history.begin(w.id, name, c)
 	output, err := w.mount.file(name, c)
+	if c.what == "truncate" && w.cluster.refusedForSpace(err) {
+		w.cluster.history.refuse(noted, err)
+		return
+	}
 	w.cluster.history.end(noted, output, err)
 }
 

@@ -1,0 +1,154 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// fillLog fills the master's disk while a client creates files. Every file that it was allowed to
+// create must be closed without an error, and be there when space is back.
+func (r *round) fillLog(random *rand.Rand) error {
+	m, err := r.visitor("creator")
+	if err != nil {
+		return err
+	}
+	defer m.close()
+	files, err := r.newCreator(m)
+	if err != nil {
+		return err
+	}
+	lasts := time.Second + upTo(random, 10*time.Second)
+	r.history.note("the master's disk is full, for %v", lasts)
+	r.fillMasterDisk()
+	r.after(lasts, r.freeMasterDisk)
+	if err := r.exhaustLog(); err != nil {
+		return err
+	}
+	if random.IntN(3) == 0 {
+		r.history.note("a burst of changes uses up the log's reserve")
+		if err := files.burst(); err != nil {
+			return err
+		}
+	}
+	for r.logFull.Load() {
+		if err := files.create(); err != nil {
+			return err
+		}
+		time.Sleep(upTo(random, 2*time.Second))
+	}
+	return files.verify(r.mounts[0])
+}
+
+func (c *cluster) fillMasterDisk() {
+	c.logFull.Store(true)
+	c.master.mu.Lock()
+	defer c.master.mu.Unlock()
+	total, free, _ := c.master.disk.Usage("/") // fails only by injection
+	c.master.disk.SetCapacity(total - free)
+}
+
+// freeMasterDisk returns when no client may see ENOSPC any more.
+func (c *cluster) freeMasterDisk() {
+	c.history.note("the master's disk has space")
+	c.master.mu.Lock()
+	c.master.disk.SetCapacity(0)
+	c.master.mu.Unlock()
+	time.Sleep(time.Second + 3*clientSilence) // a refusal may be delayed on its way
+	c.logFull.Store(false)
+}
+
+// exhaustLog uses up the space that the log allocated before the disk filled.
+func (c *cluster) exhaustLog() (err error) {
+	value := make([]byte, 64<<10)
+	for i := 0; err == nil && i < 100; i++ {
+		err = c.mounts[0].client.SetXattr(context.Background(), root, proto.RootInode, "user.filler", value, 0)
+	}
+	if c.refusedForSpace(err) {
+		return nil
+	}
+	return err
+}
+
+func (c *cluster) refusedForSpace(err error) bool {
+	return proto.KindOf(err) == proto.NoSpace && c.logFull.Load()
+}
+
+// withSpace repeats a change while the master's full disk refuses it.
+func (c *cluster) withSpace(change func() error) error {
+	for {
+		if err := change(); !c.refusedForSpace(err) {
+			return err
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+// creator creates files in a directory of its own, so that its client uses metadata write-back.
+type creator struct {
+	cluster *cluster
+	mount   *mount
+	dir     proto.InodeID
+	closed  []string
+	last    proto.InodeID
+}
+
+var createdContent = content{{100, 1}}
+
+func (c *cluster) newCreator(m *mount) (*creator, error) {
+	dir, err := m.client.Mkdir(context.Background(), root, proto.RootInode, c.uniqueName("dir"), 0o777)
+	files := &creator{cluster: c, mount: m, dir: dir.Inode}
+	for i := 0; err == nil && i < 5; i++ { // the first creations go to the master
+		err = files.create()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return files, m.client.Sync(context.Background())
+}
+
+func (c *creator) create() error {
+	name := c.cluster.uniqueName("file")
+	f, err := c.mount.client.CreateInode(context.Background(), root, c.dir, name, 0o666, unix.O_RDWR)
+	if c.cluster.refusedForSpace(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	c.closed, c.last = append(c.closed, name), f.Inode()
+	return errors.Join(writeRun(f, createdContent[0], 0), f.Close())
+}
+
+// burst makes more changes than the log's reserve holds before the client hears of the full disk.
+func (c *creator) burst() (err error) {
+	value := make([]byte, 4000)
+	began := time.Now()
+	for i := 0; err == nil && i < 850 && time.Since(began) == 0; i++ {
+		err = c.mount.client.SetXattr(context.Background(), root, c.last, "user.x", value, 0)
+	}
+	if c.cluster.refusedForSpace(err) {
+		return nil
+	}
+	return err
+}
+
+// verify reads all closed files through another client.
+func (c *creator) verify(reader *mount) error {
+	for _, name := range c.closed {
+		attr, err := reader.client.Lookup(context.Background(), root, c.dir, name)
+		if err == nil {
+			err = reader.expect(attr.Inode, createdContent)
+		}
+		if err != nil {
+			return fmt.Errorf("%s was closed: %w", name, err)
+		}
+	}
+	return nil
+}
