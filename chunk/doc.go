@@ -46,13 +46,18 @@
 //  5. A replica's version only grows (L3), and is durable before it is confirmed.
 //  6. A file gets its name chunk-<uuid> when it is whole; it loses it by order of
 //     the master alone (G10, L2). A file that is damaged stays and is reported.
-//  7. Epochs and incarnations only grow, and are durable before they are used.
+//  7. Epochs and incarnations only grow, and are durable before they are used. Where no
+//     superblock can be written, the previous incarnation is used and no data is taken (fulldisk.go).
+//  8. A write-back error reaches every later sync of its replica (syncgate.go, cache.go).
+//  9. A lack of descriptors, memory or space condemns no replica and no disk (shortage.go).
+//  10. All I/O goes to the directory that was locked, whatever its path leads to later.
 //
 // # Locks, in order
 //
 //	Store.joining  one change of the place in the cluster at a time
 //	folder.saving  one write of a superblock; it may last as long as its disk hangs
 //	replica.mu     one replica: held for writing by writes, for reading by reads
+//	syncGate.mu    one sync of a file or directory
 //	Store.mu       the index of replicas
 //	cache.mu, folder.mu, leftovers.mu, changes.mu, dirtySet.mu, positionTracker.mu   leaves
 //

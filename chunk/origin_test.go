@@ -2,6 +2,7 @@ package chunk
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -25,6 +26,11 @@ func TestCopyOfARunningDirectoryIsDoubted(t *testing.T) {
 	backup := copyOf(t, dir)
 	must(t, write(s, testChunk(1), 1, 0, []byte("new"), false))
 	must(t, s.settle(0, 1))
+	birth, err := disk.Birth(s.folders[0].fs, s.folders[0].originPath())
+	must(t, err)
+	if text, _ := os.ReadFile(dir + "/origin"); string(text) != fmt.Sprintf("distrifs origin 1 %d\n", birth) {
+		t.Errorf("the format of the origin file has changed: %q", text)
+	}
 	s.abandon()
 	for range 2 {
 		s = openStore(t, testOptions(disk.OS, backup))
@@ -39,7 +45,7 @@ func TestCopyOfARunningDirectoryIsDoubted(t *testing.T) {
 		must(t, s.Close())
 		dir = copyOf(t, dir)
 	}
-	_, err := OpenStore(testOptions(disk.OS, dir, backup))
+	_, err = OpenStore(testOptions(disk.OS, dir, backup))
 	wantKind(t, "a directory beside its copy", err, proto.InUse)
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +29,7 @@ When the master is away the chunkserver goes on serving and waits for it.`
 	flags := cmd.Flags()
 	flags.StringArrayVar(&config.Dirs, "dir", nil, "data folder; made if absent; repeat it for more disks (required)")
 	flags.StringVar(&config.Master, "master", "127.0.0.1:9420", "host:port of the master")
-	listen := flags.String("listen", "127.0.0.1:0", "host:port to serve on; port 0 chooses a free one")
+	listen := flags.String("listen", "127.0.0.1:0", "host:port to serve on; port 0 chooses a free one; a master on another host refuses loopback")
 	flags.StringVar(&config.Advertise, "advertise", "", "host:port under which others reach this server, if it is not the one it listens on")
 	flags.IntVar(&config.OpenChunks, "open-chunks", 16384, "chunk files kept open; three quarters of the limit of open files at most")
 	tables := cli.Size(256 << 20)
@@ -47,7 +48,7 @@ When the master is away the chunkserver goes on serving and waits for it.`
 			return cli.Usagef("--open-chunks and --checksum-cache must be positive")
 		}
 		config.OpenChunks = withinLimit(config.OpenChunks)
-		for _, address := range []string{config.Master, *listen} {
+		for _, address := range []string{config.Master, *listen, cmp.Or(config.Advertise, *listen)} {
 			if _, _, err := net.SplitHostPort(address); err != nil {
 				return cli.Usagef("%q is not host:port", address)
 			}
