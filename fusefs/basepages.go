@@ -195,6 +195,16 @@ func (b *basePages) zeroed(at span) {
 	})
 }
 
+// wronglyZeroed records that the kernel may have zeroed bytes of one page that the file keeps.
+func (b *basePages) wronglyZeroed(at span) {
+	b.zeroed(at)
+	b.with(at.node, func(f *baseFile) {
+		if page, ok := f.pages[pageStart(at.start)]; ok {
+			f.pages[pageStart(at.start)] = basePage{data: page.data} // no lease or checksum matches
+		}
+	})
+}
+
 // outlived tells whether the page at an offset is from before a lease.
 func (f *baseFile) outlived(off uint64, lease client.LeaseGeneration) bool {
 	if page, ok := f.pages[off]; ok {

@@ -30,16 +30,19 @@
 //     may know others than those the open found (refresh).
 //   - What a change made old the kernel asks for again, also if an answer from before it comes late (outdate).
 //   - Under leases the kernel keeps attributes, pages and names while the client says so.
-//     When the client has it forget them (caches.go), a READ under way may leave
-//     old pages behind: those are dropped after its answer.
+//     No reply in flight undoes an invalidation, however late it is applied (replies.go), and a
+//     recall ends only when the pages read under the lease are gone (revoke.go).
+//   - The kernel's size grows only after the zero-padded last page is dropped (filesize.go).
+//   - A mapped page that outlived its lease is merged, not written back whole (basepages.go).
 //   - A directory that another mount has moved the kernel finds at its new place, whatever it renames meanwhile, unless
 //     somebody uses it (moved.go).
 //   - A READ gives what the WRITEs sent before it brought, or leaves no page behind (writing.go).
 //   - A WRITE of a handle that bypasses the page cache leaves no page with older bytes behind, and none
 //     undoes it, as long as no more than maxDropping wait for that at once (bypass.go).
 //   - Notifications to the kernel that may wait, for a page or a directory's lock, are sent
-//     by the notifier's goroutine and the client's, which hold no lock; and before the answer to a request for a
-//     lock (locks.go), or to a WRITE that a READ may have overtaken (writing.go, bypass.go), when nothing is held either.
+//     by the notifier's goroutines and the client's, which hold no lock; and before the answer to a request for a
+//     lock (locks.go), or to a WRITE that a READ may have overtaken (writing.go, bypass.go),
+//     or with a larger size (filesize.go), when nothing is held either.
 //     Where a lookup waits for one, which holds a directory's lock, it does not for long (moved.go).
 //   - Locks are the master's, unless the mount was told to leave them to the kernel;
 //     flock on a directory always is the kernel's, which passes it to no filesystem.
@@ -51,9 +54,11 @@
 // # Locks
 //
 // handleTable.mu, dirHandle.mu, lockOwners.mu, call.mu, notifier.mu, releasing.mu,
-// device.mu, writing.mu, bypasses.mu and threadCache.mu are leaves:
+// nodeTable.mu, basePages.mu, pendingReplies.mu, device.mu,
+// writing.mu, bypasses.mu and threadCache.mu are leaves:
 // none is held while another is taken. Only dirHandle.mu is held during a call to
-// the client, so that a directory handle is read by one request at a time.
+// the client, so that a directory handle is read by one request at a time; and
+// pendingReplies.mu and .listings during calls that do not wait. listings comes before the leaves.
 //
 // Every handler may block as long as the client does: up to its I/O time-out.
 package fusefs

@@ -183,6 +183,9 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if in.WriteFlags&fuse.WRITE_CACHE == 0 {
+		defer s.repairGap(ctx, h, in.NodeId, in.Offset)()
+	}
 	w := s.writing.begin(in, data)
 	defer s.endWrite(in.Unique, w)
 	buffered := !w.back && !h.bypasses && in.Flags&unix.O_DIRECT == 0

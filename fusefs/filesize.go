@@ -154,6 +154,23 @@ func (t *nodeTable) wrote(id, end uint64) {
 	})
 }
 
+// repairGap handles a WRITE that starts beyond the kernel's size. Recent kernels have zeroed the last
+// page up to there, although it may hold what another client appended. The page is dropped when the
+// WRITE ends, and its zeros are not written back.
+func (s *fileSystem) repairGap(ctx *call, h *fileHandle, node, off uint64) (end func()) {
+	var gap span
+	s.nodes.with(node, func(n *nodeState) {
+		if size := n.maxSize; off > size && size != pageStart(size) && n.pages != nil && n.pages.used {
+			gap = span{node, size, min(off, pageStart(size)+uint64(kernelPage))}
+		}
+	})
+	if gap == (span{}) || h.file.Attr().Size <= gap.start {
+		return func() {}
+	}
+	s.bases.wronglyZeroed(gap)
+	return func() { s.dropReread(ctx.number, gap) }
+}
+
 // truncating tells whether this mount is truncating a file. Until the reply, the kernel accepts no
 // other size and writes no page back.
 func (t *nodeTable) truncating(id uint64) (is bool) {
