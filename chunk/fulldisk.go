@@ -3,6 +3,7 @@ package chunk
 import (
 	"errors"
 	"os"
+	"path/filepath"
 
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
@@ -57,4 +58,13 @@ func (f *folder) remove(path string) error {
 		return err
 	}
 	return f.fs.Remove(path)
+}
+
+// stillFull reports whether a disk that refused a write still cannot take a new file. Its free
+// bytes show neither a user quota nor the metadata space of btrfs.
+func (f *folder) stillFull() bool {
+	if !f.isFull() || f.prompt() != nil {
+		return false
+	}
+	return disk.IsFull(disk.ReplaceFile(f.fs, filepath.Join(f.path, probeName), zeroBlock[:], disk.PrivateFile))
 }

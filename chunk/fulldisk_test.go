@@ -75,3 +75,16 @@ func TestLastWritesBeforeTheDiskFilledStayReadable(t *testing.T) {
 	must(t, s.LetStand(1, 1))
 	wantContent(t, s, 1, "x")
 }
+
+func TestDiskWithFreeBytesCanStayFull(t *testing.T) {
+	mem := disk.NewMem()
+	s := openStore(t, testOptions(mem, "/data"))
+	free := mem.Inject(disk.Fault{Op: disk.OpRename, Err: syscall.ENOSPC})
+	wantKind(t, "write", write(s, testChunk(1), 1, 0, []byte("x"), true), proto.NoSpace)
+	if s.refresh(); s.disks()[0].FreeBytes != 0 {
+		t.Errorf("it offers space: %v", s.disks()[0])
+	}
+	free()
+	s.refresh()
+	must(t, write(s, testChunk(1), 1, 0, []byte("x"), true))
+}

@@ -29,6 +29,7 @@ func (f *folder) refresh() (changed bool) {
 		_ = f.failed("ask for free space", f.path, err) // noted in f.fault, which status reports
 		return false
 	}
+	usable := free >= minFree && !f.stillFull()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	changed = f.total != 0 && (differs(f.free, free) || differs(f.info.FreeInodes, info.FreeInodes))
@@ -36,7 +37,7 @@ func (f *folder) refresh() (changed bool) {
 	switch {
 	case info.Inodes > 0 && info.FreeInodes == 0:
 		f.full = true
-	case free >= minFree:
+	case usable:
 		f.full = f.unsaved.Load()
 	}
 	return changed
