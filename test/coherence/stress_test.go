@@ -26,7 +26,7 @@ func init() { cluster.Register("stress", runStress) }
 var stressWorkloads = map[string]func(*stress){
 	"append":    func(s *stress) { followLog(s, false) },
 	"truncate":  func(s *stress) { followLog(s, true) },
-	"overwrite": overwritePages,
+	"overwrite": func(s *stress) { overwritePages(s); overwriteMapped(s) },
 	"store":     storeToSharedPage,
 	"stat":      statGrowingFiles,
 	"rename":    lookUpMovingNames,
@@ -149,8 +149,10 @@ func (s *stress) loop(name string, nice int, step func() error) {
 	})
 }
 
-func (s *stress) open(mount, flags int) int {
-	fd, err := unix.Open(filepath.Join(s.dirs[mount], "file"), flags|unix.O_CREAT, 0o644)
+func (s *stress) open(mount, flags int) int { return s.openNamed(mount, "file", flags) }
+
+func (s *stress) openNamed(mount int, name string, flags int) int {
+	fd, err := unix.Open(filepath.Join(s.dirs[mount], name), flags|unix.O_CREAT, 0o644)
 	orPanic(err)
 	return fd
 }

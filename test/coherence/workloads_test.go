@@ -143,6 +143,31 @@ func overwritePages(s *stress) {
 	})
 }
 
+// overwriteMapped overwrites files that other mounts only map, so that nothing but the end of the
+// lease drops their pages.
+func overwriteMapped(s *stress) {
+	for lane := range 2 {
+		var fds [8]int
+		var mappings [len(fds)][]byte
+		for i := range fds {
+			name := fmt.Sprint(lane, "-", i)
+			fds[i] = s.openNamed(0, name, unix.O_WRONLY)
+			orPanic(unix.Ftruncate(fds[i], pageSize))
+			mappings[i] = mapShared(s.openNamed(1+lane, name, unix.O_RDONLY), pageSize, unix.PROT_READ)
+		}
+		count := uint64(0)
+		s.loop(fmt.Sprint("lane ", lane), normalNice, func() error {
+			i := rand.N(len(fds))
+			count++
+			_, err := unix.Pwrite(fds[i], binary.NativeEndian.AppendUint64(nil, count), 0)
+			if got := binary.NativeEndian.Uint64(mappings[i]); got != count || err != nil {
+				return fmt.Errorf("the mapping shows %d after %d was written (%v)", got, count, err)
+			}
+			return nil
+		})
+	}
+}
+
 // storeToSharedPage has mappings and writers count up in words of one page. None may undo another.
 func storeToSharedPage(s *stress) {
 	orPanic(unix.Ftruncate(s.open(0, unix.O_WRONLY), pageSize))
@@ -167,81 +192,90 @@ func storeToSharedPage(s *stress) {
 }
 
 // lateCallers runs rounds, each in a new directory because a contended one is not cached. In a round
-// a starved thread makes a call on the second mount while the first mount changes the directory.
-// verify runs on the second mount when both have returned.
-func (s *stress) lateCallers(prepare, call, change, verify func(dir string) error) {
+// a starved thread makes a call on the second mount, and the first mount makes a change while the
+// reply waits for that thread. verify runs on the second mount. All get the open directory.
+func (s *stress) lateCallers(prepare func(first, second int) error, call, change, verify func(dir int) error) {
 	for lane := range 8 {
-		calls, results, round := make(chan string), make(chan error), 0
+		calls, results, round := make(chan int), make(chan error), 0
+		var calling atomic.Bool
 		go func() {
 			s.renice(starvedNice)
-			for {
-				// A thread that has used up its share is not run as soon as it wakes.
-				spin(rand.N(2 * time.Millisecond))
-				results <- nil
-				results <- call(<-calls)
+			for dir := range calls {
+				// A thread that has used more than its share has to wait when it wakes.
+				spin(rand.N(3 * time.Millisecond))
+				calling.Store(true)
+				results <- call(dir)
 			}
 		}()
 		s.loop(fmt.Sprint("lane ", lane), normalNice, func() error {
 			round++
 			name := fmt.Sprint("/", lane, "-", round)
-			first, second := s.dirs[0]+name, s.dirs[1]+name
-			if err := cmp.Or(os.Mkdir(first, 0o755), prepare(first), <-results); err != nil {
-				return err
+			orPanic(os.Mkdir(s.dirs[0]+name, 0o755))
+			first, second := openDir(s.dirs[0]+name), openDir(s.dirs[1]+name)
+			defer unix.Close(first)
+			defer unix.Close(second)
+			orPanic(cmp.Or(prepare(first, second), unix.Fstat(second, new(unix.Stat_t))))
+			for calls <- second; !calling.Swap(false); {
+				time.Sleep(time.Millisecond)
 			}
-			calls <- second
-			time.Sleep(rand.N(100 * time.Millisecond))
+			time.Sleep(rand.N(10 * time.Millisecond))
 			return cmp.Or(change(first), <-results, verify(second))
 		})
 	}
 }
 
-// lateFiles is how many files a round of lateCallers is about.
-const lateFiles = 20
-
-// eachFile applies a function to all files of a round.
-func eachFile(fn func(path string) error) func(dir string) error {
-	return func(dir string) (err error) {
-		for i := range lateFiles {
-			err = cmp.Or(err, fn(fmt.Sprint(dir, "/", i)))
-		}
-		return err
-	}
+func openDir(path string) int {
+	fd, err := unix.Open(path, unix.O_PATH, 0)
+	orPanic(err)
+	return fd
 }
 
-func createEmpty(path string) error { return os.WriteFile(path, nil, 0o644) }
+func writeIn(dir int, text string) error {
+	fd, err := unix.Openat(dir, "file", unix.O_WRONLY|unix.O_CREAT, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = unix.Write(fd, []byte(text))
+	return cmp.Or(err, unix.Close(fd))
+}
+
+func sizeIn(dir int, name string) (int64, error) {
+	var st unix.Stat_t
+	err := unix.Fstatat(dir, name, &st, 0)
+	return st.Size, err
+}
 
 // statGrowingFiles checks that no size from before another mount's close survives it.
 func statGrowingFiles(s *stress) {
-	const text = "text"
-	s.lateCallers(eachFile(createEmpty), eachFile(func(path string) error {
-		if rand.N(4) == 0 {
-			return os.Chmod(path, 0o600)
-		}
-		_, err := os.Stat(path)
+	s.lateCallers(func(first, _ int) error { return writeIn(first, "") }, func(dir int) error {
+		_, err := sizeIn(dir, "file")
 		return err
-	}), eachFile(func(path string) error {
-		return os.WriteFile(path, []byte(text), 0o644)
-	}), eachFile(func(path string) error {
-		info, err := os.Stat(path)
-		if err == nil && info.Size() != int64(len(text)) {
-			err = fmt.Errorf("%s has size %d", path, info.Size())
+	}, func(dir int) error { return writeIn(dir, "text") }, func(dir int) error {
+		if size, err := sizeIn(dir, "file"); size != 4 {
+			return fmt.Errorf("the size is %d after 4 bytes were written (%v)", size, err)
 		}
-		return err
-	}))
+		return nil
+	})
 }
 
 // lookUpMovingNames checks that no entry from before another mount's rename survives it.
 func lookUpMovingNames(s *stress) {
-	s.lateCallers(func(dir string) error { return os.Mkdir(dir+"/old", 0o755) }, func(dir string) error {
-		for range 2 * lateFiles { // an exclusive create revalidates the entry whatever its timeout
-			if unix.Symlink("target", dir+"/old/") != unix.EEXIST || unix.Access(dir+"/new", 0) == nil {
-				break
-			}
+	s.lateCallers(func(first, second int) error {
+		err := unix.Mkdirat(first, "old", 0o755)
+		if err == nil && rand.N(2) == 0 { // the call revalidates an expired dentry
+			_, err = sizeIn(second, "old")
+			time.Sleep(300 * time.Millisecond)
+		}
+		return err
+	}, func(dir int) error {
+		if _, err := sizeIn(dir, []string{"old", "old", "new"}[rand.N(3)]); err != unix.ENOENT {
+			return err
 		}
 		return nil
-	}, func(dir string) error { return os.Rename(dir+"/old", dir+"/new") }, func(dir string) error {
-		if old, moved := unix.Access(dir+"/old", 0), unix.Access(dir+"/new", 0); old != unix.ENOENT || moved != nil {
-			return fmt.Errorf("after the rename in %s: old name: %v, new name: %v", dir, old, moved)
+	}, func(dir int) error { return unix.Renameat(dir, "old", dir, "new") }, func(dir int) error {
+		_, old := sizeIn(dir, "old")
+		if _, moved := sizeIn(dir, "new"); old != unix.ENOENT || moved != nil {
+			return fmt.Errorf("after the rename: old name: %v, new name: %v", old, moved)
 		}
 		return nil
 	})
