@@ -50,8 +50,10 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 	}
 	s.refresh(in.NodeId, f)
 	s.fillOpen(out, in.NodeId, h)
-	attr := f.Attr()
-	s.preparePages(ctx, &attr) // mappings and splice do not ask for attributes
+	if in.Flags&unix.O_TRUNC == 0 { // else READs may be waiting for this reply
+		attr := f.Attr()
+		s.preparePages(ctx, &attr) // mappings and splice do not ask for attributes
+	}
 	return fuse.OK
 }
 
