@@ -19,6 +19,7 @@ type placement struct {
 	off    int64
 	atEnd  bool            // not at off
 	mapped bool            // it is not to wait for a recall of pages
+	pinned bool            // the caller pins the lease, so a recall waits for it
 	found  func(off int64) // is told where it goes before it comes into effect; may be nil
 }
 
@@ -40,7 +41,7 @@ func (i *inode) write(ctx context.Context, f *File, p []byte, piece *Piece, plac
 }
 
 func (i *inode) tryWrite(ctx context.Context, f *File, p []byte, piece *Piece, place placement) (n int, err error) {
-	release, held, err := i.c.exclusive(ctx, i.id, place.mapped)
+	release, held, err := i.c.exclusive(ctx, i.id, place.mapped || place.pinned)
 	if err != nil {
 		return 0, err
 	}

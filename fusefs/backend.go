@@ -61,6 +61,8 @@ type file interface {
 	KeepCache() bool
 	ReadAtContext(ctx context.Context, p []byte, off int64) (int, error)
 	AppendContext(ctx context.Context, p []byte, found func(off int64)) (int, error)
+	PinLease(ctx context.Context) (release func(), err error)
+	AppendPinned(ctx context.Context, p []byte, found func(off int64)) (int, error)
 	PlaceAt(ctx context.Context, p []byte, off int64) (int, error)
 	HandOver(ctx context.Context, piece *client.Piece, off int64) (int, error)
 	MergeMappedAt(ctx context.Context, off int64, merge func(client.LeaseGeneration) ([]byte, error)) error

@@ -24,63 +24,37 @@ func bypassSuits(flags uint32) bool {
 	return mode == unix.O_WRONLY || mode == unix.O_RDWR && flags&unix.O_EXCL == 0
 }
 
-// bypasses are the nodes that have handles which bypass the page cache.
+// bypasses are the covered WRITEs of each node, the oldest first.
 type bypasses struct {
 	mu    sync.Mutex
-	nodes map[uint64]*bypassed
-}
-
-type bypassed struct {
-	handles int
-	writes  []*writeSpan // that are covered, the oldest first
-}
-
-// open notes a handle until close is called.
-func (b *bypasses) open(node uint64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.nodes == nil {
-		b.nodes = map[uint64]*bypassed{}
-	}
-	if b.nodes[node] == nil {
-		b.nodes[node] = &bypassed{}
-	}
-	b.nodes[node].handles++
-}
-
-func (b *bypasses) close(node uint64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.nodes[node].handles--; b.nodes[node].handles == 0 {
-		delete(b.nodes, node)
-	}
+	nodes map[uint64][]*writeSpan
 }
 
 // cover has the bytes of a WRITE, which go to off, put into pages that are written back, until uncover is called.
 func (b *bypasses) cover(w *writeSpan, off int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	n := b.nodes[w.node]
+	if b.nodes == nil {
+		b.nodes = map[uint64][]*writeSpan{}
+	}
 	w.covered = spanOf(w.node, uint64(off), len(w.data))
-	n.writes = append(n.writes, w)
+	b.nodes[w.node] = append(b.nodes[w.node], w)
 }
 
 func (b *bypasses) uncover(w *writeSpan) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	n := b.nodes[w.node]
-	n.writes = slices.DeleteFunc(n.writes, func(other *writeSpan) bool { return other == w })
+	b.nodes[w.node] = slices.DeleteFunc(b.nodes[w.node], func(other *writeSpan) bool { return other == w })
+	if len(b.nodes[w.node]) == 0 {
+		delete(b.nodes, w.node)
+	}
 }
 
 // mend puts the bytes of the WRITEs under way into pages that are being written back.
 func (b *bypasses) mend(pages *writeSpan) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	n := b.nodes[pages.node]
-	if n == nil {
-		return
-	}
-	for _, w := range n.writes {
+	for _, w := range b.nodes[pages.node] {
 		if pages.overlaps(&w.covered) {
 			from := max(w.covered.start, pages.start)
 			copy(pages.data[from-pages.start:], w.data[from-w.covered.start:])

@@ -33,9 +33,6 @@ func TestWhichNewFilesBypassTheCache(t *testing.T) {
 		if got := out.OpenFlags&fuse.FOPEN_DIRECT_IO != 0; got != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}
-		if f.Release(nil, &fuse.ReleaseIn{InHeader: header(out.NodeId), Fh: out.Fh}); len(f.bypasses.nodes) > 0 {
-			t.Errorf("%+v: it is remembered after its release", c)
-		}
 	}
 }
 
@@ -74,6 +71,9 @@ func TestAnOlderPageDoesNotUndoABypassingWrite(t *testing.T) {
 	f.write(fh, 0, "S..SS...", 0, fuse.WRITE_CACHE)
 	if got := read(0); got != "S..SS..." {
 		t.Errorf("after a later store: %q", got)
+	}
+	if len(f.bypasses.nodes) > 0 {
+		t.Error("finished writes are still remembered")
 	}
 }
 
@@ -123,6 +123,7 @@ func TestKernelWritesBesideAMapping(t *testing.T) {
 		"new":              {},
 		"direct":           {unix.O_DIRECT, unix.O_DIRECT},
 		"appends":          {unix.O_APPEND, unix.O_APPEND},
+		"direct by fcntl":  {0, unix.O_DIRECT},
 		"appends by fcntl": {0, unix.O_APPEND},
 	} {
 		for round := range 3 {

@@ -115,13 +115,12 @@ func (s *fileSystem) fillOpen(out *fuse.OpenOut, node uint64, h *fileHandle) {
 	}
 	// An append goes where the file ends, which the kernel does not know for sure:
 	// its page cache would keep the bytes at the wrong place. And writes past the
-	// cache need not wait for each other.
-	if h.flags&(unix.O_APPEND|unix.O_DIRECT) != 0 {
+	// cache need not wait for each other. But a readable descriptor must stay mappable (appends.go).
+	if h.flags&(unix.O_APPEND|unix.O_DIRECT) != 0 && (!s.noDirectMmap || h.flags&unix.O_ACCMODE == unix.O_WRONLY) {
 		h.bypasses = true
 		out.OpenFlags |= fuse.FOPEN_PARALLEL_DIRECT_WRITES
 	}
 	if h.bypasses {
-		s.bypasses.open(node)
 		out.OpenFlags |= fuse.FOPEN_DIRECT_IO
 	}
 	s.nodes.countReader(node, h, 1)
@@ -190,7 +189,7 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	}
 	w := s.writing.begin(in, data)
 	defer s.endWrite(in.Unique, w)
-	buffered := !w.back && !h.bypasses && in.Flags&unix.O_DIRECT == 0
+	buffered := !w.back && !h.writesDirect(in)
 	if buffered || w.back {
 		defer s.beginPageWrite(ctx, h, w)()
 	}
@@ -215,6 +214,11 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	return uint32(n), fuse.OK
 }
 
+// writesDirect tells whether a WRITE bypasses the page cache: only those name a lock owner.
+func (h *fileHandle) writesDirect(in *fuse.WriteIn) bool {
+	return h.bypasses || in.WriteFlags&fuse.WRITE_LOCKOWNER != 0
+}
+
 // writeTo goes by the flags that the file has now, not those it was opened with. What a
 // mapping changed comes through any handle of the file.
 func (s *fileSystem) writeTo(ctx context.Context, h *fileHandle, in *fuse.WriteIn, w *writeSpan) (int, error) {
@@ -223,13 +227,12 @@ func (s *fileSystem) writeTo(ctx context.Context, h *fileHandle, in *fuse.WriteI
 	case w.back:
 		s.bypasses.mend(w)
 		return s.writeBack(ctx, h, w)
+	case in.Flags&unix.O_APPEND != 0 && !h.writesDirect(in):
+		return s.appendBuffered(ctx, h, w)
 	case in.Flags&unix.O_APPEND != 0:
-		return h.file.AppendContext(ctx, w.data, func(end int64) {
-			if h.bypasses { // what is being written back by now goes no further than the file does
-				s.bypasses.cover(w, end)
-			}
-		})
-	case h.bypasses && s.nodes.hasPages(w.node):
+		// What is being written back by now goes no further than the file does.
+		return h.file.AppendContext(ctx, w.data, func(end int64) { s.bypasses.cover(w, end) })
+	case h.writesDirect(in) && s.nodes.hasPages(w.node):
 		s.bypasses.cover(w, off)
 		await(ctx, s.writing.writtenBack(&w.span)) // they were not mended
 	case client.FillsPiece(off, len(w.data)):
@@ -278,9 +281,6 @@ func (s *fileSystem) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
 	defer s.unlocks.end(in.NodeId)
 	s.arrivals.come(in.Unique)
 	if h, ok := s.files.remove(in.Fh); ok {
-		if h.bypasses {
-			s.bypasses.close(in.NodeId)
-		}
 		if h.flags&unix.O_ACCMODE == unix.O_RDWR {
 			s.bases.close(in.NodeId)
 		}

@@ -3,6 +3,7 @@ package fusefs
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -32,6 +33,9 @@ type fileSystem struct {
 	localLocks  bool // locks are the kernel's: it is not to ask for them
 	aclVerdicts bool // the kernel says whether setting an ACL clears the set-group-ID bit
 	mayBypass   bool // new files are written past the page cache
+
+	noDirectMmap bool     // the kernel refuses shared mappings of FOPEN_DIRECT_IO handles
+	appendPins   sync.Map // node to *appendPin
 
 	threads threadCache
 	owners  ownerTable

@@ -517,6 +517,12 @@ func (f *memFile) AppendContext(ctx context.Context, p []byte, found func(off in
 	return f.WriteMappedAt(ctx, p, off)
 }
 
+func (f *memFile) PinLease(context.Context) (func(), error) { return func() {}, nil }
+
+func (f *memFile) AppendPinned(ctx context.Context, p []byte, found func(off int64)) (int, error) {
+	return f.AppendContext(ctx, p, found)
+}
+
 func (f *memFile) PlaceAt(ctx context.Context, p []byte, off int64) (int, error) {
 	return f.WriteMappedAt(ctx, p, off)
 }

@@ -104,6 +104,7 @@ func connect(fs *fileSystem, fd int, opts *Options) (*device, error) {
 	offered.logMissing(opts.Logger)
 	fs.expires = offered.has(fuse.CAP_HAS_EXPIRE_ONLY)
 	fs.aclVerdicts = offered.has(fuse.CAP_SETXATTR_EXT)
+	fs.noDirectMmap = !offered.has(fuse.CAP_DIRECT_IO_ALLOW_MMAP)
 	fs.mayBypass = !opts.CacheNewFiles && offered.bypassesNewFiles()
 	fs.waits, fs.takes, fs.handling = d.waits, d.takes, d.handling
 	visible := threadsVisible()

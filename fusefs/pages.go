@@ -17,6 +17,7 @@ import (
 type pageState struct {
 	readers     int  // open handles that read through the page cache
 	used        bool // the kernel has been given pages
+	read        bool // some of them by a READ
 	requests    []*pageRequest
 	recentReads []recentRead
 	shrinking   []*reply // whose threads may still be cutting the pages to a smaller size

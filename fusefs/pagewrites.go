@@ -26,6 +26,7 @@ func (t *nodeTable) noteRead(r *pageRequest, thread uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := r.pages
+	p.read = true
 	if len(p.recentReads) < maxRecentReads {
 		p.recentReads = append(p.recentReads, recentRead{r.span, thread})
 		return

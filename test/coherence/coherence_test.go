@@ -53,9 +53,13 @@ func appends(t *testing.T, how string, lines int) (texts []string) {
 	return texts
 }
 
-func TestAppendsOfEightWriters(t *testing.T) { // G3
-	const lines = 60
-	for _, text := range appends(t, "open", lines) {
+func TestAppendsOfEightWriters(t *testing.T) { checkWholeLines(t, "open", 60) } // G3
+
+// Before Linux 6.6 these go through the page cache, which splits them at page boundaries.
+func TestReadWriteAppendsStayWhole(t *testing.T) { checkWholeLines(t, "read-write", 200) } // G3
+
+func checkWholeLines(t *testing.T, how string, lines int) {
+	for _, text := range appends(t, how, lines) {
 		next := map[string]int{}
 		for line := range strings.Lines(text) {
 			var writer string

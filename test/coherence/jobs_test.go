@@ -205,8 +205,8 @@ func appendLines(args []string) error {
 	if err != nil {
 		return err
 	}
-	flags := map[string]int{"open": os.O_APPEND, "fcntl": 0}[args[3]]
-	f, err := os.OpenFile(path, os.O_WRONLY|flags|os.O_CREATE, 0o644)
+	flags := map[string]int{"open": os.O_WRONLY | os.O_APPEND, "read-write": os.O_RDWR | os.O_APPEND, "fcntl": os.O_WRONLY}[args[3]]
+	f, err := os.OpenFile(path, flags|os.O_CREATE, 0o644)
 	if err == nil {
 		_, err = unix.FcntlInt(f.Fd(), unix.F_SETFL, unix.O_APPEND)
 	}
