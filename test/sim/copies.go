@@ -73,13 +73,17 @@ func (r *round) cloneChunkserver(random *rand.Rand) error {
 	r.history.note("%s starts", clone.name)
 	clone.start()
 	time.Sleep(upTo(random, 15*time.Second))
+	r.history.note("%s is removed", clone.name)
+	clone.kill()
 	status, err := r.mounts[0].client.Status(context.Background())
 	ousted := slices.ContainsFunc(status.GetNodes(), func(n *pb.NodeStatus) bool { return n.Address == address(clone.name) })
 	if ousted && len(r.faults) == 1 {
 		err = fmt.Errorf("%s has ousted %s", clone.name, original.name)
 	}
-	r.history.note("%s is removed", clone.name)
-	clone.kill()
+	if ousted { // the master took it for a move, and asks the operator for this restart
+		original.kill()
+		original.start()
+	}
 	return errors.Join(err, clone.stop())
 }
 
