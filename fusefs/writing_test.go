@@ -95,12 +95,12 @@ func TestPagesOfAReadThatHasOvertakenAreDropped(t *testing.T) {
 	node, fh := f.create("a", unix.O_RDWR)
 	f.write(fh, 0, "old", 0, 0)
 	in := readIn(node, 0, 4096, 8)
-	in.Fh = fh
+	in.Fh, in.Pid = fh, 7
 	_, status := f.Read(nil, in, make([]byte, 4096))
 	f.want("read", status, 0)
 	write := func(number uint64, flags uint32) {
 		in := writeIn(node, 0, number)
-		in.Fh, in.Size, in.WriteFlags = fh, 3, flags
+		in.Fh, in.Size, in.WriteFlags, in.Pid = fh, 3, flags, 7
 		_, status := f.Write(nil, in, []byte("new"))
 		f.want("write", status, 0)
 	}
@@ -113,4 +113,20 @@ func TestPagesOfAReadThatHasOvertakenAreDropped(t *testing.T) {
 	if got := f.kernel.notified(node); len(got) != 1 || got[0] != 0 {
 		t.Errorf("notified of %d", got)
 	}
+}
+
+// Another thread can read a page again between a write's copy into it and the WRITE request. G3
+func TestAPageThatAnotherThreadReadBeforeAWriteIsDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		node, fh := f.create("a", unix.O_RDWR)
+		f.write(fh, 0, "old", 0, 0)
+		read, write := readIn(node, 0, 4096, 8), writeIn(node, 0, 10)
+		read.Fh, read.Pid, write.Fh, write.Pid = fh, 7, fh, 8
+		f.Read(nil, read, make([]byte, 4096))
+		f.Write(nil, write, []byte("new"))
+		if got := f.kernel.notified(node); len(got) != 1 || got[0] != 0 {
+			t.Errorf("notified of %d", got)
+		}
+	})
 }
