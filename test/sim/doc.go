@@ -21,7 +21,7 @@
 //
 // There is no kernel, so no page cache or mapping. A pause holds a client's links; its timers keep
 // running. Faults that destroy data hit fewer chunkservers than there are replicas, a stale master
-// can reach a majority of them, and a restored snapshot is older than snapshotWindow.
+// is reached by most of them at once, and a restored snapshot is older than snapshotWindow.
 //
 // # How to run it
 //

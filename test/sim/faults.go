@@ -90,8 +90,10 @@ func (c *cluster) newRound(load *workload, of []fault) *round {
 	}
 	victims := slices.Clone(c.chunks)
 	most := len(victims)
-	// Only chunkservers that it can reach tell a master that its directory is stale.
-	if slices.ContainsFunc(r.faults, fault.takesAway) || slices.Contains(r.faults, staleMasters) {
+	// A master learns that its directory is stale from the chunkservers that reach it at its start.
+	stale := slices.Contains(r.faults, staleMasters)
+	r.master = r.master && !stale
+	if slices.ContainsFunc(r.faults, fault.takesAway) || stale {
 		most = replicas - 1
 		if slices.Contains(of, flips) {
 			victims = victims[:most]
