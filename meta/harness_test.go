@@ -133,7 +133,10 @@ func (c *cluster) copies(nodes ...uint32) (done func()) {
 
 // dialNode finds that a chunkserver's port refuses, or that its host is silent.
 func (c *cluster) dialNode(_ context.Context, address string) (net.Conn, error) {
-	for _, n := range c.nodes {
+	c.mu.Lock()
+	nodes := c.nodes
+	c.mu.Unlock()
+	for _, n := range nodes {
 		n.mu.Lock()
 		refuses := n.address == address && n.refuses
 		n.mu.Unlock()
@@ -224,7 +227,7 @@ func (c *cluster) newNode() *fakeNode {
 // start runs the chunkserver: it registers, reports and beats until kill.
 func (n *fakeNode) start() {
 	ctx, cancel := context.WithCancel(context.Background())
-	n.cancel, n.ended = cancel, make(chan struct{})
+	n.set(func() { n.cancel, n.ended = cancel, make(chan struct{}) })
 	n.starts++
 	n.incarnation = uint64(proto.Incarnation(n.incarnation).Next(n.starts))
 	n.sequence = 0
@@ -245,7 +248,7 @@ func (n *fakeNode) kill() {
 	if n.cancel != nil {
 		n.cancel()
 		<-n.ended
-		n.cancel = nil
+		n.set(func() { n.cancel = nil })
 		synctest.Wait() // the master sees its stream end
 	}
 }
@@ -294,7 +297,9 @@ func (n *fakeNode) live(ctx context.Context) {
 		n.doubt(reply.Newest)
 		return
 	}
+	n.c.mu.Lock()
 	n.cluster, n.id, n.epoch = reply.Cluster, reply.Node, reply.Epoch
+	n.c.mu.Unlock()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := service.Heartbeat(ctx)
@@ -587,6 +592,8 @@ func (n *fakeNode) set(fn func()) {
 
 // node finds a chunkserver by id.
 func (c *cluster) node(id uint32) *fakeNode {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	i := slices.IndexFunc(c.nodes, func(n *fakeNode) bool { return n.id == id })
 	return c.nodes[i]
 }

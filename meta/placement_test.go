@@ -19,7 +19,9 @@ func (c *cluster) addHosts(hosts string) {
 		n := c.newNode()
 		n.address = fmt.Sprintf("%c:%d", host, 9421+len(c.nodes))
 		n.size, n.copying = 40*proto.DefaultChunkSize, 300*time.Millisecond
+		c.mu.Lock() // copies may be under way
 		c.nodes = append(c.nodes, n)
+		c.mu.Unlock()
 		n.start()
 		synctest.Wait()
 	}
