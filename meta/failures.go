@@ -94,11 +94,18 @@ func (m *Master) chainFor(c state.Chunk, req *pb.ReportChainFailureRequest) (sta
 	if err == nil && (!outdated || !m.complete(c)) {
 		c, err = m.replaceOrReclaim(ctx, c, failure{suspects: suspects, unwritten: req.Unwritten, full: req.Full})
 	}
-	if proto.KindOf(err) == proto.IO && req.Unwritten && !c.Committed {
+	switch {
+	case proto.KindOf(err) != proto.IO:
+	case req.Unwritten && !c.Committed:
 		err = m.discard(c)
+	case slices.ContainsFunc(m.members(c), mayReturn):
+		// IO would make the client drop accepted writes; its io-timeout decides how long to wait.
+		err = proto.E(proto.Unavailable, "", "", "every chunkserver that may have a replica is down")
 	}
 	return c, err
 }
+
+func mayReturn(member registry.Member) bool { return !member.Connected && !member.Leaving }
 
 // discard frees a chunk that no byte was acknowledged in and that nobody has a replica
 // of: its writer gets another one. The error is never nil.
