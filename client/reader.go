@@ -23,7 +23,8 @@ const (
 	maxReports     = 16              // reports of corrupt replicas under way
 	maxRereads     = 8               // of a read that others change the file under
 
-	retrySpacing = 2 * time.Millisecond // between the retried reads of one file, on average
+	promptRetries  = 64              // waiting reads of one file that retry at the normal pace
+	maxRetrySpread = 5 * time.Second // added to the pause when there are more
 )
 
 // read fills p from off: io.EOF with what there is at the end of the file. A
@@ -268,15 +269,15 @@ func (i *inode) readFrame(ctx context.Context, p []byte, off int64) error {
 	}
 }
 
-// pauseRead waits before a read is retried. Each retry asks the master, so after a few the pause
+// pauseRead waits before a read is retried. Each retry asks the master, so the pause
 // grows with the number of the file's reads that wait: a deep queue must not flood the master.
 func (i *inode) pauseRead(p *patience) error {
-	others := i.retrying.Add(1) - 1
+	crowding := time.Duration(i.retrying.Add(1) / promptRetries)
 	defer i.retrying.Add(-1)
-	if err := p.pause(); err != nil || p.delay < retryMax {
+	if err := p.pause(); err != nil || crowding == 0 {
 		return err
 	}
-	return wait(p.ctx, min(time.Duration(others)*retrySpacing, i.c.opts.IOTimeout/4))
+	return wait(p.ctx, min(crowding*retryMax, maxRetrySpread, i.c.opts.IOTimeout/4))
 }
 
 func readError(err error, ino proto.InodeID, index uint64, last error) error {

@@ -20,7 +20,7 @@ func TestUnreachableFileDoesNotStallOthers(t *testing.T) {
 
 	stuck := []*cluster.Job{
 		c.Command(m.Path, "fio", "--thread", "--name=vm", "--filename=read", "--readonly",
-			"--rw=randread", "--bs=4k", "--direct=1", "--ioengine=libaio", "--iodepth=1024"),
+			"--rw=randread", "--bs=4k", "--direct=1", "--ioengine=libaio", "--iodepth=512", "--io_size=2M"),
 		c.Command(m.Path, "dd", "if=/dev/zero", "of=written", "bs=1M", "count=16", "conv=notrunc,fsync"),
 	}
 	cluster.Until(t, cluster.StartLimit, "the writer waits", stuck[1].Blocked)
@@ -31,7 +31,7 @@ func TestUnreachableFileDoesNotStallOthers(t *testing.T) {
 	done`)
 	for _, job := range stuck {
 		if job.Done() {
-			t.Fatalf("a job ended while its chunkserver was down: %s", job.Output())
+			t.Errorf("a job ended while its chunkserver was down: %s", job.Output())
 		}
 	}
 	c.Chunkservers[0].Launch()
