@@ -80,9 +80,12 @@ func writeFiles(t *testing.T, dir string, names ...string) {
 }
 
 func TestPurgeRemovesOnlyOurs(t *testing.T) {
+	const chunk = "chunk-01234567-89ab-4def-0000-0003000000ab"
 	ours := []string{"cluster.json", "lock", "log/supervisor.log", "log/chunkserver-1.log.1", "master/lock",
-		"master/master-00000000000000000001.log", "chunkserver-0/superblock", "chunkserver-0/ab/chunk"}
+		"master/master-00000000000000000001.log", "chunkserver-0/superblock", "chunkserver-0/boot",
+		"chunkserver-0/ab/" + chunk, "chunkserver-0/quarantine/" + chunk + ".7"}
 	for _, foreign := range [][]string{nil, {"precious/file", "log/notes.txt", "log/app.log", "master/thesis.tex",
+		"chunkserver-0/notes", "chunkserver-0/ab/notes", "chunkserver-0/saved/" + chunk,
 		"chunkserver-1/notes", "chunkserver-0.bak/superblock", "chunkserver-7/superblock", "chunkserver-notes"}} {
 		dir := filepath.Join(t.TempDir(), "cluster")
 		all := slices.Concat(ours, foreign)

@@ -41,25 +41,37 @@ func isDir(a client.Attr) bool { return a.Mode&syscall.S_IFMT == syscall.S_IFDIR
 
 func addRemove(program *cli.Command, master *string) {
 	c := program.Sub("rm", "remove files of a cluster")
-	c.Args, c.MinArgs, c.MaxArgs = "PATH...", 1, -1
+	c.Args, c.MaxArgs = "PATH...", -1
 	c.Examples = "distrifs rm :/docs/old.pdf\ndistrifs rm -r :/docs"
 	recursive := c.Flags().BoolP("recursive", "r", false, "remove directories with all they hold")
+	force := c.Flags().BoolP("force", "f", false, "ignore paths that do not exist")
 	c.Run = func(ctx context.Context, args []string) error {
+		if len(args) == 0 && !*force {
+			return cli.Usagef("arguments are missing: %s", c.Args)
+		}
 		return withRemotes(ctx, "rm", args, *master, func(c *client.Client, at location) error {
-			attr, err := c.Lstat(ctx, at.path)
-			switch {
-			case err != nil:
-				return err
-			case at.path == "/":
-				return fmt.Errorf("%s: the root cannot be removed: name what is in it", at)
-			case !isDir(attr):
-				return c.Remove(ctx, at.path)
-			case !*recursive:
-				return fmt.Errorf("%s: is a directory: -r removes directories with all they hold", at)
+			err := removePath(ctx, c, at, *recursive)
+			if *force && (errors.Is(err, proto.NotFound) || errors.Is(err, proto.NotDir)) {
+				return nil
 			}
-			return c.RemoveAll(ctx, at.path)
+			return err
 		})
 	}
+}
+
+func removePath(ctx context.Context, c *client.Client, at location, recursive bool) error {
+	attr, err := c.Lstat(ctx, at.path)
+	switch {
+	case err != nil:
+		return err
+	case at.path == "/":
+		return fmt.Errorf("%s: the root cannot be removed: name what is in it", at)
+	case !isDir(attr):
+		return c.Remove(ctx, at.path)
+	case !recursive:
+		return fmt.Errorf("%s: is a directory: -r removes directories with all they hold", at)
+	}
+	return c.RemoveAll(ctx, at.path)
 }
 
 func addMkdir(program *cli.Command, master *string) {

@@ -18,6 +18,9 @@ var (
 	topFiles    = regexp.MustCompile(`^(lock|cluster\.json\.tmp)$`)
 	logFiles    = regexp.MustCompile(`^(supervisor|master-0|mount-0|chunkserver-\d+)\.log(\.1)?$`)
 	masterFiles = regexp.MustCompile(`^(lock|(epochs|master-\d{20}\.log|checkpoint-\d{20})(\.[a-z]+)?)$`)
+	storeFiles  = regexp.MustCompile(`^((lock|boot|origin|scrub|position|starts|probe)(\.tmp)?|superblock\.tmp)$`)
+	chunkDirs   = regexp.MustCompile(`^([0-9a-f]{2}|quarantine)$`)
+	chunkFiles  = regexp.MustCompile(`^chunk-[0-9a-f-]{36}(\.\d+)?$`)
 )
 
 func chunkserverDir(dir string, n int) string {
@@ -57,7 +60,6 @@ func purgeFolder(dir string, s settings) error {
 	}
 	var stores []string
 	for n := range min(s.Chunkservers, maxChunkd) {
-		// A chunkserver writes its superblock only into an empty directory, which it then owns.
 		if store := chunkserverDir(dir, n); isRealDir(store) && exists(filepath.Join(store, "superblock")) {
 			stores = append(stores, store)
 		}
@@ -101,18 +103,18 @@ func refuseMounts(dir string) error {
 	return nil
 }
 
-// removeStore removes a chunkserver's directory; the superblock, by which it is recognized, last.
+// removeStore removes a chunkserver's files; the superblock, by which it is recognized, last.
 func removeStore(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
-		if err == nil && entry.Name() != "superblock" {
-			err = os.RemoveAll(filepath.Join(dir, entry.Name()))
+		if chunkDirs.MatchString(entry.Name()) {
+			err = errors.Join(err, removeMatching(filepath.Join(dir, entry.Name()), chunkFiles))
 		}
 	}
-	if err != nil {
+	if err := errors.Join(err, removeMatching(dir, storeFiles)); err != nil {
 		return err
 	}
-	return os.RemoveAll(dir)
+	return errors.Join(os.Remove(filepath.Join(dir, "superblock")), removeIfEmpty(dir))
 }
 
 // removeMatching removes the files of dir that match, and dir if it is empty then.

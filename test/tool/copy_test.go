@@ -107,7 +107,12 @@ func TestCopy(t *testing.T) {
 	refused("root cannot be removed", "rm", "-r", ":/")
 	refused("not a remote path: write HOST:PORT:/path, or :/a for", "ls", "/a")
 	refused("or :/a for", "ls", c.Master.Address+":a")
-	must("rm", "-r", ":/a", ":/new", ":/into")
+	refused("is a directory", "rm", "-f", ":/a")
+	refused("root cannot be removed", "rm", "-rf", ":/")
+	refused("arguments are missing", "rm")
+	must("rm", "-f")
+	must("rm", "-rf", ":/nowhere", ":/new")
+	must("rm", "-r", ":/a", ":/into")
 	if out := must("ls"); out != "" {
 		t.Errorf("left: %q", out)
 	}
