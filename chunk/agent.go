@@ -113,6 +113,7 @@ func (a *agent) session(ctx context.Context, nodes pb.DataNodesClient) (register
 	group.Go(func() error { return s.receive(ctx) })
 	group.Go(func() error { return s.watch(ctx) })
 	group.Go(func() error { return s.reports(ctx) })
+	a.under.Go(a.store.clearStarts)
 	a.under.Go(func() { s.advance(ctx) })
 	return true, group.Wait()
 }
@@ -133,6 +134,7 @@ func (a *agent) register(ctx context.Context, nodes pb.DataNodesClient) (terms, 
 		Levels:       proto.SupportedLevels().Wire(),
 		Position:     a.store.position.wire(),
 		NewestChunks: a.store.newestChunks(),
+		Starts:       startsUpTo(a.store.starts, a.store.incarnation),
 	}
 	if m := a.store.membership.Load(); m != nil {
 		request.Cluster, request.Node, request.Epoch = m.cluster.String(), uint32(m.node), uint64(m.epoch)

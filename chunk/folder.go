@@ -32,6 +32,7 @@ import (
 //	origin                           origin.go
 //	scrub                            progress.go
 //	position                         logposition.go
+//	starts                           starts.go
 //	probe                            probe.go
 //	quarantine/chunk-<uuid>.<n>      found twice at start, or by reconcile.go; for a person to judge
 const (
@@ -160,7 +161,7 @@ func (f *folder) checkEmpty() error {
 	}
 	for _, e := range entries {
 		switch name := e.Name(); name {
-		case lockName, superblockName + ".tmp", bootName, originName, probeName, progressName, positionName, quarantineDir, "lost+found":
+		case lockName, superblockName + ".tmp", bootName, originName, probeName, progressName, positionName, startsName, quarantineDir, "lost+found":
 		default:
 			if !isBucketDir(name) {
 				return f.refuse(proto.E(proto.Invalid, "", "", fmt.Sprintf("it holds %q and no superblock: use an empty folder, or bring the superblock back", name)))

@@ -108,7 +108,7 @@ func (s *Store) persistPosition(ctx context.Context, f *folder) {
 		durably = durably || stopping
 		p, changed := s.position.watch()
 		if (p != written || durably && p != synced) && f.writable() == nil {
-			err := f.writePosition(p.encode(s.membership.Load().cluster), durably, synced == logPosition{})
+			err := f.overwrite(positionName, p.encode(s.membership.Load().cluster), durably, synced == logPosition{})
 			if err != nil && !failing {
 				f.log.Warn("cannot store the master's log position", "error", err)
 			}
@@ -132,9 +132,9 @@ func (s *Store) persistPosition(ctx context.Context, f *folder) {
 	}
 }
 
-// writePosition overwrites the file. first means that it may be new, or damaged and too long.
-func (f *folder) writePosition(data []byte, durably, first bool) error {
-	file, err := f.fs.OpenFile(filepath.Join(f.path, positionName), os.O_RDWR|os.O_CREATE, 0o600)
+// overwrite writes a file in place. first means that it may be new, or damaged and too long.
+func (f *folder) overwrite(name string, data []byte, durably, first bool) error {
+	file, err := f.fs.OpenFile(filepath.Join(f.path, name), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}

@@ -153,6 +153,9 @@ func (s *Store) begin(boot string) error {
 		now.Epoch = max(now.Epoch, f.sb.Epoch)
 	}
 	s.incarnation = nextIncarnation(now.Incarnation)
+	if err := s.recordStart(now.Incarnation); err != nil {
+		return err
+	}
 	for _, f := range s.folders {
 		if f.sb.joined() && !f.sb.Clean {
 			f.log.Warn("the last stop was not clean: chunks that were being written are checked")

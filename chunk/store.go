@@ -23,6 +23,7 @@ type Store struct {
 
 	instance    uuid.UUID
 	incarnation uint64
+	starts      []uint64                   // see starts.go; constant once the store is open
 	reused      bool                       // the process began under the incarnation of the previous one
 	membership  atomic.Pointer[membership] // nil: joined no cluster yet
 	joining     sync.Mutex                 // serializes join and obey

@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 
 	"github.com/distrifs/distrifs/meta/state"
@@ -30,4 +31,11 @@ func (m *Master) logIncarnation(beat *pb.HeartbeatRequest, logged *atomic.Uint64
 			logged.Store(beat.SavedIncarnation)
 		}
 	})
+}
+
+// descendsFrom reports whether a chunkserver's directories have seen the logged incarnation. A
+// higher start number is not enough: its unregistered starts must follow that one, or include it.
+func descendsFrom(req *pb.RegisterDataNodeRequest, logged proto.Incarnation) bool {
+	return proto.Incarnation(req.Incarnation).Continues(logged) && (len(req.Starts) == 0 ||
+		proto.Incarnation(req.Starts[0]).Continues(logged) || slices.Contains(req.Starts, uint64(logged)))
 }

@@ -59,7 +59,7 @@ func (m *Master) register(ctx context.Context, req *pb.RegisterDataNodeRequest) 
 	if err := m.checkIdentity(ctx, process); err != nil {
 		return nil, err
 	}
-	if newest := m.newest(instance); !proto.Incarnation(req.Incarnation).Continues(newest) {
+	if newest := m.newest(instance); !descendsFrom(req, newest) {
 		why := refuse(proto.OldEpoch, "a later start of this chunkserver was registered: restart it if this lasts")
 		if m.refused.note(req.Address, why, m.cfg.Now()) {
 			m.log.Error("a chunkserver has come back with an older copy of its data folders: it is to doubt all they hold",

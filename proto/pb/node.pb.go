@@ -38,6 +38,7 @@ type RegisterDataNodeRequest struct {
 	Position      *LogPosition           `protobuf:"bytes,11,opt,name=position,proto3" json:"position,omitempty"`                                     // the newest that a master announced
 	NewestChunks  []uint64               `protobuf:"varint,12,rep,packed,name=newest_chunks,json=newestChunks,proto3" json:"newest_chunks,omitempty"` // a sample of the most recently issued ids that it holds
 	Reconcile     []uint64               `protobuf:"varint,13,rep,packed,name=reconcile,proto3" json:"reconcile,omitempty"`                           // a page of all the ids that it holds; see Reconciliation
+	Starts        []uint64               `protobuf:"varint,14,rep,packed,name=starts,proto3" json:"starts,omitempty"`                                 // its incarnations since it last registered: the first, then the latest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -159,6 +160,13 @@ func (x *RegisterDataNodeRequest) GetNewestChunks() []uint64 {
 func (x *RegisterDataNodeRequest) GetReconcile() []uint64 {
 	if x != nil {
 		return x.Reconcile
+	}
+	return nil
+}
+
+func (x *RegisterDataNodeRequest) GetStarts() []uint64 {
+	if x != nil {
+		return x.Starts
 	}
 	return nil
 }
@@ -1499,7 +1507,7 @@ var File_node_proto protoreflect.FileDescriptor
 const file_node_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\xb7\x03\n" +
+	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\xcf\x03\n" +
 	"\x17RegisterDataNodeRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12 \n" +
@@ -1514,7 +1522,8 @@ const file_node_proto_rawDesc = "" +
 	" \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x121\n" +
 	"\bposition\x18\v \x01(\v2\x15.distrifs.LogPositionR\bposition\x12#\n" +
 	"\rnewest_chunks\x18\f \x03(\x04R\fnewestChunks\x12\x1c\n" +
-	"\treconcile\x18\r \x03(\x04R\treconcile\"\xf7\x02\n" +
+	"\treconcile\x18\r \x03(\x04R\treconcile\x12\x16\n" +
+	"\x06starts\x18\x0e \x03(\x04R\x06starts\"\xf7\x02\n" +
 	"\x15RegisterDataNodeReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x14\n" +
