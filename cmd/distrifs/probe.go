@@ -9,6 +9,9 @@ import (
 	"github.com/distrifs/distrifs/client"
 )
 
+// errMasterRefuses is a result of a probe that waiting does not change.
+var errMasterRefuses = errors.New("the master refuses to serve")
+
 // probe finds out whether parts of a cluster answer. It is used by one goroutine
 // at a time.
 type probe struct {
@@ -63,6 +66,9 @@ func (p *probe) chunkserversAlive(ctx context.Context, addresses []string) error
 	reply, err := p.client.Status(ctx)
 	if err != nil {
 		return err
+	}
+	if reply.StaleDirectory != "" {
+		return fmt.Errorf("%w: %s", errMasterRefuses, reply.StaleDirectory)
 	}
 	alive := map[string]bool{}
 	for _, node := range reply.Nodes {

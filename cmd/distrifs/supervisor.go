@@ -94,8 +94,8 @@ func (s *supervisor) await(ctx context.Context, started []*child, probe func(con
 		return newStartError(e.child, e.ending)
 	case err := <-result:
 		switch {
-		case err == nil:
-			return nil
+		case err == nil || errors.Is(err, errMasterRefuses):
+			return err
 		case errors.Is(context.Cause(ctx), context.DeadlineExceeded):
 			return newStartError(started[0], fmt.Sprintf("no answer for %v: %v", startLimit, err))
 		default:
@@ -104,12 +104,12 @@ func (s *supervisor) await(ctx context.Context, started []*child, probe func(con
 	}
 }
 
-// poll tries again and again; it returns the last error when the context ends.
+// poll retries until success or a refusal; it returns the last error when the context ends.
 func poll(ctx context.Context, probe func(context.Context) error) error {
 	for {
 		err := probe(ctx)
-		if err == nil {
-			return nil
+		if err == nil || errors.Is(err, errMasterRefuses) {
+			return err
 		}
 		select {
 		case <-time.After(pollInterval):

@@ -44,6 +44,7 @@ type upOptions struct {
 	chunkSize    *cli.Size
 	detach       bool
 	noRestart    bool
+	acceptStale  uint64
 }
 
 func addUp(program *cli.Command) {
@@ -67,6 +68,7 @@ distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`
 	o.flags.IntVar(&o.port, "port", defaultPort, "port of the master on loopback; the chunkservers take those behind it")
 	o.flags.BoolVar(&o.detach, "detach", false, "return when the mount answers, leaving the cluster in the background")
 	o.flags.BoolVar(&o.noRestart, "no-restart", false, "leave dead what dies")
+	o.flags.Uint64Var(&o.acceptStale, "accept-stale-dir", 0, "use a master directory that was refused as an older copy and LOSE all later changes; takes the `number` from the refusal")
 	o.logging = cli.LogFlags(o.flags)
 	c.Run = func(ctx context.Context, _ []string) error { return o.run(ctx) }
 }
@@ -263,9 +265,14 @@ func (o *upOptions) children(s settings) ([]*child, error) {
 			argv: append(append([]string{path}, args...), o.logging.Args()...),
 		})
 	}
-	add(roleMaster, 0, s.address(0), "distrifs-master",
+	masterArgs := []string{
 		"--dir", filepath.Join(o.dir, "master"), "--listen", s.address(0),
-		"--replicas", strconv.Itoa(s.Replicas), "--min-replicas", strconv.Itoa(s.minReplicas()), "--chunk-size", s.ChunkSize.String())
+		"--replicas", strconv.Itoa(s.Replicas), "--min-replicas", strconv.Itoa(s.minReplicas()), "--chunk-size", s.ChunkSize.String(),
+	}
+	if o.acceptStale != 0 {
+		masterArgs = append(masterArgs, "--accept-stale-dir", strconv.FormatUint(o.acceptStale, 10))
+	}
+	add(roleMaster, 0, s.address(0), "distrifs-master", masterArgs...)
 	for n := range s.Chunkservers {
 		add(roleChunkserver, n, s.address(n+1), "distrifs-chunkd",
 			"--dir", chunkserverDir(o.dir, n), "--master", s.address(0), "--listen", s.address(n+1))
