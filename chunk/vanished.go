@@ -60,7 +60,8 @@ func (r *replica) isIn(f *folder) bool {
 }
 
 var errDisplaced = errors.New("a disk was mounted or unmounted there, or the directory was moved, " +
-	"while it was in use: restart the chunkserver once its chunks have been copied elsewhere")
+	"while it was in use: restart the chunkserver with the right disk mounted and keep the other " +
+	`directory: see "A disk was mounted late" in docs/OPERATIONS.md`)
 
 // lookForFolders gives up the folders whose disks are gone. One that its path no longer leads to
 // stays readable but takes no writes, because the next start would not find them.

@@ -10,9 +10,9 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-func (c *cluster) decommission(n *fakeNode) {
+func (c *cluster) decommission(n *fakeNode) *pb.OperateReply {
 	c.t.Helper()
-	must[*pb.OperateReply](c.t)(c.operate(&pb.OperateRequest{Move: pb.Move_MOVE_DECOMMISSION, Node: n.id, On: true}))
+	return must[*pb.OperateReply](c.t)(c.operate(&pb.OperateRequest{Move: pb.Move_MOVE_DECOMMISSION, Node: n.id, On: true}))
 }
 
 // toMove is how many chunks keep a chunkserver from going.
@@ -73,7 +73,9 @@ func TestDecommissionAsksForReserves(t *testing.T) {
 		if len(had) < 2 || len(had) == len(one.files) {
 			t.Fatalf("%d of %d are there: this shows nothing", len(had), len(one.files))
 		}
-		c.decommission(n)
+		if reply := c.decommission(n); reply.Assigned != uint64(len(had)) || reply.Chunks != reply.Assigned {
+			t.Errorf("%v with %d reserved chunks", reply, len(had))
+		}
 		r := one.asked()
 		if !slices.Equal(r.Inodes, had) || !r.Unnamed || r.Keep != keepNone {
 			t.Fatalf("recalled %v, want %v", r, had)

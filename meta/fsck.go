@@ -186,23 +186,38 @@ func (f *fsck) repairRemedy(c state.Chunk) string {
 // lost tells what there is of a chunk without a good replica, and what each choice
 // would lose.
 func (f *fsck) lost(c state.Chunk) (detail, remedy string) {
-	remedy = "nothing is left of it here: bring one of its chunkservers or their disks back, or delete the file"
 	var have []string
-	away := false
+	var away, newer, remains bool
 	for _, member := range f.members(c) {
 		held := member.Holds
 		switch {
 		case !member.Alive:
 			have = append(have, fmt.Sprintf("chunkserver %d (%s) is away", member.Node, f.nodes.LastAddress(member.Node)))
-			remedy, away = "bring a chunkserver back that is away: that loses nothing", true
+			away = true
 		case held.Version == 0:
 			have = append(have, fmt.Sprintf("chunkserver %d has none", member.Node))
+		case held.Version > c.Version:
+			have = append(have, fmt.Sprintf("chunkserver %d has version %d, newer than the table's %d%s", member.Node, held.Version, c.Version, conditionOf(held)))
+			newer = true
 		default:
 			have = append(have, fmt.Sprintf("chunkserver %d has version %d of %d%s", member.Node, held.Version, c.Version, conditionOf(held)))
-			if !away {
-				remedy = fmt.Sprintf("what is left stands as it is in the files chunk-%v of the data folders there: copy from it what you need, then delete the file", f.cluster.Cluster.ChunkUUID(c.ID))
-			}
+			remains = true
 		}
+	}
+	// Deleting the file deletes the replicas, and the master does not know of all that may exist.
+	const keep = `: keep the file and see "Salvaging a file" in docs/OPERATIONS.md`
+	name := f.cluster.Cluster.ChunkUUID(c.ID)
+	switch {
+	case newer:
+		remedy = fmt.Sprintf("the master's directory is an older copy that lacks a later repair or write; the data is in the files chunk-%v there"+keep, name)
+	case away:
+		remedy = "bring a chunkserver back that is away: that loses nothing"
+	case remains:
+		remedy = fmt.Sprintf("what is left stands as it is in the files chunk-%v of the data folders there"+keep, name)
+	case f.history.lastAccepted() != 0:
+		remedy = fmt.Sprintf("the master's directory is an older copy, and the chunk may have been moved or deleted since; look for chunk-%v on all chunkservers, also in quarantine/"+keep, name)
+	default:
+		remedy = fmt.Sprintf("bring its disks back, or look for chunk-%v on all chunkservers"+keep, name)
 	}
 	return "no replica is good: " + strings.Join(have, ", "), remedy
 }

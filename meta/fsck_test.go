@@ -211,3 +211,23 @@ func TestFsckWhileFilesAreDeleted(t *testing.T) {
 		}
 	})
 }
+
+func TestFsckAdvisesSalvageOfNewerReplicas(t *testing.T) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		defer one.vanish()
+		chunk := one.files(1)[0].Chunk.Chunk
+		time.Sleep(time.Minute)
+		for _, n := range c.nodes {
+			n.hold(&pb.ReplicaState{Chunk: chunk, Version: 3}, true)
+		}
+		time.Sleep(time.Second)
+		lines, _ := c.fsck(true)
+		text := strings.Join(lines, "\n")
+		for words, want := range map[string]bool{"is an older copy": true, "Salvaging a file": true, "delete": false, "3 of 1": false} {
+			if strings.Contains(text, words) != want {
+				t.Errorf("%q wanted: %v, in\n%s", words, want, text)
+			}
+		}
+	})
+}

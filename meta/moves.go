@@ -61,22 +61,26 @@ func (m *Master) Operate(_ context.Context, req *pb.OperateRequest) (*pb.Operate
 		chunks, onlyThere := m.goingAway(node)
 		return &pb.OperateReply{Chunks: chunks, OnlyThere: onlyThere}, nil
 	}
-	return &pb.OperateReply{Chunks: m.membersOf(node)}, nil
+	chunks, assigned := m.membersOf(node)
+	return &pb.OperateReply{Chunks: chunks, Assigned: assigned}, nil
 }
 
 var moveNames = map[pb.Move]string{
 	pb.Move_MOVE_NONE: "operate", pb.Move_MOVE_DECOMMISSION: "decommission", pb.Move_MOVE_MAINTENANCE: "maintenance", pb.Move_MOVE_REBALANCE: "rebalance",
 }
 
-// membersOf counts the chunks that have a replica on a chunkserver.
-func (m *Master) membersOf(node proto.NodeID) (count uint64) {
+// membersOf counts the chunks that have a replica on a chunkserver, and the uncommitted among them.
+func (m *Master) membersOf(node proto.NodeID) (count, assigned uint64) {
 	m.eachChunk(func(c state.Chunk) bool {
 		if slices.Contains(c.Chain, node) {
 			count++
+			if !c.Committed {
+				assigned++
+			}
 		}
 		return true
 	})
-	return count
+	return count, assigned
 }
 
 // goingAway is membersOf for a chunkserver that may be away. It also counts the committed chunks that nobody can read

@@ -40,7 +40,7 @@ func (m *Master) Status(context.Context, *pb.StatusRequest) (*pb.StatusReply, er
 	for _, n := range reply.Nodes {
 		left, known := m.repairs.toMove(proto.NodeID(n.Node))
 		if n.Decommissioned && !known {
-			left = m.membersOf(proto.NodeID(n.Node))
+			left, _ = m.membersOf(proto.NodeID(n.Node))
 		}
 		n.ToMove = left
 	}

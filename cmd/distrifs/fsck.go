@@ -45,9 +45,9 @@ type master interface {
 
 func fsck(ctx context.Context, m master, repair bool) error {
 	found, summary, err := check(ctx, m, repair)
-	if repair && err == nil && found > summary.Lost { // what is lost does not heal
+	if repair && err == nil && found.healable > 0 {
 		fmt.Println("waiting for repair, then checking again")
-		if err := awaitRepair(ctx, m); err != nil {
+		if err := awaitRepair(ctx, m, uint64(len(found.lost))); err != nil {
 			return err
 		}
 		found, summary, err = check(ctx, m, repair)
@@ -62,16 +62,29 @@ func fsck(ctx context.Context, m master, repair bool) error {
 	fmt.Printf("%s files, %s directories, %s chunks: %s lost, %s under-replicated, %s stale, %s orphaned%s\n",
 		count(summary.Files), count(summary.Directories), count(summary.Chunks),
 		count(summary.Lost), count(summary.UnderReplicated), count(summary.Stale), count(summary.Orphaned), misplaced)
-	if found > 0 {
-		return fmt.Errorf("%s %s: the cluster is not whole", count(found), english.PluralWord(int(found), "finding", ""))
+	if found.total > 0 {
+		return fmt.Errorf("%s %s: the cluster is not whole", count(found.total), english.PluralWord(int(found.total), "finding", ""))
 	}
 	return nil
 }
 
+// findings counts the results of one check.
+type findings struct {
+	total    uint64
+	healable uint64          // those that do not concern a lost chunk
+	lost     map[uint64]bool // by chunk id
+}
+
 // check prints and counts everything that is wrong.
-func check(ctx context.Context, m master, repair bool) (found uint64, summary *pb.FsckSummary, err error) {
+func check(ctx context.Context, m master, repair bool) (found findings, summary *pb.FsckSummary, err error) {
+	found.lost = map[uint64]bool{}
 	summary, err = m.Fsck(ctx, repair, func(f *pb.FsckFinding) {
-		found++
+		found.total++
+		if f.Kind == pb.FsckKind_FSCK_LOST { // precedes the chunk's other findings
+			found.lost[f.Chunk] = true
+		} else if !found.lost[f.Chunk] {
+			found.healable++
+		}
 		printFinding(f)
 	})
 	return found, summary, err
@@ -92,15 +105,16 @@ func printFinding(f *pb.FsckFinding) {
 	fmt.Printf("%s: %s: %s: %s\n", path, kind, f.Detail, f.Remedy)
 }
 
-// awaitRepair waits while repair gets on.
-func awaitRepair(ctx context.Context, m master) error {
+// awaitRepair waits while repair gets on. The given number of lost chunks stays missing.
+func awaitRepair(ctx context.Context, m master, lost uint64) error {
 	var left uint64
 	for since := time.Now(); time.Since(since) < fsckPatience; {
 		status, err := m.Status(ctx)
 		if err != nil {
 			return err
 		}
-		lacking := status.Chunks.GetUnderReplicated() + status.Chunks.GetMissing() + status.Chunks.GetMisplaced() + status.Chunks.GetToDelete()
+		missing := max(status.Chunks.GetMissing(), lost) - lost
+		lacking := status.Chunks.GetUnderReplicated() + missing + status.Chunks.GetMisplaced() + status.Chunks.GetToDelete()
 		if lacking == 0 && status.Repair.GetWaiting()+status.Repair.GetActive() == 0 {
 			return nil
 		}

@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -32,4 +34,28 @@ func TestFsckFails(t *testing.T) {
 			t.Errorf("%+v: %v", r, err)
 		}
 	}
+}
+
+// lostChunk is a master whose chunk 1 is lost, and that finds a stale replica of some chunk.
+type lostChunk struct{ stale uint64 }
+
+func (m lostChunk) Fsck(_ context.Context, _ bool, found func(*pb.FsckFinding)) (*pb.FsckSummary, error) {
+	found(&pb.FsckFinding{Chunk: 1, Kind: pb.FsckKind_FSCK_LOST})
+	found(&pb.FsckFinding{Chunk: m.stale, Kind: pb.FsckKind_FSCK_STALE})
+	return &pb.FsckSummary{Lost: 1, Stale: 1}, nil
+}
+
+func (lostChunk) Status(context.Context) (*pb.StatusReply, error) {
+	return &pb.StatusReply{Chunks: &pb.ChunkStatus{Missing: 1}}, nil
+}
+
+func TestFsckDoesNotWaitForLostChunks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, m := range []lostChunk{{stale: 1}, {stale: 2}} {
+			began := time.Now()
+			if err := fsck(t.Context(), m, true); err == nil || time.Since(began) > 0 {
+				t.Errorf("%+v: %v after %v", m, err, time.Since(began))
+			}
+		}
+	})
 }

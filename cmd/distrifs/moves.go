@@ -31,11 +31,20 @@ it back.`
 	c.Run = func(ctx context.Context, args []string) error {
 		return operate(ctx, *master, args[0], &pb.OperateRequest{Move: pb.Move_MOVE_DECOMMISSION, On: !*cancel}, func(node uint32, r *pb.OperateReply) string {
 			if *cancel {
-				return fmt.Sprintf("chunkserver %d keeps what it has: %s", node, chunksText(r.Chunks))
+				return fmt.Sprintf("chunkserver %d keeps what it has: %s", node, placedText(r))
 			}
-			return fmt.Sprintf("chunkserver %d gives up %s; 'distrifs status' tells how many are left", node, chunksText(r.Chunks))
+			return fmt.Sprintf("chunkserver %d gives up %s; 'distrifs status' tells how many are left", node, placedText(r))
 		})
 	}
+}
+
+// placedText names uncommitted chunks separately: most are not on the chunkserver's disks.
+func placedText(r *pb.OperateReply) string {
+	text := chunksText(r.Chunks - r.Assigned)
+	if r.Assigned > 0 {
+		text += fmt.Sprintf(", and %s reserved for new data", count(r.Assigned))
+	}
+	return text
 }
 
 func addMaintenance(program *cli.Command, master *string) {

@@ -6567,6 +6567,7 @@ type OperateReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunks        uint64                 `protobuf:"varint,1,opt,name=chunks,proto3" json:"chunks,omitempty"`                        // that the move concerns at present
 	OnlyThere     uint64                 `protobuf:"varint,2,opt,name=only_there,json=onlyThere,proto3" json:"only_there,omitempty"` // maintenance: of these, nobody who stays has a good replica
+	Assigned      uint64                 `protobuf:"varint,3,opt,name=assigned,proto3" json:"assigned,omitempty"`                    // decommission: of these, not committed yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6611,6 +6612,13 @@ func (x *OperateReply) GetChunks() uint64 {
 func (x *OperateReply) GetOnlyThere() uint64 {
 	if x != nil {
 		return x.OnlyThere
+	}
+	return 0
+}
+
+func (x *OperateReply) GetAssigned() uint64 {
+	if x != nil {
+		return x.Assigned
 	}
 	return 0
 }
@@ -7810,11 +7818,12 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
 	"\x02on\x18\x03 \x01(\bR\x02on\x12\x18\n" +
 	"\aseconds\x18\x04 \x01(\x04R\aseconds\x12#\n" +
-	"\rfeature_level\x18\x05 \x01(\rR\ffeatureLevel\"E\n" +
+	"\rfeature_level\x18\x05 \x01(\rR\ffeatureLevel\"a\n" +
 	"\fOperateReply\x12\x16\n" +
 	"\x06chunks\x18\x01 \x01(\x04R\x06chunks\x12\x1d\n" +
 	"\n" +
-	"only_there\x18\x02 \x01(\x04R\tonlyThere\"\xea\x01\n" +
+	"only_there\x18\x02 \x01(\x04R\tonlyThere\x12\x1a\n" +
+	"\bassigned\x18\x03 \x01(\x04R\bassigned\"\xea\x01\n" +
 	"\vChunkStatus\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12)\n" +
 	"\x10under_replicated\x18\x02 \x01(\x04R\x0funderReplicated\x12\x18\n" +
