@@ -211,7 +211,8 @@ func (g *Group) appendAll() {
 	var waiting []*proposal // taken from the queue and not yet logged
 	for {
 		if len(waiting) == 0 {
-			if waiting = g.queue.take(); len(waiting) == 0 {
+			var ok bool
+			if waiting, ok = g.nextBatch(); !ok {
 				return
 			}
 		}

@@ -102,14 +102,26 @@ func (q *queue) call() {
 // take waits until proposals are due and gives the oldest: as many as make up a batch. It
 // gives none when the queue is closed and empty.
 func (q *queue) take() []*proposal {
+	q.await(nil)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.cut()
+}
+
+// await waits until take would not block. It returns false if timeout fires first.
+func (q *queue) await(timeout <-chan time.Time) bool {
 	for {
 		q.mu.Lock()
-		if q.due || q.closed != nil {
-			defer q.mu.Unlock()
-			return q.cut()
-		}
+		ready := q.due || q.closed != nil
 		q.mu.Unlock()
-		<-q.wake
+		if ready {
+			return true
+		}
+		select {
+		case <-q.wake:
+		case <-timeout:
+			return false
+		}
 	}
 }
 

@@ -37,18 +37,35 @@ const roomAgain = 500 * time.Millisecond
 // fullness remembers that the disk is full, so that not every batch tries to fill it.
 type fullness struct {
 	since time.Time // when it was tried last; zero: it is not full
+	free  uint64    // bytes that the disk had left then
+	bytes int64     // of the last batch that was tried
 }
 
-// retry tells whether a batch may be tried.
-func (f *fullness) retry(now time.Time) bool {
-	return f.since.IsZero() || now.Sub(f.since) >= roomAgain
+// mayRetry tells whether a batch may be tried.
+func (g *Group) mayRetry() bool {
+	return g.full.since.IsZero() || time.Since(g.full.since) >= roomAgain || g.freeBytes() > g.full.free
+}
+
+func (g *Group) freeBytes() uint64 {
+	_, free, _ := g.opts.FS.Usage(g.opts.Dir) // only a hint: roomAgain applies without it
+	return free
+}
+
+// nextBatch waits for proposals. While the disk is full it also returns without any, so that admit
+// notices free space on an idle log. ok is false when the queue is closed and empty.
+func (g *Group) nextBatch() (batch []*proposal, ok bool) {
+	if !g.full.since.IsZero() && !g.queue.await(time.After(roomAgain)) {
+		return nil, true
+	}
+	batch = g.queue.take()
+	return batch, len(batch) > 0
 }
 
 // admit refuses what a full disk requires. It returns the remaining proposals and how many of
 // them can be appended now, which is at least one if any remain. An error ends the log.
 func (g *Group) admit(batch []*proposal) (left []*proposal, count int, err error) {
 	for stopping := false; ; stopping = !g.pause(roomAgain) {
-		if stopping || g.full.retry(time.Now()) {
+		if stopping || g.mayRetry() {
 			if err = g.makeRoom(batch); !g.noteRoom(err) {
 				return batch, len(batch), err
 			}
@@ -70,8 +87,16 @@ func (g *Group) makeRoom(batch []*proposal) error {
 	for _, p := range batch {
 		bytes += p.size()
 	}
+	if len(batch) == 0 {
+		bytes = g.full.bytes
+	}
+	g.full.bytes = bytes
+	wasFull, inBackground := !g.full.since.IsZero(), g.log.ahead != nil
 	err := g.log.makeRoom(bytes)
-	if err == nil && !g.full.since.IsZero() {
+	if err != nil && inBackground && errors.As(err, new(noRoom)) { // that failure may be long past
+		wasFull, err = true, g.log.makeRoom(bytes)
+	}
+	if err == nil && wasFull {
 		// Space that was prepared earlier does not show that the disk has room again.
 		err = g.log.awaitAhead()
 	}
@@ -116,7 +141,7 @@ func (g *Group) noteRoom(err error) (full bool) {
 	was := !g.full.since.IsZero()
 	g.full.since = time.Time{}
 	if full {
-		g.full.since = time.Now()
+		g.full.since, g.full.free = time.Now(), g.freeBytes()
 	}
 	if full == was {
 		return full
