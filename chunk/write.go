@@ -118,7 +118,11 @@ func (r *replica) put(off int64, data []byte, sums []uint32) error {
 	}
 	n, err := r.file.WriteAt(data, off)
 	if err != nil {
-		return r.reconcile(s, first, off+int64(n), r.folder.failed("write to", r.subject(), err))
+		end := off + int64(n)
+		if n == 0 && disk.IsFull(err) {
+			end = 0 // the master compares lengths to find the replica that took the least
+		}
+		return r.reconcile(s, first, end, r.folder.failed("write to", r.subject(), err))
 	}
 	r.wrote(off, off+int64(len(data)))
 	return r.lengthen(off + int64(len(data)))

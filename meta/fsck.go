@@ -159,6 +159,10 @@ func (f *fsck) lacking(id proto.ChunkID) {
 	survives := good > 0 || f.survives(c)
 	switch {
 	case !ok || good >= int(f.cluster.Replicas) || survives && (!free || f.repairs.working(id)):
+	case f.plan(c).renew:
+		holders := slices.DeleteFunc(f.members(c), func(m registry.Member) bool { return !m.Good(c.Version) })
+		detail := fmt.Sprintf("%d of %d replicas have every acknowledged byte, and may differ where a write failed", len(holders), f.cluster.Replicas)
+		f.note(c, pb.FsckKind_FSCK_UNDER_REPLICATED, detail, f.repairRemedy(c))
 	case good > 0:
 		f.note(c, pb.FsckKind_FSCK_UNDER_REPLICATED, fmt.Sprintf("%d of %d replicas are good", good, f.cluster.Replicas), f.repairRemedy(c))
 	case survives:
@@ -177,10 +181,26 @@ func (f *fsck) survives(c state.Chunk) bool {
 }
 
 func (f *fsck) repairRemedy(c state.Chunk) string {
-	if p := f.plan(c); p.needed() {
+	p := f.plan(c)
+	if f.waitsForSpace(c, p) {
+		return "no chunkserver has space to repair it: delete files or add chunkservers; nothing is lost"
+	}
+	if p.needed() {
 		return "it is being repaired; nothing is lost"
 	}
 	return "add chunkservers, or bring back those that are away; nothing is lost"
+}
+
+// waitsForSpace reports whether every chunkserver that a repair could write to is too full.
+func (f *fsck) waitsForSpace(c state.Chunk, p repairPlan) bool {
+	short := slices.DeleteFunc(f.nodes.ShortOf(lengthOf(f.tree, c, f.cluster.ChunkSize)), func(node proto.NodeID) bool {
+		needsLittle := f.nodes.Roomy(node) && f.nodes.Holds(node, c).Version != 0
+		return needsLittle || slices.Contains(p.keep, node)
+	})
+	if len(p.forward) > 0 {
+		return !slices.ContainsFunc(p.forward, func(node proto.NodeID) bool { return !slices.Contains(short, node) })
+	}
+	return len(p.sources) > 0 && len(short) > 0 && f.nodes.Others(slices.Concat(p.keep, short)) == 0
 }
 
 // lost tells what there is of a chunk without a good replica, and what each choice

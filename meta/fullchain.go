@@ -3,6 +3,7 @@ package meta
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 
@@ -42,7 +43,51 @@ func (m *Master) replaceOrReclaim(ctx context.Context, c state.Chunk, f failure)
 	if err != nil {
 		m.deletes.retries.forget(c.ID)
 	}
+	if proto.KindOf(err) == proto.NoSpace {
+		m.resyncRefused(ctx, c)
+	}
 	return c, err
+}
+
+// resyncRefused resyncs a chain whose writer is about to get NoSpace. Left broken, the chain would
+// blame a full member for the next write, and that member would be dropped.
+func (m *Master) resyncRefused(ctx context.Context, c state.Chunk) {
+	broken := false
+	for _, member := range m.members(c) {
+		if !member.Connected || !member.Good(c.Version) {
+			return
+		}
+		broken = broken || member.Holds.Broken
+	}
+	if !broken {
+		return
+	}
+	if _, err := m.raise(ctx, c, c.Chain, "out of space"); err != nil {
+		m.log.Warn("resync after a refused write", "chunk", c.ID, "error", err) // repair tries again
+	}
+}
+
+// baseThatFits replaces the base of a resync by the shortest sound replica if one of nodes is full.
+// Each has all acknowledged bytes, and a full disk cannot take the others that a longer one has.
+func (m *Master) baseThatFits(ctx context.Context, c state.Chunk, base registry.Member, nodes []proto.NodeID) registry.Member {
+	short := m.nodes.ShortOf(0)
+	isShort := func(node proto.NodeID) bool { return slices.Contains(short, node) }
+	if base.Good(c.Version) || len(nodes) == 1 || !slices.ContainsFunc(nodes, isShort) {
+		return base
+	}
+	shortest := uint64(math.MaxUint64)
+	for _, member := range m.members(c) {
+		held := member.Holds
+		if !slices.Contains(nodes, member.Node) || !isOf(held, c) || !held.Sound() || held.Slow || held.Failing {
+			continue
+		}
+		confirm := versionOrder(state.Chunk{ID: c.ID, Version: held.Version}, false, false)
+		replica, err := m.ask(ctx, m.cfg.OrderTimeout, member.Node, c.ID, confirm)
+		if length := replica.GetLength(); err == nil && (length < shortest || length == shortest && !isShort(base.Node)) {
+			base, shortest = member, length
+		}
+	}
+	return base
 }
 
 // spaceRetries limits second attempts. A disk can refuse writes and still report free space, for

@@ -33,6 +33,7 @@ func (m *Master) fence(ctx context.Context, c state.Chunk, nodes []proto.NodeID,
 	if base.Node == 0 || base.Holds.Version == 0 && !unwritten {
 		return nodes // who is not there may have the bytes
 	}
+	base = m.baseThatFits(ctx, c, base, nodes)
 	others := slices.DeleteFunc(slices.Clone(nodes), func(node proto.NodeID) bool { return node == base.Node })
 	if !base.Good(c.Version) {
 		defer m.work.unlike(c.ID)()
