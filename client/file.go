@@ -270,7 +270,8 @@ func (f *File) WriteAt(p []byte, off int64) (int, error) {
 
 // WriteAtContext writes like WriteAt. It returns when p has been taken over,
 // not when it is written: errors of that come with a later write, Sync, Flush
-// or Close, once per File. With O_SYNC or O_DSYNC it includes a Sync.
+// or Close, once per File. With O_SYNC or O_DSYNC it includes a Sync. While the
+// cluster is full it waits for the chunkservers, and so returns NoSpace itself.
 func (f *File) WriteAtContext(ctx context.Context, p []byte, off int64) (int, error) {
 	return f.write(ctx, p, nil, placement{off: off, atEnd: f.flags&unix.O_APPEND != 0})
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -50,6 +51,8 @@ type sessions struct {
 
 	releases chan struct{} // something is to be released
 	returns  chan struct{} // leases are to be given back
+
+	clusterFull atomic.Bool // as the master last said
 
 	mu        sync.Mutex
 	current   *session                 // nil: none at present
@@ -171,6 +174,7 @@ func (s *sessions) converse(stream pb.Master_SessionClient, hello time.Time, eve
 			case *pb.SessionEvent_Welcome:
 				timeout = max(time.Duration(e.Welcome.TimeoutMs)*time.Millisecond, 30*time.Millisecond)
 				welcomed = true
+				s.clusterFull.Store(e.Welcome.Full)
 				if err := s.adopt(e.Welcome, hello); err != nil {
 					return false, err
 				}
@@ -194,6 +198,9 @@ func (s *sessions) converse(stream pb.Master_SessionClient, hello time.Time, eve
 				s.logIndex = e.Position.GetIndex()
 				s.mu.Unlock()
 				continue // not a sign that keepalives are being answered
+			case *pb.SessionEvent_Full:
+				s.clusterFull.Store(e.Full)
+				continue
 			case *pb.SessionEvent_Recall:
 				s.leases.recalled(e.Recall)
 			case *pb.SessionEvent_LockTurn:

@@ -27,6 +27,36 @@ type placement struct {
 // len(p) comes with an error. If p is a piece of the file, it may be all that is in a piece of memory: with n > 0 that
 // is the file's.
 func (i *inode) write(ctx context.Context, f *File, p []byte, piece *Piece, place placement) (n int, err error) {
+	if i.c.sessions.clusterFull.Load() && !place.mapped {
+		return i.writeThrough(ctx, f, p, piece, place)
+	}
+	return i.writeBuffered(ctx, f, p, piece, place)
+}
+
+// writeThrough waits for the chunkservers, because many programs ignore an ENOSPC from close. The
+// write is still tried: it may overwrite, or space may have been freed.
+func (i *inode) writeThrough(ctx context.Context, f *File, p []byte, piece *Piece, place placement) (n int, err error) {
+	i.mu.Lock()
+	failures := i.failures // not f.seen, which a concurrent call may advance
+	i.mu.Unlock()
+	if n, err = i.writeBuffered(ctx, f, p, piece, place); err != nil {
+		return n, err
+	}
+	// After an interrupt the bytes stay buffered; EINTR would have the caller write them twice.
+	_ = i.flush(ctx, false)
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.failures == failures {
+		return n, nil
+	}
+	f.seen = i.failures
+	if piece == nil { // for a piece, n > 0 says that its memory was taken over
+		n = 0
+	}
+	return n, i.failure
+}
+
+func (i *inode) writeBuffered(ctx context.Context, f *File, p []byte, piece *Piece, place placement) (n int, err error) {
 	err = i.modify(ctx, f, place.mapped, func(ctx context.Context) error {
 		if piece != nil {
 			piece.Bytes = p // an earlier attempt may have extended it

@@ -78,6 +78,7 @@
 //	leasing.mu             the table of leases
 //	tombstones.mu          over renewals.mu
 //	writers.mu             over sessions.mu
+//	fullness.mu            over Registry.mu
 //	changesBehind.mu       held over a wait for the log
 //	behindStream.mu        a leaf
 //	sessions.mu, feed.mu   in this order; then leaves, as are

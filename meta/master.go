@@ -38,6 +38,7 @@ type Master struct {
 	history   epochHistory
 	freshness *freshness
 	announcer *announcer
+	fullness  fullness
 	levels    *peerLevels
 
 	sessions   *sessions

@@ -40,6 +40,7 @@ func (m *Master) withReclaim(ctx context.Context, try func() error) error {
 func (m *Master) afterReclaim(ctx context.Context, try func() error) error {
 	reaped := m.awaitOrphans(ctx)
 	flushed := m.requestFlush(ctx)
+	m.fullness.update(m.capacity)
 	err := try()
 	if proto.KindOf(err) == proto.NoSpace && !(reaped && flushed) {
 		return proto.E(proto.Unavailable, "", "", "the space of deleted files is still being freed; try again")

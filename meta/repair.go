@@ -505,6 +505,7 @@ func (m *Master) removeOneExtra(ctx context.Context, s registry.Stray) (gone boo
 // watchNodes declares chunkservers dead.
 func (m *Master) watchNodes(ctx context.Context) {
 	every(ctx, min(time.Second, m.cfg.DeadAfter/4), nil, func() {
+		m.fullness.update(m.capacity)
 		for _, id := range m.nodes.Tick() {
 			m.log.Warn("chunkserver is dead", "node", id, "silent", m.cfg.DeadAfter)
 			m.wakeRepair()

@@ -43,7 +43,11 @@ func (m *Master) Session(stream sessionStream) error {
 	}
 	m.locks.thaw()
 	m.leases.thaw()
-	if err := stream.Send(m.welcome(one)); err != nil {
+	full, fullChanged := m.fullness.watch()
+	if proto.LevelRangeOf(hello.Levels).Max == proto.FeatureLevel1 {
+		fullChanged = nil
+	}
+	if err := stream.Send(m.welcome(one, full)); err != nil {
 		return err
 	}
 	if err := m.sendRecalls(stream, m.leases.unanswered(one)); err != nil {
@@ -81,6 +85,11 @@ func (m *Master) Session(stream sessionStream) error {
 			}
 		case <-announce:
 			if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Position{Position: m.logPosition()}}); err != nil {
+				return err
+			}
+		case <-fullChanged:
+			full, fullChanged = m.fullness.watch()
+			if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Full{Full: full}}); err != nil {
 				return err
 			}
 		case <-feed.replaced:
@@ -227,12 +236,12 @@ func (m *Master) openSession(hello *pb.Hello) (*session, error) {
 	return one, nil
 }
 
-func (m *Master) welcome(one *session) *pb.SessionEvent {
+func (m *Master) welcome(one *session, full bool) *pb.SessionEvent {
 	return &pb.SessionEvent{Event: &pb.SessionEvent_Welcome{Welcome: &pb.Welcome{
 		Session: uint64(one.id), Cluster: m.cluster.Cluster.String(), Epoch: uint64(m.cluster.Epoch),
 		TimeoutMs: uint32(m.cfg.SessionTimeout.Milliseconds()), Slots: slots,
 		ChunkSize: m.cluster.ChunkSize, Replicas: m.cluster.Replicas, MinReplicas: m.cluster.MinReplicas,
-		LogIndex: m.logIndex(), FeatureLevel: uint32(m.featureLevel()),
+		LogIndex: m.logIndex(), FeatureLevel: uint32(m.featureLevel()), Full: full,
 		Root: uint64(proto.RootInode), LeaseMs: uint32(m.leases.period.Milliseconds()),
 	}}}
 }

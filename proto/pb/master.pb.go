@@ -747,6 +747,7 @@ type SessionEvent struct {
 	//	*SessionEvent_LockTurn
 	//	*SessionEvent_Recall
 	//	*SessionEvent_Position
+	//	*SessionEvent_Full
 	Event         isSessionEvent_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -843,6 +844,15 @@ func (x *SessionEvent) GetPosition() *LogPosition {
 	return nil
 }
 
+func (x *SessionEvent) GetFull() bool {
+	if x != nil {
+		if x, ok := x.Event.(*SessionEvent_Full); ok {
+			return x.Full
+		}
+	}
+	return false
+}
+
 type isSessionEvent_Event interface {
 	isSessionEvent_Event()
 }
@@ -871,6 +881,10 @@ type SessionEvent_Position struct {
 	Position *LogPosition `protobuf:"bytes,6,opt,name=position,proto3,oneof"` // follows changes of the session; only if Hello stated levels
 }
 
+type SessionEvent_Full struct {
+	Full bool `protobuf:"varint,7,opt,name=full,proto3,oneof"` // Welcome.full has changed; only if Hello stated levels
+}
+
 func (*SessionEvent_Welcome) isSessionEvent_Event() {}
 
 func (*SessionEvent_Alive) isSessionEvent_Event() {}
@@ -882,6 +896,8 @@ func (*SessionEvent_LockTurn) isSessionEvent_Event() {}
 func (*SessionEvent_Recall) isSessionEvent_Event() {}
 
 func (*SessionEvent_Position) isSessionEvent_Event() {}
+
+func (*SessionEvent_Full) isSessionEvent_Event() {}
 
 type Welcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -897,6 +913,7 @@ type Welcome struct {
 	LeaseMs       uint32                 `protobuf:"varint,10,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`                // how long leases outlive the last KeepAlive that was answered; 0: none are granted
 	LogIndex      uint64                 `protobuf:"varint,11,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`             // of the newest durable record
 	FeatureLevel  uint32                 `protobuf:"varint,12,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"` // of the cluster; 0 means 1
+	Full          bool                   `protobuf:"varint,13,opt,name=full,proto3" json:"full,omitempty"`                                     // no new chunk can be placed: clients write through
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1013,6 +1030,13 @@ func (x *Welcome) GetFeatureLevel() uint32 {
 		return x.FeatureLevel
 	}
 	return 0
+}
+
+func (x *Welcome) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
 }
 
 type Alive struct {
@@ -7304,15 +7328,16 @@ const file_master_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\"%\n" +
 	"\tKeepAlive\x12\x18\n" +
-	"\agoodbye\x18\x01 \x01(\bR\agoodbye\"\xb2\x02\n" +
+	"\agoodbye\x18\x01 \x01(\bR\agoodbye\"\xc8\x02\n" +
 	"\fSessionEvent\x12-\n" +
 	"\awelcome\x18\x01 \x01(\v2\x11.distrifs.WelcomeH\x00R\awelcome\x12'\n" +
 	"\x05alive\x18\x02 \x01(\v2\x0f.distrifs.AliveH\x00R\x05alive\x12-\n" +
 	"\aexpired\x18\x03 \x01(\v2\x11.distrifs.ExpiredH\x00R\aexpired\x121\n" +
 	"\tlock_turn\x18\x04 \x01(\v2\x12.distrifs.LockTurnH\x00R\blockTurn\x12*\n" +
 	"\x06recall\x18\x05 \x01(\v2\x10.distrifs.RecallH\x00R\x06recall\x123\n" +
-	"\bposition\x18\x06 \x01(\v2\x15.distrifs.LogPositionH\x00R\bpositionB\a\n" +
-	"\x05event\"\xd7\x02\n" +
+	"\bposition\x18\x06 \x01(\v2\x15.distrifs.LogPositionH\x00R\bposition\x12\x14\n" +
+	"\x04full\x18\a \x01(\bH\x00R\x04fullB\a\n" +
+	"\x05event\"\xeb\x02\n" +
 	"\aWelcome\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -7328,7 +7353,8 @@ const file_master_proto_rawDesc = "" +
 	"\blease_ms\x18\n" +
 	" \x01(\rR\aleaseMs\x12\x1b\n" +
 	"\tlog_index\x18\v \x01(\x04R\blogIndex\x12#\n" +
-	"\rfeature_level\x18\f \x01(\rR\ffeatureLevel\"&\n" +
+	"\rfeature_level\x18\f \x01(\rR\ffeatureLevel\x12\x12\n" +
+	"\x04full\x18\r \x01(\bR\x04full\"&\n" +
 	"\x05Alive\x12\x1d\n" +
 	"\n" +
 	"unix_nanos\x18\x01 \x01(\x03R\tunixNanos\"\t\n" +
@@ -8273,6 +8299,7 @@ func file_master_proto_init() {
 		(*SessionEvent_LockTurn)(nil),
 		(*SessionEvent_Recall)(nil),
 		(*SessionEvent_Position)(nil),
+		(*SessionEvent_Full)(nil),
 	}
 	file_master_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
