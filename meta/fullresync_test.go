@@ -32,3 +32,24 @@ func TestFsckOnFullDisks(t *testing.T) {
 		})
 	}
 }
+
+func TestFullChainIsResyncedToItsShortestReplica(t *testing.T) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		defer one.vanish()
+		f := one.file("f")
+		one.write(f)
+		chain := c.chainOf(f.Chunk)
+		for i, length := range []uint64{300, 200, 250} {
+			chain[i].set(func() { chain[i].free = 0 })
+			chain[i].hold(&pb.ReplicaState{Chunk: f.Chunk.Chunk, Version: 1, Length: length, Broken: i < 2}, true)
+		}
+		time.Sleep(100 * time.Millisecond)
+		one.failFull(f, 1, chain[0].id, chain[1].id)
+		for _, n := range chain {
+			if held := n.replica(f.Chunk.Chunk); held.Version != 2 || held.Length != 200 {
+				c.t.Errorf("chunkserver %d has %v after\n%s", n.id, held, c.take())
+			}
+		}
+	})
+}
