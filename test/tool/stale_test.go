@@ -10,7 +10,7 @@ import (
 )
 
 func TestUpWithStaleMasterDirectory(t *testing.T) {
-	t.Parallel()
+	t.Setenv("DISTRIFS_LEASE_TIME", "1s") // a master that accepts a copy waits for old leases
 	l := newLocal(t)
 	up := []string{"up", "--detach", "--dir", l.dir, "--port", strconv.Itoa(l.port), "--chunkservers", "1"}
 	master, backup := filepath.Join(l.dir, "master"), filepath.Join(l.Dir, "backup")
