@@ -181,6 +181,10 @@ func (f *fsck) survives(c state.Chunk) bool {
 }
 
 func (f *fsck) repairRemedy(c state.Chunk) string {
+	if slices.ContainsFunc(f.members(c), func(m registry.Member) bool { return m.Holds.Version > c.Version }) {
+		return "repair does not overwrite the newer replicas, which may hold later writes: " +
+			`see "Salvaging a file" in docs/OPERATIONS.md`
+	}
 	p := f.plan(c)
 	if f.waitsForSpace(c, p) {
 		return "no chunkserver has space to repair it: delete files or add chunkservers; nothing is lost"

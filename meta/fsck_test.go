@@ -60,7 +60,7 @@ func TestFsck(t *testing.T) {
 			"/f000[0] FSCK_LOST: no replica is good: chunkserver ",
 			", corrupt: what is left stands as it is in the files chunk-",
 			"/f001[0] FSCK_UNDER_REPLICATED: ",
-			"/f002[0] FSCK_UNDER_REPLICATED: 2 of 3",
+			"/f002[0] FSCK_UNDER_REPLICATED: 2 of 3 replicas are good: repair does not overwrite the newer",
 			"/f002[0] FSCK_STALE: chunkserver 1 has version 9, newer than the table's 1: it is left alone",
 			"[0] FSCK_ORPHANED: chunkserver 1 has version 3 of a chunk that this master never issued: it is left alone",
 		} {
