@@ -16,8 +16,6 @@ import (
 )
 
 func main() {
-	cli.StayAwake()
-	cli.FewProcessors()
 	cli.FitBuffers()
 	cmd := cli.New("distrifs-chunkd", "keeps replicas of chunks and serves them")
 	cmd.Long = `A chunkserver keeps chunks as plain files in its data folders, one for each disk,

@@ -52,8 +52,6 @@ type options struct {
 }
 
 func main() {
-	cli.StayAwake()
-	cli.FewProcessors()
 	cli.FitBuffers()
 	command().Main()
 }

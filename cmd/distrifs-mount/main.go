@@ -15,8 +15,6 @@ import (
 )
 
 func main() {
-	cli.StayAwake()
-	cli.FewProcessors()
 	cli.FitBuffers()
 	if helper := helperOf(os.Args[0]); helper != nil {
 		os.Exit(runHelper(helper))
