@@ -5,7 +5,6 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/distrifs/distrifs/internal/incache"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -65,8 +64,6 @@ func appendSums(dst []byte, off uint64, data []byte, known ...uint32) []byte {
 func badPiece(sums []byte, off uint64, data []byte) int {
 	at := 0
 	for piece := range pieces(off, data) {
-		next := data[at+len(piece):]
-		incache.Prefetch(next[:min(len(next), proto.BlockSize)]) // where another process has put it, that halves the time
 		if checksum(piece) != binary.LittleEndian.Uint32(sums) {
 			return at
 		}

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -47,28 +46,9 @@ func names(t *testing.T, fsys FS, dir string) string {
 	return strings.Join(all, " ")
 }
 
-// implementations gives each test both filesystems and a directory in it, the machine's also as one whose calls wait.
+// implementations gives each test both filesystems and a directory in it.
 func implementations(t *testing.T, test func(t *testing.T, fsys FS, dir string)) {
 	t.Run("os", func(t *testing.T) { test(t, OS, t.TempDir()) })
-	t.Run("os that waits", func(t *testing.T) {
-		over, ended := make(chan struct{}), make(chan struct{})
-		go func() {
-			defer close(ended)
-			for {
-				select {
-				case <-over:
-					return
-				default:
-				}
-				for _, h := range []*habit{&opens, &renames, &removals, &reads, &writes, &allocations, &syncs} {
-					h.waits.Store(true)
-				}
-				runtime.GC() // looks at stacks in the middle of a call
-			}
-		}()
-		defer func() { close(over); <-ended }()
-		test(t, OS, t.TempDir())
-	})
 	t.Run("mem", func(t *testing.T) {
 		m := NewMem()
 		must(t, m.Mkdir("/dir", 0o755))

@@ -26,5 +26,5 @@
 // # Locks
 //
 // Mem has one mutex over everything; hooks run outside it, so that they may take
-// a CrashClone. OS has none. Any call may block for as long as the disk does; no other goroutine waits for it (syscalls.go).
+// a CrashClone. OS has none. Any call may block for as long as the disk does.
 package disk

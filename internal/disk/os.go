@@ -41,20 +41,18 @@ func openFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	return os.NewFile(uintptr(fd), name), nil
 }
 
+func openat(dir int, name string, flag int, perm fs.FileMode) (fd int, err error) {
+	return unix.Openat(dir, name, flag|unix.O_CLOEXEC, uint32(perm.Perm()))
+}
+
 func (osFS) Mkdir(name string, perm fs.FileMode) error    { return os.Mkdir(name, perm) }
 func (osFS) MkdirAll(name string, perm fs.FileMode) error { return os.MkdirAll(name, perm) }
 func (osFS) ReadDir(name string) ([]fs.DirEntry, error)   { return os.ReadDir(name) }
 func (osFS) Stat(name string) (fs.FileInfo, error)        { return os.Stat(name) }
-
-func (osFS) Remove(name string) error {
-	if unlinkat(unix.AT_FDCWD, name) == nil {
-		return nil
-	}
-	return os.Remove(name) // a directory, or it says what is wrong
-}
+func (osFS) Remove(name string) error                     { return os.Remove(name) }
 
 func (osFS) Rename(from, to string) error {
-	if err := retry(func() error { return renameat(unix.AT_FDCWD, from, to) }); err != nil {
+	if err := retry(func() error { return unix.Rename(from, to) }); err != nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
 	}
 	return nil
@@ -70,7 +68,7 @@ func syncDir(open openFunc, dir string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(osFile{f}.control("fsync", fsync), f.Close())
+	return errors.Join(osFile{f}.control("fsync", unix.Fsync), f.Close())
 }
 
 func (osFS) Usage(dir string) (total, free uint64, err error) {
@@ -128,21 +126,24 @@ func Opened(f *os.File) File { return osFile{f} }
 type osFile struct{ *os.File }
 
 func (f osFile) Sync() error {
-	return f.control("fdatasync", fdatasync)
+	return f.control("fdatasync", unix.Fdatasync)
 }
 
-func (f osFile) ReadAt(p []byte, off int64) (n int, err error) {
-	err = f.control("read", func(fd int) (err error) {
-		n, err = pread(fd, p, off)
-		return err
-	})
-	return n, err
-}
-
+// WriteAt differs from os.File's in that it counts the bytes of a partial write that then fails,
+// as on a full disk.
 func (f osFile) WriteAt(p []byte, off int64) (n int, err error) {
-	err = f.control("write", func(fd int) (err error) {
-		n, err = pwrite(fd, p, off)
-		return err
+	err = f.control("write", func(fd int) error {
+		for n < len(p) {
+			more, err := unix.Pwrite(fd, p[n:], off+int64(n))
+			if err != nil {
+				return err
+			}
+			if more == 0 {
+				return io.ErrShortWrite
+			}
+			n += more
+		}
+		return nil
 	})
 	return n, err
 }
@@ -151,7 +152,7 @@ func (f osFile) WriteSynced(p []byte, off int64) error {
 	for len(p) > 0 {
 		n := 0
 		err := f.control("write synced", func(fd int) (err error) {
-			n, err = pwriteSynced(fd, p, off)
+			n, err = unix.Pwritev2(fd, [][]byte{p}, off, unix.RWF_DSYNC)
 			return err
 		})
 		if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) {
@@ -169,14 +170,14 @@ func (f osFile) WriteSynced(p []byte, off int64) error {
 }
 
 func (f osFile) WriteOut(off, n int64) {
-	_ = f.control("write out", func(fd int) error { return syncFileRange(fd, off, n, unix.SYNC_FILE_RANGE_WRITE) }) // the next sync tells
+	_ = f.control("write out", func(fd int) error { return unix.SyncFileRange(fd, off, n, unix.SYNC_FILE_RANGE_WRITE) }) // the next sync tells
 }
 
 func (f osFile) SyncAll() error {
 	if !syncfsTells() {
 		return errors.ErrUnsupported
 	}
-	return f.control("syncfs", syncfs)
+	return f.control("syncfs", unix.Syncfs)
 }
 
 var syncfsTells = sync.OnceValue(func() bool {
@@ -204,7 +205,7 @@ func (f osFile) Allocate(off, n int64) error {
 	if n == 0 {
 		return nil
 	}
-	err := f.control("fallocate", func(fd int) error { return fallocate(fd, 0, off, n) })
+	err := f.control("fallocate", func(fd int) error { return unix.Fallocate(fd, 0, off, n) })
 	if !errors.Is(err, unix.EOPNOTSUPP) {
 		return err
 	}
@@ -220,7 +221,7 @@ func (f osFile) PunchHole(off, n int64) error {
 		return nil
 	}
 	const mode = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE
-	err := f.control("punch hole", func(fd int) error { return fallocate(fd, mode, off, n) })
+	err := f.control("punch hole", func(fd int) error { return unix.Fallocate(fd, mode, off, n) })
 	if !errors.Is(err, unix.EOPNOTSUPP) {
 		return err
 	}
@@ -255,7 +256,7 @@ func (f osFile) zero(off, n int64) error {
 	return nil
 }
 
-// control runs a system call on the descriptor, which cannot be closed meanwhile. io.EOF stays what it is.
+// control runs a system call on the descriptor, which cannot be closed meanwhile.
 func (f osFile) control(op string, call func(fd int) error) error {
 	conn, err := f.SyscallConn()
 	if err != nil {
@@ -267,8 +268,8 @@ func (f osFile) control(op string, call func(fd int) error) error {
 	}); err != nil {
 		return err
 	}
-	if callErr == nil || callErr == io.EOF {
-		return callErr
+	if callErr == nil {
+		return nil
 	}
 	return &fs.PathError{Op: op, Path: f.Name(), Err: callErr}
 }

@@ -99,7 +99,7 @@ func (p *pinnedFS) MkdirAll(name string, perm fs.FileMode) error {
 
 func (p *pinnedFS) Remove(name string) error {
 	return p.at("remove", name, func(dir int, relative string) error {
-		if err := unlinkat(dir, relative); err != unix.EISDIR {
+		if err := unix.Unlinkat(dir, relative, 0); err != unix.EISDIR {
 			return err
 		}
 		return unix.Unlinkat(dir, relative, unix.AT_REMOVEDIR)
@@ -108,7 +108,7 @@ func (p *pinnedFS) Remove(name string) error {
 
 func (p *pinnedFS) Rename(from, to string) error {
 	return p.at("rename", from, func(_ int, old string) error {
-		return p.at("rename", to, func(dir int, relative string) error { return renameat(dir, old, relative) })
+		return p.at("rename", to, func(dir int, relative string) error { return unix.Renameat(dir, old, dir, relative) })
 	})
 }
 

@@ -1,1 +1,0 @@
-// Empty: a package with such a file may declare functions without a body, as syscalls.go does.
