@@ -28,7 +28,7 @@ func DialControl(ctx context.Context, address string) (net.Conn, error) {
 		return byTCP, nil
 	}
 	for _, beside := range []string{server.String(), anyAddress(server.Port)} {
-		if conn, err := connectQuietly(Control, beside); err == nil {
+		if conn, err := Connect(Control, beside); err == nil {
 			byTCP.Close() // nothing was sent
 			return conn, nil
 		}

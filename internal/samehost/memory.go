@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"runtime"
@@ -77,7 +78,7 @@ func Take(n int) []byte {
 
 // Sender is a connection whose other end reads this process's memory.
 type Sender struct {
-	*quiet
+	*net.UnixConn
 	Returned *os.File // reading it ends when the other end does so no more. Who closes the connection closes it, too.
 }
 
@@ -103,36 +104,20 @@ func share(conn *net.UnixConn) (net.Conn, error) {
 	if _, _, err := conn.WriteMsgUnix([]byte{0}, unix.UnixRights(int(own().file.Fd()), int(reading.Fd())), nil); err != nil {
 		return nil, errors.Join(err, conn.Close(), returned.Close())
 	}
-	q, err := hush(conn)
-	if err != nil {
-		return nil, errors.Join(err, returned.Close())
-	}
-	return Sender{q, returned}, nil
+	return Sender{conn, returned}, nil
 }
 
 // Receiver is the other end of a Sender.
-type Receiver struct{ *quiet }
+type Receiver struct{ *net.UnixConn }
 
 // Access waits for the memory that the other end passes on. It is called once, before anything is read.
 func (r Receiver) Access() (*Access, error) {
-	var first [1]byte
-	var rights []byte
-	var err error
-	waited := r.in.calls(func(fd uintptr) bool {
-		var n int
-		for {
-			rights = make([]byte, unix.CmsgSpace(3*4)) // one more than there should be
-			if _, n, _, _, err = unix.Recvmsg(int(fd), first[:], rights, unix.MSG_CMSG_CLOEXEC); err != unix.EINTR {
-				break
-			}
-		}
-		rights = rights[:max(n, 0)]
-		return err != unix.EAGAIN
-	})
-	if waited != nil || err != nil {
-		return nil, fmt.Errorf("wait for memory to share: %w", errors.Join(waited, err))
+	rights := make([]byte, unix.CmsgSpace(3*4)) // room to notice one descriptor too many
+	_, n, _, _, err := r.ReadMsgUnix(make([]byte, 1), rights)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, fmt.Errorf("wait for memory to share: %w", err)
 	}
-	messages, err := unix.ParseSocketControlMessage(rights)
+	messages, err := unix.ParseSocketControlMessage(rights[:max(n, 0)])
 	if err != nil || len(messages) != 1 {
 		return nil, malformed("no memory came with the connection")
 	}

@@ -47,22 +47,12 @@ func (l Listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	q, err := hush(conn)
-	switch {
-	case err != nil:
-		return nil, setupError{err}
-	case l.service == Shared:
-		return Receiver{q}, nil
+	widen(conn)
+	if l.service == Shared {
+		return Receiver{conn}, nil
 	}
-	return q, nil
+	return conn, nil
 }
-
-// setupError concerns one accepted connection, typically for lack of descriptors. gRPC stops
-// serving at any error of Accept that is not temporary.
-type setupError struct{ error }
-
-func (e setupError) Temporary() bool { return true }
-func (e setupError) Unwrap() error   { return e.error }
 
 // Connect connects to a service beside an address. It fails at once if there is none on this host, or
 // a stranger's.
@@ -75,16 +65,8 @@ func Connect(s Service, address string) (*net.UnixConn, error) {
 		conn.Close()
 		return nil, err
 	}
+	widen(conn)
 	return conn, nil
-}
-
-// connectQuietly is Connect where messages go to and fro.
-func connectQuietly(s Service, address string) (*quiet, error) {
-	conn, err := Connect(s, address)
-	if err != nil {
-		return nil, err
-	}
-	return hush(conn)
 }
 
 // Dial connects to the data plane at an address: by TCP where it is not on this host, else as a Sender, if both sides can.
@@ -94,7 +76,7 @@ func Dial(ctx context.Context, address string) (net.Conn, error) {
 			return share(conn)
 		}
 	}
-	if conn, err := connectQuietly(Data, address); err == nil {
+	if conn, err := Connect(Data, address); err == nil {
 		return conn, nil
 	}
 	return new(net.Dialer).DialContext(ctx, "tcp", address)

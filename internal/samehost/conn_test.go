@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"golang.org/x/net/nettest"
-	"golang.org/x/sys/unix"
 )
 
 // pair is a connection's both ends.
@@ -49,34 +48,5 @@ func TestAWriteWaitsForRoom(t *testing.T) {
 	}
 	if err := <-sent; err != nil {
 		t.Error(err)
-	}
-}
-
-// Who has written is not woken when that is read.
-func TestASenderIsLeftAlone(t *testing.T) {
-	server, client := pair(t, "10.0.0.2:3")
-	defer server.Close()
-	defer client.Close()
-	q := client.(*quiet)
-	heard := func(s *side) (n int) {
-		raw, err := s.epoll.SyscallConn()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := raw.Control(func(fd uintptr) { n, err = unix.EpollWait(int(fd), make([]unix.EpollEvent, 1), 0) }); err != nil {
-			t.Fatal(err)
-		}
-		return n
-	}
-	for range 3 {
-		if _, err := client.Write([]byte("x")); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := server.Read(make([]byte, 1)); err != nil {
-			t.Fatal(err)
-		}
-		if heard(&q.in)+heard(&q.out) != 0 {
-			t.Error("an event came of a message being read")
-		}
 	}
 }
