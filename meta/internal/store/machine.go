@@ -1,0 +1,91 @@
+package store
+
+import (
+	"io"
+	"sync"
+
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/wal"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// machine adapts the state to the log.
+type machine struct {
+	mu       sync.RWMutex // protects the fields below and everything in st
+	st       *state.State
+	observer Observer // nil between terms
+}
+
+var (
+	_ wal.Machine     = (*machine)(nil)
+	_ wal.Prioritizer = (*machine)(nil)
+)
+
+// Apply returns a state.Result, or an error that ends recovery before the disk is changed.
+func (m *machine) Apply(record wal.Record) any {
+	command, err := state.Decode(state.Op(record.Op), record.Data)
+	if err != nil {
+		// The checksum is valid, so a later release wrote the record.
+		return &proto.Error{Kind: proto.NewerFormat, Op: "replay log",
+			Detail: "unknown operation; use the release that wrote this log, or a later one", Err: err}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.observer == nil {
+		return m.st.Apply(record.Index, command)
+	}
+	before := chunksOf(m.st, command)
+	result := m.st.Apply(record.Index, command)
+	m.observer(m.st, command, before, &result)
+	return result
+}
+
+// chunksOf returns the live chunks that a SetChain or Commit names.
+func chunksOf(st *state.State, command state.Command) (chunks []state.Chunk) {
+	var ids []proto.ChunkID
+	switch c := command.(type) {
+	case *state.SetChain:
+		ids = []proto.ChunkID{c.Chunk}
+	case *state.Commit:
+		ids = c.Chunks
+	}
+	for _, id := range ids {
+		if c, ok := st.Chunk(id); ok {
+			chunks = append(chunks, c)
+		}
+	}
+	return chunks
+}
+
+func (m *machine) Snapshot() (wal.Snapshot, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.st.Snapshot(), nil
+}
+
+func (m *machine) Restore(r io.Reader) error {
+	st, err := state.Load(r)
+	if err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.st = st
+	return nil
+}
+
+// Essential names the commands that a full log disk does not refuse. Any other command has a
+// caller that can take ENOSPC without losing anything.
+func (*machine) Essential(op uint8) bool {
+	switch state.Op(op) {
+	case state.OpAssignChunks, state.OpTakeClone, state.OpCommit, state.OpCommitGrowing:
+		return true // they complete writes that have already returned
+	case state.OpSetChain, state.OpEndSession:
+		return true // they fence failed chunkservers and clients
+	case state.OpBeginEpoch, state.OpRegisterNode, state.OpOpenSession:
+		return true // without them a restarted process cannot even read
+	case state.OpReap, state.OpDropAssigned:
+		return true // they free chunks, which may be on the same disk
+	}
+	return false
+}

@@ -1,0 +1,168 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/wal"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Store is the log and the state that it produces. It is safe for concurrent use.
+type Store struct {
+	machine machine
+	log     wal.Replicator
+}
+
+// Open locks the directory and recovers the state. Its errors are those of wal.Open.
+func Open(opts wal.Options) (*Store, error) {
+	s := &Store{machine: machine{st: state.New()}}
+	log, err := wal.Open(opts, &s.machine)
+	if err != nil {
+		return nil, err
+	}
+	s.log = log
+	return s, nil
+}
+
+// Close applies what was proposed, takes a checkpoint and unlocks the directory.
+func (s *Store) Close() error { return s.log.Close() }
+
+// Status describes the log without waiting for the disk.
+func (s *Store) Status() wal.Status { return s.log.Status() }
+
+// Full reports whether the log's disk is full, so that only essential commands are accepted.
+func (s *Store) Full() bool { return s.log.Status().Full != nil }
+
+// Failed is closed when the log has failed permanently. Status gives the cause.
+func (s *Store) Failed() <-chan struct{} { return s.log.Failed() }
+
+// Observer keeps soft state in step with the log. It is called for every applied command, failed
+// and repeated ones included, with the state locked for writing. st is the state after the
+// command; before holds the chunks that a SetChain or Commit names, as they were.
+type Observer func(st *state.State, c state.Command, before []state.Chunk, r *state.Result)
+
+// Observe replaces the observer; nil removes it. When Observe returns, the previous observer is
+// not running and will not be called again.
+func (s *Store) Observe(o Observer) {
+	s.machine.mu.Lock()
+	defer s.machine.mu.Unlock()
+	s.machine.observer = o
+}
+
+// Propose makes a command durable and applies it. A result whose Kind is not OK is returned with
+// that bare Kind as the error. There is no context because a proposal cannot be withdrawn.
+func (s *Store) Propose(c state.Command) (state.Result, error) {
+	op, data, err := encode(c)
+	if err != nil {
+		return state.Result{}, err
+	}
+	answer, err := s.log.Propose(context.Background(), op, data)
+	if err != nil {
+		return state.Result{}, err
+	}
+	r := answer.(state.Result)
+	if r.Kind != proto.OK {
+		return r, r.Kind
+	}
+	return r, nil
+}
+
+// Submit queues a command without waiting for it. Unless Submit fails, done is called once with
+// the result, or with the log's error; it must not block or propose. Commands that one goroutine
+// submits are applied in order, with the next proposal or after a short delay. A full disk delays
+// them and never refuses them.
+func (s *Store) Submit(c state.Command, done func(state.Result, error)) error {
+	op, data, err := encode(c)
+	if err != nil {
+		return err
+	}
+	return s.log.Submit(context.Background(), op, data, func(answer any, err error) {
+		r, _ := answer.(state.Result)
+		done(r, err)
+	})
+}
+
+// Hurry starts writing the submitted commands without further delay.
+func (s *Store) Hurry() { s.log.Hurry() }
+
+func encode(c state.Command) (uint8, []byte, error) {
+	op, data := state.Record(c)
+	if _, err := state.Decode(op, data); err != nil {
+		return 0, nil, &proto.Error{Kind: proto.Invalid, Detail: "a value is out of range", Err: err}
+	}
+	return uint8(op), data, nil
+}
+
+// Time converts a clock reading to the form that commands carry.
+func Time(t time.Time) state.Time {
+	return state.Time{Sec: t.Unix(), Nsec: uint32(t.Nanosecond())}
+}
+
+// Read calls fn while the state cannot change. fn must not block or call the Store.
+func (s *Store) Read(fn func(st *state.State)) {
+	s.machine.mu.RLock()
+	defer s.machine.mu.RUnlock()
+	fn(s.machine.st)
+}
+
+// Preload lets fn change the state without logging. It exists for benchmarks, which need millions
+// of files and never restart.
+func (s *Store) Preload(fn func(st *state.State)) {
+	s.machine.mu.Lock()
+	defer s.machine.mu.Unlock()
+	fn(s.machine.st)
+}
+
+// Config returns the cluster's properties and its current epoch.
+func (s *Store) Config() (c state.Config) {
+	s.Read(func(st *state.State) { c = st.Config() })
+	return c
+}
+
+// FeatureLevel returns the cluster's feature level.
+func (s *Store) FeatureLevel() (level proto.FeatureLevel) {
+	s.Read(func(st *state.State) { level = st.FeatureLevel() })
+	return level
+}
+
+// Applied returns the index of the last applied record, which is durable.
+func (s *Store) Applied() (index uint64) {
+	s.Read(func(st *state.State) { index = st.Applied() })
+	return index
+}
+
+// Chunk looks up a live chunk.
+func (s *Store) Chunk(id proto.ChunkID) (c state.Chunk, ok bool) {
+	s.Read(func(st *state.State) { c, ok = st.Chunk(id) })
+	return c, ok
+}
+
+// Fate reports whether a chunk id is live, freed or was never issued.
+func (s *Store) Fate(id proto.ChunkID) (f state.Fate) {
+	s.Read(func(st *state.State) { f = st.Fate(id) })
+	return f
+}
+
+// ScanBatch is how many items a scan visits before it lets writers in.
+const ScanBatch = 1 << 14
+
+// EachChunk calls fn for the live chunks in slot order until fn returns false or ctx ends. The
+// state may change between batches. fn runs as in Read.
+func (s *Store) EachChunk(ctx context.Context, fn func(*state.State, state.Chunk) bool) {
+	for from, more := uint32(1), true; more && ctx.Err() == nil; {
+		more = false
+		count := 0
+		s.Read(func(st *state.State) {
+			st.EachChunk(from, func(c state.Chunk) bool {
+				if count == ScanBatch {
+					from, more = c.ID.Slot(), true
+					return false
+				}
+				count++
+				return fn(st, c)
+			})
+		})
+	}
+}
