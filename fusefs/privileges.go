@@ -3,13 +3,13 @@ package fusefs
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -98,11 +98,9 @@ func (s *fileSystem) clearSetIDs(ctx context.Context, caller *fuse.Caller, attr 
 	return cleared, err
 }
 
-// losesSetID tells whether a file has bits that this writer clears: set-group-id without group
-// execution is the mark of mandatory locking, which members of the group leave.
+// losesSetID reports whether clearing the set-id bits on behalf of writer changes the mode. The
+// writer's privileges do not count.
 func losesSetID(attr *client.Attr, writer *client.Cred) bool {
-	if attr.Mode&unix.S_ISUID != 0 || attr.Mode&unix.S_IXGRP != 0 {
-		return true
-	}
-	return writer.UID != 0 && writer.GID != attr.GID && !slices.Contains(writer.Groups, attr.GID)
+	cred := posix.Cred{UID: writer.UID, GID: writer.GID, Groups: writer.Groups}
+	return cred.ClearSetIDs(posix.Inode{Mode: attr.Mode, UID: attr.UID, GID: attr.GID}) != attr.Mode
 }

@@ -2,8 +2,10 @@ package state
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/distrifs/distrifs/internal/acl"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -27,24 +29,6 @@ func (t *tables) acl(slot uint32, name string) acl.List {
 	return list
 }
 
-// checkACL: everybody may read the lists, the owner may change them. A symlink, whose
-// mode means nothing, has none.
-func (t *tables) checkACL(slot uint32, cred *Cred, mask uint32) proto.Kind {
-	switch n := t.inodes.get(slot); {
-	case n.kind() == typeLink:
-		return proto.NotSupported
-	case mask == mayWrite && !t.owns(cred, n):
-		return proto.NotPermitted
-	}
-	return proto.OK
-}
-
-// permitsACL is may for a caller who is neither root nor the owner, of an inode of a group.
-func permitsACL(list acl.List, gid uint32, cred *Cred, mask uint32) bool {
-	who := acl.Subject{UID: cred.UID, In: cred.in, Member: cred.in(gid)}
-	return list.Permits(&who, uint16(mask))
-}
-
 // setACL is setXattr for a list, after its checks. An empty list takes the old one
 // away. An access ACL sets the permission bits.
 func (s *State) setACL(c *SetXattr, slot uint32) proto.Kind {
@@ -57,11 +41,7 @@ func (s *State) setACL(c *SetXattr, slot uint32) proto.Kind {
 		return proto.Access
 	}
 	if isAccess && list != nil {
-		n := s.inodes.mut(slot)
-		n.mode = n.mode&^modeRWX | uint16(list.Mode())
-		if !c.Cred.keepsSetGID(s.owner(n).gid) {
-			n.mode &^= modeSetGID
-		}
+		s.putMode(slot, c.Cred.ChmodByACL(s.perms(slot), list.Mode()))
 		if list.Minimal() {
 			list = nil
 		}
@@ -82,32 +62,30 @@ func (t *tables) chmodACL(slot uint32) {
 	}
 }
 
-// inheritance is what a new inode gets from the default ACL of its directory.
+// inheritance is what a new inode takes from its directory.
 type inheritance struct {
-	access   acl.List // nil: the mode says it all
-	defaults acl.List // of a directory
+	mode, gid uint32
+	access    acl.List // nil if the mode expresses it
+	defaults  acl.List // only for a directory
 }
 
-// bequeath gives the mode of what is made in a directory: either the default ACL of
-// the directory limits what was asked for, or the umask does (acl(5), "object
-// creation and default ACLs"). The mode of a symlink is its own.
-func (t *tables) bequeath(dir, mode, umask uint32) (uint32, inheritance) {
-	if mode&typeMask == typeLink {
-		return mode, inheritance{}
+// inherit works out the mode, group and ACLs of an inode that is created in dir. A default ACL
+// replaces the umask.
+func (t *tables) inherit(dir uint32, cred *Cred, mode, umask uint32) (l inheritance) {
+	var defaults acl.List
+	if mode&typeMask != typeLink {
+		defaults = t.acl(dir, acl.DefaultXattr)
 	}
-	access := t.acl(dir, acl.DefaultXattr)
-	if access == nil {
-		return mode &^ (umask & modeRWX), inheritance{}
+	if defaults == nil {
+		l.mode, l.gid = cred.Inherit(t.perms(dir), mode, umask)
+		return l
 	}
-	var l inheritance
 	if mode&typeMask == typeDir {
-		l.defaults = t.acl(dir, acl.DefaultXattr)
+		l.defaults = slices.Clone(defaults)
 	}
-	access.Inherit(mode)
-	if !access.Minimal() {
-		l.access = access
-	}
-	return mode&^modeRWX | access.Mode(), l
+	l.mode, l.gid = cred.Inherit(t.perms(dir), mode, 0)
+	l.mode, l.access = posix.InheritACL(l.mode, defaults)
+	return l
 }
 
 // receive gives a new inode what it inherits.
@@ -130,5 +108,5 @@ func (t *tables) isWhatACLsAre(slot uint32, name, value []byte) bool {
 	case string(name) == acl.DefaultXattr:
 		return n.isDir()
 	}
-	return !list.Minimal() && list.Mode() == uint32(n.mode)&modeRWX
+	return !list.Minimal() && list.Mode() == uint32(n.mode)&posix.RWXMask
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/acl"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -35,7 +36,7 @@ func (f *fixture) wantACL(what string, ino proto.InodeID, name string, entries .
 
 func (f *fixture) wantMode(what string, ino proto.InodeID, mode uint32) {
 	f.t.Helper()
-	if got := f.attr(ino).Mode & modePerm; got != mode {
+	if got := f.attr(ino).Mode & posix.PermMask; got != mode {
 		f.t.Errorf("%s: mode %o, want %o", what, got, mode)
 	}
 }
@@ -150,12 +151,12 @@ func TestAccessByACL(t *testing.T) {
 	if _, kind := f.Lookup(dir, []byte("file"), bob); kind != proto.OK {
 		t.Errorf("lookup by a named user: %v", kind)
 	}
-	may("a named user", file, bob, mayRead, proto.OK)
-	may("a named user under the mask", file, bob, mayWrite, proto.Access)
-	may("a named group", file, carol, mayRead, proto.OK)
-	may("others", file, Cred{UID: 7, GID: 7}, mayWrite, proto.OK)
-	may("the owner", file, alice, mayRead, proto.Access)
-	may("root", file, root, mayRead|mayWrite, proto.OK)
+	may("a named user", file, bob, posix.Read, proto.OK)
+	may("a named user under the mask", file, bob, posix.Write, proto.Access)
+	may("a named group", file, carol, posix.Read, proto.OK)
+	may("others", file, Cred{UID: 7, GID: 7}, posix.Write, proto.OK)
+	may("the owner", file, alice, posix.Read, proto.Access)
+	may("root", file, root, posix.Read|posix.Write, proto.OK)
 
 	f.want(proto.Access, &Make{Header: f.header(bob), Parent: dir, Name: []byte("new")})
 	f.make(carol, dir, "new", typeFile)

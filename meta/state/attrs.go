@@ -1,6 +1,10 @@
 package state
 
-import "github.com/distrifs/distrifs/proto"
+import (
+	"github.com/distrifs/distrifs/internal/acl"
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/proto"
+)
 
 // Attr gives the attributes of an inode; Stale if it is gone.
 func (s *State) Attr(ino proto.InodeID) (Attr, proto.Kind) {
@@ -49,34 +53,24 @@ func (s *State) setAttr(c *SetAttr) Result {
 }
 
 func (t *tables) checkMode(c *SetAttr, slot uint32) proto.Kind {
-	n := t.inodes.get(slot)
 	switch {
 	case c.Set&^(attrMaskEnd-1) != 0:
 		return proto.Invalid
 	case c.Set&SetMode == 0:
 		return proto.OK
-	case n.kind() == typeLink:
-		return proto.NotSupported
-	case !t.owns(&c.Cred, n):
-		return proto.NotPermitted
 	}
-	return proto.OK
+	return c.Cred.CheckChmod(t.perms(slot))
 }
 
-// checkOwner: root may give a file to anybody; the owner may name himself again, and
-// a group of his.
 func (t *tables) checkOwner(c *SetAttr, slot uint32) proto.Kind {
-	owner := t.owner(t.inodes.get(slot))
-	if c.Cred.has(proto.PrivilegeOwner) {
-		return proto.OK
+	var uid, gid *uint32
+	if c.Set&SetUID != 0 {
+		uid = &c.UID
 	}
-	if c.Set&SetUID != 0 && (c.Cred.UID != owner.uid || c.UID != owner.uid) {
-		return proto.NotPermitted
+	if c.Set&SetGID != 0 {
+		gid = &c.GID
 	}
-	if c.Set&SetGID != 0 && (c.Cred.UID != owner.uid || c.GID != owner.gid && !c.Cred.in(c.GID)) {
-		return proto.NotPermitted
-	}
-	return proto.OK
+	return c.Cred.CheckChown(t.perms(slot), uid, gid)
 }
 
 func (t *tables) checkSize(c *SetAttr, slot uint32) proto.Kind {
@@ -89,7 +83,7 @@ func (t *tables) checkSize(c *SetAttr, slot uint32) proto.Kind {
 		return proto.IsDir
 	case n.kind() != typeFile:
 		return proto.Invalid
-	case c.Set&SetOpened == 0 && !t.may(slot, &c.Cred, mayWrite):
+	case c.Set&SetOpened == 0 && !t.may(slot, &c.Cred, posix.Write):
 		return proto.Access
 	case c.Size > MaxFileSize:
 		return proto.FileTooBig
@@ -104,41 +98,30 @@ func (t *tables) checkDrop(c *SetAttr, slot uint32) proto.Kind {
 		return proto.OK
 	case t.inodes.get(slot).kind() != typeFile:
 		return proto.Invalid
-	case c.Set&SetOpened == 0 && !t.may(slot, &c.Cred, mayWrite):
+	case c.Set&SetOpened == 0 && !t.may(slot, &c.Cred, posix.Write):
 		return proto.Access
 	}
 	return proto.OK
 }
 
-// checkTimes: who may write a file may also touch it, that is, set both times to now;
-// anything else is for the owner. A size that changes sets mtime by itself.
+// checkTimes applies the rules of utimensat. A truncation may set times to now without a further
+// check, because it sets mtime anyway.
 func (t *tables) checkTimes(c *SetAttr, slot uint32) proto.Kind {
-	const explicit, both = SetAtime | SetMtime, SetAtimeNow | SetMtimeNow
-	if c.Set&(explicit|both) == 0 || t.owns(&c.Cred, t.inodes.get(slot)) {
+	const explicit, now = SetAtime | SetMtime, SetAtimeNow | SetMtimeNow
+	set := c.Set & (explicit | now)
+	if set == 0 || set&explicit == 0 && c.Set&SetSize != 0 {
 		return proto.OK
 	}
-	switch {
-	case c.Set&explicit != 0:
-		return proto.NotPermitted
-	case c.Set&SetSize != 0:
-		return proto.OK
-	case c.Set&both != both:
-		return proto.NotPermitted
-	case !t.may(slot, &c.Cred, mayWrite):
-		return proto.Access
-	}
-	return proto.OK
+	n := t.perms(slot)
+	n.ACL = func() acl.List { return t.acl(slot, acl.AccessXattr) }
+	return c.Cred.CheckUtimes(n, set == now)
 }
 
 func (t *tables) setMode(c *SetAttr, slot uint32) {
 	if c.Set&SetMode == 0 {
 		return
 	}
-	n := t.inodes.mut(slot)
-	n.mode = n.mode&typeMask | uint16(c.Mode)&modePerm
-	if !c.Cred.keepsSetGID(t.owner(n).gid) {
-		n.mode &^= modeSetGID
-	}
+	t.putMode(slot, c.Cred.Chmod(t.perms(slot), c.Mode))
 	t.chmodACL(slot)
 }
 
@@ -149,12 +132,11 @@ func (t *tables) setOwner(c *SetAttr, slot uint32) {
 	if c.Set&(SetUID|SetGID) == 0 {
 		return
 	}
-	n := t.inodes.mut(slot)
-	if !n.isDir() {
-		t.clearSetIDs(n, &c.Cred)
+	t.putMode(slot, c.Cred.ModeAfterChown(t.perms(slot)))
+	if !t.inodes.get(slot).isDir() {
 		t.dropXattr(slot, capabilityName)
 	}
-	owner := t.owner(n)
+	owner := t.owner(t.inodes.get(slot))
 	if c.Set&SetUID != 0 {
 		owner.uid = c.UID
 	}
@@ -173,24 +155,17 @@ func (t *tables) dropPrivileges(c *SetAttr, slot uint32) {
 	if c.Set&(SetSize|DropCapability) != 0 {
 		t.dropXattr(slot, capabilityName)
 	}
-	if c.Set&DropSetIDs != 0 || c.Set&SetSize != 0 && !c.Cred.has(proto.PrivilegeSetID) {
-		t.dropSetIDs(slot, &c.Cred)
+	switch {
+	case c.Set&DropSetIDs != 0:
+		t.putMode(slot, c.Cred.ClearSetIDs(t.perms(slot)))
+	case c.Set&SetSize != 0:
+		t.written(slot, &c.Cred)
 	}
 }
 
-func (t *tables) dropSetIDs(slot uint32, cred *Cred) {
-	if t.inodes.get(slot).mode&(modeSetUID|modeSetGID) != 0 {
-		t.clearSetIDs(t.inodes.mut(slot), cred)
-	}
-}
-
-// clearSetIDs leaves set-group-id without group execution (a mark of mandatory
-// locking) to members of the group.
-func (t *tables) clearSetIDs(n *inode, cred *Cred) {
-	n.mode &^= modeSetUID
-	if n.mode&modeGroupX != 0 || !cred.keepsSetGID(t.owner(n).gid) {
-		n.mode &^= modeSetGID
-	}
+// written clears the set-id bits that a file loses when the caller changes its data.
+func (t *tables) written(slot uint32, cred *Cred) {
+	t.putMode(slot, cred.ModeAfterWrite(t.perms(slot)))
 }
 
 // setSize sets the size alone.

@@ -276,9 +276,7 @@ func (s *State) commit(c *Commit) Result {
 		s.setSize(slot, c.Size)
 	}
 	s.setGrowing(slot, c.Growing && s.mayGrow(slot))
-	if !c.Cred.has(proto.PrivilegeSetID) {
-		s.dropSetIDs(slot, &c.Cred)
-	}
+	s.written(slot, &c.Cred)
 	s.setTimes(slot, s.times(slot).committed(c.Mtime, c.Now))
 	return Result{Inode: c.Inode, Attr: s.attr(slot)}
 }

@@ -3,6 +3,7 @@ package state
 import (
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -73,12 +74,9 @@ type Time struct {
 	Nsec uint32
 }
 
-// Cred says who asks. UID 0 may do everything.
-type Cred struct {
-	UID, GID   uint32
-	Groups     []uint32 // supplementary
-	Privileges proto.Privileges
-}
+// Cred identifies a caller by UID, GID, supplementary Groups and Privileges. UID 0 may do
+// everything.
+type Cred = posix.Cred
 
 // Origin names the request of a client that a command stems from. Sequence 0 is a
 // command of the master's own, which no slot remembers.

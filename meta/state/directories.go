@@ -6,6 +6,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -116,24 +117,10 @@ func (t *tables) dirSlot(id proto.InodeID, cred *Cred) (uint32, proto.Kind) {
 		return 0, proto.Stale
 	case !t.inodes.get(slot).isDir():
 		return 0, proto.NotDir
-	case !t.may(slot, cred, maySearch):
+	case !t.may(slot, cred, posix.Exec):
 		return 0, proto.Access
 	}
 	return slot, proto.OK
-}
-
-// checkName says whether a name can be an entry's: NameTooLong, NotFound (empty),
-// Invalid ('/' or NUL).
-func checkName(name []byte) proto.Kind {
-	switch {
-	case len(name) > proto.MaxName:
-		return proto.NameTooLong
-	case len(name) == 0:
-		return proto.NotFound
-	case bytes.IndexByte(name, '/') >= 0 || bytes.IndexByte(name, 0) >= 0:
-		return proto.Invalid
-	}
-	return proto.OK
 }
 
 func isDot(name []byte) bool    { return string(name) == "." }
@@ -146,7 +133,7 @@ func (s *State) Lookup(parent proto.InodeID, name []byte, cred Cred) (Attr, prot
 	if kind != proto.OK {
 		return Attr{}, kind
 	}
-	if kind := checkName(name); kind != proto.OK {
+	if kind := posix.CheckName(name); kind != proto.OK {
 		return Attr{}, kind
 	}
 	switch {

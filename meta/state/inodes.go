@@ -4,26 +4,20 @@ import (
 	"math"
 
 	"github.com/distrifs/distrifs/internal/acl"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
 // The bits of a mode, as in stat(2).
 const (
-	typeMask   = 0o170000
-	typeFIFO   = 0o010000
-	typeChar   = 0o020000
-	typeDir    = 0o040000
-	typeBlock  = 0o060000
-	typeFile   = 0o100000
-	typeLink   = 0o120000
-	typeSocket = 0o140000
-
-	modeSetUID = 0o4000
-	modeSetGID = 0o2000
-	modeSticky = 0o1000
-	modeGroupX = 0o0010
-	modeRWX    = 0o0777
-	modePerm   = 0o7777
+	typeMask   = posix.TypeMask
+	typeFIFO   = posix.TypeFIFO
+	typeChar   = posix.TypeChar
+	typeDir    = posix.TypeDir
+	typeBlock  = posix.TypeBlock
+	typeFile   = posix.TypeRegular
+	typeLink   = posix.TypeSymlink
+	typeSocket = posix.TypeSocket
 )
 
 // inode is the record of an inode, 40 bytes. Of the numbers that are seldom large it has
@@ -201,45 +195,23 @@ func (t *tables) attr(slot uint32) Attr {
 	return a
 }
 
-// Permissions, as in access(2).
-const (
-	mayRead   = 4
-	mayWrite  = 2
-	mayExec   = 1
-	maySearch = mayExec
-)
-
-// may checks the permission bits, or the access ACL. Root may do everything but
-// execute a file that nobody may execute.
-func (t *tables) may(slot uint32, cred *Cred, mask uint32) bool {
+// perms returns the mode and ownership of an inode, for rules that do not depend on its ACL.
+func (t *tables) perms(slot uint32) posix.Inode {
 	n := t.inodes.get(slot)
-	mode := uint32(n.mode)
-	if cred.has(proto.PrivilegeAccess) {
-		return mask&mayExec == 0 || n.isDir() || mode&0o111 != 0
-	}
 	owner := t.owner(n)
-	if cred.UID == owner.uid {
-		return mode>>6&mask == mask
-	}
-	list := t.acl(slot, acl.AccessXattr)
-	switch {
-	case list != nil:
-		return permitsACL(list, owner.gid, cred, mask)
-	case cred.in(owner.gid):
-		mode >>= 3
-	}
-	return mode&mask == mask
+	return posix.Inode{Mode: uint32(n.mode), UID: owner.uid, GID: owner.gid}
 }
 
-// in says whether the caller belongs to a group.
-func (c *Cred) in(gid uint32) bool {
-	if c.GID == gid {
-		return true
+// may checks the permission bits or the access ACL.
+func (t *tables) may(slot uint32, cred *Cred, mask uint32) bool {
+	n := t.perms(slot)
+	n.ACL = func() acl.List { return t.acl(slot, acl.AccessXattr) }
+	return cred.May(n, mask)
+}
+
+// putMode stores a mode. It leaves an unchanged record shared with any checkpoint in progress.
+func (t *tables) putMode(slot, mode uint32) {
+	if t.inodes.get(slot).mode != uint16(mode) {
+		t.inodes.mut(slot).mode = uint16(mode)
 	}
-	for _, g := range c.Groups {
-		if g == gid {
-			return true
-		}
-	}
-	return false
 }

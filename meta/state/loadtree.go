@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -25,7 +26,7 @@ func (l *loader) decodeEntry(r *entryRecord) {
 		return
 	}
 	child, discriminator, name := l.u32(), l.u8(), l.name()
-	l.check(checkName(name) == proto.OK && !isDot(name) && !isDotDot(name), "a name out of range")
+	l.check(posix.CheckName(name) == proto.OK && !isDot(name) && !isDotDot(name), "a name out of range")
 	l.check(child != 0 && child < l.inodes.length, noSuchInode)
 	l.check(child != proto.RootInode.Slot(), "an entry for the root")
 	if l.bad || l.err != nil {

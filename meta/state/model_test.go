@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -167,7 +168,7 @@ func canTake(dir, child *oracle, cred Cred, wantDir bool) proto.Kind {
 	switch {
 	case !dir.permits(cred, 3):
 		return proto.Access
-	case dir.attr.Mode&modeSticky != 0 && cred.UID != 0 && cred.UID != child.attr.UID && cred.UID != dir.attr.UID:
+	case dir.attr.Mode&posix.Sticky != 0 && cred.UID != 0 && cred.UID != child.attr.UID && cred.UID != dir.attr.UID:
 		return proto.NotPermitted
 	case wantDir && !child.isDir():
 		return proto.NotDir
@@ -201,18 +202,18 @@ func (m *model) make() (Command, proto.Kind) {
 	switch kind {
 	case typeDir:
 		o.names, o.attr.Nlink = map[string]*oracle{}, 2
-		o.attr.Mode &^= modeSetGID
+		o.attr.Mode &^= posix.SetGID
 		dir.attr.Nlink++
 	case typeLink:
 		o.attr.Mode = typeLink | 0o777
 	}
-	if dir.attr.Mode&modeSetGID != 0 {
+	if dir.attr.Mode&posix.SetGID != 0 {
 		member := c.Cred.UID == 0 || c.Cred.GID == dir.attr.GID || slices.Contains(c.Cred.Groups, dir.attr.GID)
 		o.attr.GID = dir.attr.GID
 		if kind == typeDir {
-			o.attr.Mode |= modeSetGID
+			o.attr.Mode |= posix.SetGID
 		} else if o.attr.Mode&0o2010 == 0o2010 && !member {
-			o.attr.Mode &^= modeSetGID
+			o.attr.Mode &^= posix.SetGID
 		}
 	}
 	dir.names[name] = o
@@ -264,10 +265,10 @@ func (m *model) makeUnnamed() (Command, proto.Kind) {
 	}
 	o := &oracle{unnamed: true, parent: dir, xattrs: map[string]string{}, chunks: map[uint64]Chunk{}}
 	o.attr = Attr{Mode: typeFile | c.Mode, UID: c.Cred.UID, GID: c.Cred.GID, Atime: c.Now, Mtime: c.Now, Ctime: c.Now, Btime: c.Now}
-	if dir.attr.Mode&modeSetGID != 0 {
+	if dir.attr.Mode&posix.SetGID != 0 {
 		o.attr.GID = dir.attr.GID
 		if c.Cred.UID != 0 && c.Cred.GID != dir.attr.GID && !slices.Contains(c.Cred.Groups, dir.attr.GID) {
-			o.attr.Mode &^= modeSetGID
+			o.attr.Mode &^= posix.SetGID
 		}
 	}
 	m.all = append(m.all, o)
@@ -414,7 +415,7 @@ func (m *model) chmod() (Command, proto.Kind) {
 	}
 	o.attr.Mode = o.attr.Mode&typeMask | c.Mode
 	if c.Cred.UID != 0 && c.Cred.GID != o.attr.GID && !slices.Contains(c.Cred.Groups, o.attr.GID) {
-		o.attr.Mode &^= modeSetGID
+		o.attr.Mode &^= posix.SetGID
 	}
 	m.mark(c.Now, o)
 	return c, proto.OK
@@ -441,9 +442,9 @@ func (m *model) chown() (Command, proto.Kind) {
 	}
 	inGroup := c.Cred.UID == 0 || c.Cred.GID == o.attr.GID || slices.Contains(c.Cred.Groups, o.attr.GID)
 	if !o.isDir() {
-		o.attr.Mode &^= modeSetUID
+		o.attr.Mode &^= posix.SetUID
 		if o.attr.Mode&0o10 != 0 || !inGroup {
-			o.attr.Mode &^= modeSetGID
+			o.attr.Mode &^= posix.SetGID
 		}
 	}
 	o.attr.GID, o.attr.Atime = c.GID, c.Atime
@@ -479,9 +480,9 @@ func (m *model) written(o *oracle, h Header) {
 	o.growing = false
 	if h.Cred.UID != 0 {
 		inGroup := h.Cred.GID == o.attr.GID || slices.Contains(h.Cred.Groups, o.attr.GID)
-		o.attr.Mode &^= modeSetUID
+		o.attr.Mode &^= posix.SetUID
 		if o.attr.Mode&0o10 != 0 || !inGroup {
-			o.attr.Mode &^= modeSetGID
+			o.attr.Mode &^= posix.SetGID
 		}
 	}
 	m.modify(h.Now, o)
@@ -543,7 +544,7 @@ func (m *model) xattr() (Command, proto.Kind) {
 	switch t := o.attr.Mode & typeMask; {
 	case t != typeFile && t != typeDir:
 		kind = proto.NotPermitted
-	case t == typeDir && o.attr.Mode&modeSticky != 0 && h.Cred.UID != 0 && h.Cred.UID != o.attr.UID:
+	case t == typeDir && o.attr.Mode&posix.Sticky != 0 && h.Cred.UID != 0 && h.Cred.UID != o.attr.UID:
 		kind = proto.NotPermitted
 	case !o.permits(h.Cred, 2):
 		kind = proto.Access

@@ -1,8 +1,7 @@
 package state
 
 import (
-	"bytes"
-
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -21,7 +20,7 @@ func (t *tables) locate(parent proto.InodeID, name []byte, cred *Cred) (location
 	if kind != proto.OK {
 		return location{}, kind
 	}
-	if kind := checkName(name); kind != proto.OK {
+	if kind := posix.CheckName(name); kind != proto.OK {
 		return location{}, kind
 	}
 	l := location{dir: dir, name: name}
@@ -42,7 +41,7 @@ func (t *tables) mayAdd(l *location, cred *Cred) proto.Kind {
 	switch {
 	case t.directory(l.dir).nlink == 0: // the directory was removed
 		return proto.NotFound
-	case !t.may(l.dir, cred, mayWrite|maySearch):
+	case !t.may(l.dir, cred, posix.Write|posix.Exec):
 		return proto.Access
 	case l.cookie == 0:
 		return proto.NoSpace
@@ -53,14 +52,12 @@ func (t *tables) mayAdd(l *location, cred *Cred) proto.Kind {
 // mayTake checks that the caller may take a name that is there away, and that it is,
 // or is not, a directory's.
 func (t *tables) mayTake(l *location, cred *Cred, wantDir bool) proto.Kind {
-	if !t.may(l.dir, cred, mayWrite|maySearch) {
+	if !t.may(l.dir, cred, posix.Write|posix.Exec) {
 		return proto.Access
 	}
-	dir, n := t.inodes.get(l.dir), t.inodes.get(l.inode)
-	if dir.mode&modeSticky != 0 && !t.owns(cred, n) && cred.UID != t.owner(dir).uid {
+	switch n := t.inodes.get(l.inode); {
+	case !cred.StickyAllows(t.perms(l.dir), t.perms(l.inode)):
 		return proto.NotPermitted
-	}
-	switch {
 	case wantDir && !n.isDir():
 		return proto.NotDir
 	case !wantDir && n.isDir():
@@ -71,54 +68,16 @@ func (t *tables) mayTake(l *location, cred *Cred, wantDir bool) proto.Kind {
 
 // checkMake looks at all of a Make that does not depend on its parent.
 func (t *tables) checkMake(c *Make, mode uint32) proto.Kind {
-	kind := mode & typeMask
-	switch kind {
-	case typeFile, typeDir, typeFIFO, typeSocket:
-	case typeLink:
-		switch {
-		case len(c.Target) == 0:
-			return proto.NotFound
-		case len(c.Target) > proto.MaxSymlink:
-			return proto.NameTooLong
-		case bytes.IndexByte(c.Target, 0) >= 0:
-			return proto.Invalid
-		}
-	case typeChar, typeBlock:
-		if !c.Cred.has(proto.PrivilegeAccess) {
-			return proto.NotPermitted
-		}
-	default:
-		return proto.Invalid
+	if kind := posix.CheckCreate(&c.Cred, mode, c.Target); kind != proto.OK {
+		return kind
 	}
 	if len(c.Chain) > 0 {
-		if kind != typeFile {
+		if mode&typeMask != typeFile {
 			return proto.Invalid
 		}
 		return t.checkChain(c.Chain)
 	}
 	return proto.OK
-}
-
-// inherit gives mode and group of what is made in a directory.
-func (t *tables) inherit(mode uint32, dir *inode, cred *Cred) (newMode, gid uint32) {
-	switch mode & typeMask {
-	case typeDir:
-		mode &^= modeSetUID | modeSetGID
-	case typeLink:
-		mode = typeLink | 0o777
-	}
-	if dir.mode&modeSetGID == 0 {
-		return mode, cred.GID
-	}
-	gid = t.owner(dir).gid
-	const setGIDExec = modeSetGID | modeGroupX
-	switch {
-	case mode&typeMask == typeDir:
-		mode |= modeSetGID
-	case mode&setGIDExec == setGIDExec && !cred.keepsSetGID(gid):
-		mode &^= modeSetGID
-	}
-	return mode, gid
 }
 
 func (s *State) make(c *Make) Result { return s.makeOf(c, 0) }
@@ -132,7 +91,7 @@ func (s *State) makeOf(c *Make, reserved uint32) Result {
 	if l.entry != 0 || l.isDots() {
 		return Result{Kind: proto.Exists}
 	}
-	mode := c.Mode & (typeMask | modePerm)
+	mode := c.Mode & (typeMask | posix.PermMask)
 	if mode&typeMask == 0 {
 		mode |= typeFile
 	}
@@ -148,13 +107,12 @@ func (s *State) makeOf(c *Make, reserved uint32) Result {
 	}
 
 	now := c.Now
-	mode, gid := s.inherit(mode, s.inodes.get(l.dir), &c.Cred)
-	mode, inherited := s.bequeath(l.dir, mode, c.Umask)
+	inherited := s.inherit(l.dir, &c.Cred, mode, c.Umask)
 	slot := reserved
 	if slot == 0 {
-		slot = s.newInode(mode, c.Cred.UID, gid, now)
+		slot = s.newInode(inherited.mode, c.Cred.UID, inherited.gid, now)
 	} else {
-		s.becomes(slot, mode, c.Cred.UID, gid, now)
+		s.becomes(slot, inherited.mode, c.Cred.UID, inherited.gid, now)
 	}
 	n := s.inodes.mut(slot)
 	n.nlink = 1

@@ -1,7 +1,5 @@
 package state
 
-import "github.com/distrifs/distrifs/proto"
-
 // ownerRecord is a user and a group that inodes belong to. There are few such pairs, so the
 // record of an inode has a number of 32 bits in their place. Numbers are nothing that a
 // checkpoint or an answer tells of.
@@ -75,9 +73,4 @@ func (t *tables) putOwner(slot, uid, gid uint32) {
 	if high := uint16(number >> 16); high != 0 || n.cold != 0 {
 		t.colds.mut(t.needCold(slot)).ownerHigh = high
 	}
-}
-
-// owns says whether the caller may do what only the owner may.
-func (t *tables) owns(cred *Cred, n *inode) bool {
-	return cred.has(proto.PrivilegeOwner) || cred.UID == t.owner(n).uid
 }

@@ -5,12 +5,6 @@ import "github.com/distrifs/distrifs/proto"
 // KnownPrivileges are the privileges that a log record may carry.
 const KnownPrivileges = proto.PrivilegeAccess | proto.PrivilegeOwner | proto.PrivilegeSetID
 
-// has reports whether a check is waived for the caller.
-func (c *Cred) has(p proto.Privileges) bool { return c.UID == 0 || c.Privileges&p != 0 }
-
-// keepsSetGID reports whether the caller may leave the set-group-ID bit on an inode of a group.
-func (c *Cred) keepsSetGID(gid uint32) bool { return c.has(proto.PrivilegeSetID) || c.in(gid) }
-
 // clientCommand is a command with a Header.
 type clientCommand interface {
 	Command

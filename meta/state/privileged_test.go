@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -53,7 +54,7 @@ func TestEachPrivilegeWaivesOnlyItsChecks(t *testing.T) {
 			t.Errorf("privileges %b: create: %v, owner %d", p, made.Kind, made.Attr.UID)
 		}
 		cut := fx.Apply(0, &SetAttr{Header: h, Inode: file, Set: SetSize})
-		if kept := cut.Attr.Mode&modeSetUID != 0; kept != (p&proto.PrivilegeSetID != 0) {
+		if kept := cut.Attr.Mode&posix.SetUID != 0; kept != (p&proto.PrivilegeSetID != 0) {
 			t.Errorf("privileges %b: mode %o after truncate", p, cut.Attr.Mode)
 		}
 		chown := fx.Apply(0, &SetAttr{Header: h, Inode: file, Set: SetUID, UID: 9})

@@ -1,6 +1,9 @@
 package state
 
-import "github.com/distrifs/distrifs/proto"
+import (
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/proto"
+)
 
 func (s *State) rename(c *Rename) Result {
 	if c.NoReplace && c.Exchange {
@@ -98,10 +101,10 @@ func (t *tables) checkMove(c *Rename, from, to *location, fromDir bool) proto.Ki
 		return proto.OK
 	}
 	toDir := to.entry != 0 && t.inodes.get(to.inode).isDir()
-	if fromDir && !t.may(from.inode, &c.Cred, mayWrite) {
+	if fromDir && !t.may(from.inode, &c.Cred, posix.Write) {
 		return proto.Access // its ".." changes
 	}
-	if c.Exchange && toDir && !t.may(to.inode, &c.Cred, mayWrite) {
+	if c.Exchange && toDir && !t.may(to.inode, &c.Cred, posix.Write) {
 		return proto.Access
 	}
 	if fromDir && !toDir && t.directory(to.dir).nlink >= maxDirLinks ||

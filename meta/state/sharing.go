@@ -151,9 +151,7 @@ func (s *State) copyChunks(c *CopyChunks) Result {
 		s.setSize(to, c.Size)
 	}
 	s.dropXattr(to, capabilityName)
-	if !c.Cred.has(proto.PrivilegeSetID) {
-		s.dropSetIDs(to, &c.Cred)
-	}
+	s.written(to, &c.Cred)
 	s.modified(to, c.Now)
 	r.Attr = s.attr(to)
 	return r

@@ -20,9 +20,7 @@ func (s *State) fallocate(c *Fallocate) Result {
 		s.setSize(slot, c.Size)
 	}
 	s.dropXattr(slot, capabilityName)
-	if !c.Cred.has(proto.PrivilegeSetID) {
-		s.dropSetIDs(slot, &c.Cred)
-	}
+	s.written(slot, &c.Cred)
 	s.modified(slot, c.Now)
 	r.Attr = s.attr(slot)
 	return r

@@ -1,6 +1,9 @@
 package state
 
-import "github.com/distrifs/distrifs/proto"
+import (
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/proto"
+)
 
 // Files of O_TMPFILE are orphans from the start: nobody has to remember to remove
 // them. What tells them from files that were unlinked is that they may be linked.
@@ -14,7 +17,7 @@ func (s *State) makeUnnamed(c *MakeUnnamed) Result {
 		return Result{Kind: kind}
 	case s.directory(dir).nlink == 0:
 		return Result{Kind: proto.NotFound}
-	case !s.may(dir, &c.Cred, mayWrite|maySearch):
+	case !s.may(dir, &c.Cred, posix.Write|posix.Exec):
 		return Result{Kind: proto.Access}
 	}
 	if len(c.Chain) > 0 {
@@ -22,9 +25,8 @@ func (s *State) makeUnnamed(c *MakeUnnamed) Result {
 			return Result{Kind: kind}
 		}
 	}
-	mode, gid := s.inherit(typeFile|c.Mode&modePerm, s.inodes.get(dir), &c.Cred)
-	mode, inherited := s.bequeath(dir, mode, c.Umask)
-	slot := s.newInode(mode, c.Cred.UID, gid, c.Now)
+	inherited := s.inherit(dir, &c.Cred, typeFile|c.Mode&posix.PermMask, c.Umask)
+	slot := s.newInode(inherited.mode, c.Cred.UID, inherited.gid, c.Now)
 	s.inodes.mut(slot).nlink = unnamed
 	s.addOrphan(slot)
 	s.receive(slot, inherited)

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 
+	"github.com/distrifs/distrifs/internal/acl"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -109,73 +111,11 @@ func (t *tables) freeXattrs(r ref) {
 	}
 }
 
-// checkXattr says whether the caller may read (mayRead) or change (mayWrite) an
-// attribute of this name: xattr(7).
+// checkXattr decides whether the caller may read or change the named attribute.
 func (t *tables) checkXattr(slot uint32, name []byte, cred *Cred, mask uint32) proto.Kind {
-	if len(name) == 0 || len(name) > proto.MaxXattrName {
-		return proto.Range
-	}
-	if bytes.IndexByte(name, 0) >= 0 {
-		return proto.Invalid
-	}
-	namespace, rest, _ := bytes.Cut(name, []byte{'.'})
-	switch string(namespace) {
-	case "user", "security", "trusted":
-		if len(rest) == 0 {
-			return emptyName(name)
-		}
-	}
-	switch string(namespace) {
-	case "user":
-		return t.checkUserXattr(slot, cred, mask)
-	case "security":
-		if mask == mayWrite && !cred.has(proto.PrivilegeAccess) {
-			return proto.NotPermitted
-		}
-	case "trusted":
-		if !cred.has(proto.PrivilegeAccess) {
-			return hidden(mask)
-		}
-	case "system":
-		if !isACL(name) {
-			return proto.NotSupported
-		}
-		return t.checkACL(slot, cred, mask)
-	default:
-		return proto.NotSupported
-	}
-	return proto.OK
-}
-
-// emptyName is the answer to a namespace alone: with the dot, and without.
-func emptyName(name []byte) proto.Kind {
-	if bytes.HasSuffix(name, []byte{'.'}) {
-		return proto.Invalid
-	}
-	return proto.NotSupported
-}
-
-// hidden is the answer about an attribute that the caller may not know of.
-func hidden(mask uint32) proto.Kind {
-	if mask == mayWrite {
-		return proto.NotPermitted
-	}
-	return proto.NoAttr
-}
-
-// checkUserXattr: files and directories alone have user attributes, under their
-// permission bits; those of a sticky directory are its owner's to change.
-func (t *tables) checkUserXattr(slot uint32, cred *Cred, mask uint32) proto.Kind {
-	n := t.inodes.get(slot)
-	switch {
-	case n.kind() != typeFile && !n.isDir():
-		return hidden(mask)
-	case mask == mayWrite && n.isDir() && n.mode&modeSticky != 0 && !t.owns(cred, n):
-		return proto.NotPermitted
-	case !t.may(slot, cred, mask):
-		return proto.Access
-	}
-	return proto.OK
+	n := t.perms(slot)
+	n.ACL = func() acl.List { return t.acl(slot, acl.AccessXattr) }
+	return posix.CheckXattr(cred, n, name, mask)
 }
 
 // xattrRoom says whether an attribute of these lengths fits beside the others.
@@ -197,7 +137,7 @@ func (s *State) setXattr(c *SetXattr) Result {
 	if !ok {
 		return Result{Kind: proto.Stale}
 	}
-	if kind := s.checkXattr(slot, c.Name, &c.Cred, mayWrite); kind != proto.OK {
+	if kind := s.checkXattr(slot, c.Name, &c.Cred, posix.Write); kind != proto.OK {
 		return Result{Kind: kind}
 	}
 	_, found := s.findXattr(slot, c.Name)
@@ -227,7 +167,7 @@ func (s *State) removeXattr(c *RemoveXattr) Result {
 	if !ok {
 		return Result{Kind: proto.Stale}
 	}
-	if kind := s.checkXattr(slot, c.Name, &c.Cred, mayWrite); kind != proto.OK {
+	if kind := s.checkXattr(slot, c.Name, &c.Cred, posix.Write); kind != proto.OK {
 		return Result{Kind: kind}
 	}
 	if !s.dropXattr(slot, c.Name) {
@@ -244,7 +184,7 @@ func (s *State) GetXattr(ino proto.InodeID, name []byte, cred Cred) ([]byte, pro
 	if !ok {
 		return nil, proto.Stale
 	}
-	if kind := s.checkXattr(slot, name, &cred, mayRead); kind != proto.OK {
+	if kind := s.checkXattr(slot, name, &cred, posix.Read); kind != proto.OK {
 		return nil, kind
 	}
 	_, found := s.findXattr(slot, name)
@@ -264,7 +204,7 @@ func (s *State) ListXattr(ino proto.InodeID, cred Cred) ([][]byte, proto.Kind) {
 	var names [][]byte
 	for r := s.xattrs(slot); r != 0; {
 		x := s.arena.block(r)
-		if name := xattrName(x); cred.has(proto.PrivilegeAccess) || !bytes.HasPrefix(name, []byte("trusted.")) {
+		if name := xattrName(x); posix.ListsXattr(&cred, name) {
 			names = append(names, bytes.Clone(name))
 		}
 		r = xattrNext(x)
