@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -80,9 +81,9 @@ func (c *Client) exclusive(ctx context.Context, ino proto.InodeID, mapped bool) 
 		}
 	}
 	if ctx.Err() != nil {
-		return nil, false, interrupted(ctx, "acquire lease")
+		return nil, false, wire.Interrupted(ctx, "acquire lease")
 	}
-	return nil, false, proto.E(proto.Timeout, "acquire lease", inodeName(ino), "gave up after io-timeout; another client does not give it back, or the master does not answer")
+	return nil, false, proto.E(proto.Timeout, "acquire lease", wire.InodeName(ino), "gave up after io-timeout; another client does not give it back, or the master does not answer")
 }
 
 // pinOwned is exclusive where nobody need be waited for; l.mu is held.
@@ -132,7 +133,7 @@ func (c *Client) acquireLease(ctx context.Context, ino proto.InodeID) (got *leas
 	l.mu.Unlock()
 	reply, err := c.sendAcquire(ctx, ino, pb.LeaseMode_LEASE_EXCLUSIVE)
 	if err == nil {
-		c.merged(attrOf(reply.Attr), false) // what others did comes before anybody relies on the lease
+		c.merged(wire.Attr(reply.Attr), false) // what others did comes before anybody relies on the lease
 		c.learned(began, reply.Grants, reply.Attr)
 	}
 	l.mu.Lock()
@@ -145,7 +146,7 @@ func (c *Client) acquireLease(ctx context.Context, ino proto.InodeID) (got *leas
 
 // sendAcquire waits as long as ctx: the master answers when all others have given theirs back.
 func (c *Client) sendAcquire(ctx context.Context, ino proto.InodeID, mode pb.LeaseMode) (*pb.AcquireReply, error) {
-	return ask(ctx, c, Cred{}, "acquire lease on", inodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
+	return ask(ctx, c, Cred{}, "acquire lease on", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
 		return c.master.Acquire(ctx, &pb.AcquireRequest{Caller: who, Inode: uint64(ino), Mode: mode})
 	})
 }

@@ -16,16 +16,6 @@ import (
 // master hears of it with the next Release, or after accessDelay. No read waits for
 // that, and a crash loses no more than the times noted since.
 
-// Atime says which reads update the time of the last access.
-type Atime int32
-
-// The modes, as of mount(8).
-const (
-	NoAtime     Atime = iota // none; the default of programs that use the SDK
-	RelAtime                 // the first after a change, and one a day
-	StrictAtime              // each
-)
-
 const (
 	accessDelay = 30 * time.Second // after which a file still open is reported
 	maxAccesses = 1 << 14          // noted at a time; what is read beyond is not
@@ -52,7 +42,7 @@ type access struct {
 func (c *Client) SetAtime(mode Atime) { c.accesses.mode.Store(int32(mode)) }
 
 // due tells whether a read at that time updates the attributes.
-func (m Atime) due(attr *Attr, at time.Time) bool {
+func atimeDue(m Atime, attr *Attr, at time.Time) bool {
 	switch m {
 	case NoAtime:
 		return false
@@ -78,7 +68,7 @@ func (a *accesses) note(ino proto.InodeID, attr *Attr, now time.Time) {
 	switch {
 	case !noted && len(a.pending) >= maxAccesses:
 		return
-	case attr != nil && !mode.due(last.shown(*attr, noted), now):
+	case attr != nil && !atimeDue(mode, last.shown(*attr, noted), now):
 		return
 	case attr == nil && noted && !last.told && mode == RelAtime:
 		return
@@ -114,7 +104,7 @@ func (a *accesses) showAll(attrs iter.Seq[*Attr]) {
 
 // put is show where it is; a.mu is held.
 func (a *accesses) put(mode Atime, attr *Attr) {
-	if read, noted := a.pending[attr.Inode]; noted && mode.due(attr, read.at) {
+	if read, noted := a.pending[attr.Inode]; noted && atimeDue(mode, attr, read.at) {
 		*attr = *read.shown(*attr, noted)
 	}
 }
@@ -157,7 +147,7 @@ func (l *leases) accessed(began uint64, mode Atime, batch []*pb.Access) {
 	defer l.mu.Unlock()
 	for _, access := range batch {
 		h, at := l.held[proto.InodeID(access.Inode)], time.Unix(access.Sec, int64(access.Nsec))
-		if h != nil && h.hasAttr && h.granted <= began && h.since <= began && mode.due(&h.attr, at) && at.After(h.attr.Atime) {
+		if h != nil && h.hasAttr && h.granted <= began && h.since <= began && atimeDue(mode, &h.attr, at) && at.After(h.attr.Atime) {
 			h.attr.Atime = at
 		}
 	}

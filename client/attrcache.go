@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -13,7 +15,7 @@ import (
 // them with the unwritten data of this client merged in. began is when the call began.
 func (c *Client) learned(began uint64, g *pb.Grants, a *pb.Attr) Attr {
 	c.leases.admit(began, g)
-	attr := attrOf(a)
+	attr := wire.Attr(a)
 	c.leases.noteAttr(began, g, &attr)
 	return c.merged(attr, false)
 }
@@ -60,7 +62,7 @@ func (h *lease) keepAttr(attr *Attr) {
 	if h.hasAttr && h.attr.Change > attr.Change {
 		return
 	}
-	attr.lease = h
+	fstypes.SetLease(attr, h)
 	h.attr, h.hasAttr, h.loose = *attr, true, false
 }
 
@@ -83,8 +85,8 @@ func (c *Client) cachedAttr(ino proto.InodeID) (Attr, bool) {
 	if state := c.lookupOpen(ino); state != nil {
 		state.mu.Lock()
 		defer state.mu.Unlock()
-		if state.attrAt.IsZero() || state.attr.Change < attr.Change || state.lease != attr.lease {
-			state.absorb(attr, state.lease == attr.lease) // between two leases others may have written
+		if state.attrAt.IsZero() || state.attr.Change < attr.Change || state.lease != leaseIn(&attr) {
+			state.absorb(attr, state.lease == leaseIn(&attr)) // between two leases others may have written
 		}
 		if state.attr.Change > attr.Change {
 			attr = state.attr

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/again"
 	"github.com/distrifs/distrifs/internal/late"
 	"github.com/distrifs/distrifs/proto"
@@ -249,7 +250,7 @@ func (b *behind) await(ctx context.Context, m mark, to stage) error {
 	b.mu.Lock()
 	if err != nil {
 		b.waiters = slices.DeleteFunc(b.waiters, func(other *behindWaiter) bool { return other == w })
-		return interrupted(ctx, "wait for changes of names")
+		return wire.Interrupted(ctx, "wait for changes of names")
 	}
 	return nil
 }

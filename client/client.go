@@ -12,13 +12,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/google/uuid"
-
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/again"
 	"github.com/distrifs/distrifs/internal/budget"
 	"github.com/distrifs/distrifs/internal/samehost"
@@ -35,6 +35,9 @@ const (
 	DefaultReadAhead   = 8 << 20
 	DefaultReadBuffer  = 128 << 20
 	DefaultWriteBuffer = 64 << 20
+
+	// cacheTTL bounds the age of cached attributes and entries when leases are off.
+	cacheTTL = time.Second
 
 	minBuffer  = 4 * pieceSize // so that no file waits for itself
 	maxMessage = 16 << 20      // bytes of a message of the control plane
@@ -158,7 +161,7 @@ func (o *Options) setDefaults() {
 		}
 		o.Name = fmt.Sprintf("%s pid %d", host, os.Getpid())
 	}
-	if o.Cred.isZero() {
+	if c := o.Cred; c.UID == 0 && c.GID == 0 && c.Groups == nil && c.Umask == 0 {
 		o.Cred, o.processUmask = processCred(), true
 	}
 	if o.ReadAhead == 0 {
@@ -263,7 +266,7 @@ func (c *Client) start(ctx context.Context, master string) error {
 	s, err := c.sessions.get(limited)
 	if err != nil {
 		if ctx.Err() != nil {
-			return interrupted(ctx, "connect to master")
+			return wire.Interrupted(ctx, "connect to master")
 		}
 		return unanswered(master, c.opts.DialTimeout, err)
 	}
@@ -286,7 +289,7 @@ func (c *Client) enterSubfolder(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !attr.isDir() {
+	if !attr.IsDir() {
 		return proto.E(proto.NotDir, "open subfolder", c.opts.Subfolder, "")
 	}
 	c.root = attr.Inode

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -227,11 +228,11 @@ func (st *stream) sync(ctx context.Context) error {
 			continue
 		}
 		if ctx.Err() != nil {
-			return interrupted(ctx, "sync")
+			return wire.Interrupted(ctx, "sync")
 		}
 		next, err := i.c.replaceChain(p, &brokenChain{i.id, st.index, loc, false, err})
 		if ctx.Err() != nil {
-			return interrupted(ctx, "sync")
+			return wire.Interrupted(ctx, "sync")
 		}
 		i.mu.Lock()
 		if err != nil {
@@ -351,7 +352,7 @@ func (i *inode) commit(ctx context.Context, sync bool) error {
 			continue
 		}
 		if err != nil && ctx.Err() != nil {
-			return interrupted(ctx, "commit")
+			return wire.Interrupted(ctx, "commit")
 		}
 		i.mu.Lock()
 		i.committed(p, err)
@@ -368,12 +369,12 @@ func (i *inode) commit(ctx context.Context, sync bool) error {
 }
 
 func (i *inode) sendCommit(ctx context.Context, p proposal) (*pb.AttrReply, error) {
-	reply, _, err := change(forCommit(ctx), i.c, p.writer, "commit", inodeName(i.id), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, _, err := change(forCommit(ctx), i.c, p.writer, "commit", wire.InodeName(i.id), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		if i.isVoid(&p) {
-			return nil, proto.E(proto.IO, "commit", inodeName(i.id), "the session ended before the data was committed")
+			return nil, proto.E(proto.IO, "commit", wire.InodeName(i.id), "the session ended before the data was committed")
 		}
 		return i.c.master.Commit(ctx, &pb.CommitRequest{
-			Caller: who, Inode: uint64(i.id), Size: p.size, Chunks: p.chunks, Mtime: timeChange(p.mtime),
+			Caller: who, Inode: uint64(i.id), Size: p.size, Chunks: p.chunks, Mtime: wire.Time(p.mtime),
 		})
 	})
 	return reply, err
@@ -438,7 +439,7 @@ func (i *inode) recountAcked() {
 func (i *inode) committed(p proposal, err error) {
 	if err != nil {
 		i.fail(err)
-		if kind := proto.KindOf(err); transient(kind) {
+		if wire.Transient(err) {
 			return // it may succeed yet
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -39,9 +40,9 @@ func (f *File) CopyRange(ctx context.Context, dst *File, off, dstOff, n int64) (
 	}
 	switch {
 	case dstOff > math.MaxInt64-n:
-		return 0, proto.E(proto.FileTooBig, "copy to", inodeName(dst.ino.id), "beyond 2^63-1 bytes")
+		return 0, proto.E(proto.FileTooBig, "copy to", wire.InodeName(dst.ino.id), "beyond 2^63-1 bytes")
 	case dst.ino == i && off < dstOff+n && dstOff < off+n:
-		return 0, proto.E(proto.Invalid, "copy within", inodeName(i.id), "the ranges overlap")
+		return 0, proto.E(proto.Invalid, "copy within", wire.InodeName(i.id), "the ranges overlap")
 	}
 	var copied int64
 	err := dst.ino.modify(ctx, dst, false, func(ctx context.Context) (err error) {
@@ -72,9 +73,9 @@ func (f *File) checkCopy(dst *File, off, dstOff, n int64) error {
 	}
 	switch {
 	case f.ino.c != dst.ino.c:
-		return proto.E(proto.CrossDevice, "copy to", inodeName(dst.ino.id), "the file is another client's")
+		return proto.E(proto.CrossDevice, "copy to", wire.InodeName(dst.ino.id), "the file is another client's")
 	case off < 0 || dstOff < 0 || n < 0:
-		return proto.E(proto.Invalid, "copy from", inodeName(f.ino.id), "negative offset or length")
+		return proto.E(proto.Invalid, "copy from", wire.InodeName(f.ino.id), "negative offset or length")
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -96,7 +97,7 @@ func (l *leases) lookup(dir proto.InodeID, name string) (found foundName, ok boo
 		return foundName{attr: child.attr}, true
 	case child.loose:
 		found = foundName{attr: child.attr, loose: true}
-		found.attr.lease = nil
+		fstypes.SetLease(&found.attr, nil)
 		return found, true
 	}
 	return foundName{}, false
@@ -200,7 +201,7 @@ func (l *leases) known(dir proto.InodeID, name string) []proto.InodeID {
 // soleName tells whether a name is known to be the only one of its inode.
 func (l *leases) soleName(dir proto.InodeID, name string) bool {
 	found, ok := l.lookup(dir, name)
-	return ok && !found.absent && (found.attr.isDir() || found.attr.Nlink == 1)
+	return ok && !found.absent && (found.attr.IsDir() || found.attr.Nlink == 1)
 }
 
 // target is what a symlink holds.

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -70,7 +71,7 @@ func (c *Client) openHeld(ctx context.Context, cred Cred, i *inode, flags uint32
 	if err != nil {
 		return nil, err
 	}
-	attr := attrOf(reply.Attr)
+	attr := wire.Attr(reply.Attr)
 	if flags&unix.O_ACCMODE != unix.O_RDONLY || truncate {
 		if err := c.refuseNameless("open", &attr); err != nil {
 			return nil, err
@@ -96,7 +97,7 @@ func (c *Client) openHeld(ctx context.Context, cred Cred, i *inode, flags uint32
 // sendOpen asks the master to count an open. With O_TRUNC it changes the file.
 func (c *Client) sendOpen(ctx context.Context, cred Cred, ino proto.InodeID, flags uint32) (*pb.OpenReply, error) {
 	ticket := c.sessions.ticket()
-	reply, on, err := change(ctx, c, cred, "open", inodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.OpenReply, error) {
+	reply, on, err := change(ctx, c, cred, "open", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.OpenReply, error) {
 		return c.master.Open(ctx, &pb.OpenRequest{Caller: who, Inode: uint64(ino), Flags: flags, Locations: openLocations})
 	})
 	if err != nil {
@@ -110,7 +111,7 @@ func (c *Client) sendOpen(ctx context.Context, cred Cred, ino proto.InodeID, fla
 // openFailed sets the master's counts right if it may have counted an open
 // whose answer was lost.
 func (c *Client) openFailed(err error) {
-	if transient(proto.KindOf(err)) {
+	if wire.Transient(err) {
 		c.sessions.again()
 	}
 }
@@ -129,7 +130,7 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 		c.openFailed(err)
 		return nil, err
 	}
-	attr := attrOf(reply.Attr)
+	attr := wire.Attr(reply.Attr)
 	own.attr(reply.Grants, &attr)
 	own.name(reply.Grants, parent, name, attr.Inode, reply.ParentChange)
 	i := c.acquire(attr.Inode)
@@ -162,7 +163,7 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 func (c *Client) CreateUnnamed(ctx context.Context, cred Cred, parent proto.InodeID, mode, flags uint32) (*File, error) {
 	ticket := c.sessions.ticket()
 	began := c.leases.begin()
-	reply, on, err := change(ctx, c, cred, "create", "a file without a name in "+inodeName(parent), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
+	reply, on, err := change(ctx, c, cred, "create", "a file without a name in "+wire.InodeName(parent), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
 		return c.master.CreateUnnamed(ctx, &pb.CreateUnnamedRequest{Caller: who, Parent: uint64(parent), Mode: mode, Flags: flags})
 	})
 	if err != nil {
@@ -170,7 +171,7 @@ func (c *Client) CreateUnnamed(ctx context.Context, cred Cred, parent proto.Inod
 		return nil, err
 	}
 	c.leases.admit(began, reply.Grants)
-	attr := attrOf(reply.Attr)
+	attr := wire.Attr(reply.Attr)
 	c.leases.noteAttr(began, reply.Grants, &attr)
 	i := c.acquire(attr.Inode)
 	c.sessions.opened(on, attr.Inode, ticket)
@@ -186,7 +187,7 @@ func (c *Client) CreateUnnamed(ctx context.Context, cred Cred, parent proto.Inod
 // so that writing a small file costs no more calls than create and commit. One that was
 // there is not truncated with it, since that takes the tokens of the inode that it turns out to be.
 func (c *Client) sendCreate(ctx context.Context, cred Cred, parent proto.InodeID, name string, mode, flags uint32) (*pb.CreateReply, *session, error) {
-	return change(ctx, c, cred, "create", inDir(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
+	return change(ctx, c, cred, "create", wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
 		return c.master.Create(ctx, &pb.CreateRequest{
 			Caller: who, Parent: uint64(parent), Name: []byte(name), Mode: mode,
 			Exclusive: flags&unix.O_EXCL != 0,
@@ -333,7 +334,7 @@ func (f *File) SyncAs(ctx context.Context, flags uint32) error {
 // check refuses a closed file and one opened with the access mode that forbids op.
 func (f *File) check(op string, forbidden uint32) error {
 	if f.closed.Load() || f.flags&unix.O_ACCMODE == forbidden {
-		return proto.E(proto.BadHandle, op, inodeName(f.ino.id), "the file is not open for this")
+		return proto.E(proto.BadHandle, op, wire.InodeName(f.ino.id), "the file is not open for this")
 	}
 	return nil
 }
@@ -389,7 +390,7 @@ func (f *File) Truncate(ctx context.Context, size int64) error {
 		return err
 	}
 	if size < 0 {
-		return proto.E(proto.Invalid, "truncate", inodeName(f.ino.id), "negative size")
+		return proto.E(proto.Invalid, "truncate", wire.InodeName(f.ino.id), "negative size")
 	}
 	want := uint64(size)
 	_, err := f.ino.truncate(ctx, f, f.cred, SetAttr{Size: &want})
@@ -402,7 +403,7 @@ func (f *File) SetAttr(ctx context.Context, cred Cred, set SetAttr) (Attr, error
 		return f.ino.c.SetAttr(ctx, cred, f.ino.id, set)
 	}
 	if f.closed.Load() {
-		return Attr{}, proto.E(proto.BadHandle, "truncate", inodeName(f.ino.id), "the file is closed")
+		return Attr{}, proto.E(proto.BadHandle, "truncate", wire.InodeName(f.ino.id), "the file is closed")
 	}
 	return f.ino.truncate(ctx, f, cred, set)
 }
@@ -410,7 +411,7 @@ func (f *File) SetAttr(ctx context.Context, cred Cred, set SetAttr) (Attr, error
 // Close flushes and gives the open file back, whatever the flush says.
 func (f *File) Close() error {
 	if f.closed.Swap(true) {
-		return proto.E(proto.BadHandle, "close", inodeName(f.ino.id), "the file is closed already")
+		return proto.E(proto.BadHandle, "close", wire.InodeName(f.ino.id), "the file is closed already")
 	}
 	i := f.ino
 	err := f.finish(context.Background(), false)
@@ -463,7 +464,7 @@ func (f *File) Seek(offset int64, whence int) (int64, error) {
 	f.posMu.Lock()
 	defer f.posMu.Unlock()
 	if f.closed.Load() {
-		return 0, proto.E(proto.BadHandle, "seek", inodeName(f.ino.id), "the file is closed")
+		return 0, proto.E(proto.BadHandle, "seek", wire.InodeName(f.ino.id), "the file is closed")
 	}
 	base := int64(0)
 	switch whence {
@@ -476,10 +477,10 @@ func (f *File) Seek(offset int64, whence int) (int64, error) {
 		}
 		base = int64(f.Attr().Size)
 	default:
-		return 0, proto.E(proto.Invalid, "seek", inodeName(f.ino.id), "whence")
+		return 0, proto.E(proto.Invalid, "seek", wire.InodeName(f.ino.id), "whence")
 	}
 	if base+offset < 0 {
-		return 0, proto.E(proto.Invalid, "seek", inodeName(f.ino.id), "before the start of the file")
+		return 0, proto.E(proto.Invalid, "seek", wire.InodeName(f.ino.id), "before the start of the file")
 	}
 	f.pos = base + offset
 	return f.pos, nil

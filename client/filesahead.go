@@ -61,7 +61,7 @@ func (l *leases) noteOrder(dir *lease, from uint64, entries []DirEntry) {
 		last = l.held[end.file]
 	}
 	for i := range entries {
-		if attr := entries[i].Attr; attr == nil || !attr.isRegular() {
+		if attr := entries[i].Attr; attr == nil || !attr.IsRegular() {
 			continue
 		}
 		if h := l.held[entries[i].Inode]; h != nil {
@@ -173,7 +173,7 @@ func (l *leases) following(h *lease, window int) (wanted []*aheadFile) {
 }
 
 func (l *leases) fetchable(h *lease) bool {
-	return !h.row.over && h.hasAttr && h.attr.isRegular() && 0 < h.attr.Size && h.attr.Size <= aheadLargest &&
+	return !h.row.over && h.hasAttr && h.attr.IsRegular() && 0 < h.attr.Size && h.attr.Size <= aheadLargest &&
 		h.recall == nil && l.validFor(h) && !l.distrusted.has(h.ino)
 }
 

@@ -46,7 +46,7 @@ func (l *leases) noteFiles(began uint64, g *pb.Grants, attrs []Attr, firsts []fi
 			continue
 		}
 		h.keepAttr(&attrs[i])
-		if attrs[i].lease == h && firsts[i].chunk != 0 && len(firsts[i].chain) > 0 {
+		if leaseIn(&attrs[i]) == h && firsts[i].chunk != 0 && len(firsts[i].chain) > 0 {
 			first := firsts[i] // the others may go before it
 			h.first = &first
 		}

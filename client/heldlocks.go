@@ -4,6 +4,7 @@ import (
 	"maps"
 	"sync"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/ranges"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -47,7 +48,7 @@ func (h *heldLocks) answered(ino proto.InodeID, l Lock, queued bool, err error) 
 
 // take needs mu.
 func (h *heldLocks) take(ino proto.InodeID, l Lock, queued bool, err error) {
-	key := l.by()
+	key := ownerOf(l)
 	owners := h.files[ino]
 	if owners == nil {
 		owners = map[lockOwner]*ownedLocks{}
@@ -59,16 +60,16 @@ func (h *heldLocks) take(ino proto.InodeID, l Lock, queued bool, err error) {
 		owners[key] = o
 	}
 	before := o.ranges.Len()
-	switch kind := proto.KindOf(err); {
+	switch {
 	case err == nil && !queued && l.Mode != LockNone:
-		o.ranges, o.process = o.ranges.With(l.span(), l.Mode), l.Process
+		o.ranges, o.process = o.ranges.With(spanOf(l), l.Mode), l.Process
 	case err == nil && !queued:
-		o.ranges = o.ranges.Without(l.span())
-		o.unsure = o.unsure && l.span() != ranges.All
-	case transient(kind):
+		o.ranges = o.ranges.Without(spanOf(l))
+		o.unsure = o.unsure && spanOf(l) != ranges.All
+	case wire.Transient(err):
 		o.unsure = true
 	case l.Flock: // not to be had, and what was to be traded for it is gone
-		o.ranges = o.ranges.Without(l.span())
+		o.ranges = o.ranges.Without(spanOf(l))
 	}
 	h.held += o.ranges.Len() - before
 	if o.ranges.Len() == 0 && !o.unsure {
@@ -89,11 +90,11 @@ func (h *heldLocks) has(ino proto.InodeID, by lockOwner) bool {
 func (h *heldLocks) gives(ino proto.InodeID, l Lock) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	o := h.files[ino][l.by()]
+	o := h.files[ino][ownerOf(l)]
 	if o == nil || l.Mode == LockExclusive {
 		return false
 	}
-	for _, e := range o.ranges.Over(l.span()) {
+	for _, e := range o.ranges.Over(spanOf(l)) {
 		if e.Value == LockExclusive {
 			return true
 		}
@@ -123,7 +124,7 @@ func (h *heldLocks) wireOf(list []*pb.Lock, ino proto.InodeID) []*pb.Lock {
 	for by, o := range h.files[ino] {
 		for _, e := range o.ranges.Over(ranges.All) {
 			l := Lock{Owner: by.owner, Flock: by.flock, Mode: e.Value, Start: e.Start, End: e.End, Process: o.process}
-			list = append(list, l.wire(ino))
+			list = append(list, wireLock(l, ino))
 		}
 	}
 	return list

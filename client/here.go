@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -118,7 +119,7 @@ func (i *inode) arrive(ctx context.Context, sync bool) error {
 	p := i.c.newPatience(ctx)
 	defer p.cancel()
 	if err := i.c.behind.arrive(p.ctx, at); err != nil {
-		return p.spent("close", inodeName(i.id), err)
+		return p.spent("close", wire.InodeName(i.id), err)
 	}
 	return nil
 }
@@ -152,7 +153,7 @@ func (c *Client) acquireDir(ctx context.Context, dir proto.InodeID) (attr Attr, 
 		return Attr{}, false
 	}
 	began := c.leases.begin()
-	reply, err := ask(ctx, c, Cred{}, "acquire lease on", inodeName(dir), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
+	reply, err := ask(ctx, c, Cred{}, "acquire lease on", wire.InodeName(dir), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
 		return c.master.Acquire(ctx, &pb.AcquireRequest{Caller: who, Inode: uint64(dir), Mode: pb.LeaseMode_LEASE_EXCLUSIVE, IfFree: true})
 	})
 	if err != nil {

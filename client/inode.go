@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/budget"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -26,7 +27,7 @@ func (t token) acquire(ctx context.Context, op string) error {
 	case t <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return interrupted(ctx, op)
+		return wire.Interrupted(ctx, op)
 	}
 }
 
@@ -40,10 +41,6 @@ func (t token) try() bool {
 	default:
 		return false
 	}
-}
-
-func interrupted(ctx context.Context, op string) error {
-	return &proto.Error{Kind: proto.KindOf(ctx.Err()), Op: op}
 }
 
 // inode is what all open files of one inode of this client share: its size, its
@@ -197,8 +194,8 @@ func (i *inode) size() int64 { return max(int64(i.attr.Size), i.end) }
 // absorb takes in attributes from the master unless newer ones are there; own
 // tells that a change of this client made them. i.mu is held.
 func (i *inode) absorb(attr Attr, own bool) {
-	if attr.lease != nil {
-		i.lease = attr.lease
+	if leaseIn(&attr) != nil {
+		i.lease = leaseIn(&attr)
 	}
 	if attr.Change < i.attr.Change && !i.attrAt.IsZero() {
 		return
@@ -297,7 +294,7 @@ func (i *inode) refresh(ctx context.Context) error {
 func (i *inode) wait(ctx context.Context, op string, ready func() bool) error {
 	for !ready() {
 		if i.changed.wait(ctx) != nil {
-			return interrupted(ctx, op)
+			return wire.Interrupted(ctx, op)
 		}
 	}
 	return nil

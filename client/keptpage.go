@@ -3,6 +3,7 @@ package client
 import (
 	"time"
 
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -13,7 +14,7 @@ import (
 // kernel has to look the others up.
 func (c *Client) Keep(dir proto.InodeID, page *DirPage, entries []DirEntry) (entryTTL, attrTTL time.Duration) {
 	if c.leases.enabled() {
-		return c.leases.tellPage(dir, page.names, entries)
+		return c.leases.tellPage(dir, fstypes.VersionOf(page), entries)
 	}
 	for i := range entries {
 		entries[i].Kept = entries[i].Attr != nil
@@ -37,7 +38,7 @@ func (l *leases) tellPage(dir proto.InodeID, as nameState, entries []DirEntry) (
 	unchanged := known && is == as
 	for i := range entries {
 		e := &entries[i]
-		e.Kept = e.Attr != nil && (unchanged || l.standsFor(h, e.Name, e.Inode)) && e.Attr.tell()
+		e.Kept = e.Attr != nil && (unchanged || l.standsFor(h, e.Name, e.Inode)) && tell(e.Attr)
 	}
 	l.noteTold(told{dir: dir, at: now, entries: entries})
 	return min(left, entryTTL), min(left, maxKernelTTL)

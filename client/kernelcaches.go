@@ -10,22 +10,6 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// KernelCaches are Caches that apply a reply at an unknown time after it was given, as a kernel
-// does. The client calls these methods without holding a lock, so they may call it back.
-type KernelCaches interface {
-	Caches
-	// AwaitEntries waits until every reply with a cacheable entry of dir has been applied. Those
-	// that may have taken longer than EntrySlack have been reported to EntriesApplied by then.
-	AwaitEntries(ctx context.Context, dir proto.InodeID)
-	// Revoke invalidates the attributes and pages of an inode whose lease is still held, and caches
-	// no page until resume is called. Once writesBlocked is closed, writes to the file wait for the
-	// caller, and Revoke must not wait for them.
-	Revoke(ctx context.Context, ino proto.InodeID, writesBlocked <-chan struct{}) (resume func())
-	// Discard invalidates the attributes and pages of an inode whose lease is lost or in doubt. It
-	// waits for no read or write, because those may need the master.
-	Discard(ctx context.Context, ino proto.InodeID)
-}
-
 // immediateCaches adapts Caches that apply a reply as soon as they have it.
 type immediateCaches struct{ Caches }
 

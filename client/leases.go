@@ -33,20 +33,6 @@ const (
 	shrinkShare = 16      // the part of them that is given back at a time
 )
 
-// Caches are what somebody above the client, the kernel, keeps of what it was told
-// under leases. No method may call the client back.
-type Caches interface {
-	// DropAttrs has attributes forgotten. It may wait for reads of an inode that is
-	// being let go of, for nothing else. It tells whether there was something to forget.
-	DropAttrs(ino proto.InodeID) (known bool)
-	// DropPages has the data of a file forgotten, and attributes. It may wait for reads
-	// and writes of the file, and has mapped pages written back.
-	DropPages(ino proto.InodeID)
-	// DropNames has names of a directory forgotten. It may wait for calls that change names
-	// of the directory, or list them.
-	DropNames(dir proto.InodeID, names []string)
-}
-
 type noCaches struct{}
 
 func (noCaches) DropAttrs(proto.InodeID) bool      { return true }

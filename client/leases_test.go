@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client/clienttest"
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -203,7 +204,9 @@ func TestLeasesEndWithTheirValidity(t *testing.T) {
 	}
 	cluster.Mute(true)
 	eventually(t, "the lease is not valid any more", func() bool {
-		return c.AttrTTL(&Attr{Inode: f.Inode(), Change: math.MaxUint64, lease: c.leases.held[f.Inode()]}) == 0
+		attr := Attr{Inode: f.Inode(), Change: math.MaxUint64}
+		fstypes.SetLease(&attr, c.leases.held[f.Inode()])
+		return c.AttrTTL(&attr) == 0
 	})
 	costs(t, cluster, "stat without validity", stat, map[string]int{"GetAttr": 1})
 	cluster.Mute(false)

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -148,8 +149,8 @@ func (l *leases) attrsOf(entries []DirEntry) (lacking int) {
 
 // leaseOf finds the lease on the inode of an entry; l.mu is held.
 func (l *leases) leaseOf(e *DirEntry) *lease {
-	if e.Attr != nil && e.Attr.lease != nil && !e.Attr.lease.gone {
-		return e.Attr.lease
+	if e.Attr != nil && leaseIn(e.Attr) != nil && !leaseIn(e.Attr).gone {
+		return leaseIn(e.Attr)
 	}
 	return l.held[e.Inode]
 }
@@ -162,10 +163,12 @@ func (l *leases) listing(cred Cred, dir proto.InodeID, attrs bool) (page DirPage
 	if kept == nil || attrs && !kept.attrs && len(kept.entries) > 0 {
 		return DirPage{}, false
 	}
-	if h := l.held[dir]; cred.UID != 0 && !(h.hasAttr && cred.mayRead(&h.attr, 0)) {
+	if h := l.held[dir]; cred.UID != 0 && !(h.hasAttr && mayRead(cred, &h.attr, 0)) {
 		return DirPage{}, false
 	}
 	l.walked(kept)
 	as, _ := l.held[dir].namesAsOf()
-	return DirPage{Entries: append([]DirEntry(nil), kept.entries...), End: true, Parent: kept.parent, names: as}, true
+	page = DirPage{Entries: append([]DirEntry(nil), kept.entries...), End: true, Parent: kept.parent}
+	fstypes.SetVersion(&page, as)
+	return page, true
 }

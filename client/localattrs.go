@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -23,7 +24,7 @@ func (c *Client) setAttrHere(cred Cred, ino proto.InodeID, set SetAttr) (attr At
 		return Attr{}, mark{}, false
 	}
 	h := l.ownedWhole(ino)
-	if h == nil || !cred.maySet(&h.attr, &set) {
+	if h == nil || !maySet(cred, &h.attr, &set) {
 		return Attr{}, mark{}, false
 	}
 	now := l.moment(h)
@@ -43,18 +44,18 @@ func (c *Client) setAttrHere(cred Cred, ino proto.InodeID, set SetAttr) (attr At
 		h.attr.GID = *set.GID
 	}
 	if set.Atime != nil {
-		change.Set, change.Atime = change.Set|proto.BehindAtime, set.Atime.wire()
-		h.attr.Atime = set.Atime.at(now)
+		change.Set, change.Atime = change.Set|proto.BehindAtime, wire.TimeSet(set.Atime)
+		h.attr.Atime = timeAt(set.Atime, now)
 	}
 	if set.Mtime != nil {
-		change.Set, change.Mtime = change.Set|proto.BehindMtime, set.Mtime.wire()
-		h.attr.Mtime = set.Mtime.at(now)
+		change.Set, change.Mtime = change.Set|proto.BehindMtime, wire.TimeSet(set.Mtime)
+		h.attr.Mtime = timeAt(set.Mtime, now)
 	}
 	return h.attr, c.behind.add(change), true
 }
 
 // at is the time that is set by a change that happens now.
-func (t *TimeSet) at(now time.Time) time.Time {
+func timeAt(t *TimeSet, now time.Time) time.Time {
 	if t.Now {
 		return now
 	}
@@ -62,7 +63,7 @@ func (t *TimeSet) at(now time.Time) time.Time {
 }
 
 // isKept tells whether the time is one of those that are never in question.
-func (t *TimeSet) isKept() bool {
+func timeIsKept(t *TimeSet) bool {
 	return t == nil || t.Now || keptTime(t.Time)
 }
 
@@ -73,18 +74,18 @@ func keptTime(t time.Time) bool {
 }
 
 // maySet tells whether the caller may surely set attributes, and what comes of it is clear.
-func (c Cred) maySet(attr *Attr, set *SetAttr) bool {
+func maySet(c Cred, attr *Attr, set *SetAttr) bool {
 	switch {
 	case set.Mode == nil && set.UID == nil && set.GID == nil && set.Atime == nil && set.Mtime == nil:
 		return false
 	case c.UID != 0 && c.UID != attr.UID:
 		return false
-	case set.Mode != nil && (attr.isSymlink() || c.UID != 0 && *set.Mode&unix.S_ISGID != 0):
+	case set.Mode != nil && (attr.IsSymlink() || c.UID != 0 && *set.Mode&unix.S_ISGID != 0):
 		return false
 	case (set.UID != nil || set.GID != nil) && (c.UID != 0 || attr.Mode&setIDs != 0 || set.Mode != nil):
 		return false
 	}
-	return set.Atime.isKept() && set.Mtime.isKept()
+	return timeIsKept(set.Atime) && timeIsKept(set.Mtime)
 }
 
 // commitHere makes what was written part of a file, if that can be answered here.
@@ -113,7 +114,7 @@ func (i *inode) commitHere(p *proposal) (attr Attr, at mark, done bool) {
 	h.attr.Mtime = mtime
 	h.attr.Size, h.attr.Blocks = max(h.attr.Size, p.size), blocks
 	change := newChange(pb.ChangeBehind_COMMIT, p.writer, now)
-	change.Inode, change.Size, change.Chunks, change.Mtime, change.Growing = uint64(i.id), p.size, p.chunks, timeChange(mtime), p.growing
+	change.Inode, change.Size, change.Chunks, change.Mtime, change.Growing = uint64(i.id), p.size, p.chunks, wire.Time(mtime), p.growing
 	return h.attr, c.behind.add(change), true
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -36,7 +37,7 @@ func (l *leases) ownedWhole(ino proto.InodeID) *lease {
 
 // ownedDir is ownedWhole for a directory in which the caller may make and remove names; l.mu is held.
 func (l *leases) ownedDir(ino proto.InodeID, cred Cred) *lease {
-	if h := l.ownedWhole(ino); h != nil && h.attr.isDir() && h.attr.Nlink > 0 && h.attr.Nlink < maxDirLinks && cred.mayChange(&h.attr) {
+	if h := l.ownedWhole(ino); h != nil && h.attr.IsDir() && h.attr.Nlink > 0 && h.attr.Nlink < maxDirLinks && mayChange(cred, &h.attr) {
 		return h
 	}
 	return nil
@@ -49,11 +50,11 @@ const maxDirLinks = 1 << 30
 const maxLinks = 1 << 15
 
 // mayChange tells whether the caller may change the names of a directory without ACL.
-func (c Cred) mayChange(dir *Attr) bool { return c.UID == 0 || c.bits(dir)&3 == 3 }
+func mayChange(c Cred, dir *Attr) bool { return c.UID == 0 || permBits(c, dir)&3 == 3 }
 
 // bits are the permissions, rwx, that the mode of an inode without ACL gives the caller, if
 // he is not root.
-func (c Cred) bits(attr *Attr) uint32 {
+func permBits(c Cred, attr *Attr) uint32 {
 	switch {
 	case c.UID == attr.UID:
 		return attr.Mode >> 6 & 7
@@ -65,7 +66,7 @@ func (c Cred) bits(attr *Attr) uint32 {
 
 // mayTake tells whether the caller may take names out of a directory: a sticky one is for
 // the master to look at.
-func (c Cred) mayTake(dir *Attr) bool { return c.UID == 0 || dir.Mode&unix.S_ISVTX == 0 }
+func mayTake(c Cred, dir *Attr) bool { return c.UID == 0 || dir.Mode&unix.S_ISVTX == 0 }
 
 // name tells what a name stands for, 0 for nothing, if that is known; leases.mu is held.
 func (l *leases) name(h *lease, name string) (ino proto.InodeID, known bool) {
@@ -122,7 +123,7 @@ func (l *leases) localMade(attr Attr) *lease {
 	}
 	h.elem = l.used.PushFront(h)
 	l.held[attr.Inode] = h
-	attr.lease = h
+	fstypes.SetLease(&attr, h)
 	h.attr, h.hasAttr = attr, true
 	return h
 }
@@ -209,9 +210,9 @@ func (c *Client) makeHere(cred Cred, parent proto.InodeID, name string, n node) 
 	}
 	h := l.localMade(attr)
 	switch {
-	case attr.isDir():
+	case attr.IsDir():
 		l.completeNames(h, attr.Change)
-	case attr.isSymlink():
+	case attr.IsSymlink():
 		h.target = &n.target
 	}
 	l.localNames(dir, now, 1, links)
@@ -267,7 +268,7 @@ func (c *Client) linkHere(cred Cred, ino, parent proto.InodeID, name string) (at
 		return Attr{}, mark{}, false
 	}
 	dir, h := l.ownedDir(parent, cred), l.owned(ino)
-	if dir == nil || h == nil || h.attr.isDir() || h.attr.Nlink == 0 || h.attr.Nlink >= maxLinks {
+	if dir == nil || h == nil || h.attr.IsDir() || h.attr.Nlink == 0 || h.attr.Nlink >= maxLinks {
 		return Attr{}, mark{}, false
 	}
 	if other, known := l.name(dir, name); !known || other != 0 {
@@ -287,7 +288,7 @@ func (c *Client) linkHere(cred Cred, ino, parent proto.InodeID, name string) (at
 // localLoss takes a name from an inode; leases.mu is held.
 func (l *leases) localLoss(h *lease, now time.Time) {
 	l.localChange(h, now)
-	if h.attr.isDir() {
+	if h.attr.IsDir() {
 		h.attr.Nlink = 0
 	} else {
 		h.attr.Nlink--
@@ -303,7 +304,7 @@ func (c *Client) removeHere(cred Cred, parent proto.InodeID, name string, isDir 
 		return false
 	}
 	dir := l.ownedDir(parent, cred)
-	if dir == nil || !cred.mayTake(&dir.attr) {
+	if dir == nil || !mayTake(cred, &dir.attr) {
 		return false
 	}
 	ino, known := l.name(dir, name)
@@ -311,7 +312,7 @@ func (c *Client) removeHere(cred Cred, parent proto.InodeID, name string, isDir 
 		return false
 	}
 	h := l.owned(ino)
-	if h == nil || h.attr.isDir() != isDir || isDir && h.attr.Size > 0 || h.attr.Nlink == 0 {
+	if h == nil || h.attr.IsDir() != isDir || isDir && h.attr.Size > 0 || h.attr.Nlink == 0 {
 		return false
 	}
 	now := l.moment(dir, h)
@@ -341,7 +342,7 @@ func (c *Client) renameHere(cred Cred, parent proto.InodeID, name string, newPar
 		return 0, false
 	}
 	from, to := l.ownedDir(parent, cred), l.ownedDir(newParent, cred)
-	if from == nil || to == nil || !cred.mayTake(&from.attr) || !cred.mayTake(&to.attr) {
+	if from == nil || to == nil || !mayTake(cred, &from.attr) || !mayTake(cred, &to.attr) {
 		return 0, false
 	}
 	ino, known := l.name(from, name)
@@ -350,14 +351,14 @@ func (c *Client) renameHere(cred Cred, parent proto.InodeID, name string, newPar
 		return 0, false
 	}
 	moved := l.owned(ino)
-	if moved == nil || moved.attr.isDir() && from != to || moved.attr.Nlink == 0 {
+	if moved == nil || moved.attr.IsDir() && from != to || moved.attr.Nlink == 0 {
 		return 0, false
 	}
 	now := l.moment(from, to, moved)
 	var replaced *lease
 	if old != 0 {
 		replaced = l.owned(old)
-		if replaced == nil || replaced.attr.isDir() != moved.attr.isDir() || replaced.attr.isDir() && replaced.attr.Size > 0 || replaced.attr.Nlink == 0 {
+		if replaced == nil || replaced.attr.IsDir() != moved.attr.IsDir() || replaced.attr.IsDir() && replaced.attr.Size > 0 || replaced.attr.Nlink == 0 {
 			return 0, false
 		}
 		now = l.moment(from, to, moved, replaced)
@@ -380,7 +381,7 @@ func (l *leases) localMove(from, to, replaced *lease, now time.Time) {
 	entries, links := 1, 0
 	if replaced != nil {
 		entries = 0
-		if replaced.attr.isDir() {
+		if replaced.attr.IsDir() {
 			links = -1
 		}
 	}

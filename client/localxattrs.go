@@ -42,20 +42,20 @@ func (h *lease) knowsXattrs() bool { return h.hasAttr && (h.attr.Plain || len(h.
 
 // mayXattr tells whether the caller may surely read (R_OK) or change (W_OK) an extended
 // attribute of an inode without ACL: xattr(7).
-func (c Cred) mayXattr(attr *Attr, name string, mask uint32) bool {
+func mayXattr(c Cred, attr *Attr, name string, mask uint32) bool {
 	namespace, rest, _ := strings.Cut(name, ".")
 	owns := c.UID == 0 || c.UID == attr.UID
 	switch {
 	case rest == "" || len(name) > proto.MaxXattrName || strings.IndexByte(name, 0) >= 0:
 		return false
 	case namespace == "user":
-		return (attr.isRegular() || attr.isDir()) && (owns || attr.Mode&unix.S_ISVTX == 0) && (c.UID == 0 || c.bits(attr)&mask != 0)
+		return (attr.IsRegular() || attr.IsDir()) && (owns || attr.Mode&unix.S_ISVTX == 0) && (c.UID == 0 || permBits(c, attr)&mask != 0)
 	case namespace == "security":
 		return c.UID == 0 || mask == unix.R_OK
 	case namespace == "trusted":
 		return c.UID == 0
 	}
-	return acl.IsXattr(name) && !attr.isSymlink() && (owns || mask == unix.R_OK)
+	return acl.IsXattr(name) && !attr.IsSymlink() && (owns || mask == unix.R_OK)
 }
 
 // xattr reads an extended attribute, if it is known whether it is there and the caller has
@@ -64,7 +64,7 @@ func (l *leases) xattr(cred Cred, ino proto.InodeID, name string, mask uint32) (
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h := l.usable(ino)
-	if h == nil || !h.knowsXattrs() || !cred.mayXattr(&h.attr, name, mask) {
+	if h == nil || !h.knowsXattrs() || !mayXattr(cred, &h.attr, name, mask) {
 		return nil, false, false
 	}
 	value, there = h.xattrs[name]
@@ -91,7 +91,7 @@ func (c *Client) setXattrHere(cred Cred, ino proto.InodeID, name string, value [
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h := l.ownedWhole(ino)
-	if !c.mayAdd() || h == nil || !cred.mayXattr(&h.attr, name, unix.W_OK) || !h.xattrs.fits(name, value) {
+	if !c.mayAdd() || h == nil || !mayXattr(cred, &h.attr, name, unix.W_OK) || !h.xattrs.fits(name, value) {
 		return Attr{}, mark{}, false
 	}
 	if _, there := h.xattrs[name]; there && flags&unix.XATTR_CREATE != 0 || !there && flags&unix.XATTR_REPLACE != 0 {
@@ -129,7 +129,7 @@ func (c *Client) removeXattrHere(cred Cred, ino proto.InodeID, name string) (att
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h := l.ownedWhole(ino)
-	if !c.mayAnswer() || h == nil || !cred.mayXattr(&h.attr, name, unix.W_OK) {
+	if !c.mayAnswer() || h == nil || !mayXattr(cred, &h.attr, name, unix.W_OK) {
 		return Attr{}, mark{}, false
 	}
 	if _, there := h.xattrs[name]; !there {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -285,7 +286,7 @@ func (c *Client) locate(ctx context.Context, ino proto.InodeID, index uint64) (l
 
 func (c *Client) locateAfresh(ctx context.Context, ino proto.InodeID, index uint64) (location, error) {
 	asked := c.locations.asking()
-	reply, err := ask(ctx, c, c.cred, "locate chunk of", inodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
+	reply, err := ask(ctx, c, c.cred, "locate chunk of", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
 		return c.master.GetChunkLocation(ctx, &pb.GetChunkLocationRequest{Caller: who, Inode: uint64(ino), First: index, Count: lookupCount})
 	})
 	if err != nil {
@@ -341,16 +342,16 @@ func (c *Client) assign(ctx context.Context, ino proto.InodeID, index uint64, ah
 		c.locations.putAsked(asked, ino, chunk.Index, loc)
 	}
 	if at.shared {
-		return location{}, proto.E(proto.Unavailable, "assign chunk of", inodeName(ino), "it was shared again meanwhile")
+		return location{}, proto.E(proto.Unavailable, "assign chunk of", wire.InodeName(ino), "it was shared again meanwhile")
 	}
 	if at.chunk == 0 || len(at.chain) == 0 {
-		return location{}, proto.E(proto.Malformed, "assign chunk of", inodeName(ino), "the master answered without the chunk")
+		return location{}, proto.E(proto.Malformed, "assign chunk of", wire.InodeName(ino), "the master answered without the chunk")
 	}
 	return at, nil
 }
 
 func (c *Client) sendAssign(ctx context.Context, ino proto.InodeID, index uint64, count uint32) (*pb.ChunkLocations, error) {
-	return ask(ctx, c, c.cred, "assign chunk of", inodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
+	return ask(ctx, c, c.cred, "assign chunk of", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
 		return c.master.AssignChunk(ctx, &pb.AssignChunkRequest{Caller: who, Inode: uint64(ino), First: index, Count: count})
 	})
 }

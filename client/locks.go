@@ -2,8 +2,8 @@ package client
 
 import (
 	"context"
-	"math"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/ranges"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -18,53 +18,21 @@ import (
 // says that it is his turn, and after the session was resumed. An answer that a Hello
 // may have passed by is asked for once more: it may be older than the master.
 
-// LockMode is how much a lock excludes.
-type LockMode uint8
+func ownerOf(l Lock) lockOwner { return lockOwner{l.Owner, l.Flock} }
 
-// The modes, with the numbers of the wire.
-const (
-	LockNone      = LockMode(pb.LockMode_LOCK_NONE) // to unlock
-	LockShared    = LockMode(pb.LockMode_LOCK_SHARED)
-	LockExclusive = LockMode(pb.LockMode_LOCK_EXCLUSIVE)
-)
-
-// LockEnd is the last byte of a lock that goes on for ever.
-const LockEnd = math.MaxInt64
-
-// Lock is a lock on the bytes Start to End of a file, both included.
-type Lock struct {
-	Owner      uint64 // a process for fcntl(2), an open file for flock(2)
-	Flock      bool   // it is of flock(2), which does not see those of fcntl(2), and is on the whole file
-	Mode       LockMode
-	Start, End uint64
-	Process    uint32 // pid; 0: of another host
-}
-
-func (l Lock) by() lockOwner { return lockOwner{l.Owner, l.Flock} }
-
-func (l Lock) span() ranges.Range {
+func spanOf(l Lock) ranges.Range {
 	if l.Flock {
 		return ranges.All
 	}
 	return ranges.Range{Start: l.Start, End: l.End}
 }
 
-func (l Lock) wire(ino proto.InodeID) *pb.Lock {
+func wireLock(l Lock, ino proto.InodeID) *pb.Lock {
 	return &pb.Lock{
 		Inode: uint64(ino), Flock: l.Flock, Owner: l.Owner, Mode: pb.LockMode(l.Mode),
-		Start: l.span().Start, End: l.span().End, Process: l.Process,
+		Start: spanOf(l).Start, End: spanOf(l).End, Process: l.Process,
 	}
 }
-
-// Seen is what a lock tells of its file.
-type Seen uint8
-
-// What is seen under a lock.
-const (
-	SeenChanged Seen = iota // another client may have changed it
-	SeenSame                // it is as this client saw it last
-	SeenLeased              // nobody else has been there: what the kernel cached is right
-)
 
 // SetLock sets a lock of its owner, or takes it off. With wait it blocks until the
 // lock is there or ctx ends; a lock whose turn came as ctx ended is given.
@@ -73,14 +41,14 @@ const (
 // Errors: Conflict, only without wait; Deadlock, only with it; NoLocks; Interrupted.
 func (f *File) SetLock(ctx context.Context, l Lock, wait bool) (seen Seen, err error) {
 	if l.Start > l.End || l.End > LockEnd || l.Mode > LockExclusive {
-		return SeenChanged, proto.E(proto.Invalid, "lock", inodeName(f.ino.id), "no such range or mode")
+		return SeenChanged, proto.E(proto.Invalid, "lock", wire.InodeName(f.ino.id), "no such range or mode")
 	}
 	if l.Mode == LockNone {
 		return f.setLock(ctx, l, wait)
 	}
-	f.noteOwner(l.by())
+	f.noteOwner(ownerOf(l))
 	if seen, err = f.setLock(ctx, l, wait); err == nil {
-		f.relocked(l.span(), l.by())
+		f.relocked(spanOf(l), ownerOf(l))
 	}
 	return seen, err
 }
@@ -122,8 +90,8 @@ func (f *File) TestLock(ctx context.Context, l Lock) (other Lock, ok bool, err e
 	if err := f.ino.c.handLocks(ctx, f.ino.id); err != nil {
 		return Lock{}, false, err
 	}
-	reply, err := ask(ctx, f.ino.c, Cred{}, "test lock", inodeName(f.ino.id), func(ctx context.Context, who *pb.Caller) (*pb.TestLockReply, error) {
-		return f.ino.c.master.TestLock(ctx, &pb.TestLockRequest{Caller: who, Lock: l.wire(f.ino.id)})
+	reply, err := ask(ctx, f.ino.c, Cred{}, "test lock", wire.InodeName(f.ino.id), func(ctx context.Context, who *pb.Caller) (*pb.TestLockReply, error) {
+		return f.ino.c.master.TestLock(ctx, &pb.TestLockRequest{Caller: who, Lock: wireLock(l, f.ino.id)})
 	})
 	if err != nil || !reply.Conflict {
 		return Lock{}, false, err
@@ -140,8 +108,8 @@ func (f *File) TestLock(ctx context.Context, l Lock) (other Lock, ok bool, err e
 // is nothing.
 func (f *File) Unlock(ctx context.Context, owner uint64, flock bool) error {
 	l := Lock{Owner: owner, Flock: flock, End: LockEnd}
-	defer f.forgetOwner(l.by())
-	if !f.ino.c.locks.has(f.ino.id, l.by()) {
+	defer f.forgetOwner(ownerOf(l))
+	if !f.ino.c.locks.has(f.ino.id, ownerOf(l)) {
 		return nil
 	}
 	_, err := f.SetLock(ctx, l, false)
@@ -151,7 +119,7 @@ func (f *File) Unlock(ctx context.Context, owner uint64, flock bool) error {
 // unlock does not give up: a master that cannot be told now is told later.
 func (i *inode) unlock(ctx context.Context, l Lock) error {
 	_, err := i.askLock(context.WithoutCancel(ctx), l, false, 0)
-	if transient(proto.KindOf(err)) {
+	if wire.Transient(err) {
 		i.later(func(ctx context.Context) error {
 			_, err := i.askLock(ctx, l, false, 0)
 			return err
@@ -166,7 +134,7 @@ func (i *inode) later(fn func(context.Context) error) {
 	c.acquire(i.id)
 	c.workers.Go(func() {
 		defer c.giveBack(i)
-		for c.background.Err() == nil && transient(proto.KindOf(fn(c.background))) {
+		for c.background.Err() == nil && wire.Transient(fn(c.background)) {
 		}
 	})
 }
@@ -180,7 +148,7 @@ func (i *inode) waitForLock(ctx context.Context, l Lock) (*pb.SetLockReply, erro
 		switch {
 		case err == nil && !reply.Queued:
 			return reply, nil
-		case err != nil && !transient(proto.KindOf(err)):
+		case err != nil && !wire.Transient(err):
 			return nil, err
 		case err != nil:
 			return i.endWait(ctx, l, ticket, err)
@@ -188,7 +156,7 @@ func (i *inode) waitForLock(ctx context.Context, l Lock) (*pb.SetLockReply, erro
 		select {
 		case <-turn:
 		case <-ctx.Done():
-			return i.endWait(ctx, l, ticket, interrupted(ctx, "wait for a lock on "+inodeName(i.id)))
+			return i.endWait(ctx, l, ticket, wire.Interrupted(ctx, "wait for a lock on "+wire.InodeName(i.id)))
 		}
 	}
 }
@@ -203,7 +171,7 @@ func (i *inode) endWait(ctx context.Context, l Lock, ticket uint64, reason error
 	if err == nil {
 		return reply, nil
 	}
-	if transient(proto.KindOf(err)) {
+	if wire.Transient(err) {
 		i.later(func(ctx context.Context) error {
 			_, err := i.askLock(ctx, l, false, ticket)
 			return err
@@ -233,8 +201,8 @@ func (i *inode) askLock(ctx context.Context, l Lock, wait bool, ticket uint64) (
 			return nil, err
 		}
 		hello := c.sessions.ticket()
-		reply, on, err := change(ctx, c, Cred{}, "lock", inodeName(i.id), func(ctx context.Context, who *pb.Caller) (*pb.SetLockReply, error) {
-			return c.master.SetLock(ctx, &pb.SetLockRequest{Caller: who, Lock: l.wire(i.id), Wait: wait, Ticket: ticket, Keep: offer.lease != nil})
+		reply, on, err := change(ctx, c, Cred{}, "lock", wire.InodeName(i.id), func(ctx context.Context, who *pb.Caller) (*pb.SetLockReply, error) {
+			return c.master.SetLock(ctx, &pb.SetLockRequest{Caller: who, Lock: wireLock(l, i.id), Wait: wait, Ticket: ticket, Keep: offer.lease != nil})
 		})
 		if reply.GetAlone() {
 			if done, err := c.keepLocks(offer, i.id, l, wait); done {
@@ -258,7 +226,7 @@ func (i *inode) askLock(ctx context.Context, l Lock, wait bool, ticket uint64) (
 // locked takes in the attributes that came with a lock, and tells whether the file is
 // as this client saw it last.
 func (i *inode) locked(a *pb.Attr) Seen {
-	attr := attrOf(a)
+	attr := wire.Attr(a)
 	same := i.c.locations.saw(i.id, attr.Change, i.c.locations.asking())
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -120,7 +121,7 @@ func (c *Client) handLocksOf(ctx context.Context, h *lease) error {
 		list := c.locks.on(h.ino)
 		switch {
 		case ctx.Err() != nil:
-			return interrupted(ctx, "hand over locks")
+			return wire.Interrupted(ctx, "hand over locks")
 		case h.handing:
 			l.changed.Wait()
 		case len(list) == 0:
@@ -133,7 +134,7 @@ func (c *Client) handLocksOf(ctx context.Context, h *lease) error {
 			l.mu.Lock()
 			h.handing = false
 			l.changed.Broadcast()
-			if err != nil && transient(proto.KindOf(err)) {
+			if wire.Transient(err) {
 				return err
 			}
 			h.locks = locksAtMaster
@@ -143,13 +144,13 @@ func (c *Client) handLocksOf(ctx context.Context, h *lease) error {
 }
 
 func (c *Client) sendLocks(ctx context.Context, session proto.SessionID, ino proto.InodeID, list []*pb.Lock) error {
-	_, err := ask(ctx, c, Cred{}, "hand over locks on", inodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.HandLocksReply, error) {
+	_, err := ask(ctx, c, Cred{}, "hand over locks on", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.HandLocksReply, error) {
 		if who.Session != uint64(session) {
 			return &pb.HandLocksReply{}, nil // they have gone with their session
 		}
 		return c.master.HandLocks(ctx, &pb.HandLocksRequest{Caller: who, Locks: list})
 	})
-	if err != nil && !transient(proto.KindOf(err)) {
+	if err != nil && !wire.Transient(err) {
 		c.opts.Logger.Error("the master does not take locks over", "inode", uint64(ino), "locks", len(list), "error", err)
 	}
 	return err
@@ -181,7 +182,7 @@ func (h *heldLocks) decide(ino proto.InodeID, l Lock, wait bool) (done bool, err
 		if wait {
 			return false, nil
 		}
-		err = proto.E(proto.Conflict, "lock", inodeName(ino), "")
+		err = proto.E(proto.Conflict, "lock", wire.InodeName(ino), "")
 	}
 	h.take(ino, l, false, err)
 	return true, err
@@ -198,10 +199,10 @@ func (h *heldLocks) test(ino proto.InodeID, l Lock) (other Lock, ok bool) {
 // l's owner holds. mu is held.
 func (h *heldLocks) find(ino proto.InodeID, l Lock) (other Lock, ok bool) {
 	for by, o := range h.files[ino] {
-		if by.flock != l.Flock || (by == l.by()) != (l.Mode == LockNone) {
+		if by.flock != l.Flock || (by == ownerOf(l)) != (l.Mode == LockNone) {
 			continue
 		}
-		for _, e := range o.ranges.Over(l.span()) {
+		for _, e := range o.ranges.Over(spanOf(l)) {
 			if l.Mode == LockShared && e.Value == LockShared {
 				continue
 			}

@@ -3,6 +3,7 @@ package client
 import (
 	"slices"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/ranges"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -58,7 +59,7 @@ func (f *File) isFenced(mapped bool) bool {
 // with the lock, too. ino.mu is held.
 func (f *File) reportLostLock() error {
 	f.locks.unreported, f.seen = nil, f.ino.failures
-	return proto.E(proto.SessionExpired, "keep a lock on", inodeName(f.ino.id),
+	return proto.E(proto.SessionExpired, "keep a lock on", wire.InodeName(f.ino.id),
 		"the session expired, and another client may have the lock; reopen the file or lock it again")
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -71,7 +72,7 @@ func (i *inode) admit(ctx context.Context, f *File, mapped bool) (*session, erro
 			err = i.wait(p.ctx, "reclaim", func() bool { return i.reclaiming == 0 })
 		}
 		if err != nil {
-			return nil, p.spent("modify", inodeName(i.id), err)
+			return nil, p.spent("modify", wire.InodeName(i.id), err)
 		}
 	}
 	if f != nil && f.isFenced(mapped) {

@@ -1,6 +1,9 @@
 package client
 
-import "github.com/distrifs/distrifs/proto"
+import (
+	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/proto"
+)
 
 // Without leases a name is believed for cacheTTL, and may lead to a file that another client has removed or
 // replaced. What is written to that one goes with it. So a change by name is refused (Stale) of a file that has
@@ -10,13 +13,13 @@ import "github.com/distrifs/distrifs/proto"
 
 // refuseNameless is told of the file that a change by name has come upon.
 func (c *Client) refuseNameless(op string, attr *Attr) error {
-	if attr.Nlink > 0 || !attr.isRegular() || c.leases.enabled() {
+	if attr.Nlink > 0 || !attr.IsRegular() || c.leases.enabled() {
 		return nil
 	}
 	if i := c.lookupOpen(attr.Inode); i != nil && i.isOpen() {
 		return nil
 	}
-	return proto.E(proto.Stale, op, inodeName(attr.Inode), "it was removed or replaced by another client")
+	return proto.E(proto.Stale, op, wire.InodeName(attr.Inode), "it was removed or replaced by another client")
 }
 
 func (i *inode) isOpen() bool {

@@ -5,6 +5,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/listing"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -25,31 +27,6 @@ func entriesOfPage(attrs bool) uint32 {
 	}
 	return pageEntries
 }
-
-// DirEntry is one name of a directory.
-type DirEntry struct {
-	Name   string
-	Inode  proto.InodeID
-	Type   uint32 // S_IFMT bits of the mode
-	Cookie uint64 // stable while the entry lives; 3 <= Cookie < 2^63
-	Attr   *Attr  // nil unless asked for, and in a DirPage where another client has the inode to itself: see AttrsOf
-	Kept   bool   // the kernel may keep it: see Keep
-}
-
-// DirPage is some of a directory, in cookie order, without "." and "..".
-type DirPage struct {
-	Entries []DirEntry
-	End     bool          // there are no more behind these
-	Parent  proto.InodeID // inode of ".."
-
-	names nameState // that the entries tell; zero: they may be older
-}
-
-func inDir(parent proto.InodeID, name string) string {
-	return "inode " + parent.String() + "/" + name
-}
-
-func inodeName(ino proto.InodeID) string { return "inode " + ino.String() }
 
 // Lookup finds a name in a directory.
 func (c *Client) Lookup(ctx context.Context, cred Cred, parent proto.InodeID, name string) (Attr, error) {
@@ -80,7 +57,7 @@ func (c *Client) lookupOrFind(ctx context.Context, cred Cred, parent proto.Inode
 	}
 	absent := c.leases.enabled() && name != ".."
 	began, asked := c.leases.begin(), c.locations.asking()
-	reply, err := ask(ctx, c, cred, "lookup", inDir(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, err := ask(ctx, c, cred, "lookup", wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.Lookup(ctx, &pb.LookupRequest{Caller: who, Parent: uint64(parent), Name: []byte(name), Absent: absent, First: absent})
 	})
 	if err != nil {
@@ -94,7 +71,7 @@ func (c *Client) lookupOrFind(ctx context.Context, cred Cred, parent proto.Inode
 	if reply.Attr == nil {
 		return Attr{}, false, proto.NotFound
 	}
-	attrs, firsts := []Attr{attrOf(reply.Attr)}, []firstChunk{{asked: asked, change: reply.Attr.Change}}
+	attrs, firsts := []Attr{wire.Attr(reply.Attr)}, []firstChunk{{asked: asked, change: reply.Attr.Change}}
 	if reply.First != nil {
 		firsts[0].location = locationOf(reply.First)
 	}
@@ -130,7 +107,7 @@ func (c *Client) GetAttr(ctx context.Context, ino proto.InodeID) (Attr, error) {
 
 // sendGetAttr asks for the attributes as the master has them.
 func (c *Client) sendGetAttr(ctx context.Context, ino proto.InodeID) (*pb.AttrReply, error) {
-	return ask(ctx, c, c.cred, "getattr", inodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	return ask(ctx, c, c.cred, "getattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.GetAttr(ctx, &pb.GetAttrRequest{Caller: who, Inode: uint64(ino)})
 	})
 }
@@ -180,11 +157,11 @@ func (c *Client) sendSetAttrWithLevel(ctx context.Context, cred Cred, ino proto.
 		return c.changedHere(attr, at), 0, nil
 	}
 	own := c.leases.changingModes(ino)
-	reply, _, err := change(ctx, c, cred, "setattr", inodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, _, err := change(ctx, c, cred, "setattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.SetAttr(ctx, &pb.SetAttrRequest{
 			Caller: who, Inode: uint64(ino),
 			Mode: set.Mode, Uid: set.UID, Gid: set.GID, Size: set.Size,
-			Atime: set.Atime.wire(), Mtime: set.Mtime.wire(),
+			Atime: wire.TimeSet(set.Atime), Mtime: wire.TimeSet(set.Mtime),
 			DropSetIds: set.DropSetIDs, DropCapability: set.DropCapability,
 		})
 	})
@@ -197,16 +174,6 @@ func (c *Client) sendSetAttrWithLevel(ctx context.Context, cred Cred, ino proto.
 	}
 	return c.learnedOwn(own, reply.Grants, reply.Attr), proto.FeatureLevel(reply.ClientLevel), nil
 }
-
-// ListAttrs says which attributes a listing comes with.
-type ListAttrs int
-
-// Values of ListAttrs.
-const (
-	NoAttrs    ListAttrs = iota
-	KnownAttrs           // but for those of inodes that another client has to itself
-	AllAttrs             // likewise, and AttrsOf is going to ask for the others: they are recalled with the page that is read ahead
-)
 
 // ReadDir lists entries behind a cookie (0: from the start).
 func (c *Client) ReadDir(ctx context.Context, cred Cred, ino proto.InodeID, cookie uint64, want ListAttrs) (DirPage, error) {
@@ -244,7 +211,7 @@ func (c *Client) readPage(ctx context.Context, cred Cred, req *pb.ReadDirRequest
 	ino := proto.InodeID(req.Inode)
 	req.MaxBytes, req.First = pageBytes, req.Attrs && c.leases.enabled()
 	began, asked := c.leases.begin(), c.locations.asking()
-	reply, err := ask(ctx, c, cred, "readdir", inodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ReadDirReply, error) {
+	reply, err := ask(ctx, c, cred, "readdir", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ReadDirReply, error) {
 		req.Caller = who
 		return c.master.ReadDir(ctx, req)
 	})
@@ -256,14 +223,14 @@ func (c *Client) readPage(ctx context.Context, cred Cred, req *pb.ReadDirRequest
 	learn := func(dir proto.InodeID, page *pb.ReadDirReply) (entries []DirEntry, as nameState, err error) {
 		from, err := listing.Read(page.Entries)
 		if err != nil {
-			return nil, as, proto.E(proto.Malformed, "readdir", inodeName(dir), "the master answers with "+err.Error())
+			return nil, as, proto.E(proto.Malformed, "readdir", wire.InodeName(dir), "the master answers with "+err.Error())
 		}
 		entries = make([]DirEntry, 0, from.Len())
 		attrs, found := make([]Attr, 0, from.Len()), make([]firstChunk, 0, from.Len())
 		for e := (listing.Entry{}); from.Next(&e); {
 			entry := DirEntry{Name: string(e.Name), Inode: proto.InodeID(e.Inode), Type: e.Type, Cookie: e.Cookie}
 			if e.Attr != nil {
-				attrs = append(attrs, attrOf(e.Attr))
+				attrs = append(attrs, wire.Attr(e.Attr))
 				found = append(found, firstChunk{firsts.location(e.First), asked, e.Attr.Change})
 				entry.Attr = &attrs[len(attrs)-1]
 			}
@@ -278,7 +245,9 @@ func (c *Client) readPage(ctx context.Context, cred Cred, req *pb.ReadDirRequest
 			_, _, err = learn(proto.InodeID(other.Inode), other)
 		}
 	}
-	return DirPage{End: reply.End, Parent: proto.InodeID(reply.Parent), Entries: entries, names: as}, err
+	page := DirPage{End: reply.End, Parent: proto.InodeID(reply.Parent), Entries: entries}
+	fstypes.SetVersion(&page, as)
+	return page, err
 }
 
 // ReadLink reads the target of a symlink.
@@ -288,7 +257,7 @@ func (c *Client) ReadLink(ctx context.Context, ino proto.InodeID) (string, error
 		return target, nil
 	}
 	began := c.leases.begin()
-	reply, err := ask(ctx, c, c.cred, "readlink", inodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ReadLinkReply, error) {
+	reply, err := ask(ctx, c, c.cred, "readlink", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ReadLinkReply, error) {
 		return c.master.ReadLink(ctx, &pb.ReadLinkRequest{Caller: who, Inode: uint64(ino)})
 	})
 	if err != nil {
@@ -341,7 +310,7 @@ func (c *Client) Link(ctx context.Context, cred Cred, ino, parent proto.InodeID,
 		return c.changedHere(attr, at), nil
 	}
 	own := c.leases.changing(parent, ino)
-	reply, _, err := change(ctx, c, cred, "link", inDir(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, _, err := change(ctx, c, cred, "link", wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.Link(ctx, &pb.LinkRequest{Caller: who, Inode: uint64(ino), Parent: uint64(parent), Name: []byte(name)})
 	})
 	return c.madeName(own, parent, name, reply, err)
@@ -349,7 +318,7 @@ func (c *Client) Link(ctx context.Context, cred Cred, ino, parent proto.InodeID,
 
 func (c *Client) makeName(ctx context.Context, cred Cred, op string, parent proto.InodeID, name string, fn func(context.Context, *pb.Caller) (*pb.AttrReply, error)) (Attr, error) {
 	own := c.leases.changing(parent)
-	reply, _, err := change(ctx, c, cred, op, inDir(parent, name), fn)
+	reply, _, err := change(ctx, c, cred, op, wire.EntryName(parent, name), fn)
 	attr, err := c.madeName(own, parent, name, reply, err)
 	if err == nil {
 		c.wantDir(ctx, parent)
@@ -365,7 +334,7 @@ func (c *Client) madeName(own *ownChange, parent proto.InodeID, name string, rep
 	}
 	attr := c.learnedOwn(own, reply.Grants, reply.Attr)
 	own.name(reply.Grants, parent, name, attr.Inode, reply.ParentChange)
-	if attr.isDir() {
+	if attr.IsDir() {
 		own.made(reply.Grants, &attr)
 	}
 	return attr, nil
@@ -392,7 +361,7 @@ func (c *Client) removeName(ctx context.Context, cred Cred, op string, parent pr
 	}
 	own := c.leases.changing(append(c.leases.known(parent, name), parent)...)
 	defer c.leases.leave(placeOf{parent, name})()
-	reply, _, err := change(ctx, c, cred, op, inDir(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.UnlinkReply, error) {
+	reply, _, err := change(ctx, c, cred, op, wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.UnlinkReply, error) {
 		return fn(ctx, &pb.UnlinkRequest{Caller: who, Parent: uint64(parent), Name: []byte(name)})
 	})
 	own.ended(nil, err)
@@ -408,7 +377,7 @@ func (c *Client) removeName(ctx context.Context, cred Cred, op string, parent pr
 // Rename moves a name. Flags are those of renameat2(2): RENAME_NOREPLACE and
 // RENAME_EXCHANGE; any other is Invalid (L14). It tells which inodes have another name now, one or two.
 func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, name string, newParent proto.InodeID, newName string, flags uint32) (moved [2]proto.InodeID, err error) {
-	subject := inDir(parent, name) + " to " + inDir(newParent, newName)
+	subject := wire.EntryName(parent, name) + " to " + wire.EntryName(newParent, newName)
 	noReplace, exchange := flags&unix.RENAME_NOREPLACE != 0, flags&unix.RENAME_EXCHANGE != 0
 	if flags&^(unix.RENAME_NOREPLACE|unix.RENAME_EXCHANGE) != 0 || noReplace && exchange {
 		return moved, proto.E(proto.Invalid, "rename", subject, "these flags are not supported")

@@ -16,7 +16,7 @@ func (c *Client) OpenDir(ctx context.Context, ino proto.InodeID) error {
 	c.inodesMu.Lock()
 	c.dirs[ino]++
 	c.inodesMu.Unlock()
-	if _, ok := c.sessions.openHere(ino, (*Attr).isDir); ok {
+	if _, ok := c.sessions.openHere(ino, (*Attr).IsDir); ok {
 		return nil
 	}
 	began := c.leases.begin()

@@ -68,7 +68,7 @@ func (c *Client) openHere(cred Cred, i *inode, flags uint32) *File {
 	if flags&unix.O_ACCMODE != unix.O_RDONLY || flags&unix.O_TRUNC != 0 {
 		return nil
 	}
-	attr, ok := c.sessions.openHere(i.id, func(attr *Attr) bool { return attr.isRegular() && cred.mayRead(attr, flags) && c.knowsWay(attr) })
+	attr, ok := c.sessions.openHere(i.id, func(attr *Attr) bool { return attr.IsRegular() && mayRead(cred, attr, flags) && c.knowsWay(attr) })
 	if !ok {
 		return nil
 	}
@@ -118,7 +118,7 @@ const fmodeExec = 0x20
 
 // mayRead tells whether the caller may surely open a file for reading, or execution: where
 // there are extended attributes, one may be an ACL.
-func (c Cred) mayRead(attr *Attr, flags uint32) bool {
+func mayRead(c Cred, attr *Attr, flags uint32) bool {
 	mask := uint32(4)
 	if flags&fmodeExec != 0 {
 		mask = 1
@@ -129,7 +129,7 @@ func (c Cred) mayRead(attr *Attr, flags uint32) bool {
 	case c.UID != attr.UID && !attr.Plain:
 		return false
 	}
-	return c.bits(attr)&mask == mask
+	return permBits(c, attr)&mask == mask
 }
 
 // tellOpens adds to answers which of their inodes are open here, and what is not any more.

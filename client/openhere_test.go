@@ -169,7 +169,7 @@ func TestMayOpenHere(t *testing.T) {
 			for _, may := range test.may {
 				want = want || may.UID == cred.UID
 			}
-			if got := cred.mayRead(attr, test.flags); got != want {
+			if got := mayRead(cred, attr, test.flags); got != want {
 				t.Errorf("mode %o, plain %v, flags %x: user %d may is %v", test.mode, test.plain, test.flags, cred.UID, got)
 			}
 		}

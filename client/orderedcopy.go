@@ -5,6 +5,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/pipeline"
 )
 
@@ -71,7 +72,7 @@ func (s copySource) copyInOrder(ctx context.Context, off int64, opts TransferOpt
 		r.mem.Release()
 		reads = reads[1:]
 	}
-	return off, interrupted(ctx, "transfer")
+	return off, wire.Interrupted(ctx, "transfer")
 }
 
 // copyToFile is copyInOrder to a file of a cluster that ends at start. Chunks travel on separate

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -48,7 +49,7 @@ func (o *ownChange) ended(g *pb.Grants, err error) {
 			h.busy--
 		}
 	}
-	if err != nil && transient(proto.KindOf(err)) {
+	if wire.Transient(err) {
 		l.distrust(o.inodes...)
 		return
 	}
@@ -71,7 +72,7 @@ func (l *leases) forgetAttr(ino proto.InodeID, modes bool) {
 		if modes {
 			h.lacking, h.xattrs = 0, nil
 		}
-		h.loose = (h.loose || h.hasAttr && h.attr.isDir()) && !modes
+		h.loose = (h.loose || h.hasAttr && h.attr.IsDir()) && !modes
 		h.hasAttr, h.since = false, l.clock
 	}
 }
@@ -131,7 +132,7 @@ func (o *ownChange) made(g *pb.Grants, attr *Attr) {
 
 // learnedOwn takes in the attributes that a change of this client was answered with.
 func (c *Client) learnedOwn(o *ownChange, g *pb.Grants, a *pb.Attr) Attr {
-	attr := attrOf(a)
+	attr := wire.Attr(a)
 	o.attr(g, &attr)
 	c.locations.ownChange(attr.Inode, attr.Change)
 	return c.merged(attr, true)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -106,13 +107,13 @@ func (c *Client) takePageAhead(ctx context.Context, dir proto.InodeID, behind ui
 	if as, known := c.leases.namesAsOf(dir); p.err != nil || !known || as != p.as {
 		return DirPage{}, false
 	}
-	p.page.names = p.as
+	fstypes.SetVersion(&p.page, p.as)
 	return p.page, !attrs || c.AttrsHere(p.page.Entries) <= len(p.page.Entries)/someLack
 }
 
 // nameState names a state of a directory that was known under a lease: while it is the same, nobody
 // has changed a name.
-type nameState struct{ tenure, since uint64 }
+type nameState = fstypes.DirVersion
 
 // namesAsOf tells the state that a directory is in; not known: it has no lease, or is being changed.
 func (l *leases) namesAsOf(dir proto.InodeID) (as nameState, known bool) {
@@ -129,5 +130,5 @@ func (h *lease) namesAsOf() (as nameState, known bool) {
 	if h.recall != nil || h.busy > 0 {
 		return nameState{}, false
 	}
-	return nameState{h.granted, h.since}, true
+	return nameState{Generation: h.granted, Since: h.since}, true
 }

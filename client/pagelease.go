@@ -10,10 +10,6 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// LeaseGeneration identifies one uninterrupted lease on a file. No other client changes the file
-// while its generation stays the same. Zero means that no lease covers cached pages.
-type LeaseGeneration uint64
-
 // withoutLeases is the generation of every file when leases are turned off.
 const withoutLeases LeaseGeneration = math.MaxUint64
 

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -51,11 +52,11 @@ func (c *Client) openResolved(ctx context.Context, name string, at place, flags 
 		err = proto.IsDir
 	case at.exists && flags&createNew == createNew:
 		err = proto.Exists
-	case flags&unix.O_DIRECTORY != 0 && !at.attr.isDir():
+	case flags&unix.O_DIRECTORY != 0 && !at.attr.IsDir():
 		err = proto.NotDir
-	case at.exists && at.attr.isDir():
+	case at.exists && at.attr.IsDir():
 		err = proto.IsDir
-	case at.exists && at.attr.isSymlink():
+	case at.exists && at.attr.IsSymlink():
 		err = proto.Loop
 	}
 	if err == nil {
@@ -86,7 +87,7 @@ func (c *Client) List(ctx context.Context, name string) ([]DirEntry, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !at.attr.isDir() {
+	if !at.attr.IsDir() {
 		return nil, proto.E(proto.NotDir, "list", name, "")
 	}
 	entries, err := c.listInode(ctx, at.attr.Inode)
@@ -148,7 +149,7 @@ func (c *Client) MkdirAll(ctx context.Context, name string, mode uint32) error {
 		at, err = c.resolve(ctx, trimmed, false)
 	}
 	switch {
-	case err != nil || at.attr.isDir():
+	case err != nil || at.attr.IsDir():
 	case at.exists: // a symlink to a directory will do, but nothing is made through a dangling one
 		if _, err = c.Stat(ctx, trimmed+"/"); proto.KindOf(err) == proto.NotFound {
 			err = proto.Exists
@@ -178,7 +179,7 @@ func (c *Client) removeAt(ctx context.Context, at place) error {
 	switch {
 	case at.parent == 0:
 		return proto.Busy
-	case at.attr.isDir():
+	case at.attr.IsDir():
 		return c.Rmdir(ctx, c.cred, at.parent, at.name)
 	}
 	return c.Unlink(ctx, c.cred, at.parent, at.name)
@@ -207,9 +208,9 @@ func (c *Client) RemoveAll(ctx context.Context, name string) error {
 
 func (c *Client) removeTree(ctx context.Context, at place) error {
 	if ctx.Err() != nil {
-		return interrupted(ctx, "remove")
+		return wire.Interrupted(ctx, "remove")
 	}
-	for at.attr.isDir() {
+	for at.attr.IsDir() {
 		entries, err := c.listInode(ctx, at.attr.Inode)
 		if proto.KindOf(err) == proto.Access && c.removeAt(ctx, at) == nil {
 			return nil // unreadable, but empty
@@ -245,7 +246,7 @@ func (c *Client) RenamePath(ctx context.Context, from, to string) error {
 		err = proto.NotFound
 	case src.parent == 0 || dst.parent == 0:
 		err = proto.Busy
-	case dst.slash && !src.attr.isDir():
+	case dst.slash && !src.attr.IsDir():
 		err = proto.NotDir
 	}
 	if err != nil {
@@ -268,7 +269,7 @@ func (c *Client) Walk(ctx context.Context, name string, fn WalkFunc) error {
 }
 
 func (c *Client) walk(ctx context.Context, name string, attr Attr, fn WalkFunc) error {
-	if err := fn(name, attr, nil); err != nil || !attr.isDir() {
+	if err := fn(name, attr, nil); err != nil || !attr.IsDir() {
 		return err
 	}
 	entries, err := c.listInode(ctx, attr.Inode)
@@ -281,7 +282,7 @@ func (c *Client) walk(ctx context.Context, name string, attr Attr, fn WalkFunc) 
 			below = *entry.Attr
 		}
 		err := c.walk(ctx, joinPath(name, entry.Name), below, fn)
-		if errors.Is(err, SkipDir) && below.isDir() {
+		if errors.Is(err, SkipDir) && below.IsDir() {
 			continue
 		}
 		if err != nil {

@@ -45,7 +45,7 @@ func TestPaths(t *testing.T) {
 		"/": -1, "": -1, "/..": -1, "a": -1, "/a/./b//": -1, "/a/b/../b/c": -1, "/a/b/file": 7, "/a/b/up": 7, "/abs/file": 7, "/abs/up": 7, "/abs/..": -1, "/abs/../b/file": 7,
 	} {
 		attr, err := c.Stat(ctx, name)
-		if err != nil || attr.isDir() != (want < 0) || want >= 0 && attr.Size != uint64(want) {
+		if err != nil || attr.IsDir() != (want < 0) || want >= 0 && attr.Size != uint64(want) {
 			t.Errorf("%q: %+v, %v", name, attr, err)
 		}
 	}
@@ -55,7 +55,7 @@ func TestPaths(t *testing.T) {
 		_, err := c.Stat(ctx, name)
 		wantKind(t, name, err, want)
 	}
-	if attr, err := c.Lstat(ctx, "/loop"); err != nil || !attr.isSymlink() {
+	if attr, err := c.Lstat(ctx, "/loop"); err != nil || !attr.IsSymlink() {
 		t.Errorf("lstat of a symlink: %+v, %v", attr, err)
 	}
 	touch(t, c, "/dangling", "made through a symlink")
@@ -125,7 +125,7 @@ func TestListWalkRemove(t *testing.T) {
 	must(t, c.Walk(ctx, "/dir", func(name string, attr Attr, err error) error {
 		must(t, err)
 		walked = append(walked, name)
-		if attr.isDir() && filepath.Base(name) != "dir" && filepath.Base(name) != "07" {
+		if attr.IsDir() && filepath.Base(name) != "dir" && filepath.Base(name) != "07" {
 			return SkipDir
 		}
 		return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/incache"
 	"github.com/distrifs/distrifs/pipeline"
 )
@@ -178,7 +179,7 @@ func (ra *readAhead) take(ctx context.Context, part aheadPart) error {
 		ra.mu.Lock()
 		defer ra.mu.Unlock()
 		ra.leave(pc)
-		return interrupted(ctx, "read")
+		return wire.Interrupted(ctx, "read")
 	}
 	err := pc.err
 	if err == nil {

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/late"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
@@ -35,7 +36,7 @@ const (
 // while the file changed is made again. So is one that met zeros which may be a freed tail.
 func (i *inode) read(ctx context.Context, ahead *readAhead, p []byte, off int64) (int, error) {
 	if off < 0 {
-		return 0, proto.E(proto.Invalid, "read", inodeName(i.id), "negative offset")
+		return 0, proto.E(proto.Invalid, "read", wire.InodeName(i.id), "negative offset")
 	}
 	for again := 0; ; again++ {
 		holes, cuts := i.holes.Load(), i.cuts.Load()
@@ -249,9 +250,9 @@ func (i *inode) readFrame(ctx context.Context, p []byte, off int64) error {
 			corruptRounds++
 		}
 		if ctx.Err() != nil {
-			return interrupted(ctx, "read")
+			return wire.Interrupted(ctx, "read")
 		}
-		subject := fmt.Sprintf("%s chunk %v", inodeName(i.id), loc.chunk)
+		subject := fmt.Sprintf("%s chunk %v", wire.InodeName(i.id), loc.chunk)
 		if corruptRounds > 1 {
 			return &proto.Error{Kind: proto.IO, Op: "read", Subject: subject, Detail: "no good replica is left", Err: last}
 		}
@@ -284,7 +285,7 @@ func readError(err error, ino proto.InodeID, index uint64, last error) error {
 	if last == nil {
 		return err
 	}
-	return &proto.Error{Kind: proto.KindOf(err), Op: "read", Subject: fmt.Sprintf("%s chunk index %d", inodeName(ino), index), Err: errors.Join(err, last)}
+	return &proto.Error{Kind: proto.KindOf(err), Op: "read", Subject: fmt.Sprintf("%s chunk index %d", wire.InodeName(ino), index), Err: errors.Join(err, last)}
 }
 
 // readReplicas tries the replicas of a chunk in turn, or two at once (race.go). corrupt tells that each of

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -158,7 +159,7 @@ func (c *Client) reclaimAll(s *session, e *expiry, attempts []uint64, dirty map[
 	refused := map[proto.InodeID]error{}
 	for k, err := range errs {
 		if ino := proto.InodeID(claims[k].Inode); err != nil {
-			refused[ino] = proto.E(proto.SessionExpired, "write back", inodeName(ino), "the session expired before the change was committed: "+err.Error())
+			refused[ino] = proto.E(proto.SessionExpired, "write back", wire.InodeName(ino), "the session expired before the change was committed: "+err.Error())
 		}
 	}
 	return judgeOperations(ops, refused)
@@ -254,11 +255,11 @@ func (c *Client) sendReclaim(s *session, req *pb.ReclaimRequest) (*pb.ReclaimRep
 		switch err = proto.FromStatus(err); {
 		case err == nil && c.sessions.endReclaim(s, ino, req.Open, ticket):
 			return reply, nil
-		case err != nil && !transient(proto.KindOf(err)):
+		case err != nil && !wire.Transient(err):
 			c.sessions.releaseReclaimed(s, ino)
 			return nil, err
 		case s.expired() || wait(c.background, delay) != nil:
-			return nil, proto.E(proto.SessionExpired, "reclaim", inodeName(ino), "the new session ended too")
+			return nil, proto.E(proto.SessionExpired, "reclaim", wire.InodeName(ino), "the new session ended too")
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -17,7 +18,7 @@ func (c *Client) reopen() {
 		switch proto.KindOf(err) {
 		case proto.Stale, proto.NotFound:
 			i.mu.Lock()
-			i.lost = &proto.Error{Kind: proto.Stale, Op: "reopen", Subject: inodeName(i.id), Detail: "it was removed while the session was gone", Err: err}
+			i.lost = &proto.Error{Kind: proto.Stale, Op: "reopen", Subject: wire.InodeName(i.id), Detail: "it was removed while the session was gone", Err: err}
 			i.mu.Unlock()
 		}
 		c.giveBack(i)
@@ -92,7 +93,7 @@ func (c *Client) releaseBatch(ctx context.Context) bool {
 		}
 		return c.master.Release(ctx, request)
 	})
-	if err != nil && transient(proto.KindOf(err)) {
+	if wire.Transient(err) {
 		return true // whatever was counted: the next Hello sets it right
 	}
 	c.sessions.released(session, batch, ticket)

@@ -66,7 +66,7 @@ func (c *Client) resolve(ctx context.Context, name string, follow bool) (place, 
 		if err != nil {
 			return place{}, err
 		}
-		if attr.isSymlink() && (follow || len(parts) > 0) {
+		if attr.IsSymlink() && (follow || len(parts) > 0) {
 			if links++; links > maxSymlinks {
 				return place{}, proto.Loop
 			}
@@ -81,7 +81,7 @@ func (c *Client) resolve(ctx context.Context, name string, follow bool) (place, 
 			parts = append(components(target), parts...)
 			continue
 		}
-		if !attr.isDir() && (slash || len(parts) > 0) {
+		if !attr.IsDir() && (slash || len(parts) > 0) {
 			return place{}, proto.NotDir
 		}
 		if len(parts) == 0 {

@@ -5,6 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -129,7 +130,7 @@ func (s *seeker) chunkFrom(ctx context.Context, index uint64) (indexedLocation, 
 // locateOverHoles asks where the next chunks from an index on are, however far off.
 func (c *Client) locateOverHoles(ctx context.Context, ino proto.InodeID, index uint64) ([]*pb.ChunkLocation, error) {
 	asked := c.locations.asking()
-	reply, err := ask(ctx, c, c.cred, "locate chunks of", inodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
+	reply, err := ask(ctx, c, c.cred, "locate chunks of", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
 		return c.master.GetChunkLocation(ctx, &pb.GetChunkLocationRequest{Caller: who, Inode: uint64(ino), First: index, Count: lookupCount, OverHoles: true})
 	})
 	if err != nil {
@@ -157,7 +158,7 @@ func (s *seeker) extent(ctx context.Context, loc location, at, n int64) (start, 
 			return max(int64(from), at), max(int64(to), at), nil
 		}
 		if ctx.Err() != nil {
-			return 0, 0, interrupted(ctx, "seek")
+			return 0, 0, wire.Interrupted(ctx, "seek")
 		}
 		c.noteFailed(loc, hop, err)
 	}

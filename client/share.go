@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -176,7 +177,7 @@ func (i *inode) sendShare(ctx context.Context, dst *File, off, dstOff, n int64) 
 		Size: uint64(dstOff + n), FromChange: change,
 	})
 	own.ended(reply.GetGrants(), err)
-	i.unsure = err != nil && transient(proto.KindOf(err))
+	i.unsure = wire.Transient(err)
 	if err != nil && !i.unsure {
 		// Access: that the file is open for reading here is all that allows it.
 		if kind := proto.KindOf(err); kind == proto.Busy || kind == proto.NotSupported || kind == proto.Access {
@@ -199,7 +200,7 @@ func (i *inode) sendShare(ctx context.Context, dst *File, off, dstOff, n int64) 
 
 func (i *inode) askShare(ctx context.Context, dst *File, request *pb.CopyRangeRequest) (*pb.CopyRangeReply, error) {
 	request.From, request.To = uint64(i.id), uint64(dst.ino.id)
-	reply, _, err := change(ctx, i.c, dst.changer(), "copy to", inodeName(dst.ino.id), func(ctx context.Context, who *pb.Caller) (*pb.CopyRangeReply, error) {
+	reply, _, err := change(ctx, i.c, dst.changer(), "copy to", wire.InodeName(dst.ino.id), func(ctx context.Context, who *pb.Caller) (*pb.CopyRangeReply, error) {
 		request.Caller = who
 		return i.c.master.CopyRange(ctx, request)
 	})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/late"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -133,15 +134,6 @@ func (p *patience) spent(op, subject string, last error) error {
 	return &proto.Error{Kind: proto.Timeout, Op: op, Subject: subject, Detail: "gave up after io-timeout; see that the servers are running", Err: last}
 }
 
-// transient tells whether a call may succeed when it is sent again.
-func transient(kind proto.Kind) bool {
-	switch kind {
-	case proto.Unavailable, proto.Timeout, proto.Interrupted, proto.TooFewReplicas, proto.OldEpoch, proto.SessionExpired:
-		return true
-	}
-	return false
-}
-
 // answered makes a final answer of the master an *proto.Error that says what was asked.
 func answered(op, subject string, err error) error {
 	var e *proto.Error
@@ -183,7 +175,7 @@ func ask[R any](ctx context.Context, c *Client, cred Cred, op, subject string, f
 		}
 		last = proto.FromStatus(err)
 		kind := proto.KindOf(last)
-		if !transient(kind) {
+		if !wire.Transient(last) {
 			return none, answered(op, subject, last)
 		}
 		if kind == proto.SessionExpired {
@@ -226,7 +218,7 @@ func change[R any](ctx context.Context, c *Client, cred Cred, op, subject string
 		}
 		last := proto.FromStatus(err)
 		kind := proto.KindOf(last)
-		if !transient(kind) || kind == proto.TooFewReplicas {
+		if !wire.Transient(last) || kind == proto.TooFewReplicas {
 			return none, s, answered(op, subject, last)
 		}
 		if kind != proto.SessionExpired {

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -45,9 +46,9 @@ func (f *File) checkRange(op string, off, n int64) error {
 	}
 	switch {
 	case off < 0 || n <= 0:
-		return proto.E(proto.Invalid, op, inodeName(f.ino.id), "negative or empty range")
+		return proto.E(proto.Invalid, op, wire.InodeName(f.ino.id), "negative or empty range")
 	case n > math.MaxInt64-off:
-		return proto.E(proto.FileTooBig, op, inodeName(f.ino.id), "beyond 2^63-1 bytes")
+		return proto.E(proto.FileTooBig, op, wire.InodeName(f.ino.id), "beyond 2^63-1 bytes")
 	}
 	return nil
 }
@@ -177,7 +178,7 @@ func (i *inode) fallocate(ctx context.Context, cred Cred, request *pb.FallocateR
 	defer i.committing.release()
 	request.Inode = uint64(i.id)
 	own := i.c.leases.changing(i.id)
-	reply, _, err := change(ctx, i.c, cred, "fallocate", inodeName(i.id), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, _, err := change(ctx, i.c, cred, "fallocate", wire.InodeName(i.id), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		request.Caller = who
 		return i.c.master.Fallocate(ctx, request)
 	})

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/fileid"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -70,7 +71,7 @@ func (c *Client) Download(ctx context.Context, remote, local string, opts Transf
 	case err == nil && fileid.Same(c.fileID(attr), fileid.Local(local, there)):
 		return errSameFile(local)
 	case ctx.Err() != nil:
-		return interrupted(ctx, "download")
+		return wire.Interrupted(ctx, "download")
 	}
 	regular := err != nil || there.Mode().IsRegular()
 	dst, err := os.OpenFile(local, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, os.FileMode(attr.Mode&0o777))
@@ -146,7 +147,7 @@ func (c *Client) openDestination(ctx context.Context, name string, mode uint32, 
 	case at.exists && fileid.Same(source, c.fileID(at.attr)):
 		return nil, errSameFile(name)
 	case ctx.Err() != nil:
-		return nil, interrupted(ctx, "copy")
+		return nil, wire.Interrupted(ctx, "copy")
 	}
 	return c.openResolved(ctx, name, at, unix.O_WRONLY|unix.O_CREAT|unix.O_TRUNC, mode)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -19,7 +20,7 @@ func (i *inode) truncate(ctx context.Context, f *File, cred Cred, set SetAttr) (
 
 func (i *inode) tryTruncate(ctx context.Context, cred Cred, set SetAttr) (Attr, error) {
 	if *set.Size > math.MaxInt64 {
-		return Attr{}, proto.E(proto.FileTooBig, "truncate", inodeName(i.id), "size over 2^63-1 bytes")
+		return Attr{}, proto.E(proto.FileTooBig, "truncate", wire.InodeName(i.id), "size over 2^63-1 bytes")
 	}
 	size := int64(*set.Size)
 	leased := false

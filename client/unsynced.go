@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -196,10 +197,10 @@ func (c *Client) syncChunks(ctx context.Context, chunks []unsyncedChunk, settled
 	for k, chunk := range chunks {
 		group.Go(func() error {
 			if running.Err() != nil {
-				return interrupted(running, "sync")
+				return wire.Interrupted(running, "sync")
 			}
 			err := c.syncChunk(ctx, chunk)
-			if transient(proto.KindOf(err)) {
+			if wire.Transient(err) {
 				return err
 			}
 			if lost[k] = err; err != nil {
@@ -228,16 +229,16 @@ func (c *Client) syncChunk(ctx context.Context, u unsyncedChunk) error {
 			return nil
 		}
 		if ctx.Err() != nil {
-			return interrupted(ctx, "sync")
+			return wire.Interrupted(ctx, "sync")
 		}
 		loc, err = c.replaceChain(p, &brokenChain{u.ino, u.index, loc, false, err})
 		switch kind := proto.KindOf(err); {
 		case kind == proto.Stale || kind == proto.NotFound || err == nil && loc.chunk != u.loc.chunk:
 			return nil
 		case err != nil:
-			return asWriteError(err, inodeName(u.ino))
+			return asWriteError(err, wire.InodeName(u.ino))
 		case loc.version.Age() > u.loc.version.Age():
-			return proto.E(proto.IO, "sync", inodeName(u.ino), "all chunkservers of a chunk went down before it was synced: some data may be lost")
+			return proto.E(proto.IO, "sync", wire.InodeName(u.ino), "all chunkservers of a chunk went down before it was synced: some data may be lost")
 		}
 	}
 }

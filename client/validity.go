@@ -3,6 +3,7 @@ package client
 import (
 	"time"
 
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -192,15 +193,21 @@ func (l *leases) ttl(attr *Attr) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	ttl := min(l.until.Sub(boottime.Now()), maxKernelTTL)
-	if ttl <= 0 || l.suspended || !attr.tell() {
+	if ttl <= 0 || l.suspended || !tell(attr) {
 		return 0
 	}
 	return ttl
 }
 
+// leaseIn returns the lease that covered attributes, or nil.
+func leaseIn(a *Attr) *lease {
+	h, _ := fstypes.LeaseOf(a).(*lease)
+	return h
+}
+
 // tell notes that the kernel is told of attributes; false: no lease covers them any more. leases.mu is held.
-func (a *Attr) tell() bool {
-	h := a.lease
+func tell(a *Attr) bool {
+	h := leaseIn(a)
 	if h == nil || h.gone || h.leaves() {
 		return false
 	}

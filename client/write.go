@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -144,10 +145,10 @@ func (i *inode) beginWrite(ctx context.Context, f *File, p []byte, off int64, ap
 		off = size
 	}
 	if off < 0 {
-		return 0, proto.E(proto.Invalid, "write", inodeName(i.id), "negative offset")
+		return 0, proto.E(proto.Invalid, "write", wire.InodeName(i.id), "negative offset")
 	}
 	if off > math.MaxInt64-int64(len(p)) {
-		return 0, proto.E(proto.FileTooBig, "write", inodeName(i.id), "beyond 2^63-1 bytes")
+		return 0, proto.E(proto.FileTooBig, "write", wire.InodeName(i.id), "beyond 2^63-1 bytes")
 	}
 	if streams >= maxStreams {
 		if err := i.flush(ctx, true); err != nil {
@@ -271,7 +272,7 @@ func (i *inode) reserve(ctx context.Context, size int) error {
 	err := i.c.writeBudget.Acquire(ctx, &i.buffered, int64(size))
 	i.mu.Lock()
 	if err != nil {
-		return interrupted(ctx, "write")
+		return wire.Interrupted(ctx, "write")
 	}
 	if err = checkSession(ctx); err != nil {
 		i.c.writeBudget.Release(&i.buffered, int64(size))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -441,9 +442,9 @@ func (i *inode) prune(st *stream) {
 
 func (st *stream) subject() string {
 	if st.loc.chunk == 0 {
-		return fmt.Sprintf("%s chunk index %d", inodeName(st.ino.id), st.index)
+		return fmt.Sprintf("%s chunk index %d", wire.InodeName(st.ino.id), st.index)
 	}
-	return fmt.Sprintf("%s chunk %v version %d", inodeName(st.ino.id), st.loc.chunk, st.loc.version)
+	return fmt.Sprintf("%s chunk %v version %d", wire.InodeName(st.ino.id), st.loc.chunk, st.loc.version)
 }
 
 // asWriteError makes any failure of the data plane an *proto.Error.
@@ -490,11 +491,11 @@ func (c *Client) replaceChain(p *patience, b *brokenChain) (location, error) {
 			c.opts.Logger.Info("chain replaced", "chunk", b.loc.chunk, "version", loc.version, "was", b.loc.version, "took", time.Since(began), "cause", b.cause)
 			return loc, nil
 		}
-		if err != nil && !transient(proto.KindOf(err)) {
+		if err != nil && !wire.Transient(err) {
 			return location{}, err
 		}
 	}
-	subject := fmt.Sprintf("%s chunk %v version %d", inodeName(b.ino), b.loc.chunk, b.loc.version)
+	subject := fmt.Sprintf("%s chunk %v version %d", wire.InodeName(b.ino), b.loc.chunk, b.loc.version)
 	return location{}, p.spent("write", subject, b.cause)
 }
 
