@@ -61,7 +61,12 @@ func parse(t *testing.T, path string, source []byte, imports types.Importer) *ty
 	return pkg
 }
 
-func incompatibilities(released, current *types.Package) (messages []string) {
+func incompatibilities(t *testing.T, released, current *types.Package, imports types.Importer) (messages []string) {
+	if moved := movedTypes(released, current); len(moved) > 0 {
+		source, err := record(current, moved...)
+		check(t, err)
+		current = parse(t, current.Path(), source, imports)
+	}
 	for _, change := range apidiff.Changes(released, current).Changes {
 		if !change.Compatible {
 			messages = append(messages, change.Message)
@@ -110,7 +115,7 @@ func TestReleasedAPIIsKept(t *testing.T) {
 				t.Errorf("%s: package %s is missing: %v", release, file.Name, err)
 				continue
 			}
-			for _, message := range incompatibilities(parse(t, file.Name, file.Data, imports), current) {
+			for _, message := range incompatibilities(t, parse(t, file.Name, file.Data, imports), current, imports) {
 				t.Errorf("%s: %s: %s", release, file.Name, message)
 			}
 		}
@@ -134,9 +139,29 @@ func TestRecordRevealsBreakingChanges(t *testing.T) {
 	} {
 		source, err := record(parse(t, "p", []byte("package p;"+c.before), nil))
 		check(t, err)
-		found := incompatibilities(parse(t, "p", source, nil), parse(t, "p", []byte("package p;"+c.after), nil))
+		found := incompatibilities(t, parse(t, "p", source, nil), parse(t, "p", []byte("package p;"+c.after), nil), nil)
 		if (len(found) > 0) != c.breaks {
 			t.Errorf("%q to %q: incompatibilities %q", c.before, c.after, found)
+		}
+	}
+}
+
+// onePackage imports the same package for every path.
+type onePackage struct{ *types.Package }
+
+func (p onePackage) Import(string) (*types.Package, error) { return p.Package, nil }
+
+func TestMovedTypesAreStillCompared(t *testing.T) {
+	released := parse(t, "p", []byte("package p; type T struct{ A int; Next *T }; func (T) M(); func F(T)"), nil)
+	for moved, breaks := range map[string]bool{
+		"type T struct{ A, B int; Next *T }; func (T) M()": false,
+		"type T struct{ A uint; Next *T }; func (T) M()":   true,
+		"type T struct{ A int; Next *T }":                  true,
+	} {
+		imports := onePackage{parse(t, "q", []byte("package q;"+moved), nil)}
+		current := parse(t, "p", []byte(`package p; import "q"; type T = q.T; func F(T)`), imports)
+		if found := incompatibilities(t, released, current, imports); (len(found) > 0) != breaks {
+			t.Errorf("%q: incompatibilities %q", moved, found)
 		}
 	}
 }

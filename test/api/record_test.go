@@ -23,14 +23,42 @@ type recorder struct {
 	imports map[string]string // path by local name
 }
 
-func record(pkg *types.Package) ([]byte, error) {
+// movedTypes returns the types that released defined and that current aliases from another package
+// under the same name. That is compatible, but apidiff cannot follow it.
+func movedTypes(released, current *types.Package) (moved []*types.Named) {
+	for _, name := range released.Scope().Names() {
+		before, _ := released.Scope().Lookup(name).(*types.TypeName)
+		after, _ := current.Scope().Lookup(name).(*types.TypeName)
+		if before == nil || after == nil || before.IsAlias() {
+			continue
+		}
+		named, ok := types.Unalias(after.Type()).(*types.Named)
+		if ok && named.Obj().Pkg() != current && named.Obj().Name() == name {
+			moved = append(moved, named)
+		}
+	}
+	return moved
+}
+
+// record prints the API of pkg. The moved types are printed as if pkg defined them.
+func record(pkg *types.Package, moved ...*types.Named) ([]byte, error) {
 	r := &recorder{pkg: pkg, imports: map[string]string{}}
 	names := slices.DeleteFunc(pkg.Scope().Names(), func(name string) bool {
 		return !pkg.Scope().Lookup(name).Exported()
 	})
 	var head, body strings.Builder
 	for i := 0; i < len(names); i++ {
-		text := r.declaration(pkg.Scope().Lookup(names[i]))
+		object := pkg.Scope().Lookup(names[i])
+		for _, named := range moved {
+			if named.Obj().Name() == names[i] {
+				object = named.Obj()
+			}
+		}
+		text := r.declaration(object)
+		for _, named := range moved {
+			qualified := regexp.MustCompile(`\b` + regexp.QuoteMeta(r.text(named)) + `\b`)
+			text = qualified.ReplaceAllString(text, named.Obj().Name())
+		}
 		for _, match := range localType.FindAllStringSubmatch(text, -1) {
 			if !slices.Contains(names, match[1]) {
 				names = append(names, match[1])
