@@ -1,7 +1,10 @@
-// Package fusefs mounts a cluster: it translates the kernel's FUSE requests to
-// calls of package client, and the answers back. Nothing is decided here that
-// another mount could notice: what may be cached, and for how long, package
-// client says.
+// Package fusefs mounts a cluster. It translates the kernel's FUSE requests to calls of package
+// client and keeps the kernel's caches coherent.
+//
+// Package client decides what may be cached and for how long. This package decides what depends on
+// the kernel: how invalidations are ordered against replies, which descriptors bypass the page
+// cache, which directory entries are listed with attributes, which bytes of a mapped page are
+// written back, and which privileges a caller has. docs/CACHING.md describes the design.
 //
 // # Words
 //
