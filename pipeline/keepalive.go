@@ -4,8 +4,6 @@ import (
 	"errors"
 	"net"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // The server's watch only sees connections with work under way. TCP ends an idle one whose peer's
@@ -27,7 +25,7 @@ func limitSilence(conn net.Conn) error {
 		return err
 	}
 	closed := raw.Control(func(fd uintptr) { // no probes are sent while a reply is unacknowledged
-		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(silenceLimit.Milliseconds()))
+		err = limitRetransmission(fd, silenceLimit)
 	})
 	return errors.Join(closed, err, tcp.SetKeepAliveConfig(net.KeepAliveConfig{
 		Enable: true, Idle: keepAliveIdle, Interval: keepAliveInterval, Count: keepAliveProbes,

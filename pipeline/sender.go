@@ -5,7 +5,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -220,16 +219,12 @@ func (s *sender) writeSome() (int, error) {
 // writevOnce is one system call. Its result says whether to be called again when
 // the socket is writable.
 func (s *sender) writevOnce(fd uintptr) bool {
-	s.iovecs = s.iovecs[:0]
-	for _, b := range s.left {
-		s.iovecs = append(s.iovecs, unix.Iovec{Base: &b[0], Len: uint64(len(b))})
-	}
 	for {
-		n, _, errno := unix.Syscall(unix.SYS_WRITEV, fd, uintptr(unsafe.Pointer(&s.iovecs[0])), uintptr(len(s.iovecs)))
+		n, errno := writev(fd, s.left, &s.iovecs)
 		if errno == unix.EINTR {
 			continue
 		}
-		s.count, s.errno = int(n), errno
+		s.count, s.errno = n, errno
 		if errno != 0 {
 			s.count = 0
 		}

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/hostflags"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -123,7 +124,7 @@ func (c *Cluster) Open(ctx context.Context, r *pb.OpenRequest) (*pb.OpenReply, e
 	if err != nil {
 		return nil, err
 	}
-	if r.Flags&unix.O_TRUNC != 0 {
+	if r.Flags&hostflags.WireTrunc != 0 {
 		i.touch()
 		c.truncate(i, 0)
 	}

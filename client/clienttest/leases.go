@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/hostflags"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/listing"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -80,7 +81,7 @@ func (c *Cluster) touches(req any) (changes, reads []uint64) {
 	case *pb.AcquireRequest:
 		return []uint64{r.Inode}, nil
 	case *pb.OpenRequest:
-		if r.Flags&unix.O_TRUNC != 0 {
+		if r.Flags&hostflags.WireTrunc != 0 {
 			return []uint64{r.Inode}, nil
 		}
 		return nil, []uint64{r.Inode}

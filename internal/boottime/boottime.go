@@ -56,8 +56,8 @@ func (t *tracker) suspended(wallAhead time.Duration) time.Duration {
 
 func suspendedSinceBoot() time.Duration {
 	for {
-		before, boot := read(unix.CLOCK_MONOTONIC), read(unix.CLOCK_BOOTTIME)
-		if read(unix.CLOCK_MONOTONIC)-before < precision/2 { // not descheduled in between
+		before, boot := read(clockAwake), read(clockBoot)
+		if read(clockAwake)-before < precision/2 { // not descheduled in between
 			return boot - before
 		}
 	}

@@ -1,3 +1,5 @@
+//go:build linux
+
 package disk
 
 import "golang.org/x/sys/unix"

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"io"
 	"sync/atomic"
 	"time"
 )
@@ -18,11 +19,18 @@ const (
 
 var aheads = make(chan struct{}, maxAhead)
 
+// Reader is the part of a File that reading needs.
+type Reader interface {
+	io.ReaderAt
+	io.Closer
+	ReadAhead(n int64)
+}
+
 // Waits is how long small reads of one file have waited for the disk. The zero value is ready.
 type Waits struct{ sum atomic.Int64 } // nanoseconds
 
 // Took notes that a read of n bytes has taken so long, and may have the file's first size bytes read ahead. It does not wait.
-func (w *Waits) Took(d time.Duration, n int, f File, size int64) {
+func (w *Waits) Took(d time.Duration, n int, f Reader, size int64) {
 	if d <= inMemory || n > smallRead || int64(n) >= size {
 		return
 	}

@@ -34,7 +34,7 @@ func Remote(cluster proto.ClusterID, ino proto.InodeID, ctime time.Time) ID {
 func Local(path string, info fs.FileInfo) ID {
 	st := info.Sys().(*syscall.Stat_t)
 	return ID{
-		inode: st.Ino, ctime: time.Unix(st.Ctim.Unix()),
+		inode: st.Ino, ctime: ctime(st),
 		path: path, device: uint64(st.Dev), symlink: info.Mode()&fs.ModeSymlink != 0,
 	}
 }

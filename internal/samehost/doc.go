@@ -8,5 +8,7 @@
 // makes sure that the other side is root or has its own user id (SO_PEERCRED, unix(7)). Who accepts does so
 // where a service gives more than TCP would: master and data plane serve anybody, chunk files are lent to the trusted.
 //
+// All of this needs Linux. Elsewhere Listen and Connect fail, Take returns nil, and dialing uses TCP.
+//
 // What may block: Dial, as long as a TCP connection takes; Accept. Connect fails at once where nobody listens.
 package samehost

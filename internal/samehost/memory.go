@@ -45,13 +45,13 @@ type ownMemory struct {
 
 // own is nil where the kernel gives no such memory: then all goes through sockets.
 var own = sync.OnceValue(func() *ownMemory {
-	fd, err := unix.MemfdCreate("distrifs", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
+	fd, err := newMemoryFile()
 	if err != nil {
 		return nil
 	}
 	m := &ownMemory{file: os.NewFile(uintptr(fd), "memfd")}
 	if err = m.file.Truncate(sharedBytes); err == nil {
-		_, err = unix.FcntlInt(uintptr(fd), unix.F_ADD_SEALS, unix.F_SEAL_SHRINK|unix.F_SEAL_GROW)
+		err = sealSize(fd)
 	}
 	if err == nil {
 		m.bytes, err = unix.Mmap(fd, 0, sharedBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
@@ -173,8 +173,7 @@ func attach(fd int) (*Memory, error) {
 	if err := unix.Fstat(fd, &st); err != nil {
 		return nil, os.NewSyscallError("fstat", err)
 	}
-	seals, err := unix.FcntlInt(uintptr(fd), unix.F_GET_SEALS, 0)
-	if err != nil || seals&unix.F_SEAL_SHRINK == 0 || st.Size <= 0 || st.Size > maxShared {
+	if !cannotShrink(fd) || st.Size <= 0 || st.Size > maxShared {
 		return nil, malformed("it is no memory, or could become shorter")
 	}
 	attached.Lock()

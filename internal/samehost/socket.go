@@ -2,6 +2,7 @@ package samehost
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -37,6 +38,9 @@ type Listener struct {
 
 // Listen makes the socket of a service beside an address, host:port.
 func Listen(s Service, address string) (Listener, error) {
+	if !supported {
+		return Listener{}, errors.ErrUnsupported
+	}
 	l, err := net.ListenUnix("unix", name(s, address))
 	return Listener{l, s}, err
 }
@@ -57,6 +61,9 @@ func (l Listener) Accept() (net.Conn, error) {
 // Connect connects to a service beside an address. It fails at once if there is none on this host, or
 // a stranger's.
 func Connect(s Service, address string) (*net.UnixConn, error) {
+	if !supported {
+		return nil, errors.ErrUnsupported
+	}
 	conn, err := net.DialUnix("unix", nil, name(s, address))
 	if err != nil {
 		return nil, err
@@ -84,15 +91,15 @@ func Dial(ctx context.Context, address string) (net.Conn, error) {
 
 // Trust refuses a peer that is neither root nor this process's user.
 func Trust(conn *net.UnixConn) error {
-	var peer *unix.Ucred
+	var uid uint32
 	if err := control(conn, func(fd int) (err error) {
-		peer, err = unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
+		uid, err = peerUID(fd)
 		return err
 	}); err != nil {
 		return err
 	}
-	if peer.Uid != 0 && peer.Uid != uint32(os.Geteuid()) {
-		return proto.E(proto.Access, "trust", fmt.Sprintf("user %d", peer.Uid), "only root and this process's user are")
+	if uid != 0 && uid != uint32(os.Geteuid()) {
+		return proto.E(proto.Access, "trust", fmt.Sprintf("user %d", uid), "the peer is neither root nor this process's user")
 	}
 	return nil
 }
@@ -101,7 +108,7 @@ func Trust(conn *net.UnixConn) error {
 // it has is slower, and no worse.
 func widen(conn *net.UnixConn) {
 	_ = control(conn, func(fd int) error {
-		if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, sendBuffer) == nil {
+		if forceSendBuffer(fd, sendBuffer) == nil {
 			return nil
 		}
 		return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUF, sendBuffer)

@@ -15,7 +15,7 @@ import (
 // while it is being closed: such a read fails.
 type Replica struct {
 	Geometry
-	file  disk.File
+	file  disk.Reader
 	waits disk.Waits
 }
 

@@ -1,0 +1,5 @@
+package proto
+
+import "syscall"
+
+const errnoNoAttr = syscall.ENOATTR

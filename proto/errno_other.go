@@ -1,0 +1,7 @@
+//go:build !darwin
+
+package proto
+
+import "syscall"
+
+const errnoNoAttr = syscall.ENODATA
