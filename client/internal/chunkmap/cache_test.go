@@ -1,0 +1,133 @@
+package chunkmap
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+func TestLocationsAreBounded(t *testing.T) {
+	m := New(nil, nil)
+	for ino := range proto.InodeID(100) {
+		for index := range uint64(1000) {
+			m.Put(ino, index, Location{Chunk: 1, Committed: true})
+		}
+	}
+	if m.total > maxLocations {
+		t.Errorf("%d locations", m.total)
+	}
+	if _, ok := m.Get(99, 999); !ok {
+		t.Error("the newest was forgotten")
+	}
+	if _, ok := m.Get(0, 0); ok {
+		t.Error("the oldest was kept")
+	}
+	for index := range uint64(2 * maxLocations) { // one huge file
+		m.Put(7, index, Location{Chunk: 1, Committed: true})
+	}
+	if m.total > maxLocations || m.files.Len() != 1 {
+		t.Errorf("%d locations of %d files", m.total, m.files.Len())
+	}
+	for ino := range proto.InodeID(2 * maxFiles) {
+		m.Observe(ino, 1, m.Stamp())
+	}
+	if m.files.Len() > maxFiles {
+		t.Errorf("%d files", m.files.Len())
+	}
+}
+
+func TestHolesAreForgottenSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := New(nil, nil)
+		m.Put(1, 0, Location{})
+		m.Put(1, 1, Location{Chunk: 5, Fresh: true}) // assigned, not committed
+		m.Put(1, 2, Location{Chunk: 6, Committed: true})
+		for _, index := range []uint64{0, 1, 2} {
+			if _, ok := m.Get(1, index); !ok {
+				t.Errorf("%d is not there", index)
+			}
+		}
+		time.Sleep(uncommittedTTL + time.Nanosecond)
+		for index, want := range []bool{false, false, true} {
+			if _, ok := m.Get(1, uint64(index)); ok != want {
+				t.Errorf("%d is there: %v", index, ok)
+			}
+		}
+		if loc, ok := m.Take(1, 1); !ok || loc.Chunk != 5 {
+			t.Error("a writer lost its chunk")
+		}
+		if _, ok := m.Take(1, 1); ok {
+			t.Error("it is fresh for the next writer, too")
+		}
+		if _, ok := m.Take(1, 0); ok {
+			t.Error("a hole to write to")
+		}
+	})
+}
+
+func TestVersionsOnlyGrow(t *testing.T) {
+	m := New(nil, nil)
+	m.Put(1, 0, Location{Chunk: 5, Version: 3, Committed: true})
+	m.Put(1, 0, Location{Chunk: 5, Version: 2})
+	if loc, _ := m.Get(1, 0); loc.Version != 3 {
+		t.Errorf("version %d", loc.Version)
+	}
+	m.Drop(1, 0, Location{Chunk: 5, Version: 2}) // of an older one
+	if _, ok := m.Get(1, 0); !ok {
+		t.Error("a newer location was dropped")
+	}
+	m.Drop(1, 0, Location{Chunk: 5, Version: 3})
+	if _, ok := m.Get(1, 0); ok || m.total != 0 {
+		t.Error("it was not dropped")
+	}
+}
+
+func TestForeignChangeDropsLocations(t *testing.T) {
+	m := New(nil, nil)
+	m.SetChange(1, 1)
+	m.Put(1, 0, Location{Chunk: 5, Committed: true})
+	m.ObserveOwn(1, 2)
+	if _, ok := m.Get(1, 0); !ok || !m.Observe(1, 2, m.Stamp()) {
+		t.Error("after an own change")
+	}
+	if m.Observe(1, 4, m.Stamp()) {
+		t.Error("a foreign change was not seen")
+	}
+	if _, ok := m.Get(1, 0); ok {
+		t.Error("the location of before the change is there")
+	}
+	if m.Observe(1, 3, m.Stamp()) || !m.Observe(1, 4, m.Stamp()) {
+		t.Error("an answer that was overtaken counted")
+	}
+}
+
+func TestRepliesFromBeforeAnInvalidationAreIgnored(t *testing.T) {
+	for _, evict := range []bool{false, true} {
+		m := New(nil, nil)
+		stamp, loc := m.Stamp(), Location{Chunk: 5, Committed: true}
+		m.Invalidate(1, 0, 1)
+		for ino := proto.InodeID(2); evict && ino < maxFiles+2; ino++ {
+			m.SetChange(ino, 1)
+		}
+		m.Fill(stamp, 1, 0, loc)
+		m.FillFirst(1, First{loc, stamp, 1})
+		if _, ok := m.Get(1, 0); ok {
+			t.Errorf("evicted %v: an old reply was cached", evict)
+		}
+		m.Fill(m.Stamp(), 1, 0, loc)
+		if _, ok := m.Get(1, 0); !ok {
+			t.Errorf("evicted %v: a new reply was not cached", evict)
+		}
+	}
+}
+
+func TestSharedChunksAreNotTaken(t *testing.T) {
+	m := New(nil, nil)
+	m.Put(1, 0, Location{Chunk: 5, Committed: true, Shared: true})
+	m.Put(1, 0, Location{Chunk: 5, Committed: true})
+	if _, ok := m.Take(1, 0); ok {
+		t.Error("a writer got a shared chunk")
+	}
+}

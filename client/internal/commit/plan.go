@@ -1,0 +1,165 @@
+package commit
+
+import (
+	"time"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/proto"
+)
+
+const (
+	maxChunks    = 4096 // in one request
+	growingAfter = 2    // consecutive appending syncs before a file is marked as under construction
+)
+
+// Reason says why a commit is considered.
+type Reason int
+
+// Except for BeforeSync, the caller has waited for the chains first.
+const (
+	Flush      Reason = iota // a close, a recall, the periodic commit, or an operation that orders writes
+	Sync                     // fsync; the data is on stable storage
+	DataSync                 // fdatasync, which need not persist the modification time
+	BeforeSync               // fsync, before its data has reached the chains
+)
+
+// State is what a client knows about a file.
+type State struct {
+	ChunkSize int64
+	Chunks    []Chunk // that have buffered or uncommitted data
+	End       int64   // of all such data; 0: there is none
+	AckedEnd  int64   // of the part that whole chains have acknowledged
+
+	Writer     fstypes.Cred // of the last write; decides whether set-ID bits are cleared
+	Mtime      time.Time    // of the last write
+	MtimeDirty bool         // the master does not know Mtime
+	KnownMtime time.Time    // as committed so far, or as set explicitly since
+
+	Growth Growth
+	Lease  Lease
+}
+
+// Chunk is a chunk that a client has written to.
+type Chunk struct {
+	Index     uint64
+	ID        proto.ChunkID
+	Acked     bool // it has acknowledged data that no commit has named yet
+	Committed bool // it was part of the file when it was located
+	Stale     bool // it may have been removed from the file since
+}
+
+// Growth tracks whether the master can recover a file's size from the replicas.
+type Growth struct {
+	Chunk      uint64 // 1 + the index of a chunk whose replicas end where the file does; 0: none
+	Generation uint64 // of the lease when the first write to that chunk began
+	Syncs      int    // consecutive ones that wrote only to that chunk
+	Marked     bool   // the file is under construction until the next commit
+}
+
+// Lease describes the client's lease on a file.
+type Lease struct {
+	Generation uint64 // 0: none, or it is being recalled
+	Exclusive  bool   // no other client can change the file, so Size is the master's
+	Size       uint64
+}
+
+// Action is what the caller must do.
+type Action int
+
+// Values of Action.
+const (
+	// None: nothing is to be sent now. The dirty state stays for a later commit.
+	None Action = iota
+	// Recoverable is None, and the master would recover the data of Request.Chunks by itself.
+	Recoverable
+	// Clean: the master knows everything in the request. Mark it as committed without sending it.
+	Clean
+	// Send the request, through the write-back queue if possible.
+	Send
+	// SendEarly: queue the request if that needs no RPC. Only the time is committed by it.
+	SendEarly
+)
+
+// Plan is the result of Decide.
+type Plan struct {
+	Action Action
+	Request
+	Syncs int // the new Growth.Syncs
+}
+
+// Decide plans the next commit. If the request is not Final, the caller decides again afterwards.
+func Decide(s *State, why Reason) Plan {
+	if why == BeforeSync {
+		return s.early()
+	}
+	p := Plan{Request: s.request(), Syncs: s.Growth.Syncs}
+	syncing := why != Flush
+	onlyMtime := p.Final && p.allCommitted && s.Lease.Exclusive && p.Size <= s.Lease.Size
+	switch {
+	case why == DataSync && onlyMtime:
+	case syncing && s.Growth.Marked && s.Lease.Exclusive &&
+		s.endsInGrowingChunk(&p.Request, s.Lease.Size) && s.endsInGrowingChunk(&p.Request, max(s.Lease.Size, p.Size)):
+		p.Action = Recoverable
+	case len(p.Chunks) == 0 && p.Size == 0 && !s.MtimeDirty && !s.Growth.Marked:
+	case onlyMtime && !s.MtimeDirty && !s.Growth.Marked: // the time was committed early
+		p.Action = Clean
+	case !syncing:
+		p.Action = Send
+	case s.endsInGrowingChunk(&p.Request, p.Size):
+		p.Action, p.Syncs = Send, p.Syncs+1
+		p.Growing = p.Syncs >= growingAfter
+	default:
+		p.Action, p.Syncs = Send, 0
+	}
+	return p
+}
+
+// request collects the acknowledged data that the master does not know.
+func (s *State) request() Request {
+	r := Request{Writer: s.Writer, Mtime: s.KnownMtime, Final: true, chunkSize: uint64(s.ChunkSize), allCommitted: true}
+	for _, c := range s.Chunks {
+		if !c.Acked {
+			continue
+		}
+		if len(r.Chunks) == maxChunks {
+			r.Final = false
+			return r
+		}
+		r.add(c)
+	}
+	if r.Size = uint64(s.AckedEnd); s.MtimeDirty {
+		r.Mtime = s.Mtime
+	}
+	return r
+}
+
+// early plans the commit of an overwrite's time. It applies to writes within one committed chunk.
+func (s *State) early() Plan {
+	p := Plan{Syncs: s.Growth.Syncs}
+	if s.MtimeDirty && len(s.Chunks) == 1 && s.Chunks[0].Committed {
+		p.Action = SendEarly
+		p.Request = Request{
+			Writer: s.Writer, Mtime: s.Mtime, Within: uint64(s.End), Final: true,
+			chunkSize: uint64(s.ChunkSize), allCommitted: true,
+		}
+		c := s.Chunks[0]
+		c.Stale = false // the request adds no data, so it cannot change the block count
+		p.add(c)
+	}
+	return p
+}
+
+// endsInGrowingChunk reports whether a file of this size ends in the chunk whose replicas end with
+// it, and the request names no other chunk.
+func (s *State) endsInGrowingChunk(r *Request, size uint64) bool {
+	g := s.Growth
+	if g.Chunk == 0 || s.Lease.Generation == 0 || s.Lease.Generation != g.Generation {
+		return false
+	}
+	for _, index := range r.Indexes {
+		if index+1 != g.Chunk {
+			return false
+		}
+	}
+	return r.Final && r.addsNoChunk() && size > 0 && (size-1)/r.chunkSize+1 == g.Chunk
+}

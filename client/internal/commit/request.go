@@ -1,0 +1,63 @@
+package commit
+
+import (
+	"slices"
+	"time"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Request is the content of one commit.
+type Request struct {
+	Size    uint64   // the file is at least this long afterwards
+	Chunks  []uint64 // IDs of the chunks that were written
+	Indexes []uint64 // of those chunks in the file
+	Mtime   time.Time
+	Writer  fstypes.Cred
+	Within  uint64 // the request is valid only if the file is this long already
+	Growing bool   // marks the file as under construction; only the write-back queue carries it
+	Final   bool   // no acknowledged chunk is left for another request
+
+	chunkSize    uint64
+	allCommitted bool
+	anyStale     bool
+}
+
+func (r *Request) add(c Chunk) {
+	r.Chunks, r.Indexes = append(r.Chunks, uint64(c.ID)), append(r.Indexes, c.Index)
+	r.allCommitted, r.anyStale = r.allCommitted && c.Committed, r.anyStale || c.Stale
+}
+
+// addsNoChunk reports whether all chunks of the request are known to be part of the file.
+func (r *Request) addsNoChunk() bool { return r.allCommitted && !r.anyStale }
+
+// Blocks predicts st_blocks of a file with these attributes after the commit. That is possible if
+// the file has a single chunk, or if it gains no chunk and ends in the same one as before.
+func (r *Request) Blocks(attr *fstypes.Attr) (blocks uint64, ok bool) {
+	size := max(attr.Size, r.Size)
+	switch {
+	case !r.Final:
+		return 0, false
+	case size <= r.chunkSize && (len(r.Indexes) == 0 || len(r.Indexes) == 1 && r.Indexes[0] == 0):
+		if attr.Blocks == 0 && len(r.Indexes) == 0 {
+			return 0, true
+		}
+		return Blocks(int64(size)), true
+	case !r.addsNoChunk():
+		return 0, false
+	case size == attr.Size:
+		return attr.Blocks, true
+	}
+	last := (size - 1) / r.chunkSize
+	base := last * r.chunkSize
+	if attr.Size <= base || !slices.Contains(r.Indexes, last) {
+		return 0, false
+	}
+	return attr.Blocks + Blocks(int64(size-base)) - Blocks(int64(attr.Size-base)), true
+}
+
+// Blocks returns the 512-byte units that a chunk with so many bytes of a file counts for.
+func Blocks(bytes int64) uint64 {
+	return (uint64(max(bytes, 0)) + proto.BlockSize - 1) / proto.BlockSize * (proto.BlockSize / 512)
+}

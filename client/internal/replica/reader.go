@@ -1,0 +1,189 @@
+package replica
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/pipeline"
+	"github.com/distrifs/distrifs/pipeline/loan"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	readTimeout = 3 * time.Second // for one replica; then the next is tried
+	maxReports  = 16              // of corrupt replicas, in flight
+)
+
+// Transport is the read side of pipeline.Client.
+type Transport interface {
+	Read(ctx context.Context, r pipeline.ReadRequest, dst []byte) (int, error)
+	ReadEach(ctx context.Context, list []pipeline.ReadRequest, into [][]byte, done func(k, n int, err error))
+	Extent(ctx context.Context, r pipeline.ExtentRequest) (start, end uint64, err error)
+}
+
+// Config holds the dependencies of a Reader.
+type Config struct {
+	Transport Transport
+	Cluster   interface {
+		ChunkUUID(proto.ChunkID) uuid.UUID
+	}
+	Master interface {
+		ReportCorrupt(context.Context, *pb.ReportCorruptRequest) error
+	}
+	Leases interface {
+		// StableGeneration identifies the valid lease on an inode, unless it is being recalled.
+		StableGeneration(proto.InodeID) (generation uint64, ok bool)
+	}
+	// OpenLocal opens a replica on this host. Nil turns short-circuit reads off.
+	OpenLocal func(address string, chunk uuid.UUID, version proto.Version) (*loan.Replica, error)
+
+	Background context.Context // of work that no caller waits for
+	Go         func(func())    // starts such work
+	Logger     *slog.Logger
+}
+
+// Reader reads chunks. It is safe for concurrent use.
+type Reader struct {
+	cfg     Config
+	health  *health
+	local   *localTable
+	reports *semaphore.Weighted
+}
+
+// New returns a Reader. Close it to release its file descriptors.
+func New(cfg Config) *Reader {
+	return &Reader{cfg: cfg, health: newHealth(), local: newLocalTable(), reports: semaphore.NewWeighted(maxReports)}
+}
+
+// Chunk is a chunk at its position in a file.
+type Chunk struct {
+	Inode proto.InodeID
+	Index uint64
+	chunkmap.Location
+}
+
+// Result describes a read.
+type Result struct {
+	Local   bool // it was a short-circuit read
+	Short   bool // the replica may end within the range; the rest was filled with zeros
+	Corrupt bool // it failed, and every replica of the chain reported damage
+}
+
+// Read fills p, which is not empty, from offset off of the chunk. It tries each replica once.
+func (r *Reader) Read(ctx context.Context, c Chunk, p []byte, off int64) (Result, error) {
+	done, suspect := r.readLocal(c, p, off)
+	if done {
+		return Result{Local: true, Short: p[len(p)-1] == 0}, nil
+	}
+	order := r.health.order(c.Chain)
+	if k := slices.IndexFunc(order, func(hop pipeline.Hop) bool { return hop.Node == suspect }); k > 0 {
+		order[0], order[k] = order[k], order[0]
+	}
+	if len(order) == 0 {
+		return Result{}, proto.E(proto.NoReplica, "read", "chunk "+c.Chunk.String(), "the master knows no replica of it")
+	}
+	corrupt := len(order) == len(c.Chain)
+	for {
+		n, errs := r.readHedged(ctx, c.Location, order, p, off)
+		for k, err := range errs {
+			if proto.KindOf(err) == proto.DataCorrupt {
+				r.reportCorrupt(c.Location, order[k], err)
+			} else {
+				corrupt = false
+			}
+		}
+		if slices.Contains(errs, nil) {
+			clear(p[n:])
+			r.countReads(c, 1)
+			return Result{Short: n < len(p)}, nil
+		}
+		if order = order[len(errs):]; len(order) == 0 || ctx.Err() != nil {
+			return Result{Corrupt: corrupt && ctx.Err() == nil}, errs[len(errs)-1]
+		}
+	}
+}
+
+// ReadBatch fills into[k] from the start of chunks[k], using as few chunkservers as possible and no
+// retries. The chains must be complete and not empty. done is called once for each chunk, possibly
+// after ReadBatch has returned, and must not block.
+func (r *Reader) ReadBatch(ctx context.Context, chunks []chunkmap.Location, into [][]byte, done func(k int, ok bool)) {
+	sent := make([]bool, len(chunks))
+	for first := range chunks {
+		if sent[first] {
+			continue
+		}
+		from := r.health.order(chunks[first].Chain)[0]
+		var requests []pipeline.ReadRequest
+		var buffers [][]byte
+		var indexes []int
+		for k, loc := range chunks {
+			if !sent[k] && slices.Contains(loc.Chain, from) {
+				sent[k] = true
+				requests = append(requests, r.request(loc, from, 0))
+				buffers, indexes = append(buffers, into[k]), append(indexes, k)
+			}
+		}
+		r.cfg.Transport.ReadEach(ctx, requests, buffers, func(k, n int, err error) {
+			done(indexes[k], err == nil && n == len(buffers[k]))
+		})
+	}
+}
+
+// Extent finds the first extent of data between the offsets from and to of a chunk. If no replica
+// answers, the whole range counts as data.
+func (r *Reader) Extent(ctx context.Context, loc chunkmap.Location, from, to int64) (start, end int64, err error) {
+	block := from / proto.BlockSize * proto.BlockSize
+	for _, hop := range r.health.order(loc.Chain) {
+		attempt, cancel := context.WithTimeout(ctx, readTimeout)
+		start, end, err := r.cfg.Transport.Extent(attempt, pipeline.ExtentRequest{
+			Chunk: r.cfg.Cluster.ChunkUUID(loc.Chunk), Version: loc.Version,
+			Offset: uint64(block), Length: uint64(to - block), From: hop,
+		})
+		cancel()
+		if err == nil {
+			return max(int64(start), from), max(int64(end), from), nil
+		}
+		if ctx.Err() != nil {
+			return 0, 0, wire.Interrupted(ctx, "seek")
+		}
+		r.logFailure(loc, hop, err)
+	}
+	return from, to, nil
+}
+
+func (r *Reader) request(loc chunkmap.Location, from pipeline.Hop, off int64) pipeline.ReadRequest {
+	return pipeline.ReadRequest{Chunk: r.cfg.Cluster.ChunkUUID(loc.Chunk), Version: loc.Version, Offset: uint64(off), From: from}
+}
+
+func (r *Reader) logFailure(loc chunkmap.Location, hop pipeline.Hop, err error) {
+	level := slog.LevelWarn
+	if kind := proto.KindOf(err); kind == proto.NoReplica || kind == proto.WrongVersion {
+		level = slog.LevelDebug // a chunk that moved or got a new version is routine
+	}
+	r.cfg.Logger.Log(context.Background(), level, "replica failed; trying another",
+		"chunk", loc.Chunk.String(), "node", uint32(hop.Node), "address", hop.Address, "error", err)
+}
+
+// reportCorrupt tells the master in the background, so that the reader does not wait.
+func (r *Reader) reportCorrupt(loc chunkmap.Location, hop pipeline.Hop, cause error) {
+	if !r.reports.TryAcquire(1) {
+		return // the chunkserver and the next reader report it too
+	}
+	r.cfg.Go(func() {
+		defer r.reports.Release(1)
+		err := r.cfg.Master.ReportCorrupt(r.cfg.Background, &pb.ReportCorruptRequest{
+			Chunk: uint64(loc.Chunk), Version: uint64(loc.Version), Node: uint32(hop.Node), Reason: cause.Error(),
+		})
+		if err != nil {
+			r.cfg.Logger.Warn("cannot report a corrupt replica", "chunk", loc.Chunk.String(), "error", err)
+		}
+	})
+}
