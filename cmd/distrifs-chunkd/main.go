@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/chunk"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto"
@@ -17,30 +19,37 @@ import (
 
 func main() {
 	cli.FitBuffers()
-	cmd := cli.New("distrifs-chunkd", "keeps replicas of chunks and serves them")
-	cmd.Long = `A chunkserver keeps chunks as plain files in its data folders, one for each disk,
-and tells the master what it holds. A folder belongs to one chunkserver of one
-cluster for ever; an empty one joins the cluster of the master it is pointed at.
-When the master is away the chunkserver goes on serving and waits for it.`
-	cmd.Examples = `distrifs-chunkd --dir /srv/disk1 --dir /srv/disk2 --master master:9420 --listen 10.0.0.5:9421`
+	cmd := &cobra.Command{
+		Use: "distrifs-chunkd",
+		Long: `Run a DistriFS chunkserver. It stores chunk replicas as plain files in its data directories,
+one per disk, and reports them to the master. Empty directories join the cluster at --master
+and from then on belong to this chunkserver and that cluster.
+
+A chunkserver serves only while it holds a lease from the master. It refuses reads and
+writes until it has registered, and after it has been out of contact for the master's
+--dead-after time (10s by default). It keeps running and resumes when the master answers.
+
+SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the log.`,
+		Example: "distrifs-chunkd --dir /srv/disk1 --dir /srv/disk2 --master master:9420 --listen 10.0.0.5:9421",
+	}
 	config := chunk.Config{Version: cli.Version()}
 	flags := cmd.Flags()
-	flags.StringArrayVar(&config.Dirs, "dir", nil, "data folder; made if absent; repeat it for more disks (required)")
-	flags.StringVar(&config.Master, "master", "127.0.0.1:9420", "host:port of the master")
-	listen := flags.String("listen", "127.0.0.1:0", "host:port to serve on; port 0 chooses a free one; a master on another host refuses loopback")
-	flags.StringVar(&config.Advertise, "advertise", "", "host:port under which others reach this server, if it is not the one it listens on")
-	flags.IntVar(&config.OpenChunks, "open-chunks", 16384, "chunk files kept open; three quarters of the limit of open files at most")
+	flags.StringArrayVar(&config.Dirs, "dir", nil, "data `directory`, created if missing; repeat for each disk (required)")
+	flags.StringVar(&config.Master, "master", "127.0.0.1:9420", "`address` (host:port) of the master")
+	listen := flags.String("listen", "127.0.0.1:0", "`address` (host:port) to listen on; port 0 picks a free port; a master on another host rejects loopback addresses")
+	flags.StringVar(&config.Advertise, "advertise", "", "`address` (host:port) at which others reach this server, if different from --listen")
+	flags.IntVar(&config.OpenChunks, "open-chunks", 16384, "maximum open chunk files; capped at 3/4 of the open file limit")
 	tables := cli.Size(256 << 20)
-	flags.Var(&tables, "checksum-cache", "memory for the checksums of open chunks")
-	scrub := flags.Duration("scrub-period", 14*24*time.Hour, "every replica is verified once in this time, in the background; 0: never")
+	flags.Var(&tables, "checksum-cache", "memory for caching the checksums of open chunks")
+	scrub := flags.Duration("scrub-period", 14*24*time.Hour, "verify every replica in the background once per this period; 0 disables scrubbing")
 	logging := cli.LogFlags(flags)
-	cmd.Run = func(ctx context.Context, _ []string) error {
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		config.TableBytes, config.Logger = int64(tables), logging.DaemonLogger(os.Stderr)
 		if config.ScrubPeriod = *scrub; *scrub <= 0 {
 			config.ScrubPeriod = -1
 		}
 		if len(config.Dirs) == 0 {
-			return cli.Usagef("a data folder is required: name it with --dir")
+			return cli.Usagef("--dir is required")
 		}
 		if config.OpenChunks < 1 || tables < 1 {
 			return cli.Usagef("--open-chunks and --checksum-cache must be positive")
@@ -48,12 +57,12 @@ When the master is away the chunkserver goes on serving and waits for it.`
 		config.OpenChunks = withinLimit(config.OpenChunks)
 		for _, address := range []string{config.Master, *listen, cmp.Or(config.Advertise, *listen)} {
 			if _, _, err := net.SplitHostPort(address); err != nil {
-				return cli.Usagef("%q is not host:port", address)
+				return cli.Usagef("invalid address %q: expected HOST:PORT", address)
 			}
 		}
-		return serve(ctx, config, *listen)
+		return serve(cmd.Context(), config, *listen)
 	}
-	cmd.Main()
+	cli.Main(cmd)
 }
 
 // withinLimit leaves a quarter of the files that the process may have open to connections and all else.
@@ -69,7 +78,7 @@ func withinLimit(openChunks int) int {
 func serve(ctx context.Context, config chunk.Config, address string) error {
 	listener, err := net.Listen("tcp", address)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return proto.E(proto.InUse, "listen on", address, "another process has the port: stop it, or choose another with --listen")
+		return proto.E(proto.InUse, "listen on", address, "another process is using the port; stop it or change --listen")
 	}
 	if err != nil {
 		return fmt.Errorf("listen on %s: %w", address, err)
@@ -83,7 +92,7 @@ func serve(ctx context.Context, config chunk.Config, address string) error {
 	select {
 	case err = <-served:
 	case <-ctx.Done():
-		config.Logger.Info("chunkserver stops")
+		config.Logger.Info("stopping")
 	}
 	return errors.Join(err, server.Close())
 }

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
@@ -18,13 +19,6 @@ import (
 	"github.com/distrifs/distrifs/meta"
 	"github.com/distrifs/distrifs/proto"
 )
-
-const long = `Serves the metadata of a DistriFS cluster to clients and chunkservers, on one port.
-A new, empty folder becomes a new cluster; chunk size and numbers of replicas are
-fixed then, and may be left out or repeated at later starts.`
-
-const examples = `distrifs-master --dir /var/lib/distrifs/master
-distrifs-master --dir /data/master --listen 10.0.0.1:9420 --replicas 3 --chunk-size 64MiB`
 
 // gcPercent lets the heap grow little beyond the tables, which hardly change: they
 // are most of it, and there is nothing in them to collect.
@@ -53,37 +47,47 @@ type options struct {
 
 func main() {
 	cli.FitBuffers()
-	command().Main()
+	cli.Main(command())
 }
 
-func command() *cli.Command {
-	cmd := cli.New("distrifs-master", "serves the metadata of a cluster")
-	cmd.Long, cmd.Examples = long, examples
+func command() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "distrifs-master",
+		Long: `Run the metadata server (master) of a DistriFS cluster. Clients and chunkservers connect to
+the same port.
+
+Starting on an empty directory creates a new cluster and fixes its --chunk-size, --replicas
+and --min-replicas. On later starts, omit these flags or repeat the same values.
+
+SIGINT and SIGTERM write a checkpoint and stop the master. SIGHUP reopens the log.`,
+		Example: `distrifs-master --dir /var/lib/distrifs/master
+distrifs-master --dir /data/master --listen 10.0.0.1:9420 --replicas 3 --chunk-size 64MiB`,
+	}
 	o := options{flags: cmd.Flags()}
-	o.flags.StringVar(&o.dir, "dir", "", "folder of log and checkpoints (required)")
-	o.flags.StringVar(&o.listen, "listen", "127.0.0.1:9420", "address that clients and chunkservers connect to")
-	o.chunkSize = cmd.SizeFlag("chunk-size", proto.DefaultChunkSize, "size of chunks, a power of two from 1MiB to 1GiB; fixed at the first start")
-	o.flags.Uint32Var(&o.replicas, "replicas", 3, "replicas of each chunk, 1 to 8; fixed at the first start")
-	o.flags.Uint32Var(&o.least, "min-replicas", 2, "with fewer replicas a write is refused; fixed at the first start (2, or replicas if less)")
-	o.flags.DurationVar(&o.session, "session-timeout", 30*time.Second, "silence after which a client's session ends")
-	o.flags.DurationVar(&o.lease, "lease-time", 10*time.Second, "how long a client that is silent may rely on what it has cached, and others wait for it; at most the session time-out; 0: clients cache for a second, without leases")
-	o.flags.DurationVar(&o.reclaim, "reclaim-time", 24*time.Hour, "how long the uncommitted writes of an expired session are kept for its client to return")
-	o.flags.DurationVar(&o.dead, "dead-after", 10*time.Second, "silence after which a chunkserver is dead")
-	o.flags.DurationVar(&o.delay, "repair-delay", 0, "time from a chunkserver's death to the first copy of what it had")
-	o.rate = cmd.SizeFlag("repair-rate", 128<<20, "bytes a second that copies for repair take at one chunkserver at most; 0: no limit")
-	o.flags.IntVar(&o.streams, "repair-streams", 4, "copies for repair that one chunkserver takes part in at a time")
-	o.flags.DurationVar(&o.every, "checkpoint-every", 10*time.Minute, "longest time between checkpoints")
-	o.bytes = cmd.SizeFlag("checkpoint-bytes", 64<<20, "most bytes of log between checkpoints")
+	o.flags.StringVar(&o.dir, "dir", "", "`directory` for the write-ahead log and checkpoints (required)")
+	o.flags.StringVar(&o.listen, "listen", "127.0.0.1:9420", "`address` (host:port) to listen on for clients and chunkservers")
+	o.chunkSize = cli.SizeFlag(o.flags, "chunk-size", proto.DefaultChunkSize, "chunk size, a power of two from 1MiB to 1GiB; fixed at the first start")
+	o.flags.Uint32Var(&o.replicas, "replicas", 3, "replicas per chunk, 1 to 8; fixed at the first start")
+	o.flags.Uint32Var(&o.least, "min-replicas", 2, "minimum replicas for a write to succeed; fixed at the first start; the default is capped at --replicas")
+	o.flags.DurationVar(&o.session, "session-timeout", 30*time.Second, "expire a client's session after this long without contact")
+	o.flags.DurationVar(&o.lease, "lease-time", 10*time.Second, "how long a client may use its cache without contact, and so how long an unresponsive client can block others; at most --session-timeout; 0 disables leases (clients cache for 1s)")
+	o.flags.DurationVar(&o.reclaim, "reclaim-time", 24*time.Hour, "how long to keep an expired session's uncommitted writes in case its client reconnects")
+	o.flags.DurationVar(&o.dead, "dead-after", 10*time.Second, "declare a chunkserver dead after this long without contact; it also stops serving then")
+	o.flags.DurationVar(&o.delay, "repair-delay", 0, "wait this long after a chunkserver dies before re-replicating its chunks")
+	o.rate = cli.SizeFlag(o.flags, "repair-rate", 128<<20, "repair bandwidth per chunkserver and second; 0 means unlimited")
+	o.flags.IntVar(&o.streams, "repair-streams", 4, "maximum concurrent repair copies per chunkserver")
+	o.flags.DurationVar(&o.every, "checkpoint-every", 10*time.Minute, "maximum time between checkpoints")
+	o.bytes = cli.SizeFlag(o.flags, "checkpoint-bytes", 64<<20, "maximum log growth between checkpoints")
 	o.flags.Uint32Var(&o.level, "initial-feature-level", uint32(proto.SupportedLevels().Max), "feature level of a new cluster; 'distrifs feature-level' raises that of an existing one")
-	o.flags.Uint64Var(&o.stale, "accept-stale-dir", 0, "use a directory that was refused as an older copy and LOSE all later changes; takes the `number` from the refusal")
+	o.flags.Uint64Var(&o.stale, "accept-stale-dir", 0, "start from a directory that was refused as an older copy and LOSE all later changes; pass the `number` given in the refusal")
 	o.logging = cli.LogFlags(o.flags)
-	cmd.Run = func(ctx context.Context, _ []string) error { return o.run(ctx) }
+	cmd.RunE = func(c *cobra.Command, _ []string) error { return o.run(c.Context()) }
 	return cmd
 }
 
 func (o *options) run(ctx context.Context) error {
 	if o.dir == "" {
-		return cli.Usagef("--dir is missing: the folder of log and checkpoints")
+		return cli.Usagef("--dir is required")
 	}
 	if o.streams < 1 {
 		return cli.Usagef("--repair-streams must be positive")
@@ -141,7 +145,7 @@ func (o *options) config(log *slog.Logger) meta.Config {
 func neighbours(listener net.Listener, log *slog.Logger) []net.Listener {
 	local, err := samehost.ListenControl(listener)
 	if err != nil {
-		log.Warn("clients of this host connect by TCP", "error", err)
+		log.Warn("cannot listen on the local socket; clients on this host will use TCP", "error", err)
 		return nil
 	}
 	return []net.Listener{local}
@@ -151,9 +155,9 @@ func listen(address string) (net.Listener, error) {
 	listener, err := net.Listen("tcp", address)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return nil, proto.E(proto.InUse, "listen on", address, "another process has the port: stop it, or choose another with --listen")
+		return nil, proto.E(proto.InUse, "listen on", address, "another process is using the port; stop it or change --listen")
 	case err != nil:
-		return nil, fmt.Errorf("listen on %s: %w: --listen takes HOST:PORT of this machine, such as 127.0.0.1:9420", address, err)
+		return nil, fmt.Errorf("listen on %s: %w; --listen takes a HOST:PORT of this machine, such as 127.0.0.1:9420", address, err)
 	}
 	return listener, nil
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
 // try runs the command until it ends by itself, or for a moment if it serves.
@@ -18,7 +20,7 @@ func try(t *testing.T, args ...string) error {
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 	none := func(string) (string, bool) { return "", false }
-	return command().Execute(ctx, append(args, "--log-level", "error"), io.Discard, none)
+	return cli.Execute(ctx, command(), append(args, "--log-level", "error"), io.Discard, none)
 }
 
 // A start that is refused says why in one line and leaves log and checkpoints as they were.
@@ -38,8 +40,8 @@ func TestRefusedStarts(t *testing.T) {
 		args []string
 		want string
 	}{
-		{"no folder", []string{"--listen", "127.0.0.1:0"}, "--dir is missing"},
-		{"port in use", []string{"--dir", dir, "--listen", busy.Addr().String()}, "another process has the port"},
+		{"no folder", []string{"--listen", "127.0.0.1:0"}, "--dir is required"},
+		{"port in use", []string{"--dir", dir, "--listen", busy.Addr().String()}, "another process is using the port"},
 		{"no address", []string{"--dir", dir, "--listen", "nowhere"}, "listen on nowhere"},
 		{"other chunk size", []string{"--dir", dir, "--listen", "127.0.0.1:0", "--chunk-size", "2MiB"}, "made with --chunk-size"},
 		{"odd chunk size", []string{"--dir", dir, "--listen", "127.0.0.1:0", "--chunk-size", "3MiB"}, "power of two"},

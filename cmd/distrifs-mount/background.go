@@ -29,14 +29,14 @@ func inBackground() bool { return os.Getenv(readyVariable) != "" }
 const readyLine = "mounted"
 
 // errStart says that there is no process in the background.
-var errStart = errors.New("start in the background")
+var errStart = errors.New("cannot start the background process")
 
 // background starts the child and waits until its mount answers. If ctx ends before
 // that, so does the child.
 func background(ctx context.Context, args []string, mountpoint string) error {
 	self, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("%w: find this program: %w", errStart, err)
+		return fmt.Errorf("%w: locate the executable: %w", errStart, err)
 	}
 	read, write, err := os.Pipe()
 	if err != nil {
@@ -60,7 +60,7 @@ func background(ctx context.Context, args []string, mountpoint string) error {
 	// From outside, for the process that serves a mount must not touch it.
 	if err := unix.Statfs(mountpoint, new(unix.Statfs_t)); err != nil {
 		end()
-		return fmt.Errorf("mount %s: it does not answer: %w", mountpoint, err)
+		return fmt.Errorf("mount %s: not responding: %w", mountpoint, err)
 	}
 	return nil
 }
@@ -77,9 +77,9 @@ func awaitReady(pipe io.Reader, wait func() error) error {
 		return errors.New(line)
 	}
 	if err := wait(); err != nil {
-		return fmt.Errorf("the process in the background ended before it had mounted: %w: see its log", err)
+		return fmt.Errorf("the background process exited before mounting: %w; use -f or --log-file to see its log", err)
 	}
-	return errors.New("the process in the background ended before it had mounted: see its log")
+	return errors.New("the background process exited before mounting; use -f or --log-file to see its log")
 }
 
 // readyPipe is the child's end of the pipe; without a pipe it does nothing.

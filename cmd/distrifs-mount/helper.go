@@ -11,6 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
@@ -27,7 +29,7 @@ const (
 )
 
 // helperOf gives the helper that a program of this name is; nil if it is none.
-func helperOf(program string) *cli.Command {
+func helperOf(program string) *cobra.Command {
 	switch name := filepath.Base(program); name {
 	case "mount.distrifs", "mount.fuse.distrifs":
 		return newMountHelper(name)
@@ -38,16 +40,16 @@ func helperOf(program string) *cli.Command {
 }
 
 // runHelper gives the exit code, behind one line on standard error if it is not 0.
-func runHelper(cmd *cli.Command) int {
+func runHelper(cmd *cobra.Command) int {
 	ctx, stop := cli.SignalContext(context.Background())
 	defer stop()
-	err := cmd.Execute(ctx, os.Args[1:], os.Stdout, os.LookupEnv)
+	err := cli.Execute(ctx, cmd, os.Args[1:], os.Stdout, os.LookupEnv)
 	var elsewhere *namespaceExit
 	if errors.As(err, &elsewhere) {
 		return elsewhere.code // it has said why
 	}
 	if err != nil {
-		cli.Complain(err)
+		cli.PrintError(err)
 	}
 	return exitCode(ctx, err)
 }
@@ -73,28 +75,30 @@ type mountCall struct {
 	namespace, fstype             *string
 }
 
-func newMountHelper(name string) *cli.Command {
-	cmd := cli.New(name, "mounts a DistriFS cluster for mount(8)")
-	cmd.Args, cmd.MinArgs, cmd.MaxArgs = "MASTER[:/SUBFOLDER] MOUNTPOINT", 2, 2
-	cmd.Long = `Called by mount(8) for the types distrifs and fuse.distrifs. It returns 0 when the
-mount answers, and otherwise an exit code of mount(8): 1 for a call that makes no
-sense or is not permitted, 2 if no process can be started, 8 if it was interrupted,
-32 if the mount failed. See distrifs-mount --help for the options. With the option
-remount it changes those that the kernel can: ro, rw, exec, suid, dev, the times of
-access and their opposites.`
-	cmd.Examples = `mount -t distrifs master.example:9420 /mnt/distrifs -o noatime
-mount -o remount,ro /mnt/distrifs`
+func newMountHelper(name string) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:  name + " MASTER[:/SUBDIR] MOUNTPOINT",
+		Args: cli.Args(2, 2),
+		Long: `The mount(8) helper for the filesystem types distrifs and fuse.distrifs. See
+'distrifs-mount --help' for the mount options. A remount can change only the options that
+the kernel handles: ro, rw, [no]exec, [no]suid, [no]dev and the atime options.
+
+Exit status, as for mount(8): 0 mounted, 1 invalid or not permitted, 2 cannot start a
+process, 8 interrupted, 32 mount failed.`,
+		Example: `mount -t distrifs master.example:9420 /mnt/distrifs -o noatime
+mount -o remount,ro /mnt/distrifs`,
+	}
 	flags := cmd.Flags()
 	call := mountCall{
-		options:   flags.StringArrayP("options", "o", nil, "mount options, separated by commas (may be repeated)"),
-		sloppy:    flags.BoolP("sloppy", "s", false, "ignore mount options that are not known"),
-		fake:      flags.BoolP("fake", "f", false, "check the call, and mount nothing"),
-		verbose:   flags.BoolP("verbose", "v", false, "say what was done"),
-		noMtab:    flags.BoolP("no-mtab", "n", false, "has no meaning: there is no other table than the kernel's"),
-		namespace: flags.StringP("namespace", "N", "", "do it in the mount namespace of this process, or of this file"),
-		fstype:    flags.StringP("type", "t", "", "the filesystem type: fuse.NAME is shown as such"),
+		options:   flags.StringArrayP("options", "o", nil, "comma-separated mount `options`; may be repeated"),
+		sloppy:    flags.BoolP("sloppy", "s", false, "ignore unknown mount options"),
+		fake:      flags.BoolP("fake", "f", false, "validate the arguments without mounting"),
+		verbose:   flags.BoolP("verbose", "v", false, "print what was done"),
+		noMtab:    flags.BoolP("no-mtab", "n", false, "ignored; accepted for compatibility"),
+		namespace: flags.StringP("namespace", "N", "", "mount in the `namespace` given by a PID or a namespace file"),
+		fstype:    flags.StringP("type", "t", "", "filesystem `type`; fuse.NAME sets the subtype to NAME"),
 	}
-	cmd.Run = call.run
+	cmd.RunE = cli.Run(call.run)
 	return cmd
 }
 
@@ -134,10 +138,10 @@ func (m *mountCall) mount(ctx context.Context, source, mountpoint string) error 
 	args = append(args, "--", source, mountpoint)
 	cmd, s := newCommand(args)
 	if *m.fake {
-		cmd.Run = func(context.Context, []string) error {
+		cmd.RunE = func(*cobra.Command, []string) error {
 			_, err := s.plan(source, mountpoint)
 			return err
 		}
 	}
-	return cmd.Execute(ctx, args, os.Stdout, os.LookupEnv)
+	return cli.Execute(ctx, cmd, args, os.Stdout, os.LookupEnv)
 }

@@ -9,6 +9,8 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/fusefs"
@@ -20,52 +22,63 @@ func main() {
 		os.Exit(runHelper(helper))
 	}
 	cmd, _ := newCommand(os.Args[1:])
-	cmd.Main()
+	cli.Main(cmd)
 }
 
 // newCommand describes the program. args are what a process in the background is
 // started with.
-func newCommand(args []string) (*cli.Command, *settings) {
-	cmd := cli.New("distrifs-mount", "mounts a DistriFS cluster")
-	cmd.Args, cmd.MinArgs, cmd.MaxArgs = "MASTER[:/SUBFOLDER] MOUNTPOINT", 2, 2
-	cmd.Long = `Mounts the cluster of MASTER (host:port; the port is 9420 unless given), or a
-folder of it, on the folder MOUNTPOINT, and returns when the mount answers.
-With -f it stays in the foreground and serves the mount there.
+func newCommand(args []string) (*cobra.Command, *settings) {
+	cmd := &cobra.Command{
+		Use:  "distrifs-mount MASTER[:/SUBDIR] MOUNTPOINT",
+		Args: cli.Args(2, 2),
+		Long: `Mount a DistriFS cluster, or one of its directories, on MOUNTPOINT. MASTER is HOST[:PORT];
+the default port is 9420. The command returns once the mount is ready and keeps serving it
+in the background, or stays in the foreground with -f. A dead mount left by a crash is
+replaced.
 
-As root no other software is needed. Other users need the program fusermount3
-of the package fuse3. A mount that a crash left dead is taken over.
+Root needs no other software; other users need fusermount3 from the fuse3 package. A mount
+made by root is accessible to all users and honours setuid bits and device files by
+default. A mount made by another user does not honour them, and needs user_allow_other in
+/etc/fuse.conf to be accessible to others. Permissions are always checked.
 
-End the mount by umount MOUNTPOINT (fusermount3 -u MOUNTPOINT), SIGTERM or
-SIGINT: what was written is then saved first.
+To unmount, run umount (or fusermount3 -u), or send SIGTERM or SIGINT. Buffered writes are
+flushed first. A background mount logs only if --log-file is set. SIGHUP reopens the log.
 
-Options for -o: ro, rw, noexec, exec, nosuid, suid, nodev, dev, relatime (which is
-usual), noatime, strictatime, allow_other, default_permissions, local_locks, no-leases, dirsync,
-no-short-circuit, cache-new-files, fsname=NAME, subtype=NAME, debug, soft, hard, and the flags below as NAME=VALUE, for example
-io-timeout=5m. Those for mount(8) alone (_netdev, nofail, x-...) are ignored, any
-other is refused. With local_locks, locks of files are valid within this mount alone.
-With cache-new-files, the descriptor that makes a file reads faster and writes slower.
-With dirsync, names are durable when the call that changes them returns. Permissions are always checked. A mount made by root is open to
-all users and honours set-id bits and device files unless they are refused; one of
-another user does not, and needs user_allow_other in /etc/fuse.conf to be open.
+Mount options (-o):
+  ro, rw, [no]exec, [no]suid, [no]dev, allow_other, default_permissions
+                       as in mount(8) and mount.fuse(8)
+  relatime, noatime, strictatime
+                       when access times are updated (default relatime)
+  hard, soft           wait forever for unreachable servers, or fail after io-timeout
+  dirsync              make directory changes durable before the call returns
+  local_locks          keep file locks local to this mount
+  no-leases            cache metadata for 1s instead of holding leases
+  no-short-circuit     use TCP even for servers on this host
+  cache-new-files      faster reads, slower writes on the descriptor that created a file
+  fsname=NAME, subtype=NAME
+                       source and type shown in the mount table
+  debug                log every FUSE request
+  FLAG=VALUE           a timeout, size or log flag listed below, such as io-timeout=5m
+Options meant for mount(8) itself (_netdev, nofail, x-*) are ignored. Any other option is
+an error.
 
-Called as mount.distrifs or mount.fuse.distrifs it is the helper by which mount(8)
-mounts and remounts these types, called as umount.fuse.distrifs the one of umount(8).
-
-In the background without --log-file nothing is logged. SIGHUP reopens the log.`
-	cmd.Examples = `distrifs-mount localhost:9420 /mnt/distrifs
+Installed as mount.distrifs, mount.fuse.distrifs or umount.fuse.distrifs, this program acts
+as the helper for mount(8) or umount(8).`,
+		Example: `distrifs-mount localhost:9420 /mnt/distrifs
 distrifs-mount -o ro,noatime,io-timeout=5m master.example:9420:/projects /mnt/projects
 distrifs-mount -f --log-level debug localhost /mnt/distrifs
-umount /mnt/distrifs`
-	s := newSettings(cmd)
-	cmd.Run = func(ctx context.Context, names []string) error {
+umount /mnt/distrifs`,
+	}
+	s := newSettings(cmd.Flags())
+	cmd.RunE = func(cmd *cobra.Command, names []string) error {
 		p, err := s.plan(names[0], names[1])
 		if err != nil {
 			return failBackground(err)
 		}
 		if *s.foreground || inBackground() {
-			return s.serve(ctx, p)
+			return s.serve(cmd.Context(), p)
 		}
-		return background(ctx, args, p.mountpoint)
+		return background(cmd.Context(), args, p.mountpoint)
 	}
 	return cmd, s
 }
@@ -85,7 +98,7 @@ func (s *settings) serve(ctx context.Context, p plan) (err error) {
 	defer runtime.KeepAlive(tuneMemory())
 	go func() {
 		if err := populateProgram(); err != nil {
-			log.Debug("the program stays on the disk until it is used", "error", err) // before Linux 5.14
+			log.Debug("cannot preload the executable", "error", err) // before Linux 5.14
 		}
 		populateHeap()
 	}()
@@ -113,14 +126,14 @@ func end(ctx context.Context, server *fusefs.Server, c *client.Client, log *slog
 		if err := unmount(server); err != nil {
 			// Programs still use it. What they have written is saved below; their
 			// descriptors die with this process.
-			log.Warn("the mount is in use, and goes nevertheless", "error", err)
+			log.Warn("mount is busy; detaching it", "error", err)
 			if err := server.Detach(); err != nil {
-				log.Error("detach", "error", err)
+				log.Error("cannot detach the mount", "error", err)
 			}
 		}
 	}
 	if err := c.Close(); err != nil {
-		return fmt.Errorf("%s is unmounted, but not all that was written could be saved: %w", server.Mountpoint(), err)
+		return fmt.Errorf("%s was unmounted, but some written data could not be flushed: %w", server.Mountpoint(), err)
 	}
 	return nil
 }

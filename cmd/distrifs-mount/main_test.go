@@ -98,7 +98,7 @@ func TestFailuresAreOneLine(t *testing.T) {
 		want string
 	}{
 		{[]string{"localhost"}, "see 'distrifs-mount --help'"},
-		{[]string{"a/b", mountpoint}, `"a/b" is no master`},
+		{[]string{"a/b", mountpoint}, `invalid source "a/b"`},
 		{[]string{"-o", "sync", nobody, mountpoint}, `"sync"`},
 		{[]string{"--log-file", "no/such/folder", nobody, mountpoint}, "log file: open no/such/folder"},
 		{[]string{"--dial-timeout=200ms", nobody, mountpoint}, "connect to master " + nobody},

@@ -28,7 +28,7 @@ func inNamespace(namespace string, args []string) error {
 	}
 	self, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("%w: find this program: %w", errStart, err)
+		return fmt.Errorf("%w: locate the executable: %w", errStart, err)
 	}
 	ns, err := os.Open(namespace)
 	if err != nil {

@@ -89,7 +89,7 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 }
 
 func fixed(name, value string) error {
-	return cli.Usagef("%s is %s and cannot be changed by a remount: unmount, and mount again", name, value)
+	return cli.Usagef("%s is %s and cannot be changed by a remount; unmount and mount again", name, value)
 }
 
 // ofSuperblock tells the options of a FUSE mount that the kernel reports, and mount(8)

@@ -29,19 +29,18 @@ type settings struct {
 	logging     *cli.Logging
 }
 
-func newSettings(cmd *cli.Command) *settings {
-	flags := cmd.Flags()
+func newSettings(flags *pflag.FlagSet) *settings {
 	return &settings{
 		flags:       flags,
-		foreground:  flags.BoolP("foreground", "f", false, "serve in the foreground"),
-		options:     flags.StringArrayP("options", "o", nil, "mount options, separated by commas (may be repeated)"),
-		sloppy:      flags.BoolP("sloppy", "s", false, "ignore mount options that are not known"),
-		hard:        flags.Bool("hard", false, "wait for servers that are away for ever: --io-timeout does not count"),
-		dialTimeout: flags.Duration("dial-timeout", 10*time.Second, "how long to wait for the master's first answer"),
-		ioTimeout:   flags.Duration("io-timeout", time.Minute, "how long a call waits for servers that are away before it fails"),
-		readAhead:   cmd.SizeFlag("read-ahead", 8<<20, "bytes read ahead of an open file, at most"),
-		writeBuffer: cmd.SizeFlag("write-buffer", 64<<20, "bytes written by programs and not yet by all servers, at most"),
-		logFile:     flags.String("log-file", "", "append the log to this file instead of standard error"),
+		foreground:  flags.BoolP("foreground", "f", false, "stay in the foreground"),
+		options:     flags.StringArrayP("options", "o", nil, "comma-separated mount `options`; may be repeated"),
+		sloppy:      flags.BoolP("sloppy", "s", false, "ignore unknown mount options"),
+		hard:        flags.Bool("hard", false, "wait forever for unreachable servers; overrides --io-timeout"),
+		dialTimeout: flags.Duration("dial-timeout", 10*time.Second, "how long to wait for the master when mounting"),
+		ioTimeout:   flags.Duration("io-timeout", time.Minute, "how long an operation waits for unreachable servers before it fails"),
+		readAhead:   cli.SizeFlag(flags, "read-ahead", 8<<20, "maximum read-ahead per open file"),
+		writeBuffer: cli.SizeFlag(flags, "write-buffer", 64<<20, "maximum written data not yet acknowledged by all replicas"),
+		logFile:     flags.String("log-file", "", "append the log to this `file` instead of standard error"),
 		logging:     cli.LogFlags(flags),
 	}
 }

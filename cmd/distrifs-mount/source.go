@@ -38,5 +38,5 @@ func parseSource(text string) (source, error) {
 }
 
 func badSource(text string) error {
-	return cli.Usagef("%q is no master: write HOST:PORT or HOST:PORT:/FOLDER", text)
+	return cli.Usagef("invalid source %q: expected HOST[:PORT][:/SUBDIR]", text)
 }

@@ -9,6 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/fusefs"
 	"github.com/distrifs/distrifs/proto"
@@ -25,23 +27,27 @@ type umountCall struct {
 	namespace, fstype                      *string
 }
 
-func newUmountHelper(name string) *cli.Command {
-	cmd := cli.New(name, "unmounts a DistriFS cluster for umount(8)")
-	cmd.Args, cmd.MinArgs, cmd.MaxArgs = "MOUNTPOINT", 1, 1
-	cmd.Long = `Called by umount(8). It returns when what was written is on the chunkservers' disks,
-and the mount is gone. With -l or -f it does not wait: what is unwritten is saved by
-the process that serves the mount, when the last program has left it.`
+func newUmountHelper(name string) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:  name + " MOUNTPOINT",
+		Args: cli.Args(1, 1),
+		Long: `The umount(8) helper for DistriFS. It flushes all written data to the chunkservers' disks
+and then unmounts. With -l or -f it does not wait: the mount process flushes the remaining
+data after the last program has stopped using the mount.`,
+		Example: `umount /mnt/distrifs
+umount -l /mnt/distrifs`,
+	}
 	flags := cmd.Flags()
 	call := umountCall{
-		force:     flags.BoolP("force", "f", false, "break off the calls under way"),
-		lazy:      flags.BoolP("lazy", "l", false, "take it out of the tree now; it ends when it is not used any more"),
-		readOnly:  flags.BoolP("read-only", "r", false, "if it is in use, make it read-only"),
-		verbose:   flags.BoolP("verbose", "v", false, "say what was done"),
-		noMtab:    flags.BoolP("no-mtab", "n", false, "has no meaning: there is no other table than the kernel's"),
-		namespace: flags.StringP("namespace", "N", "", "do it in the mount namespace of this process, or of this file"),
-		fstype:    flags.StringP("type", "t", "", "has no meaning: the kernel knows the type"),
+		force:     flags.BoolP("force", "f", false, "abort requests in progress"),
+		lazy:      flags.BoolP("lazy", "l", false, "detach now and clean up when the mount is no longer in use"),
+		readOnly:  flags.BoolP("read-only", "r", false, "remount read-only if the mount is busy"),
+		verbose:   flags.BoolP("verbose", "v", false, "print what was done"),
+		noMtab:    flags.BoolP("no-mtab", "n", false, "ignored; accepted for compatibility"),
+		namespace: flags.StringP("namespace", "N", "", "unmount in the `namespace` given by a PID or a namespace file"),
+		fstype:    flags.StringP("type", "t", "", "ignored; accepted for compatibility"),
 	}
-	cmd.Run = call.run
+	cmd.RunE = cli.Run(call.run)
 	return cmd
 }
 
@@ -62,13 +68,13 @@ func (u *umountCall) run(_ context.Context, names []string) error {
 		return makeReadOnly(mountpoint)
 	}
 	if errors.Is(err, unix.EBUSY) {
-		return proto.E(proto.Busy, "unmount", mountpoint, "it is in use: see who has it (fuser -vm "+mountpoint+"), or detach it (umount -l)")
+		return proto.E(proto.Busy, "unmount", mountpoint, "find the processes using it (fuser -vm "+mountpoint+") or detach it (umount -l)")
 	}
 	if err != nil {
 		return fmt.Errorf("unmount %s: %w", mountpoint, err)
 	}
 	if unsaved != nil {
-		return fmt.Errorf("%s is unmounted, but not all that was written could be saved: %w", mountpoint, unsaved)
+		return fmt.Errorf("%s was unmounted, but some written data could not be flushed: %w", mountpoint, unsaved)
 	}
 	if *u.verbose {
 		fmt.Printf("%s unmounted.\n", mountpoint)

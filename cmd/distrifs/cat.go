@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
@@ -12,15 +14,20 @@ import (
 // catBuffer is how much is read and printed at once, in bytes.
 const catBuffer = 1 << 20
 
-func addCat(program *cli.Command, master *string) {
-	c := program.Sub("cat", "print files of a cluster")
-	c.Args, c.MinArgs, c.MaxArgs = "PATH...", 1, -1
-	c.Examples = "distrifs cat :/docs/notes.txt"
-	c.Run = func(ctx context.Context, args []string) error {
+func catCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:     "cat PATH...",
+		Short:   "Print files",
+		Args:    cli.Args(1, -1),
+		Long:    "Write the contents of remote files to standard output.",
+		Example: "distrifs cat :/docs/notes.txt",
+	}
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		return withRemotes(ctx, "cat", args, *master, func(c *client.Client, at location) error {
 			return cat(ctx, c, at.path, stdout(ctx))
 		})
-	}
+	})
+	return c
 }
 
 func cat(ctx context.Context, c *client.Client, name string, out io.Writer) error {
@@ -29,7 +36,7 @@ func cat(ctx context.Context, c *client.Client, name string, out io.Writer) erro
 		return err
 	}
 	if isDir(attr) {
-		return fmt.Errorf("%s: is a directory: ls lists it", name)
+		return fmt.Errorf("%s: is a directory", name)
 	}
 	f, err := c.Open(ctx, name)
 	if err != nil {

@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -11,29 +13,29 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/distrifs/distrifs/internal/backoff"
 )
 
 // maxLog is the size in bytes from which a log is rotated: one old part is kept.
 const maxLog = 16 << 20
 
-// Delays before a dead child is started again: none for one that has lived for steadyAfter,
-// for others wait for it; else the first, doubled each time up to the longest.
-const (
-	firstDelay  = 100 * time.Millisecond
-	longestWait = 5 * time.Second
-	steadyAfter = 20 * time.Second
-)
+// A child that ran for steadyAfter is restarted at once, because others are waiting for it. One
+// that keeps failing is restarted with backoff.
+const steadyAfter = 20 * time.Second
+
+var restartBackoff = backoff.Policy{Min: 100 * time.Millisecond, Max: 5 * time.Second}
 
 // child is a process of the cluster as its supervisor has it.
 type child struct {
 	process          // what cluster.json tells; Pid is 0 while it does not run
 	argv    []string // program and arguments
 
-	started  time.Time     // of the run under way, or the last
-	delay    time.Duration // before the next start
-	logStart int64         // offset in the log where that run begins
-	ending   string        // how the last run ended: "signal: killed"
-	clean    bool          // it ended with exit code 0
+	started  time.Time // of the run under way, or the last
+	failures int       // consecutive runs shorter than steadyAfter
+	logStart int64     // offset in the log where that run begins
+	ending   string    // how the last run ended: "signal: killed"
+	clean    bool      // it ended with exit code 0
 }
 
 func (c *child) running() bool { return c.Pid != 0 }
@@ -75,11 +77,11 @@ func (c *child) ended(e exit) { c.Pid, c.Started, c.ending, c.clean = 0, 0, e.en
 // nextDelay is how long to wait before starting the child again (L18: by time).
 func (c *child) nextDelay() time.Duration {
 	if time.Since(c.started) >= steadyAfter {
-		c.delay = 0
-	} else {
-		c.delay = min(max(2*c.delay, firstDelay), longestWait)
+		c.failures = 0
+		return 0
 	}
-	return c.delay
+	c.failures++
+	return restartBackoff.Delay(c.failures - 1)
 }
 
 // logTail gives the last lines that the run under way, or the last, has printed.
@@ -162,7 +164,7 @@ func findProgram(name string) (string, error) {
 	}
 	path, err := exec.LookPath(name)
 	if err != nil {
-		return "", fmt.Errorf("%s: not beside distrifs and not on PATH: 'make build' makes it, 'make install' installs it", name)
+		return "", fmt.Errorf("%s: not found next to distrifs or in PATH; run 'make build' or 'make install'", name)
 	}
 	return filepath.Abs(path)
 }

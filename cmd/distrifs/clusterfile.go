@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -78,10 +80,10 @@ func readClusterFile(dir string) (*clusterFile, error) {
 func decodeClusterFile(text []byte) (*clusterFile, error) {
 	var file clusterFile
 	if err := json.Unmarshal(text, &file); err != nil {
-		return nil, fmt.Errorf("%w: it is not ours or damaged; if no process of that cluster runs, remove the file", err)
+		return nil, fmt.Errorf("%w: the file is damaged or was not written by distrifs; remove it if none of the cluster's processes is running", err)
 	}
 	if file.Format != clusterFileFormat {
-		return nil, fmt.Errorf("format %d, this program knows %d: use the distrifs that wrote it", file.Format, clusterFileFormat)
+		return nil, fmt.Errorf("unsupported format %d (expected %d); use the version of distrifs that wrote it", file.Format, clusterFileFormat)
 	}
 	return &file, nil
 }
@@ -101,7 +103,7 @@ func (f *clusterFile) write(dir string) error {
 // noCluster explains a missing cluster.json.
 func noCluster(dir string, err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s: no cluster there: --dir names the folder that 'distrifs up' was given", dir)
+		return fmt.Errorf("%s: no cluster found; --dir must be the directory given to 'distrifs up'", dir)
 	}
 	return err
 }

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/fileid"
@@ -42,22 +44,28 @@ type sides struct {
 	client *client.Client // nil: local
 }
 
-func addCopy(program *cli.Command, master *string) {
-	c := program.Sub("cp", "copy files to, from or within clusters")
-	c.Args, c.MinArgs, c.MaxArgs = "SRC... DST", 2, -1
-	c.Long = `Copies like cp(1): into DST if it is a directory, else onto it. A bar shows the progress
-on a terminal. When it ends without an error, every byte is on all replicas of its
-chunk. An interrupted copy leaves the beginning of the file. Set-id bits are kept
-only with -p, and only together with the owner.`
-	c.Examples = `distrifs cp ./document.pdf localhost:9420:/docs/
+func copyCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "cp SRC... DST",
+		Short: "Copy files to, from or between clusters",
+		Args:  cli.Args(2, -1),
+		Long: `Copy files like cp(1): into DST if it is a directory, otherwise to the name DST. The source,
+the destination or both must be remote paths. A progress bar is shown on a terminal.
+
+On success, all data is on every replica of its chunk. An interrupted copy leaves a prefix
+of the file. The setuid and setgid bits are kept only with -p, and only if the owner is
+kept too.`,
+		Example: `distrifs cp ./document.pdf localhost:9420:/docs/
 distrifs cp -r -p :/docs ./backup
-distrifs cp -r :/docs otherhost:9420:/docs`
-	cp := &copier{created: map[string]fileid.ID{}}
-	c.Flags().BoolVarP(&cp.recursive, "recursive", "r", false, "copy directories with all they hold, and symlinks as links")
-	c.Flags().BoolVarP(&cp.keep, "preserve", "p", false, "keep mode and times, and the owner where permitted")
-	c.Run = func(ctx context.Context, args []string) error {
-		return withConnections("cp", func(conns *connections) error { return cp.run(ctx, conns, args, *master) })
+distrifs cp -r :/docs otherhost:9420:/docs`,
 	}
+	cp := &copier{created: map[string]fileid.ID{}}
+	c.Flags().BoolVarP(&cp.recursive, "recursive", "r", false, "copy directories recursively, and symlinks as symlinks")
+	c.Flags().BoolVarP(&cp.keep, "preserve", "p", false, "preserve mode, timestamps and, where permitted, ownership")
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
+		return withConnections("cp", func(conns *connections) error { return cp.run(ctx, conns, args, *master) })
+	})
+	return c
 }
 
 func (cp *copier) run(ctx context.Context, conns *connections, args []string, master string) (err error) {
@@ -74,7 +82,7 @@ func (cp *copier) run(ctx context.Context, conns *connections, args []string, ma
 	for _, arg := range args[:len(args)-1] {
 		src := parseLocation(arg, master)
 		if !src.remote() && !dst.remote() {
-			return cli.Usagef("neither %s nor %s is a remote path: cp(1) copies on this machine; a remote path is HOST:PORT:/path or :/path", src, dst)
+			return cli.Usagef("neither %s nor %s is a remote path (HOST:PORT:/path or :/path); use cp(1) for local copies", src, dst)
 		}
 		if cp.src, err = openSide(ctx, conns, src); err != nil {
 			return err
@@ -103,7 +111,7 @@ func (cp *copier) destination(ctx context.Context, dst location, sources int) (i
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return false, err
 	case sources > 1 || dst.folder && !(cp.recursive && err != nil):
-		return false, fmt.Errorf("%s: not a directory: make it first, with mkdir", dst)
+		return false, fmt.Errorf("%s: not a directory", dst)
 	}
 	return false, nil
 }
@@ -115,7 +123,7 @@ func (cp *copier) source(ctx context.Context, src, dst location, into bool) erro
 		return err
 	}
 	if i.isDir() && !cp.recursive {
-		return fmt.Errorf("%s: is a directory: -r copies directories", src)
+		return fmt.Errorf("%s: is a directory; use -r to copy it", src)
 	}
 	to := dst.path
 	if base := path.Base(src.path); into && base != "/" && base != "." && base != ".." {
@@ -129,7 +137,7 @@ func (cp *copier) source(ctx context.Context, src, dst location, into bool) erro
 	case taken && !fileid.Same(earlier, i.id):
 		return errJustCreated(src.path, to)
 	case !i.isDir() && !into && dst.folder:
-		return fmt.Errorf("%s: not a directory: make it first, with mkdir", dst)
+		return fmt.Errorf("%s: not a directory", dst)
 	case !i.isDir():
 		cp.created[to] = i.id
 	}
@@ -172,7 +180,7 @@ func (cp *copier) tree(ctx context.Context, from, to string, i info) error {
 	case i.isRegular():
 		return cp.startFile(ctx, from, to, i)
 	default:
-		return fmt.Errorf("%s: neither file, directory nor symlink: it cannot be copied", from)
+		return fmt.Errorf("%s: cannot copy a special file", from)
 	}
 }
 
@@ -189,7 +197,7 @@ func (cp *copier) startFile(ctx context.Context, from, to string, i info) error 
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	case there.isDir():
-		return fmt.Errorf("%s: a directory is there: a file cannot replace it", to)
+		return fmt.Errorf("%s: cannot overwrite a directory with a file", to)
 	case aliased: // concurrent copies to two names of one file would mix their bytes
 		cp.writing.Wait()
 		return cp.file(ctx, from, to, i)
@@ -219,7 +227,7 @@ func (cp *copier) directory(ctx context.Context, from, to string, i info) error 
 	case err != nil:
 		return err
 	case !there.isDir():
-		return fmt.Errorf("%s: not a directory: the directory %s cannot replace it", to, from)
+		return fmt.Errorf("%s: not a directory; cannot overwrite it with the directory %s", to, from)
 	}
 	if cp.top == nil {
 		if there, err = cp.dst.place.stat(ctx, to, false); err != nil {
@@ -268,7 +276,7 @@ func (cp *copier) link(ctx context.Context, from, to string, i info) error {
 	there, err := cp.dst.place.stat(ctx, to, false)
 	switch {
 	case err == nil && there.isDir():
-		return fmt.Errorf("%s: a directory is there: a symlink cannot replace it", to)
+		return fmt.Errorf("%s: cannot overwrite a directory with a symlink", to)
 	case err == nil:
 		if err = refuseSameFile(ctx, cp.src.place, from, cp.dst.place, to); err == nil {
 			err = cp.dst.place.remove(ctx, to)

@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -6,21 +8,27 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
 // supervisorGrace is how long a supervisor may take to end all its children.
 const supervisorGrace = 3*(stopGrace+killGrace) + 10*time.Second
 
-func addDown(program *cli.Command) {
-	c := program.Sub("down", "stop a cluster of this machine; its files stay")
-	c.Long = `Unmounts and stops the cluster that 'distrifs up' started in the folder. Its files
-stay and are there again after the next 'distrifs up'. --purge removes them, and
-leaves any other files in the folder.`
-	c.Examples = "distrifs down\ndistrifs down --dir /srv/two --purge"
-	dir := c.Flags().String("dir", defaultDir, "folder of the cluster")
-	purge := c.Flags().Bool("purge", false, "remove the cluster's files as well, for ever")
-	c.Run = func(ctx context.Context, _ []string) error { return down(*dir, *purge) }
+func downCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "down",
+		Short: "Stop a cluster on this machine",
+		Long: `Unmount and stop the cluster that 'distrifs up' started in --dir. Its data is kept for the
+next 'distrifs up'. --purge deletes the data; unrelated files in the directory are kept.`,
+		Example: `distrifs down
+distrifs down --dir /srv/two --purge`,
+	}
+	dir := c.Flags().String("dir", defaultDir, "`directory` that was given to 'distrifs up'")
+	purge := c.Flags().Bool("purge", false, "also delete the cluster's data permanently")
+	c.RunE = cli.Run(func(ctx context.Context, _ []string) error { return down(*dir, *purge) })
+	return c
 }
 
 func down(dir string, purge bool) error {
@@ -49,11 +57,11 @@ func down(dir string, purge bool) error {
 		if err := purgeFolder(dir, file.Settings); err != nil {
 			return err
 		}
-		fmt.Printf("%s: down, and its files removed\n", dir)
+		fmt.Printf("%s: cluster stopped and its data deleted\n", dir)
 	case wasUp:
-		fmt.Printf("%s: down; 'distrifs up' starts it again with all its files\n", dir)
+		fmt.Printf("%s: cluster stopped; its data is kept for the next 'distrifs up'\n", dir)
 	default:
-		fmt.Printf("%s: was down already\n", dir)
+		fmt.Printf("%s: cluster is already stopped\n", dir)
 	}
 	return nil
 }

@@ -5,25 +5,33 @@ import (
 	"fmt"
 	"strconv"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-func addFeatureLevel(program *cli.Command, master *string) {
-	c := program.Sub("feature-level", "show the cluster's feature level, or raise it after an upgrade")
-	c.Args, c.MinArgs, c.MaxArgs = "[LEVEL]", 0, 1
-	c.Long = `The feature level selects the formats that a cluster uses. Installing new software does
-not change it, so every process can be rolled back. Raising it cannot be undone: older
-masters then refuse the directory. It is refused, with a list of the peers concerned,
-while a chunkserver or client does not support the new level.`
-	c.Examples = "distrifs feature-level\ndistrifs feature-level 2"
-	c.Run = func(ctx context.Context, args []string) (err error) {
+func featureLevelCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "feature-level [LEVEL]",
+		Short: "Show or raise the cluster's feature level",
+		Args:  cli.Args(0, 1),
+		Long: `Show the cluster's feature level, or raise it to LEVEL after an upgrade.
+
+The feature level selects the formats that a cluster uses. Installing new software does not
+change it, so every process can be rolled back. Raising it cannot be undone: older masters
+then refuse the metadata directory. If a chunkserver or client does not support LEVEL, the
+command fails and lists those peers.`,
+		Example: `distrifs feature-level
+distrifs feature-level 2`,
+	}
+	c.RunE = cli.Run(func(ctx context.Context, args []string) (err error) {
 		var level uint64
 		if len(args) > 0 {
 			if level, err = strconv.ParseUint(args[0], 10, 32); err != nil || level == 0 {
-				return cli.Usagef("%q is not a feature level: give a number from 1", args[0])
+				return cli.Usagef("invalid feature level %q: expected a positive integer", args[0])
 			}
 		}
 		return withRemotes(ctx, "feature-level", []string{":/"}, *master, func(c *client.Client, _ location) error {
@@ -33,7 +41,7 @@ while a chunkserver or client does not support the new level.`
 			}
 			if level := uint32(level); level != 0 && level != max(status.FeatureLevel, 1) {
 				if status.Levels == nil {
-					return fmt.Errorf("raise feature level to %d: the master supports level 1: upgrade it first", level)
+					return fmt.Errorf("raise feature level to %d: the master supports only level 1; upgrade it first", level)
 				}
 				if _, err := c.Operate(ctx, &pb.OperateRequest{FeatureLevel: level}); err != nil {
 					return err
@@ -43,7 +51,8 @@ while a chunkserver or client does not support the new level.`
 			_, err = fmt.Println("feature level", featureLevelText(status))
 			return err
 		})
-	}
+	})
+	return c
 }
 
 // featureLevelText gives the level and the progress of an upgrade.
@@ -66,5 +75,5 @@ func featureLevelText(s *pb.StatusReply) string {
 	if nodes+sessions == 0 {
 		return fmt.Sprintf("%d; 'distrifs feature-level %d' completes the upgrade", level, newest)
 	}
-	return fmt.Sprintf("%d; not ready for level %d: %d of the chunkservers, %d of the clients", level, newest, nodes, sessions)
+	return fmt.Sprintf("%d; level %d is not yet supported by %d of the chunkservers and %d of the clients", level, newest, nodes, sessions)
 }

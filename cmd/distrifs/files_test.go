@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -195,5 +197,14 @@ func TestLogsAreBounded(t *testing.T) {
 	}
 	if info, err := os.Stat(path + ".1"); err != nil || info.Size() != maxLog {
 		t.Errorf("the part before: %v, %v", info, err)
+	}
+}
+
+func TestSummaryTellsOfTooFewChunkservers(t *testing.T) {
+	o := &upOptions{dir: "/d"}
+	for replicas, want := range map[int]string{3: "chunkservers, 3 replicas per chunk", 4: "too few for 4 replicas"} {
+		if text := o.summary(settings{Port: 1, Chunkservers: 3, Replicas: replicas}); !strings.Contains(text, want) {
+			t.Errorf("%d replicas: %q", replicas, text)
+		}
 	}
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -16,25 +18,30 @@ import (
 // fsckPatience is how long a repair may go on without getting anywhere.
 const fsckPatience = 30 * time.Second
 
-func addFsck(program *cli.Command, master *string) {
-	c := program.Sub("fsck", "check that all files are whole")
-	c.Long = `Checks the tree against the table of chunks, and the table against what all
-chunkservers have reported, while the cluster serves. It prints a line for everything
-that is wrong, by file: lost, under-replicated, misplaced (on too few hosts), stale,
-orphaned or damaged; with what is being done about it, or what could be done and what that
-would lose. It exits with 0 when all is well, else with 1.
+func fsckCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "fsck",
+		Short: "Check a cluster for lost or damaged data",
+		Long: `Check the namespace against the chunk table, and the chunk table against the chunkservers'
+reports. The cluster stays online. Each problem is printed on one line with the file, the
+kind (lost, under-replicated, misplaced, stale, orphaned or damaged) and the remedy,
+including any data that the remedy would lose. The exit status is 0 if there are no
+problems, otherwise 1.
 
-It reads no files: bytes that have gone bad on a disk are found by whoever reads them, and
-by the scrubs, which read everything; 'distrifs status --disks' tells how far they are.
+fsck does not read file contents. Checksum errors are detected on reads and by the
+background scrub; 'distrifs status --disks' shows its progress.
 
---repair heals what nothing is lost by, waits until that is done, and checks again.`
-	c.Examples = "distrifs fsck\ndistrifs fsck --repair"
-	repair := c.Flags().Bool("repair", false, "heal what nothing is lost by")
-	c.Run = func(ctx context.Context, _ []string) error {
+--repair applies the repairs that cannot lose data, waits for them and checks again.`,
+		Example: `distrifs fsck
+distrifs fsck --repair`,
+	}
+	repair := c.Flags().Bool("repair", false, "apply repairs that cannot lose data")
+	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
 		return withRemotes(ctx, "fsck", []string{":/"}, *master, func(c *client.Client, _ location) error {
 			return fsck(ctx, c, *repair)
 		})
-	}
+	})
+	return c
 }
 
 // master is what is asked of one here.
@@ -63,7 +70,7 @@ func fsck(ctx context.Context, m master, repair bool) error {
 		count(summary.Files), count(summary.Directories), count(summary.Chunks),
 		count(summary.Lost), count(summary.UnderReplicated), count(summary.Stale), count(summary.Orphaned), misplaced)
 	if found.total > 0 {
-		return fmt.Errorf("%s %s: the cluster is not whole", count(found.total), english.PluralWord(int(found.total), "finding", ""))
+		return fmt.Errorf("fsck found %s %s", count(found.total), english.PluralWord(int(found.total), "problem", ""))
 	}
 	return nil
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
@@ -25,15 +27,19 @@ type lister struct {
 	names           userNames
 }
 
-func addList(program *cli.Command, master *string) {
-	c := program.Sub("ls", "list directories of a cluster")
-	c.Args, c.MaxArgs = "[PATH...]", -1
-	c.Long = "Lists like ls(1), one name a line, sorted. Without PATH it lists :/ ."
-	c.Examples = "distrifs ls\ndistrifs ls -l -R localhost:9420:/docs"
+func listCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "ls [PATH...]",
+		Short: "List directories",
+		Args:  cli.Args(0, -1),
+		Long:  "List remote directories like ls(1), sorted, one name per line. The default PATH is :/.",
+		Example: `distrifs ls
+distrifs ls -l -R localhost:9420:/docs`,
+	}
 	l := &lister{names: userNames{}}
-	c.Flags().BoolVarP(&l.long, "long", "l", false, "mode, links, owner, group, size and time of modification too")
-	c.Flags().BoolVarP(&l.recursive, "recursive", "R", false, "list what is below as well")
-	c.Run = func(ctx context.Context, args []string) error {
+	c.Flags().BoolVarP(&l.long, "long", "l", false, "also show mode, link count, owner, group, size and modification time")
+	c.Flags().BoolVarP(&l.recursive, "recursive", "R", false, "list subdirectories recursively")
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		if len(args) == 0 {
 			args = []string{":/"}
 		}
@@ -42,7 +48,8 @@ func addList(program *cli.Command, master *string) {
 		return withRemotes(ctx, "ls", args, *master, func(c *client.Client, at location) error {
 			return cmp.Or(l.list(ctx, c, at), l.out.Flush())
 		})
-	}
+	})
+	return c
 }
 
 func (l *lister) list(ctx context.Context, c *client.Client, at location) error {

@@ -1,36 +1,44 @@
 package main
 
 import (
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
-func main() {
-	program := cli.New("distrifs", "starts clusters of DistriFS and works with their files")
-	program.Long = `DistriFS is a distributed POSIX filesystem. "distrifs up" runs a whole cluster on
-this machine; the other commands work with any cluster, mounted or not.
+const (
+	defaultPort   = 9420
+	defaultMaster = "127.0.0.1:9420"
+)
 
-A remote path is HOST:PORT:/path, naming the master, or :/path for the master
-given by --master or DISTRIFS_MASTER.`
-	program.Examples = `distrifs up --detach --mount /mnt/distrifs
+func main() { cli.Main(rootCommand()) }
+
+func rootCommand() *cobra.Command {
+	root := &cobra.Command{
+		Use: "distrifs",
+		Long: `DistriFS is a distributed POSIX filesystem. 'distrifs up' runs a complete cluster on this
+machine. The administration and file commands work with any cluster and need no mount.
+
+A remote path is HOST:PORT:/path, where HOST:PORT is the master, or :/path for the master
+given by --master or DISTRIFS_MASTER.`,
+		Example: `distrifs up --detach --mount /mnt/distrifs
 distrifs cp -r ./documents :/
 distrifs ls -l localhost:9420:/documents
 distrifs status
-distrifs down`
-	master := program.Flags().String("master", defaultMaster, "address of the master for paths that name none")
-
-	addUp(program)
-	addDown(program)
-	addStatus(program, master)
-	addDF(program, master)
-	addFsck(program, master)
-	addMoves(program, master)
-	addFeatureLevel(program, master)
-	addCopy(program, master)
-	addList(program, master)
-	addCat(program, master)
-	addRemove(program, master)
-	addMkdir(program, master)
-	addMove(program, master)
-	addStat(program, master)
-	program.Main()
+distrifs down`,
+	}
+	master := root.PersistentFlags().String("master", defaultMaster, "`address` (host:port) of the default master")
+	group := func(title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title})
+		for _, c := range commands {
+			c.GroupID = title
+			root.AddCommand(c)
+		}
+	}
+	group("Local Cluster Commands:", upCommand(), downCommand())
+	group("Administration Commands:", statusCommand(master), dfCommand(master), fsckCommand(master),
+		decommissionCommand(master), maintenanceCommand(master), rebalanceCommand(master), featureLevelCommand(master))
+	group("File Commands:", copyCommand(master), listCommand(master), catCommand(master),
+		removeCommand(master), mkdirCommand(master), moveCommand(master), statCommand(master))
+	return root
 }

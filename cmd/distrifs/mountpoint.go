@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -38,7 +40,7 @@ func detachLeftover(mountpoint string) error {
 		err = exec.Command("fusermount3", "-u", "-z", mountpoint).Run()
 	}
 	if err != nil {
-		return fmt.Errorf("unmount %s: %w: try 'umount -l %s'", mountpoint, err, mountpoint)
+		return fmt.Errorf("unmount %s: %w; try 'umount -l %s'", mountpoint, err, mountpoint)
 	}
 	return nil
 }
@@ -81,7 +83,7 @@ func checkMountpoint(mountpoint string) (string, error) {
 	case errors.Is(err, unix.ENOTCONN):
 		return path, nil
 	case errors.Is(err, unix.ENOENT):
-		return "", fmt.Errorf("mountpoint %s: not found: make it with 'mkdir -p %s'", path, path)
+		return "", fmt.Errorf("mountpoint %s: not found; create it with 'mkdir -p %s'", path, path)
 	case err != nil:
 		return "", fmt.Errorf("mountpoint %s: %w", path, err)
 	case st.Mode&unix.S_IFMT != unix.S_IFDIR:
@@ -96,7 +98,7 @@ func checkMountpoint(mountpoint string) (string, error) {
 		return "", err
 	}
 	if strings.HasPrefix(fstype, "fuse") {
-		return "", fmt.Errorf("mountpoint %s: busy: a %s is mounted there: choose another --mount, or 'umount %s'", path, fstype, path)
+		return "", fmt.Errorf("mountpoint %s: busy: a %s filesystem is mounted there; choose another --mount or run 'umount %s'", path, fstype, path)
 	}
 	return resolved, nil
 }

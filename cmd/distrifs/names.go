@@ -8,6 +8,8 @@ import (
 	"path"
 	"syscall"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto"
@@ -39,15 +41,20 @@ func leadsNowhere(err error) bool {
 
 func isDir(a client.Attr) bool { return a.Mode&syscall.S_IFMT == syscall.S_IFDIR }
 
-func addRemove(program *cli.Command, master *string) {
-	c := program.Sub("rm", "remove files of a cluster")
-	c.Args, c.MaxArgs = "PATH...", -1
-	c.Examples = "distrifs rm :/docs/old.pdf\ndistrifs rm -r :/docs"
-	recursive := c.Flags().BoolP("recursive", "r", false, "remove directories with all they hold")
+func removeCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "rm PATH...",
+		Short: "Remove files or directories",
+		Args:  cli.Args(0, -1),
+		Long:  "Remove remote files like rm(1). If one PATH fails, the others are still removed.",
+		Example: `distrifs rm :/docs/old.pdf
+distrifs rm -r :/docs`,
+	}
+	recursive := c.Flags().BoolP("recursive", "r", false, "remove directories and their contents")
 	force := c.Flags().BoolP("force", "f", false, "ignore paths that do not exist")
-	c.Run = func(ctx context.Context, args []string) error {
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		if len(args) == 0 && !*force {
-			return cli.Usagef("arguments are missing: %s", c.Args)
+			return cli.Args(1, -1)(c, args)
 		}
 		return withRemotes(ctx, "rm", args, *master, func(c *client.Client, at location) error {
 			err := removePath(ctx, c, at, *recursive)
@@ -56,7 +63,8 @@ func addRemove(program *cli.Command, master *string) {
 			}
 			return err
 		})
-	}
+	})
+	return c
 }
 
 func removePath(ctx context.Context, c *client.Client, at location, recursive bool) error {
@@ -65,36 +73,46 @@ func removePath(ctx context.Context, c *client.Client, at location, recursive bo
 	case err != nil:
 		return err
 	case at.path == "/":
-		return fmt.Errorf("%s: the root cannot be removed: name what is in it", at)
+		return fmt.Errorf("%s: the root directory cannot be removed", at)
 	case !isDir(attr):
 		return c.Remove(ctx, at.path)
 	case !recursive:
-		return fmt.Errorf("%s: is a directory: -r removes directories with all they hold", at)
+		return fmt.Errorf("%s: is a directory; use -r to remove it and its contents", at)
 	}
 	return c.RemoveAll(ctx, at.path)
 }
 
-func addMkdir(program *cli.Command, master *string) {
-	c := program.Sub("mkdir", "make directories in a cluster")
-	c.Args, c.MinArgs, c.MaxArgs = "PATH...", 1, -1
-	c.Examples = "distrifs mkdir -p :/docs/2026/07"
-	parents := c.Flags().BoolP("parents", "p", false, "make missing parents too; a directory that is there is no error")
-	c.Run = func(ctx context.Context, args []string) error {
+func mkdirCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:     "mkdir PATH...",
+		Short:   "Create directories",
+		Args:    cli.Args(1, -1),
+		Long:    "Create remote directories like mkdir(1).",
+		Example: "distrifs mkdir -p :/docs/2026/07",
+	}
+	parents := c.Flags().BoolP("parents", "p", false, "create missing parents and accept existing directories")
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		return withRemotes(ctx, "mkdir", args, *master, func(c *client.Client, at location) error {
 			if *parents {
 				return c.MkdirAll(ctx, at.path, 0o777)
 			}
 			return remotePlace{c: c, cred: ownCred()}.mkdir(ctx, at.path, 0o777)
 		})
-	}
+	})
+	return c
 }
 
-func addMove(program *cli.Command, master *string) {
-	c := program.Sub("mv", "rename or move files within a cluster")
-	c.Args, c.MinArgs, c.MaxArgs = "SRC... DST", 2, -1
-	c.Long = "Moves like mv(1): into DST if it is a directory, else onto it. Each move is atomic."
-	c.Examples = "distrifs mv :/docs/draft.pdf :/docs/final.pdf\ndistrifs mv :/a :/b :/folder"
-	c.Run = func(ctx context.Context, args []string) error {
+func moveCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "mv SRC... DST",
+		Short: "Move or rename files within a cluster",
+		Args:  cli.Args(2, -1),
+		Long: `Move files within one cluster like mv(1): into DST if it is a directory, otherwise to the
+name DST. Each move is atomic.`,
+		Example: `distrifs mv :/docs/draft.pdf :/docs/final.pdf
+distrifs mv :/a :/b :/archive`,
+	}
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		paths, err := parseRemotes(args, *master)
 		if err != nil {
 			return err
@@ -108,12 +126,13 @@ func addMove(program *cli.Command, master *string) {
 			m := mover{to: to, several: len(sources) > 1, moved: map[string]bool{}}
 			return conns.each(ctx, sources, func(c *client.Client, from location) error {
 				if c.Cluster() != target.Cluster() {
-					return fmt.Errorf("%s and %s are in different clusters: copy with cp -r and then remove with rm -r", from, to)
+					return fmt.Errorf("%s and %s are in different clusters; use cp -r, then rm -r", from, to)
 				}
 				return m.move(ctx, c, from)
 			})
 		})
-	}
+	})
+	return c
 }
 
 // mover is one run of mv.
@@ -135,7 +154,7 @@ func (m *mover) move(ctx context.Context, c *client.Client, from location) error
 	case err != nil && !leadsNowhere(err):
 		return err
 	case m.several || m.to.folder && !isDir(source):
-		return fmt.Errorf("%s: not a directory: make it first, with mkdir", m.to)
+		return fmt.Errorf("%s: not a directory", m.to)
 	}
 	if m.moved[name] {
 		return errJustCreated(from.path, name)

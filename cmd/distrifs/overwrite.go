@@ -17,7 +17,7 @@ func errJustCreated(from, to string) error {
 }
 
 func errIntoItself(from, to string) error {
-	return fmt.Errorf("%s: a directory cannot be copied into itself, %s", from, to)
+	return fmt.Errorf("%s: cannot copy a directory into itself (%s)", from, to)
 }
 
 // refuseSameFile fails if the entry to, which is about to be replaced, is the file from or the

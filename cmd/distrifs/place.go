@@ -60,8 +60,8 @@ func (localPlace) stat(_ context.Context, name string, follow bool) (info, error
 	}
 	st := found.Sys().(*syscall.Stat_t)
 	return info{
-		mode: st.Mode, uid: st.Uid, gid: st.Gid, size: st.Size,
-		atime: time.Unix(st.Atim.Unix()), mtime: time.Unix(st.Mtim.Unix()),
+		mode: uint32(st.Mode), uid: st.Uid, gid: st.Gid, size: st.Size,
+		atime: accessTime(st), mtime: found.ModTime(),
 		links: uint64(st.Nlink), id: fileid.Local(name, found),
 	}, nil
 }
@@ -109,7 +109,7 @@ func (p localPlace) preserve(ctx context.Context, name string, i info) error {
 		}
 	}
 	times := []unix.Timespec{timespec(i.atime), timespec(i.mtime)}
-	return pathError("set the times of", name, unix.UtimesNanoAt(unix.AT_FDCWD, name, times, flags))
+	return pathError("set timestamps of", name, unix.UtimesNanoAt(unix.AT_FDCWD, name, times, flags))
 }
 
 func timespec(t time.Time) unix.Timespec {

@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -79,7 +81,7 @@ func (p process) end(grace time.Duration) error {
 		return fmt.Errorf("kill %s, pid %d: %w", p, p.Pid, err)
 	}
 	if !p.gone(killGrace) {
-		return fmt.Errorf("%s, pid %d, survived SIGKILL: it hangs in the kernel; see /proc/%d/stack", p, p.Pid, p.Pid)
+		return fmt.Errorf("%s (pid %d) did not exit after SIGKILL and is stuck in the kernel; see /proc/%d/stack", p, p.Pid, p.Pid)
 	}
 	return nil
 }

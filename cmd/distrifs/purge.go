@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -41,7 +43,7 @@ func refuseNameClash(dir string) error {
 		}
 		for _, path := range paths {
 			if info, err := os.Stat(path); err == nil && info.Size() > 0 {
-				return fmt.Errorf("%s: exists, and a new cluster needs that name: move it away, or choose another --dir", path)
+				return fmt.Errorf("%s already exists and a new cluster would overwrite it; move it or choose another --dir", path)
 			}
 		}
 	}
@@ -98,7 +100,7 @@ func refuseMounts(dir string) error {
 		inside = append(mounts.Table{own}, inside...)
 	}
 	if len(inside) > 0 {
-		return fmt.Errorf("purge %s: %s is mounted below it: unmount it first", dir, inside[0].Path)
+		return fmt.Errorf("purge %s: %s is a mount point; unmount it first", dir, inside[0].Path)
 	}
 	return nil
 }

@@ -78,7 +78,7 @@ func parseRemote(text, defaultMaster string) (location, error) {
 	l := parseLocation(text, defaultMaster)
 	if !l.remote() {
 		suggestion := ":" + path.Clean("/"+text[strings.LastIndex(text, ":")+1:])
-		return l, cli.Usagef("%s is not a remote path: write HOST:PORT:/path, or %s for the master %s", text, suggestion, defaultMaster)
+		return l, cli.Usagef("%s is not a remote path: use HOST:PORT:/path, or %s for the master at %s", text, suggestion, defaultMaster)
 	}
 	return l, nil
 }

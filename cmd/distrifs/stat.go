@@ -8,22 +8,28 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/dustin/go-humanize"
 )
 
-func addStat(program *cli.Command, master *string) {
-	c := program.Sub("stat", "tell all about files of a cluster")
-	c.Args, c.MinArgs, c.MaxArgs = "PATH...", 1, -1
-	c.Long = "Tells what stat(1) tells; a symlink is not followed."
-	c.Examples = "distrifs stat :/docs/notes.txt"
+func statCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:     "stat PATH...",
+		Short:   "Show file attributes",
+		Args:    cli.Args(1, -1),
+		Long:    "Show the attributes of remote files like stat(1). Symlinks are not followed.",
+		Example: "distrifs stat :/docs/notes.txt",
+	}
 	names := userNames{}
-	c.Run = func(ctx context.Context, args []string) error {
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		return withRemotes(ctx, "stat", args, *master, func(c *client.Client, at location) error {
 			return printStat(ctx, c, at, names)
 		})
-	}
+	})
+	return c
 }
 
 func printStat(ctx context.Context, c *client.Client, at location, names userNames) error {
@@ -62,13 +68,19 @@ func kindText(mode uint32) string {
 	return text
 }
 
-func addDF(program *cli.Command, master *string) {
-	c := program.Sub("df", "tell the space of clusters")
-	c.Args, c.MaxArgs = "[PATH...]", -1
-	c.Long = `Tells the space that files can use: that of the chunkservers divided by the number
-of replicas. Without PATH it asks the master of --master.`
-	c.Examples = "distrifs df\ndistrifs df localhost:9420:/"
-	c.Run = func(ctx context.Context, args []string) error {
+func dfCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "df [PATH...]",
+		Short: "Show used and free space",
+		Args:  cli.Args(0, -1),
+		Long: `Show the space available to files after replication: only space where all replicas of a
+chunk can be placed counts. 'distrifs status' shows the raw capacity.
+
+Each PATH selects a cluster; the default is the one at --master.`,
+		Example: `distrifs df
+distrifs df localhost:9420:/`,
+	}
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		if len(args) == 0 {
 			args = []string{":/"}
 		}
@@ -88,7 +100,8 @@ of replicas. Without PATH it asks the master of --master.`
 			return err
 		}
 		return table.Flush()
-	}
+	})
+	return c
 }
 
 // percent rounds up, as df does: 100 % is full.

@@ -9,6 +9,8 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto"
@@ -17,15 +19,22 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-func addStatus(program *cli.Command, master *string) {
-	c := program.Sub("status", "tell how a cluster is")
-	c.Long = `Tells what the master knows: itself, its chunkservers, space, files, chunks and how
-many of them lack replicas, and who has it mounted. --json prints all of it with the
-names of the protocol: chunks.under_replicated, nodes[].alive, ...`
-	c.Examples = "distrifs status\ndistrifs status --master otherhost:9420 --json"
-	disks := c.Flags().Bool("disks", false, "list the disks of the chunkservers, and how far their scrubs are")
+func statusCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "status",
+		Short: "Show the state of a cluster",
+		Long: `Show the state of the master, the chunkservers, space, replication and client sessions.
+Counts that need attention are marked with <---.
+
+Scripts should use --json. Its keys are the protocol's field names, for example
+chunks.under_replicated and nodes[].alive.`,
+		Example: `distrifs status
+distrifs status --disks
+distrifs status --master otherhost:9420 --json`,
+	}
+	disks := c.Flags().Bool("disks", false, "also list each disk and its scrub progress")
 	asJSON := c.Flags().Bool("json", false, "print JSON")
-	c.Run = func(ctx context.Context, _ []string) error {
+	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
 		return withRemotes(ctx, "status", []string{":/"}, *master, func(c *client.Client, _ location) error {
 			reply, err := c.Status(ctx)
 			if err != nil {
@@ -41,7 +50,8 @@ names of the protocol: chunks.under_replicated, nodes[].alive, ...`
 			}
 			return printDisks(os.Stdout, reply.Nodes, time.Now())
 		})
-	}
+	})
+	return c
 }
 
 // plain turns a message into what encoding/json prints with the names of the
@@ -87,7 +97,7 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 	}
 	used := s.TotalBytes - min(s.FreeBytes, s.TotalBytes)
 	row("cluster", "%s", s.Cluster)
-	row("master", "%s, version %s, up %v, start %d, %s of memory", s.Address, s.Version,
+	row("master", "%s, version %s, up %v, start #%d, using %s of memory", s.Address, s.Version,
 		time.Duration(s.UptimeSeconds)*time.Second, proto.Epoch(s.Epoch).Start(), humanize.IBytes(s.MemoryBytes))
 	if s.StaleDirectory != "" {
 		row("master", "REFUSES TO SERVE: %s", printable(s.StaleDirectory))
@@ -95,30 +105,30 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 	row("feature level", "%s", featureLevelText(s))
 	row("log", "at record %s, checkpoint at %s", count(s.LogIndex), count(s.CheckpointIndex))
 	if s.LogFault != "" {
-		row("log", "TAKES NO CHANGES: %s", s.LogFault)
+		row("log", "NOT ACCEPTING CHANGES: %s", s.LogFault)
 	}
 	if s.SafeMode {
-		row("safe mode", "yes: too few chunks have been reported; no repair and no deletion until then")
+		row("safe mode", "on: repair and deletion are paused until enough chunks have been reported")
 	}
 	row("chunkservers", "%d, %s", len(s.Nodes), flag(dead, "dead"))
-	row("space", "%s, %s used (%s), %s free, before replication", humanize.IBytes(s.TotalBytes), humanize.IBytes(used), percent(used, s.TotalBytes), humanize.IBytes(s.FreeBytes))
-	row("files", "%s, %s directories, %s others", count(s.Files), count(s.Directories), count(s.OtherInodes))
+	row("space", "%s raw, %s used (%s), %s free", humanize.IBytes(s.TotalBytes), humanize.IBytes(used), percent(used, s.TotalBytes), humanize.IBytes(s.FreeBytes))
+	row("files", "%s regular, %s directories, %s other", count(s.Files), count(s.Directories), count(s.OtherInodes))
 	chunks := s.Chunks
 	if chunks == nil {
 		chunks = &pb.ChunkStatus{}
 	}
-	row("chunks", "%s of up to %s, %d replicas each, at least %d", count(chunks.Total), humanize.IBytes(s.ChunkSize), s.Replicas, s.MinReplicas)
-	row("  under-replicated", "%s", flag(int(chunks.UnderReplicated), "have too few replicas"))
-	row("  missing", "%s", flag(int(chunks.Missing), "have no good replica"))
-	row("  misplaced", "%s", flag(int(chunks.Misplaced), "are on too few hosts"))
-	row("  corrupt replicas", "%s", flag(int(chunks.CorruptReplicas), "wait to be replaced"))
+	row("chunks", "%s (chunk size %s, replicas %d, minimum %d)", count(chunks.Total), humanize.IBytes(s.ChunkSize), s.Replicas, s.MinReplicas)
+	row("  under-replicated", "%s", flag(int(chunks.UnderReplicated), "with too few replicas"))
+	row("  missing", "%s", flag(int(chunks.Missing), "with no valid replica"))
+	row("  misplaced", "%s", flag(int(chunks.Misplaced), "on too few hosts"))
+	row("  corrupt replicas", "%s", flag(int(chunks.CorruptReplicas), "awaiting replacement"))
 	row("  repair", "%s", repairText(s))
 	if s.Rebalancing {
-		row("  rebalancing", "until chunkservers are about equally full; 'distrifs rebalance --cancel' ends it")
+		row("  rebalancing", "in progress; stop it with 'distrifs rebalance --cancel'")
 	}
-	row("  being written", "%s for the first time, or kept ready for it", count(chunks.Assigned))
+	row("  being written", "%s new or preallocated", count(chunks.Assigned))
 	row("  being deleted", "%s", count(chunks.ToDelete))
-	row("leases", "%s held, %s recalls sent, %s requests wait for leases", count(s.Leases), count(s.Recalls), count(s.Claims))
+	row("leases", "%s held, %s recalls sent, %s requests waiting", count(s.Leases), count(s.Recalls), count(s.Claims))
 	if err := head.Flush(); err != nil {
 		return err
 	}
@@ -133,7 +143,7 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 
 func printSessions(w io.Writer, sessions []*pb.SessionStatus) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprint(table, "\nsession\tclient\theard\topen files\n")
+	fmt.Fprint(table, "\nsession\tclient\tlast seen\topen files\n")
 	for _, s := range sessions {
 		fmt.Fprintf(table, "%d\t%s\t%s\t%d\n", s.Session, printable(s.Client), ago(s.LastHeardMs), s.OpenFiles)
 	}
@@ -145,7 +155,7 @@ func count(n uint64) string { return humanize.Comma(int64(n)) }
 // flag makes a number that ought to be 0 stand out when it is not.
 func flag(n int, what string) string {
 	if n == 0 {
-		return "none " + what
+		return "0 " + what
 	}
 	return fmt.Sprintf("%s %s  <---", humanize.Comma(int64(n)), what)
 }

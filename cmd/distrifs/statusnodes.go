@@ -23,7 +23,7 @@ func isEmptied(n *pb.NodeStatus) bool { return n.Decommissioned && n.ToMove == 0
 
 func printNodes(w io.Writer, nodes []*pb.NodeStatus) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprint(table, "\nchunkserver\taddress\tstate\theard\tspace\tused\tfree\tchunks\tversion\n")
+	fmt.Fprint(table, "\nchunkserver\taddress\tstate\tlast seen\tspace\tused\tfree\tchunks\tversion\n")
 	for _, n := range nodes {
 		used := n.TotalBytes - min(n.FreeBytes, n.TotalBytes)
 		fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", n.Node, n.Address, nodeState(n), ago(n.LastHeardMs),
@@ -46,24 +46,24 @@ func nodeState(n *pb.NodeStatus) string {
 	case isDead(n):
 		states[0] = "DEAD"
 	case !n.Alive:
-		states[0] = "away"
+		states[0] = "offline"
 	case n.Reporting:
-		states = append(states, "reporting what it has")
+		states = append(states, "reporting chunks")
 	}
 	switch {
 	case isEmptied(n):
-		states = append(states, "decommissioned: it may go")
+		states = append(states, "decommissioned: safe to remove")
 	case n.Decommissioned:
-		states = append(states, fmt.Sprintf("being decommissioned: %s left", chunksText(n.ToMove)))
+		states = append(states, fmt.Sprintf("decommissioning: %s left", chunksText(n.ToMove)))
 	}
 	if n.Maintenance != 0 {
-		states = append(states, "in maintenance until "+time.Unix(n.Maintenance, 0).Format("15:04:05 on January 2"))
+		states = append(states, "in maintenance until "+time.Unix(n.Maintenance, 0).Format("Jan 2 15:04:05"))
 	}
 	if faults := diskFaults(n); len(faults) > 0 {
 		states = append(states, fmt.Sprintf("%d of %d disks OUT OF SERVICE", len(faults), len(n.Disks)))
 	}
 	if n.ToMove > 0 && !n.Decommissioned {
-		states = append(states, fmt.Sprintf("%s of sick disks to go elsewhere", chunksText(n.ToMove)))
+		states = append(states, fmt.Sprintf("%s to move off failing disks", chunksText(n.ToMove)))
 	}
 	return strings.Join(states, ", ")
 }
@@ -85,7 +85,7 @@ func diskFaults(n *pb.NodeStatus) (list []string) {
 
 func printDisks(w io.Writer, nodes []*pb.NodeStatus, now time.Time) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprint(table, "\nchunkserver\tdisk\tspace\tfree\tsync\tscrub\tlast pass ended\tfree inodes\n")
+	fmt.Fprint(table, "\nchunkserver\tdisk\tspace\tfree\tsync latency\tscrubbed\tlast full scrub\tfree inodes\n")
 	for _, n := range nodes {
 		for _, d := range n.Disks {
 			ended := "never"
@@ -118,25 +118,25 @@ func repairText(s *pb.StatusReply) string {
 	switch {
 	case r.GetWaiting()+r.GetActive() > 0:
 	case lacking(s) == 0:
-		return "nothing to do"
+		return "idle"
 	case slices.ContainsFunc(s.Nodes, func(n *pb.NodeStatus) bool { return n.Maintenance != 0 }):
-		return "nothing now: what chunkservers in maintenance have is not copied, but waited for"
+		return "waiting: chunks on chunkservers in maintenance are not re-replicated"
 	default:
-		return "nothing now: chunks that were in use a moment ago wait some seconds, others until there are chunkservers with room"
+		return "waiting: for recently used chunks to become idle, or for chunkservers with free space"
 	}
 	moving := ""
 	if r.Moving > 0 {
-		moving = fmt.Sprintf(" (%s of them only to move)", count(r.Moving))
+		moving = fmt.Sprintf(" (%s only to relocate)", count(r.Moving))
 	}
-	text := fmt.Sprintf("%s waiting%s, %s being copied, %s left", chunksText(r.Waiting), moving, count(r.Active), humanize.IBytes(r.BytesLeft))
+	text := fmt.Sprintf("%s queued%s, %s being copied, %s left", chunksText(r.Waiting), moving, count(r.Active), humanize.IBytes(r.BytesLeft))
 	if r.BytesPerSecond > 0 {
 		text += fmt.Sprintf(", at %s/s", humanize.IBytes(r.BytesPerSecond))
 	}
 	if r.Limit > 0 {
-		text += fmt.Sprintf(" (at most %s/s for each chunkserver)", humanize.IBytes(r.Limit))
+		text += fmt.Sprintf(" (limit %s/s per chunkserver)", humanize.IBytes(r.Limit))
 	}
 	if r.SecondsLeft > 0 {
-		text += fmt.Sprintf(", about %v to go", time.Duration(r.SecondsLeft)*time.Second)
+		text += fmt.Sprintf(", about %v remaining", time.Duration(r.SecondsLeft)*time.Second)
 	}
 	return text
 }

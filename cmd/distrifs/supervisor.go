@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -97,7 +99,7 @@ func (s *supervisor) await(ctx context.Context, started []*child, probe func(con
 		case err == nil || errors.Is(err, errMasterRefuses):
 			return err
 		case errors.Is(context.Cause(ctx), context.DeadlineExceeded):
-			return newStartError(started[0], fmt.Sprintf("no answer for %v: %v", startLimit, err))
+			return newStartError(started[0], fmt.Sprintf("not ready after %v: %v", startLimit, err))
 		default:
 			return context.Cause(ctx)
 		}
@@ -131,7 +133,7 @@ func (s *supervisor) keepUp(ctx context.Context, hangups <-chan os.Signal) {
 			s.noteExit(e)
 			s.revive(ctx, e.child)
 		case c := <-s.due:
-			s.log.Info("starting again", "process", c.String())
+			s.log.Info("restarting", "process", c.String())
 			if err := s.start(c); err != nil {
 				s.log.Error("cannot start", "process", c.String(), "error", err)
 				s.revive(ctx, c)
@@ -167,7 +169,7 @@ func (s *supervisor) revive(ctx context.Context, c *child) {
 		return
 	}
 	if c.Role == roleMount && c.clean {
-		s.log.Info("unmounted, and left so", "mountpoint", c.Address)
+		s.log.Info("filesystem was unmounted; not remounting", "mountpoint", c.Address)
 		return
 	}
 	time.AfterFunc(c.nextDelay(), func() {
@@ -205,7 +207,7 @@ func (s *supervisor) end(children []*child) error {
 				continue
 			}
 			if step.signal == syscall.SIGKILL {
-				errs = append(errs, fmt.Errorf("%s did not stop for %v and was killed: see %s", c, stopGrace, c.Log))
+				errs = append(errs, fmt.Errorf("%s did not stop within %v and was killed; see %s", c, stopGrace, c.Log))
 			}
 			if err := c.signal(step.signal); err != nil && !errors.Is(err, os.ErrProcessDone) {
 				errs = append(errs, fmt.Errorf("stop %s: %w", c, err))
@@ -254,7 +256,7 @@ func (s *supervisor) noteExit(e exit) {
 	if e.clean {
 		level = slog.LevelInfo
 	}
-	s.log.Log(context.Background(), level, "ended", "process", e.child.String(), "pid", e.child.Pid, "how", e.ending)
+	s.log.Log(context.Background(), level, "exited", "process", e.child.String(), "pid", e.child.Pid, "how", e.ending)
 	e.child.ended(e)
 	if err := s.writeFile(); err != nil {
 		s.log.Error("cannot write cluster.json", "error", err)
@@ -299,5 +301,5 @@ func (e *startError) Error() string {
 	if len(e.Tail) > 0 {
 		reason += ": " + e.Tail[len(e.Tail)-1]
 	}
-	return fmt.Sprintf("%s did not come up: %s (log: %s)", e.What, reason, e.Log)
+	return fmt.Sprintf("%s failed to start: %s (log: %s)", e.What, reason, e.Log)
 }

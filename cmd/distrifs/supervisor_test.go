@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -229,12 +231,12 @@ func TestNextDelayGrowsByTimeAndForgets(t *testing.T) {
 	last := time.Duration(0)
 	for range 20 {
 		d := c.nextDelay()
-		if d < max(last, firstDelay) || d > longestWait {
+		if d < max(last, restartBackoff.Min) || d > restartBackoff.Max {
 			t.Fatalf("delay %v behind %v", d, last)
 		}
 		last = d
 	}
-	if last != longestWait {
+	if last != restartBackoff.Max {
 		t.Errorf("the longest delay was %v", last)
 	}
 	c.started = time.Now().Add(-steadyAfter)

@@ -84,7 +84,7 @@ func TestStatusIsStableJSON(t *testing.T) {
 	if err := printStatus(&table, reply); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"1 dead  <---", "DEAD", "none have too few replicas", "/d OUT OF SERVICE: EIO"} {
+	for _, want := range []string{"1 dead  <---", "DEAD", "0 with too few replicas", "/d OUT OF SERVICE: EIO"} {
 		if !strings.Contains(table.String(), want) {
 			t.Errorf("the table does not say %q:\n%s", want, table.String())
 		}
@@ -95,37 +95,37 @@ func TestNodeState(t *testing.T) {
 	for want, n := range map[string]*pb.NodeStatus{
 		"alive": {Alive: true},
 		"DEAD":  {},
-		"alive, being decommissioned: 1,234 chunks left": {Alive: true, Decommissioned: true, ToMove: 1234},
-		"DEAD, being decommissioned: 1 chunk left":       {Decommissioned: true, ToMove: 1},
-		"away, decommissioned: it may go":                {Decommissioned: true},
-		"alive, 1 of 2 disks OUT OF SERVICE":             {Alive: true, Disks: []*pb.DiskStatus{{Path: "/a", Fault: "full"}, {Path: "/b"}}},
+		"alive, decommissioning: 1,234 chunks left": {Alive: true, Decommissioned: true, ToMove: 1234},
+		"DEAD, decommissioning: 1 chunk left":       {Decommissioned: true, ToMove: 1},
+		"offline, decommissioned: safe to remove":   {Decommissioned: true},
+		"alive, 1 of 2 disks OUT OF SERVICE":        {Alive: true, Disks: []*pb.DiskStatus{{Path: "/a", Fault: "full"}, {Path: "/b"}}},
 	} {
 		if got := nodeState(n); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
-	if got := nodeState(&pb.NodeStatus{Maintenance: 1}); !strings.HasPrefix(got, "away, in maintenance until ") {
+	if got := nodeState(&pb.NodeStatus{Maintenance: 1}); !strings.HasPrefix(got, "offline, in maintenance until ") {
 		t.Errorf("%q", got)
 	}
 }
 
 func TestRepairText(t *testing.T) {
 	for want, r := range map[string]*pb.RepairStatus{
-		"nothing to do": nil,
-		"3 chunks waiting (1 of them only to move), 2 being copied, 5.0 MiB left, at 1.0 MiB/s (at most 2.0 MiB/s for each chunkserver), about 5s to go": {
+		"idle": nil,
+		"3 chunks queued (1 only to relocate), 2 being copied, 5.0 MiB left, at 1.0 MiB/s (limit 2.0 MiB/s per chunkserver), about 5s remaining": {
 			Waiting: 3, Moving: 1, Active: 2, BytesLeft: 5 << 20, BytesPerSecond: 1 << 20, Limit: 2 << 20, SecondsLeft: 5},
-		"0 chunks waiting, 1 being copied, 1 B left": {Active: 1, BytesLeft: 1},
+		"0 chunks queued, 1 being copied, 1 B left": {Active: 1, BytesLeft: 1},
 	} {
 		if got := repairText(&pb.StatusReply{Repair: r}); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
 	for _, s := range []*pb.StatusReply{{Chunks: &pb.ChunkStatus{UnderReplicated: 1}}, {Nodes: []*pb.NodeStatus{{Decommissioned: true, ToMove: 5}}}} {
-		if got := repairText(s); !strings.HasPrefix(got, "nothing now: chunks that were in use") {
+		if got := repairText(s); !strings.HasPrefix(got, "waiting: for recently used chunks") {
 			t.Errorf("%v: %q", s, got)
 		}
 		s.Nodes = append(s.Nodes, &pb.NodeStatus{Maintenance: 1})
-		if got := repairText(s); !strings.HasPrefix(got, "nothing now: what chunkservers in maintenance have") {
+		if got := repairText(s); !strings.HasPrefix(got, "waiting: chunks on chunkservers in maintenance") {
 			t.Errorf("%v: %q", s, got)
 		}
 	}
@@ -145,15 +145,6 @@ func TestFindNode(t *testing.T) {
 	for _, name := range []string{"4", "b", "", "a:1"} {
 		if got, err := findNode(nodes, name); err == nil {
 			t.Errorf("%q is %d", name, got)
-		}
-	}
-}
-
-func TestSummaryTellsOfTooFewChunkservers(t *testing.T) {
-	o := &upOptions{dir: "/d"}
-	for replicas, want := range map[int]string{3: "each chunk on 3 of them", 4: "too few for 4 replicas"} {
-		if text := o.summary(settings{Port: 1, Chunkservers: 3, Replicas: replicas}); !strings.Contains(text, want) {
-			t.Errorf("%d replicas: %q", replicas, text)
 		}
 	}
 }

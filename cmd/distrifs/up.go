@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -18,15 +20,15 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/dustin/go-humanize/english"
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 )
 
 const (
-	defaultDir    = "/tmp/distrifs"
-	defaultPort   = 9420
-	defaultMaster = "127.0.0.1:9420"
-	maxChunkd     = 256 // chunkservers on one machine
+	defaultDir = "/tmp/distrifs"
+	maxChunkd  = 256 // chunkservers on one machine
 )
 
 // reportFD names the environment variable with the descriptor on which a detached
@@ -47,30 +49,34 @@ type upOptions struct {
 	acceptStale  uint64
 }
 
-func addUp(program *cli.Command) {
-	c := program.Sub("up", "start a cluster on this machine, and mount it")
-	c.Long = `Starts a master, chunkservers and, with --mount, a mount as processes of their own,
-starts again what dies, and stays in front until Ctrl-C takes everything down.
-With --detach it returns when the mount answers and leaves them in the background.
+func upCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "up",
+		Short: "Start a cluster on this machine",
+		Long: `Start a master, chunkservers and, with --mount, a mount on this machine, and restart any
+of these processes that exits. The command stays in the foreground until Ctrl-C stops the
+cluster. With --detach it returns as soon as the cluster is ready.
 
-On the folder of an earlier cluster it starts that one again, with its port,
-replicas and chunk size. Several clusters run side by side with other --dir,
---mount and --port. 'distrifs down' stops a cluster; its files stay.
-SIGHUP makes all its processes reopen their logs.`
-	c.Examples = `distrifs up --detach --mount /mnt/distrifs
-distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`
+If --dir holds an existing cluster, that cluster is restarted with its saved port, replica
+count and chunk size. To run several clusters, give each its own --dir, --mount and --port.
+'distrifs down' stops a cluster and keeps its data. SIGHUP makes all processes reopen
+their logs, which are in DIR/log.`,
+		Example: `distrifs up --detach --mount /mnt/distrifs
+distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`,
+	}
 	o := &upOptions{flags: c.Flags()}
-	o.flags.StringVar(&o.dir, "dir", defaultDir, "folder of the cluster")
-	o.flags.StringVar(&o.mount, "mount", "", "mount it here; without it there are only the servers")
-	o.flags.IntVar(&o.chunkservers, "chunkservers", 3, "how many chunkservers")
-	o.flags.IntVar(&o.replicas, "replicas", 3, "on how many of them each chunk is kept")
-	o.chunkSize = c.SizeFlag("chunk-size", proto.DefaultChunkSize, "size of a chunk: a power of two from 1MiB to 1GiB")
-	o.flags.IntVar(&o.port, "port", defaultPort, "port of the master on loopback; the chunkservers take those behind it")
-	o.flags.BoolVar(&o.detach, "detach", false, "return when the mount answers, leaving the cluster in the background")
-	o.flags.BoolVar(&o.noRestart, "no-restart", false, "leave dead what dies")
-	o.flags.Uint64Var(&o.acceptStale, "accept-stale-dir", 0, "use a master directory that was refused as an older copy and LOSE all later changes; takes the `number` from the refusal")
+	o.flags.StringVar(&o.dir, "dir", defaultDir, "`directory` for the cluster's data and logs")
+	o.flags.StringVar(&o.mount, "mount", "", "mount the cluster on this `directory`; by default only the servers start")
+	o.flags.IntVar(&o.chunkservers, "chunkservers", 3, "number of chunkservers")
+	o.flags.IntVar(&o.replicas, "replicas", 3, "replicas per chunk")
+	o.chunkSize = cli.SizeFlag(o.flags, "chunk-size", proto.DefaultChunkSize, "chunk size, a power of two from 1MiB to 1GiB")
+	o.flags.IntVar(&o.port, "port", defaultPort, "master port on 127.0.0.1; chunkservers use the following ports")
+	o.flags.BoolVar(&o.detach, "detach", false, "run in the background; return once the cluster is ready")
+	o.flags.BoolVar(&o.noRestart, "no-restart", false, "do not restart processes that exit")
+	o.flags.Uint64Var(&o.acceptStale, "accept-stale-dir", 0, "start from a master directory that was refused as an older copy and LOSE all later changes; pass the `number` given in the refusal")
 	o.logging = cli.LogFlags(o.flags)
-	c.Run = func(ctx context.Context, _ []string) error { return o.run(ctx) }
+	c.RunE = cli.Run(func(ctx context.Context, _ []string) error { return o.run(ctx) })
+	return c
 }
 
 func (o *upOptions) run(ctx context.Context) error {
@@ -86,7 +92,7 @@ func (o *upOptions) run(ctx context.Context) error {
 		err = unix.Access(dir, unix.W_OK)
 	}
 	if errors.Is(err, os.ErrPermission) {
-		return fmt.Errorf("%s: %w: another user's; choose another folder with --dir, and --port if that cluster is up", dir, os.ErrPermission)
+		return fmt.Errorf("%s: %w; if it holds another user's cluster, choose another --dir and --port", dir, os.ErrPermission)
 	}
 	if err != nil {
 		return err
@@ -151,7 +157,7 @@ func lockDir(dir string) (lock interface{ Close() error }, err error) {
 		return lock, err
 	}
 	if file, readErr := readClusterFile(dir); readErr == nil && file.Supervisor != nil {
-		return nil, fmt.Errorf("%s: already up, supervisor pid %d: stop it with 'distrifs down --dir %s', or choose another --dir", dir, file.Supervisor.Pid, dir)
+		return nil, fmt.Errorf("%s: cluster is already up (supervisor pid %d); stop it with 'distrifs down --dir %s' or choose another --dir", dir, file.Supervisor.Pid, dir)
 	}
 	return nil, err
 }
@@ -201,7 +207,7 @@ func (o *upOptions) settle(old settings) (settings, error) {
 			now.Chunkservers = old.Chunkservers
 		}
 		refuse := func(flag string, is, wanted any) error {
-			return fmt.Errorf("--%s %v: the cluster in %s has %v: leave the flag out, or start a new cluster with another --dir", flag, wanted, o.dir, is)
+			return fmt.Errorf("--%s %v: the existing cluster in %s has %v; omit the flag or create a new cluster with another --dir", flag, wanted, o.dir, is)
 		}
 		switch {
 		case now.Chunkservers < old.Chunkservers:
@@ -221,15 +227,15 @@ func (o *upOptions) settle(old settings) (settings, error) {
 func (s settings) check() error {
 	switch {
 	case s.Chunkservers < 1 || s.Chunkservers > maxChunkd:
-		return cli.Usagef("--chunkservers %d: from 1 to %d", s.Chunkservers, maxChunkd)
+		return cli.Usagef("--chunkservers %d: must be between 1 and %d", s.Chunkservers, maxChunkd)
 	case s.Replicas < 1:
-		return cli.Usagef("--replicas %d: at least 1", s.Replicas)
+		return cli.Usagef("--replicas %d: must be at least 1", s.Replicas)
 	case s.minReplicas() > s.Chunkservers:
-		return cli.Usagef("--replicas %d: nothing could be written with %d chunkservers: at least %d are needed", s.Replicas, s.Chunkservers, s.minReplicas())
+		return cli.Usagef("--replicas %d: writes would fail with --chunkservers %d; at least %d are needed", s.Replicas, s.Chunkservers, s.minReplicas())
 	case s.ChunkSize < proto.MinChunkSize || s.ChunkSize > proto.MaxChunkSize || s.ChunkSize&(s.ChunkSize-1) != 0:
-		return cli.Usagef("--chunk-size %v: a power of two from %v to %v", s.ChunkSize, cli.Size(proto.MinChunkSize), cli.Size(proto.MaxChunkSize))
+		return cli.Usagef("--chunk-size %v: must be a power of two from %v to %v", s.ChunkSize, cli.Size(proto.MinChunkSize), cli.Size(proto.MaxChunkSize))
 	case s.Port < 1 || s.Port+s.Chunkservers > 65535:
-		return cli.Usagef("--port %d: from 1 to %d", s.Port, 65535-s.Chunkservers)
+		return cli.Usagef("--port %d: must be between 1 and %d", s.Port, 65535-s.Chunkservers)
 	}
 	return nil
 }
@@ -245,7 +251,7 @@ func checkPorts(s settings) error {
 	for n := range s.Chunkservers + 1 {
 		l, err := net.Listen("tcp", s.address(n))
 		if err != nil {
-			return fmt.Errorf("%w: another program has it: choose another --port (the cluster takes %d to %d)", err, s.Port, s.Port+s.Chunkservers)
+			return fmt.Errorf("%w; choose another --port (the cluster needs ports %d to %d)", err, s.Port, s.Port+s.Chunkservers)
 		}
 		l.Close()
 	}
@@ -285,11 +291,11 @@ func (o *upOptions) children(s settings) ([]*child, error) {
 
 func (o *upOptions) summary(s settings) string {
 	var b strings.Builder
-	replicas := fmt.Sprintf("each chunk on %d of them", s.Replicas)
+	replicas := english.Plural(s.Replicas, "replica", "") + " per chunk"
 	if s.Replicas > s.Chunkservers {
-		replicas = fmt.Sprintf("too few for %d replicas of each chunk", s.Replicas)
+		replicas = fmt.Sprintf("too few for %d replicas per chunk", s.Replicas)
 	}
-	fmt.Fprintf(&b, "DistriFS is up: master on %s, %d chunkservers, %s, in %s\n", s.address(0), s.Chunkservers, replicas, o.dir)
+	fmt.Fprintf(&b, "DistriFS is up: master on %s, %s, %s, data in %s\n", s.address(0), english.Plural(s.Chunkservers, "chunkserver", ""), replicas, o.dir)
 	master, dir := "", ""
 	if s.address(0) != defaultMaster {
 		master = " --master " + s.address(0)
@@ -298,9 +304,9 @@ func (o *upOptions) summary(s settings) string {
 		dir = " --dir " + o.dir
 	}
 	if o.mount != "" {
-		fmt.Fprintf(&b, "  mounted on       %s\n", o.mount)
+		fmt.Fprintf(&b, "  mount:   %s\n", o.mount)
 	}
-	fmt.Fprintf(&b, "  look at it with  distrifs%s status\n  stop it with     distrifs down%s\n", master, dir)
+	fmt.Fprintf(&b, "  status:  distrifs%s status\n  stop:    distrifs down%s\n", master, dir)
 	return b.String()
 }
 
@@ -334,7 +340,7 @@ func (o *upOptions) detached(ctx context.Context) error {
 	defer stop()
 	var message report
 	if err := json.NewDecoder(read).Decode(&message); err != nil {
-		return fmt.Errorf("the supervisor died: %v: see %s", cmd.Wait(), logPath)
+		return fmt.Errorf("the supervisor exited unexpectedly: %v; see %s", cmd.Wait(), logPath)
 	}
 	if message.Ready {
 		fmt.Print(message.Text)
@@ -355,7 +361,7 @@ type report struct {
 // failure prints the log's end and gives the error.
 func (r report) failure(w *os.File) error {
 	if len(r.Tail) > 1 {
-		fmt.Fprintf(w, "the last lines of %s:\n  %s\n", r.Log, strings.Join(r.Tail, "\n  "))
+		fmt.Fprintf(w, "last lines of %s:\n  %s\n", r.Log, strings.Join(r.Tail, "\n  "))
 	}
 	return errors.New(r.Text)
 }
@@ -405,7 +411,7 @@ func (r *reporter) failure(err error) error {
 // send fails only when whoever waited is gone; then nobody is left to tell.
 func (r *reporter) send(message report) {
 	if err := json.NewEncoder(r.pipe).Encode(message); err != nil {
-		slog.Warn("nobody waits for the report", "error", err)
+		slog.Warn("cannot report the startup result to the parent process", "error", err)
 	}
 	r.pipe.Close()
 }

@@ -48,7 +48,7 @@ func TestExitCodes(t *testing.T) {
 	s.fails(1, `mount -t distrifs $master $dir -o nosuid,nonsense`, "mount.distrifs: ", `"nonsense"`, "not known")
 	s.fails(1, `mount -t distrifs $master $dir -o io-timeout=soon`, `"io-timeout=soon"`)
 	s.fails(1, `mount -t distrifs $master $dir -o read-ahead`, `"read-ahead"`)
-	s.fails(1, `mount -t distrifs a/b $dir`, `"a/b" is no master`)
+	s.fails(1, `mount -t distrifs a/b $dir`, `invalid source "a/b"`)
 	s.fails(1, `/sbin/mount.distrifs $master`, "MOUNTPOINT")
 	s.fails(1, `/sbin/mount.distrifs $master $dir -X`, "-X")
 	s.fails(1, `/sbin/mount.distrifs -N /no/namespace $master $dir`, "/no/namespace")

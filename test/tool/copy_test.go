@@ -71,7 +71,7 @@ func TestCopy(t *testing.T) {
 	c.Shell(here, "cmp large tree/large; cmp text tree/sub/text")
 
 	// What cannot be.
-	refused("-r copies directories", "cp", at("tree"), ":/x")
+	refused("use -r to copy", "cp", at("tree"), ":/x")
 	refused("not a directory", "cp", at("large"), at("text"), ":/nowhere")
 	refused("not a directory", "cp", at("large"), ":/nowhere/")
 	refused("not found", "cp", ":/nowhere", here)
@@ -81,7 +81,7 @@ func TestCopy(t *testing.T) {
 	refused("same file", "cp", ":/into/text", ":/into/text")
 	refused("remote path", "cp", at("text"), at("copy"))
 	must("mkdir", ":/into/nothing")
-	refused("a directory is there", "cp", at("tree/nothing"), ":/into")
+	refused("cannot overwrite a directory", "cp", at("tree/nothing"), ":/into")
 	refused("not a directory", "cp", "-r", at("tree/sub"), ":/into/text")
 
 	// Names.
@@ -104,19 +104,19 @@ func TestCopy(t *testing.T) {
 	refused("is a directory", "rm", ":/a")
 	refused("is a directory", "cat", ":/a")
 	refused("not found", "rm", ":/nowhere")
-	refused("root cannot be removed", "rm", "-r", ":/")
-	refused("not a remote path: write HOST:PORT:/path, or :/a for", "ls", "/a")
+	refused("root directory cannot be removed", "rm", "-r", ":/")
+	refused("not a remote path: use HOST:PORT:/path, or :/a for", "ls", "/a")
 	refused("or :/a for", "ls", c.Master.Address+":a")
 	refused("is a directory", "rm", "-f", ":/a")
-	refused("root cannot be removed", "rm", "-rf", ":/")
-	refused("arguments are missing", "rm")
+	refused("root directory cannot be removed", "rm", "-rf", ":/")
+	refused("missing arguments", "rm")
 	must("rm", "-f")
 	must("rm", "-rf", ":/nowhere", ":/new")
 	must("rm", "-r", ":/a", ":/into")
 	if out := must("ls"); out != "" {
 		t.Errorf("left: %q", out)
 	}
-	if out := must("status"); !strings.Contains(out, "none have too few replicas") {
+	if out := must("status"); !strings.Contains(out, " 0 with too few replicas") {
 		t.Errorf("status printed %q", out)
 	}
 }

@@ -204,7 +204,7 @@ func TestUpKillDownUp(t *testing.T) {
 	if left := l.members(); len(left) != 0 {
 		t.Errorf("cluster.json still lists %v", left)
 	}
-	if out := l.must("down", "--dir", l.dir); !strings.Contains(out, "was down already") {
+	if out := l.must("down", "--dir", l.dir); !strings.Contains(out, "already stopped") {
 		t.Errorf("down again says %q", out)
 	}
 
@@ -268,7 +268,7 @@ func TestStartThatCannotWork(t *testing.T) {
 		t.Errorf("the refused start left its folder: %v", err)
 	}
 	l.refused([]string{"--chunk-size", "power of two"}, "up", "--detach", "--dir", l.dir, l.portFlag(), "--chunk-size", "3MiB")
-	l.refused([]string{"no cluster there"}, "down", "--dir", l.Dir+"/nowhere")
+	l.refused([]string{"no cluster found"}, "down", "--dir", l.Dir+"/nowhere")
 
 	l.up(l.portFlag())
 	processes := l.members()
@@ -280,7 +280,7 @@ func TestStartThatCannotWork(t *testing.T) {
 	if err := os.WriteFile(master, []byte("not a folder"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	l.refused([]string{"master did not come up", master}, "up", "--detach", "--dir", l.dir)
+	l.refused([]string{"master failed to start", master}, "up", "--detach", "--dir", l.dir)
 	if left := l.members(); len(left) != 0 {
 		t.Errorf("cluster.json lists %v", left)
 	}

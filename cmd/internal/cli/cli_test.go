@@ -13,11 +13,13 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/spf13/cobra"
 )
 
 // program is a command like ours, and what its last run saw.
 type program struct {
-	*Command
+	*cobra.Command
 	ran      string
 	args     []string
 	master   *string
@@ -28,37 +30,28 @@ type program struct {
 }
 
 func newProgram() *program {
-	p := &program{Command: New("tool", "does things")}
-	p.Long, p.Examples = "A long story.", "tool cp a b\n  tool rm a"
-	p.master = p.Flags().String("master", "127.0.0.1:9420", "address of the master")
-	cp := p.Sub("cp", "copy")
-	cp.Args, cp.MinArgs, cp.MaxArgs = "SRC... DST", 2, -1
-	p.deep = cp.Flags().BoolP("recursive", "r", false, "folders too")
-	p.size = cp.SizeFlag("chunk-size", 64<<20, "size of a chunk")
-	p.patience = cp.Flags().Duration("io-timeout", time.Minute, "patience")
-	p.dirs = cp.Flags().StringSlice("dir", nil, "folders")
-	cp.Run = p.record("cp")
-	rm := p.Sub("rm", "remove")
-	rm.Args, rm.MinArgs, rm.MaxArgs = "PATH", 1, 1
-	rm.Run = func(_ context.Context, args []string) error {
-		if args[0] == "/" {
-			return Usagef("%s cannot be removed", args[0])
-		}
-		return p.record("rm")(nil, args)
-	}
+	p := &program{Command: &cobra.Command{Use: "tool", Long: "A long story.", Example: "tool cp a b\ntool rm a"}}
+	p.master = p.PersistentFlags().String("master", "127.0.0.1:9420", "address of the master")
+	cp := &cobra.Command{Use: "cp SRC... DST", Short: "Copy", Args: Args(2, -1), RunE: p.record}
+	p.deep = cp.Flags().BoolP("recursive", "r", false, "directories too")
+	p.size = SizeFlag(cp.Flags(), "chunk-size", 64<<20, "size of a chunk")
+	p.patience = cp.Flags().Duration("io-timeout", time.Minute, "timeout")
+	p.dirs = cp.Flags().StringSlice("dir", nil, "directories")
+	p.AddCommand(cp, &cobra.Command{Use: "rm PATH", Short: "Remove", Args: Args(1, 1), RunE: p.record})
 	return p
 }
 
-func (p *program) record(name string) func(context.Context, []string) error {
-	return func(_ context.Context, args []string) error {
-		p.ran, p.args = name, args
-		return nil
+func (p *program) record(c *cobra.Command, args []string) error {
+	if args[0] == "/" {
+		return Usagef("%s cannot be removed", args[0])
 	}
+	p.ran, p.args = c.Name(), args
+	return nil
 }
 
 func (p *program) exec(env map[string]string, args ...string) (stdout string, err error) {
 	var out bytes.Buffer
-	err = p.Execute(context.Background(), args, &out, func(name string) (string, bool) {
+	err = Execute(context.Background(), p.Command, args, &out, func(name string) (string, bool) {
 		value, ok := env[name]
 		return value, ok
 	})
@@ -98,16 +91,17 @@ func TestErrorsAreOneLineWithARemedyAndNothingRuns(t *testing.T) {
 		env  map[string]string
 		want []string
 	}{
-		{"", nil, []string{"a command is missing", "cp, rm", "see 'tool --help'"}},
-		{"mv a b", nil, []string{`unknown command "mv"`, "cp, rm"}},
-		{"cp a", nil, []string{`behind "a"`, "SRC... DST", "see 'tool cp --help'"}},
-		{"rm", nil, []string{"missing: PATH"}},
+		{"", nil, []string{"missing command", "cp, rm", "see 'tool --help'"}},
+		{"remove a b", nil, []string{`unknown command "remove"`, "cp, rm"}},
+		{"cpp a b", nil, []string{`unknown command "cpp"`, "did you mean cp?"}},
+		{"cp a", nil, []string{`after "a"`, "SRC... DST", "see 'tool cp --help'"}},
+		{"rm", nil, []string{"missing arguments: expected PATH"}},
 		{"rm a b", nil, []string{`unexpected argument "b"`}},
 		{"rm --force a", nil, []string{"unknown flag: --force", "see 'tool rm --help'"}},
 		{"cp --chunk-size 64MB a b", nil, []string{"--chunk-size", "64MiB"}},
 		{"cp a b", map[string]string{"DISTRIFS_CHUNK_SIZE": "much"}, []string{"DISTRIFS_CHUNK_SIZE", `"much"`, "64MiB"}},
 		{"cp a b", map[string]string{"DISTRIFS_IO_TIMEOUT": "3"}, []string{"DISTRIFS_IO_TIMEOUT", "--io-timeout"}},
-		{"rm /", nil, []string{"/ cannot be removed: see 'tool rm --help'"}},
+		{"rm /", nil, []string{"/ cannot be removed; see 'tool rm --help'"}},
 	} {
 		p := newProgram()
 		_, err := p.exec(c.env, strings.Fields(c.line)...)
@@ -120,10 +114,8 @@ func TestErrorsAreOneLineWithARemedyAndNothingRuns(t *testing.T) {
 				t.Errorf("%q: %q does not say %q", c.line, err, want)
 			}
 		}
-		var out bytes.Buffer
-		printError(&out, "tool", err)
-		if strings.Count(out.String(), "\n") != 1 || !strings.HasPrefix(out.String(), "tool: ") {
-			t.Errorf("%q: printed %q", c.line, out.String())
+		if strings.Contains(err.Error(), "\n") {
+			t.Errorf("%q: more than one line: %q", c.line, err)
 		}
 	}
 }
@@ -136,13 +128,15 @@ func TestOneLine(t *testing.T) {
 
 func TestHelpAndVersion(t *testing.T) {
 	for line, wants := range map[string][]string{
-		"--help":    {"tool: does things", "tool [FLAGS] COMMAND", "A long story.", "cp   copy", "--master", "tool rm a", "DISTRIFS_LOG_LEVEL"},
-		"-h":        {"tool: does things"},
-		"help":      {"tool: does things"},
-		"cp --help": {"tool cp: copy", "tool cp [FLAGS] SRC... DST", "--chunk-size size", "(default 64MiB)", "--master", "-r, --recursive"},
-		"cp -h":     {"tool cp: copy"},
-		"help cp":   {"tool cp: copy"},
-		"--version": {"tool " + Version() + "\n"},
+		"--help":       {"tool [command]", "A long story.", "Copy", "--master", "\n  tool rm a", "DISTRIFS_LOG_LEVEL"},
+		"-h":           {"A long story."},
+		"help":         {"A long story."},
+		"cp --help":    {"Copy", "tool cp SRC... DST", "--chunk-size size", "(default 64MiB)", "--master", "-r, --recursive"},
+		"cp -h":        {"tool cp SRC... DST"},
+		"help cp":      {"tool cp SRC... DST"},
+		"help rm -- a": {"tool rm PATH"},
+		"cp --version": {"tool " + Version() + "\n"},
+		"--version":    {"tool " + Version() + "\n"},
 	} {
 		p := newProgram()
 		out, err := p.exec(map[string]string{"DISTRIFS_CHUNK_SIZE": "bad"}, strings.Fields(line)...)
@@ -194,7 +188,7 @@ func TestSize(t *testing.T) {
 }
 
 func TestLogging(t *testing.T) {
-	c := New("tool", "logs")
+	c := &cobra.Command{}
 	logging := LogFlags(c.Flags())
 	if err := c.Flags().Parse([]string{"--log-level", "WARN", "--log-format", "json"}); err != nil {
 		t.Fatal(err)
@@ -226,8 +220,9 @@ func TestMain(m *testing.M) {
 	if mode == "" {
 		os.Exit(m.Run())
 	}
-	c := New("waiter", "waits")
-	c.Run = func(ctx context.Context, _ []string) error {
+	c := &cobra.Command{Use: "waiter"}
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		ctx := c.Context()
 		os.Stdout.WriteString("ready\n")
 		<-ctx.Done()
 		if mode == "stubborn" {
@@ -237,7 +232,7 @@ func TestMain(m *testing.M) {
 		return errors.New("wait:\n" + context.Cause(ctx).Error())
 	}
 	os.Args = []string{"/usr/bin/waiter"}
-	c.Main()
+	Main(c)
 }
 
 // child is a process of this binary that has said it is ready.

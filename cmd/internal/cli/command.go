@@ -6,150 +6,149 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
 
-// Command is a program or one verb of it. Set the exported fields, then call
-// Main (or, in tests, Execute) on the program.
-type Command struct {
-	Name     string // "distrifs", "cp"
-	Summary  string // one line without a full stop, lower case
-	Args     string // what follows the flags in the usage line: "SRC... DST"
-	Long     string // paragraphs of the help; may be empty
-	Examples string // one example a line; may be empty
+const environmentHelp = `
+Every flag can also be set in the environment: --log-level is DISTRIFS_LOG_LEVEL.
+A flag on the command line overrides the variable.
+`
 
-	// MinArgs and MaxArgs bound the number of arguments that are not flags.
-	// A negative MaxArgs is no bound. The zero values allow none.
-	MinArgs, MaxArgs int
+func init() { cobra.EnableCommandSorting = false }
 
-	// Run does the work. Its context ends at SIGINT or SIGTERM. It may be nil
-	// for a program that has only verbs.
-	Run func(ctx context.Context, args []string) error
-
-	flags   *pflag.FlagSet
-	help    *bool
-	version *bool
-	parent  *Command
-	subs    []*Command
-}
-
-// New describes a program. It has the flags --help and --version.
-func New(name, summary string) *Command {
-	c := &Command{Name: name, Summary: summary, flags: newFlagSet(name)}
-	c.help = c.flags.Bool("help", false, "print this help and exit")
-	c.version = c.flags.Bool("version", false, "print the version and exit")
-	return c
-}
-
-// Sub adds a verb to the program.
-func (c *Command) Sub(name, summary string) *Command {
-	sub := &Command{Name: name, Summary: summary, flags: newFlagSet(name), parent: c, help: c.help, version: c.version}
-	c.subs = append(c.subs, sub)
-	return sub
-}
-
-func newFlagSet(name string) *pflag.FlagSet {
-	fs := pflag.NewFlagSet(name, pflag.ContinueOnError)
-	fs.SortFlags = false
-	fs.Usage = func() {} // Execute prints the help, and on standard output
-	return fs
-}
-
-// Flags is the command's own set; a program's flags are valid for its verbs too.
-func (c *Command) Flags() *pflag.FlagSet { return c.flags }
-
-// Main runs the program with the process's arguments and environment and exits:
-// with 0, or with 1 behind one line on standard error.
-func (c *Command) Main() {
+// Main runs root with the arguments and environment of the process, and exits. The command's
+// context ends at SIGINT or SIGTERM.
+func Main(root *cobra.Command) {
 	ctx, stop := SignalContext(context.Background())
-	err := c.Execute(ctx, os.Args[1:], os.Stdout, os.LookupEnv)
+	err := Execute(ctx, root, os.Args[1:], os.Stdout, os.LookupEnv)
 	stop()
 	if err != nil {
-		Fatal(err)
+		PrintError(err)
+		os.Exit(1)
 	}
 	os.Exit(0)
 }
 
-// Execute parses the arguments, completes them from the environment and runs the
-// command they name. Help and version go to stdout.
-func (c *Command) Execute(ctx context.Context, args []string, stdout io.Writer, lookupEnv func(string) (string, bool)) error {
-	target, rest, err := c.parse(args)
-	switch {
-	case errors.Is(err, pflag.ErrHelp) || err == nil && *c.help:
-		return target.writeHelp(stdout)
-	case err != nil:
-		return target.usageError(err.Error())
-	case *c.version:
-		_, err := fmt.Fprintf(stdout, "%s %s\n", c.Name, Version())
-		return err
+// Execute runs the command that args select, and returns its error without printing it. A root
+// can be executed only once.
+func Execute(ctx context.Context, root *cobra.Command, args []string, stdout io.Writer, lookupEnv func(string) (string, bool)) error {
+	configure(root)
+	root.SetOut(stdout)
+	root.PersistentPreRunE = func(c *cobra.Command, _ []string) error { return setFromEnvironment(c.Flags(), lookupEnv) }
+	cmd := root
+	args, err := parseGlobalFlags(root, args)
+	if err == nil {
+		root.SetArgs(append([]string{}, args...)) // cobra takes nil to mean os.Args
+		cmd, err = root.ExecuteContextC(ctx)
 	}
-	if err := fromEnvironment(target.flags, lookupEnv); err != nil {
-		return err
-	}
-	if target.Run == nil {
-		return target.usageError("a command is missing: one of " + strings.Join(target.subNames(), ", "))
-	}
-	if err := target.checkArgs(rest); err != nil {
-		return err
-	}
-	err = target.Run(ctx, rest)
-	var usage *usageError
-	if errors.As(err, &usage) && usage.command == "" {
-		return target.usageError(err.Error())
+	if usage, ok := errors.AsType[*usageError](err); ok && usage.command == "" {
+		return &usageError{text: err.Error(), command: cmd.CommandPath()}
 	}
 	return err
 }
 
-// parse finds the command that args name, and its arguments. The command is
-// valid with an error too: it is the one whose help is of use.
-func (c *Command) parse(args []string) (*Command, []string, error) {
-	if len(c.subs) == 0 {
-		err := c.flags.Parse(args)
-		return c, c.flags.Args(), err
-	}
-	c.flags.SetInterspersed(false)
-	if err := c.flags.Parse(args); err != nil || *c.help || *c.version || c.flags.NArg() == 0 {
-		return c, nil, err
-	}
-	name := c.flags.Arg(0)
-	for _, sub := range c.subs {
-		if sub.Name == name {
-			sub.flags.AddFlagSet(c.flags)
-			return sub.parse(c.flags.Args()[1:])
+func configure(root *cobra.Command) {
+	root.SilenceErrors, root.SilenceUsage, root.CompletionOptions.DisableDefaultCmd = true, true, true
+	root.SetFlagErrorFunc(flagError)
+	root.SetVersionTemplate("{{.Root.Name}} {{.Version}}\n")
+	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 100 ") + environmentHelp)
+	for _, c := range append([]*cobra.Command{root}, root.Commands()...) {
+		c.Version, c.Flags().SortFlags = Version(), false
+		if c.Example != "" {
+			c.Example = "  " + strings.ReplaceAll(c.Example, "\n", "\n  ")
+		}
+		if c.Args == nil {
+			c.Args = Args(0, 0)
 		}
 	}
-	if name == "help" {
-		return c.parse(append(c.flags.Args()[1:], "--help"))
-	}
-	return c, nil, fmt.Errorf("unknown command %q: it is one of %s", name, strings.Join(c.subNames(), ", "))
+	// Declared here so that subcommands inherit them, and so that cobra does not claim -v.
+	root.PersistentFlags().Bool("help", false, "print this help and exit")
+	root.PersistentFlags().Bool("version", false, "print the version and exit")
 }
 
-func (c *Command) checkArgs(args []string) error {
-	switch {
-	case len(args) < c.MinArgs && len(args) == 0:
-		return c.usageError("arguments are missing: " + c.Args)
-	case len(args) < c.MinArgs:
-		return c.usageError(fmt.Sprintf("arguments are missing behind %q: it takes %s", args[len(args)-1], c.Args))
-	case c.MaxArgs >= 0 && len(args) > c.MaxArgs:
-		return c.usageError(fmt.Sprintf("unexpected argument %q", args[c.MaxArgs]))
+func flagError(_ *cobra.Command, err error) error {
+	if errors.Is(err, pflag.ErrHelp) { // -h
+		return err
 	}
-	return nil
+	return Usagef("%v", err)
 }
 
-func (c *Command) subNames() []string {
-	names := make([]string, len(c.subs))
-	for i, sub := range c.subs {
-		names[i] = sub.Name
+// parseGlobalFlags consumes the flags before a subcommand and returns the arguments from its name
+// on. Left to itself, cobra would guess which unknown flags take a value, and could then mistake
+// an operand for the subcommand. It also accepts "help" with an unknown name.
+func parseGlobalFlags(root *cobra.Command, args []string) ([]string, error) {
+	if !root.HasSubCommands() {
+		return args, nil
 	}
-	return names
+	flags := root.Flags()
+	flags.SetInterspersed(false)
+	if err := root.ParseFlags(args); errors.Is(err, pflag.ErrHelp) {
+		return []string{"--help"}, nil
+	} else if err != nil {
+		return nil, flagError(root, err)
+	}
+	isSet := func(name string) bool { return flags.Lookup(name).Value.String() == "true" }
+	var names []string
+	for _, c := range root.Commands() {
+		names = append(names, c.Name())
+	}
+	switch args = flags.Args(); {
+	case isSet("help") || isSet("version"):
+		return nil, nil
+	case len(args) == 0:
+		return nil, Usagef("missing command: expected one of %s", strings.Join(names, ", "))
+	case args[0] == "help":
+		args, err := parseGlobalFlags(root, append(args[1:], "--help"))
+		return args, errors.Join(err, flags.Set("help", "true")) // in case args contain "--"
+	case slices.Contains(names, args[0]):
+		return args, nil
+	}
+	for root.SuggestionsMinimumDistance = 1; root.SuggestionsMinimumDistance <= 2; root.SuggestionsMinimumDistance++ {
+		if similar := root.SuggestionsFor(args[0]); len(similar) > 0 && args[0] != "" {
+			return nil, Usagef("unknown command %q (did you mean %s?)", args[0], strings.Join(similar, " or "))
+		}
+	}
+	return nil, Usagef("unknown command %q: expected one of %s", args[0], strings.Join(names, ", "))
 }
 
-// path is what the user types to reach the command: "distrifs cp".
-func (c *Command) path() string {
-	if c.parent == nil {
-		return c.Name
+// Args accepts from least to most operands; a negative most means no limit. Its errors quote the
+// operands of the command's Use line.
+func Args(least, most int) cobra.PositionalArgs {
+	return func(c *cobra.Command, args []string) error {
+		_, operands, _ := strings.Cut(c.Use, " ")
+		switch {
+		case len(args) < least && len(args) == 0:
+			return Usagef("missing arguments: expected %s", operands)
+		case len(args) < least:
+			return Usagef("missing argument after %q: expected %s", args[len(args)-1], operands)
+		case most >= 0 && len(args) > most:
+			return Usagef("unexpected argument %q", args[most])
+		}
+		return nil
 	}
-	return c.parent.path() + " " + c.Name
+}
+
+// Run adapts a function to cobra.Command.RunE.
+func Run(run func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
+	return func(c *cobra.Command, args []string) error { return run(c.Context(), args) }
+}
+
+// setFromEnvironment sets each flag that the command line omitted from its variable, unless that
+// is empty.
+func setFromEnvironment(flags *pflag.FlagSet, lookup func(string) (string, bool)) (failed error) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		name := "DISTRIFS_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
+		text, _ := lookup(name)
+		if text == "" || failed != nil || f.Changed || f.Name == "help" || f.Name == "version" {
+			return
+		}
+		if err := flags.Set(f.Name, text); err != nil {
+			failed = fmt.Errorf("environment variable %s: %w", name, err)
+		}
+	})
+	return failed
 }

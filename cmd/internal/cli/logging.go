@@ -18,8 +18,8 @@ type Logging struct {
 // LogFlags adds --log-level (info unless given) and --log-format (text).
 func LogFlags(fs *pflag.FlagSet) *Logging {
 	l := &Logging{level: logLevel(slog.LevelInfo), format: "text"}
-	fs.Var(&l.level, "log-level", "log messages of this level and above: debug, info, warn or error")
-	fs.Var(&l.format, "log-format", "format of the log: text or json")
+	fs.Var(&l.level, "log-level", "minimum level to log: debug, info, warn or error")
+	fs.Var(&l.format, "log-format", "log format: text or json")
 	return l
 }
 
@@ -51,7 +51,7 @@ func (v *logLevel) Set(text string) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("the level is one of debug, info, warn, error")
+	return fmt.Errorf("must be debug, info, warn or error")
 }
 
 type logFormat string
@@ -60,7 +60,7 @@ func (v *logFormat) String() string { return string(*v) }
 func (v *logFormat) Type() string   { return "format" }
 func (v *logFormat) Set(text string) error {
 	if text != "text" && text != "json" {
-		return fmt.Errorf("the format is text or json")
+		return fmt.Errorf("must be text or json")
 	}
 	*v = logFormat(text)
 	return nil

@@ -5,6 +5,8 @@ import (
 	"math"
 	"strconv"
 	"strings"
+
+	"github.com/spf13/pflag"
 )
 
 // Size is a number of bytes, 0 or more, as a flag's value: "4096", "64MiB".
@@ -29,11 +31,11 @@ func ParseSize(text string) (Size, error) {
 		}
 	}
 	if digits == "" || strings.Trim(digits, "0123456789") != "" {
-		return 0, fmt.Errorf("%q is not a size: write it like 64MiB, 1GiB or 4096", text)
+		return 0, fmt.Errorf("%q is not a size: expected a value such as 64MiB, 1GiB or 4096", text)
 	}
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil || n > math.MaxInt64/unit {
-		return 0, fmt.Errorf("the size %s is too large: at most 8191PiB", text)
+		return 0, fmt.Errorf("size %s is too large: the maximum is 8191PiB", text)
 	}
 	return Size(n * unit), nil
 }
@@ -64,9 +66,7 @@ func (s *Size) Set(text string) (err error) {
 func (s *Size) Type() string { return "size" }
 
 // SizeFlag adds a flag whose value is a Size.
-func (c *Command) SizeFlag(name string, value Size, usage string) *Size {
-	size := new(Size)
-	*size = value
-	c.flags.Var(size, name, usage)
-	return size
+func SizeFlag(flags *pflag.FlagSet, name string, value Size, usage string) *Size {
+	flags.Var(&value, name, usage)
+	return &value
 }

@@ -30,7 +30,7 @@ func (l *Logging) DaemonLogger(out *os.File) *slog.Logger {
 					log.Error("cannot reopen the log; keeping the old file", "error", err)
 				}
 			}
-			log.Info("received SIGHUP; the log continues here")
+			log.Info("received SIGHUP; log reopened")
 		}
 	}()
 	return log

@@ -1,0 +1,55 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// PrintError writes err to standard error as one line, after the name of the program.
+func PrintError(err error) {
+	fmt.Fprintf(os.Stderr, "%s: %s\n", filepath.Base(os.Args[0]), OneLine(err.Error()))
+}
+
+// OneLine joins the non-empty lines of text with "; ", or with a space after a colon.
+func OneLine(text string) string {
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(line)
+		switch {
+		case line == "" || b.Len() == 0:
+		case strings.HasSuffix(b.String(), ":"):
+			b.WriteString(" ")
+		default:
+			b.WriteString("; ")
+		}
+		b.WriteString(line)
+	}
+	return b.String()
+}
+
+// usageError reports an invalid command line.
+type usageError struct {
+	text    string
+	command string // the command whose help to point to; set by Execute
+}
+
+func (e *usageError) Error() string {
+	if e.command == "" {
+		return e.text
+	}
+	return fmt.Sprintf("%s; see '%s --help'", e.text, e.command)
+}
+
+// Usagef returns an error for an invalid command line. Execute appends a pointer to the help.
+func Usagef(format string, args ...any) error {
+	return &usageError{text: fmt.Sprintf(format, args...)}
+}
+
+// IsUsage reports whether err came from an invalid command line.
+func IsUsage(err error) bool {
+	_, ok := errors.AsType[*usageError](err)
+	return ok
+}
