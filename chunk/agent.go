@@ -11,16 +11,18 @@ import (
 
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 
-	"github.com/distrifs/distrifs/internal/again"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
 const (
-	callTimeout = 5 * time.Second // for an answer of the master
+	callTimeout = 5 * time.Second  // for an answer of the master
+	warnEvery   = 10 * time.Second // while the master is unreachable
 
 	maxChanged = 10_000                 // replicas in one heartbeat
 	maxResults = 1000                   // results in one heartbeat
@@ -70,7 +72,7 @@ func (a *agent) run(ctx context.Context) error {
 		a.sequence.Store(uint64(time.Now().UnixNano()))
 	}
 	nodes := pb.NewDataNodesClient(conn)
-	var attempts again.Attempts
+	retry, warn := reconnect.Start(), rate.Sometimes{Interval: warnEvery}
 	for {
 		registered, err := a.session(ctx, nodes)
 		if ctx.Err() != nil {
@@ -79,11 +81,11 @@ func (a *agent) run(ctx context.Context) error {
 		if errors.Is(err, proto.WrongCluster) && !a.joined {
 			return err
 		}
-		pause, tell := attempts.Failed(registered)
-		if tell {
-			a.log.Warn("no session with the master: trying again", "master", a.master, "error", err)
+		if registered {
+			retry, warn = reconnect.Start(), rate.Sometimes{Interval: warnEvery}
 		}
-		if !sleepUntil(ctx, time.Now().Add(pause)) {
+		warn.Do(func() { a.log.Warn("no session with the master; retrying", "master", a.master, "error", err) })
+		if retry.Wait(ctx) != nil {
 			return nil
 		}
 	}
@@ -108,7 +110,7 @@ func (a *agent) session(ctx context.Context, nodes pb.DataNodesClient) (register
 	if err != nil {
 		return true, proto.FromStatus(err)
 	}
-	s := &session{agent: a, terms: t, nodes: nodes, stream: stream, answered: make(chan struct{}, 1), orders: make(turns, maxOrders), copies: make(turns, maxCopies)}
+	s := &session{agent: a, terms: t, nodes: nodes, stream: stream, answered: make(chan struct{}, 1), orders: semaphore.NewWeighted(maxOrders), copies: semaphore.NewWeighted(maxCopies)}
 	group.Go(func() error { return s.beat(ctx) })
 	group.Go(func() error { return s.receive(ctx) })
 	group.Go(func() error { return s.watch(ctx) })
@@ -155,7 +157,7 @@ func (a *agent) register(ctx context.Context, nodes pb.DataNodesClient) (terms, 
 		return terms{}, err
 	}
 	if reply.HeartbeatMs == 0 || reply.DeadAfterMs == 0 || reply.ReportMs == 0 || reply.Buckets == 0 || reply.Buckets > maxBuckets {
-		return terms{}, proto.E(proto.Malformed, "register with", a.master, "the master's answer lacks intervals or buckets")
+		return terms{}, proto.E(proto.Malformed, "register with", a.master, "the master's reply lacks intervals or a bucket count")
 	}
 	if err := a.store.join(cluster, proto.NodeID(reply.Node), reply.ChunkSize, proto.Epoch(reply.Epoch)); err != nil {
 		return terms{}, err
@@ -172,12 +174,12 @@ func (a *agent) register(ctx context.Context, nodes pb.DataNodesClient) (terms, 
 // a process that uses a copy of its folders, and is not to answer with the same (L15).
 func (a *agent) setBack(newest uint64) error {
 	if a.joined {
-		return proto.E(proto.OldEpoch, "register", a.address, "a later start of this chunkserver is registered: a copy of its data folders is in use elsewhere; stop one of the two")
+		return proto.E(proto.OldEpoch, "register", a.address, "a newer instance of this chunkserver is registered: a copy of its data directories is in use elsewhere; stop one of the two")
 	}
 	if err := a.store.setBack(newest); err != nil {
 		return err
 	}
-	return proto.E(proto.Unavailable, "register", a.address, "its data folders are an older copy: all they hold is doubted now, and it registers again")
+	return proto.E(proto.Unavailable, "register", a.address, "the data directories are an older copy: all replicas are marked for verification; registering again")
 }
 
 // session is one stream to the master and what belongs to it. What is not done
@@ -187,10 +189,11 @@ type session struct {
 	terms
 	nodes    pb.DataNodesClient
 	stream   grpc.BidiStreamingClient[pb.HeartbeatRequest, pb.NodeCommand]
-	answered chan struct{} // has one when the master was heard of
-	orders   turns         // room for more orders
-	copies   turns         // and for copies
+	answered chan struct{}       // has one when the master was heard of
+	orders   *semaphore.Weighted // room for more orders
+	copies   *semaphore.Weighted // and for copies
 
+	running         atomic.Int64  // commands in progress
 	beats, acks     atomic.Uint64 // heartbeats begun, and acknowledged
 	copied, deleted atomic.Int64  // replicas, by order of the master, since that was last logged
 
@@ -209,7 +212,7 @@ func (s *session) beat(ctx context.Context) error {
 		request, more := s.compose(ctx)
 		s.sending(boottime.Now())
 		if err := s.stream.Send(request); err != nil {
-			return proto.E(proto.Unavailable, "heartbeat to", s.master, "the stream broke")
+			return proto.E(proto.Unavailable, "heartbeat to", s.master, "the stream was closed")
 		}
 		if more {
 			continue
@@ -226,7 +229,7 @@ func (s *session) rest(ctx context.Context, ticks <-chan time.Time, due time.Tim
 	for {
 		select {
 		case now := <-ticks:
-			if working := len(s.orders)+len(s.copies) > 0; working || !now.Before(due) {
+			if s.running.Load() > 0 || !now.Before(due) {
 				s.logOrders()
 				return nil
 			}
@@ -241,7 +244,7 @@ func (s *session) rest(ctx context.Context, ticks <-chan time.Time, due time.Tim
 // logOrders sums up what was done by order of the master.
 func (s *session) logOrders() {
 	if copied, deleted := s.copied.Swap(0), s.deleted.Swap(0); copied+deleted > 0 {
-		s.log.Info("replicas copied and deleted by order of the master", "copied", copied, "deleted", deleted)
+		s.log.Info("replicas copied and deleted at the master's request", "copied", copied, "deleted", deleted)
 	}
 }
 
@@ -298,7 +301,7 @@ func (s *session) receive(ctx context.Context) error {
 		case *pb.NodeCommand_Position:
 			s.store.position.advance(c.Position.GetEpoch(), c.Position.GetIndex())
 		case *pb.NodeCommand_Register:
-			return proto.E(proto.Unavailable, "heartbeat to", s.master, "the master asks to register again")
+			return proto.E(proto.Unavailable, "heartbeat to", s.master, "the master requested a new registration")
 		case *pb.NodeCommand_Copy:
 			s.begin(ctx, s.copies, command)
 		default:
@@ -336,7 +339,7 @@ func (s *session) watch(ctx context.Context) error {
 		select {
 		case <-s.answered:
 		case <-time.After(s.deadAfter):
-			return proto.E(proto.Timeout, "heartbeat to", s.master, "the master does not answer")
+			return proto.E(proto.Timeout, "heartbeat to", s.master, "no reply from the master")
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -43,7 +43,7 @@ func (f *folder) recognizeBoot(boot string) error {
 		return err
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		f.log.Warn("read the name of the last boot", "error", err)
+		f.log.Warn("cannot read the previous boot ID", "error", err)
 	}
 	f.boot = strings.TrimSpace(string(text))
 	f.intact = f.sb.Clean || boot != "" && f.boot == boot
@@ -61,7 +61,7 @@ func (f *folder) noteBoot(boot string) {
 		return
 	}
 	if err := disk.ReplaceFile(f.fs, filepath.Join(f.path, bootName), []byte(boot+"\n"), disk.PrivateFile); err != nil {
-		f.log.Warn("note the name of this boot", "error", err)
+		f.log.Warn("cannot record the boot ID", "error", err)
 	}
 }
 
@@ -72,6 +72,6 @@ func (f *folder) distrust() {
 		return
 	}
 	if err := f.remove(filepath.Join(f.path, bootName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		f.log.Warn("remove the name of this boot", "error", err)
+		f.log.Warn("cannot remove the boot ID", "error", err)
 	}
 }

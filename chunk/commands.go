@@ -3,28 +3,35 @@ package chunk
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Orders under way in a session, those that wait for their turn included.
+// Commands take a slot of the directory they touch. A hung disk therefore blocks only commands for
+// its own directory.
 const (
-	maxOrders = 4096
-	maxCopies = 1024
+	maxOrders    = 4096 // per session, including those that wait for a slot
+	maxCopies    = 1024
+	commandSlots = 8 // per directory
+	copySlots    = 4
+	copySlotPoll = 50 * time.Millisecond
 )
 
 // begin has an order carried out, and never blocks: one that finds no room is answered with Busy.
-func (s *session) begin(ctx context.Context, room turns, command *pb.NodeCommand) {
-	done, ok := room.try()
-	if !ok {
-		s.answer(&pb.CommandResult{Id: command.Id, Failure: proto.ToFailure(proto.E(proto.Busy, "begin order", "", "too many are under way"))})
+func (s *session) begin(ctx context.Context, room *semaphore.Weighted, command *pb.NodeCommand) {
+	if !room.TryAcquire(1) {
+		s.answer(&pb.CommandResult{Id: command.Id, Failure: proto.ToFailure(proto.E(proto.Busy, "start command", "", "too many commands in progress"))})
 		return
 	}
+	s.running.Add(1)
 	s.under.Go(func() {
-		defer done()
+		defer s.running.Add(-1)
+		defer room.Release(1)
 		s.answer(s.carryOut(ctx, command))
 	})
 }
@@ -40,7 +47,7 @@ func (s *session) answer(result *pb.CommandResult) {
 func (s *session) carryOut(ctx context.Context, command *pb.NodeCommand) *pb.CommandResult {
 	chunk, err := s.do(ctx, command)
 	if err != nil && ctx.Err() == nil {
-		s.log.Warn("order of the master failed", "order", fmt.Sprintf("%T", command.Command), "chunk", chunk, "error", err)
+		s.log.Warn("command from the master failed", "order", fmt.Sprintf("%T", command.Command), "chunk", chunk, "error", err)
 	}
 	return &pb.CommandResult{Id: command.Id, Failure: proto.ToFailure(err), State: s.store.replicaState(chunk)}
 }
@@ -48,8 +55,8 @@ func (s *session) carryOut(ctx context.Context, command *pb.NodeCommand) *pb.Com
 // do carries out one order, unless a later master has given orders already.
 func (s *session) do(ctx context.Context, command *pb.NodeCommand) (id proto.ChunkID, err error) {
 	id = subjectOf(command)
-	if command.GetCopy() == nil { // a copy takes its turn when it knows where to
-		done, err := s.store.takeTurn(ctx, id)
+	if command.GetCopy() == nil { // a copy takes a slot once it has chosen a directory
+		done, err := s.store.acquireSlot(ctx, id)
 		if err != nil {
 			return id, err
 		}
@@ -86,7 +93,7 @@ func (s *session) do(ctx context.Context, command *pb.NodeCommand) (id proto.Chu
 	case *pb.NodeCommand_Mend:
 		return id, s.mend(ctx, id, c.Mend)
 	default:
-		return 0, proto.E(proto.NotSupported, "obey", fmt.Sprintf("%T", command.Command), "this chunkserver does not know the order: update it")
+		return 0, proto.E(proto.NotSupported, "execute", fmt.Sprintf("%T", command.Command), "unknown command; upgrade this chunkserver")
 	}
 }
 
@@ -99,7 +106,7 @@ func (s *session) remove(id proto.ChunkID, v proto.Version, epoch proto.Epoch, r
 	err := s.store.Delete(id, v, epoch)
 	if err == nil {
 		s.deleted.Add(1)
-		s.log.Debug("replica deleted by order of the master", "chunk", id, "version", v, "reason", reason)
+		s.log.Debug("replica deleted at the master's request", "chunk", id, "version", v, "reason", reason)
 		s.forgetChunk(id)
 	}
 	return err
@@ -109,7 +116,7 @@ func (s *session) remove(id proto.ChunkID, v proto.Version, epoch proto.Epoch, r
 // error is that of one that failed.
 func (s *session) removeFreed(ctx context.Context, order *pb.DeleteFreed, epoch proto.Epoch) error {
 	if len(order.Chunks) != len(order.Versions) {
-		return proto.E(proto.Malformed, "delete replicas of freed chunks", "", "the order has not got a version for each")
+		return proto.E(proto.Malformed, "delete replicas of freed chunks", "", "the numbers of chunks and versions differ")
 	}
 	inFolder := map[*folder][]int{} // indices of chunks
 	for i, id := range order.Chunks {
@@ -121,7 +128,7 @@ func (s *session) removeFreed(ctx context.Context, order *pb.DeleteFreed, epoch 
 		group.Go(func() (failed error) {
 			for _, i := range list {
 				id := proto.ChunkID(order.Chunks[i])
-				done, err := s.store.takeTurn(ctx, id)
+				done, err := s.store.acquireSlot(ctx, id)
 				if err != nil {
 					return err
 				}
@@ -139,4 +146,31 @@ func (s *session) removeFreed(ctx context.Context, order *pb.DeleteFreed, epoch 
 
 func (s *session) forgetChunk(id proto.ChunkID) {
 	s.forget(s.store.membership.Load().cluster.ChunkUUID(id))
+}
+
+// acquireSlot waits for a command slot in the directory of a replica, if there is one.
+func (s *Store) acquireSlot(ctx context.Context, id proto.ChunkID) (release func(), err error) {
+	var f *folder
+	if r := s.find(id); r != nil {
+		r.mu.RLock()
+		f = r.folder
+		r.mu.RUnlock()
+	}
+	if f == nil {
+		return func() {}, nil
+	}
+	if f.orders.Acquire(ctx, 1) != nil {
+		return nil, context.Cause(ctx)
+	}
+	return func() { f.orders.Release(1) }, nil
+}
+
+// folderNow returns the directory of a replica, or nil if it has none or is locked.
+func (s *Store) folderNow(id proto.ChunkID) *folder {
+	r := s.find(id)
+	if r == nil || !r.mu.TryRLock() {
+		return nil
+	}
+	defer r.mu.RUnlock()
+	return r.folder
 }

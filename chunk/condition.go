@@ -44,7 +44,7 @@ func (s *Store) tellConditions() {
 			}
 		}
 		s.changes.kick()
-		s.log.Warn("the condition of a data folder has changed: the master is told of its replicas", "folder", f.path, "replicas", count)
+		s.log.Warn("data directory changed state; reporting its replicas to the master", "folder", f.path, "replicas", count)
 	}
 }
 

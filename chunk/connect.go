@@ -4,10 +4,11 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	grpcbackoff "google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/distrifs/distrifs/internal/again"
+	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -17,15 +18,19 @@ const (
 	pingTimeout = 4 * time.Second
 )
 
+// reconnect keeps delays short, because I/O waits for chunkservers after a master restart.
+var reconnect = backoff.Policy{Min: 50 * time.Millisecond, Max: 150 * time.Millisecond, Jitter: 0.5}
+
 // connect leaves the master's name to the dialer, which resolves it for every new connection.
 func (a *agent) connect() (*grpc.ClientConn, error) {
+	redial := grpcbackoff.Config{BaseDelay: reconnect.Min, MaxDelay: reconnect.Max, Multiplier: 1.6, Jitter: 0.2}
 	conn, err := grpc.NewClient("passthrough:///"+a.master,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(a.dial),
 		grpc.WithStaticStreamWindowSize(proto.StreamWindow),
 		grpc.WithStaticConnWindowSize(proto.ConnectionWindow),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: pingTimeout, PermitWithoutStream: true}),
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: again.Connecting, MinConnectTimeout: callTimeout}))
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: redial, MinConnectTimeout: callTimeout}))
 	if err != nil {
 		return nil, &proto.Error{Kind: proto.Invalid, Op: "connect to master", Subject: a.master, Err: err}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/google/uuid"
+	"golang.org/x/time/rate"
 
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/pipeline/loan"
@@ -36,11 +37,11 @@ func (s *session) copy(ctx context.Context, id proto.ChunkID, order *pb.CopyChun
 		if from == nil {
 			continue
 		}
-		err := s.copyFrom(ctx, id, version, &paced{from, newPace(order.Rate)}, order.Afresh)
+		err := s.copyFrom(ctx, id, version, throttle(from, order.Rate), order.Afresh)
 		from.Close()
 		if err == nil {
 			s.copied.Add(1)
-			s.log.Debug("replica copied by order of the master", "chunk", id, "version", version, "of", proto.ChunkID(order.OfChunk), "from", source.Address)
+			s.log.Debug("replica copied at the master's request", "chunk", id, "version", version, "of", proto.ChunkID(order.OfChunk), "from", source.Address)
 			s.forgetChunk(id)
 			return nil
 		}
@@ -50,7 +51,7 @@ func (s *session) copy(ctx context.Context, id proto.ChunkID, order *pb.CopyChun
 		}
 	}
 	if len(errs) == 0 {
-		return proto.E(proto.Invalid, "copy", fmt.Sprintf("chunk %v", id), "the order names no source that can be reached")
+		return proto.E(proto.Invalid, "copy", fmt.Sprintf("chunk %v", id), "the command names no usable source")
 	}
 	return &proto.Error{Kind: proto.KindOf(errs[len(errs)-1]), Op: "copy", Subject: fmt.Sprintf("chunk %v version %d", id, version), Err: errors.Join(errs...)}
 }
@@ -156,15 +157,22 @@ func (r *remote) Close() {
 	}
 }
 
-// paced is a Source that is read at a rate.
-type paced struct {
-	Source
-	pace *pace
+// throttle limits reads from a source, each at most copyPiece long. A rate of 0 is unlimited.
+func throttle(from Source, bytesPerSecond uint64) Source {
+	if bytesPerSecond == 0 {
+		return throttled{from, rate.NewLimiter(rate.Inf, 0)}
+	}
+	return throttled{from, rate.NewLimiter(rate.Limit(bytesPerSecond), copyPiece)}
 }
 
-func (p *paced) Read(ctx context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
-	if !p.pace.wait(ctx, len(dst)) {
-		return 0, proto.E(proto.Unavailable, "copy", "", "the chunkserver stops")
+type throttled struct {
+	Source
+	limiter *rate.Limiter
+}
+
+func (t throttled) Read(ctx context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
+	if err := t.limiter.WaitN(ctx, len(dst)); err != nil {
+		return 0, &proto.Error{Kind: proto.Unavailable, Op: "copy", Err: err}
 	}
-	return p.Source.Read(ctx, off, dst, sums)
+	return t.Source.Read(ctx, off, dst, sums)
 }

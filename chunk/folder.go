@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 
 	"github.com/google/uuid"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
@@ -68,15 +69,15 @@ type folder struct {
 	condition  atomic.Uint32 // a condition; set with mu held
 	told       condition     // that the master was told; see tellConditions
 
-	orders, copies turns
+	orders, copies *semaphore.Weighted
 	leftovers      leftovers
 	stretches      chan *replica // that have much to be written out
 
 	doubts chan struct{} // has one when the disk is to be looked at: it may hang
 
-	saving    turns // of one: a change of the superblock, however long the disk takes
-	measuring turns // of one: a refresh
-	unlinking turns // of one: a deferred unlink; taken before measuring
+	saving    chan struct{} // a lock: a change of the superblock, however long the disk takes
+	measuring chan struct{} // a lock: a refresh
+	unlinking chan struct{} // a lock: a deferred unlink; taken before measuring
 
 	mu     sync.Mutex  // protects all below
 	sb     superblock  // as on disk, unless unsaved
@@ -95,19 +96,19 @@ type folder struct {
 
 // lockFolder takes the folder, which it makes if need be (L15).
 func lockFolder(fsys disk.FS, path string, log *slog.Logger) (*folder, error) {
-	f := &folder{fs: fsys, path: path, log: log.With("folder", path), saving: make(turns, 1), measuring: make(turns, 1), unlinking: make(turns, 1), doubts: make(chan struct{}, 1), orders: make(turns, orderTurns), copies: make(turns, copyTurns), leftovers: leftovers{more: make(chan struct{}, 1)}, stretches: make(chan *replica, writeOutMost)}
+	f := &folder{fs: fsys, path: path, log: log.With("folder", path), saving: make(chan struct{}, 1), measuring: make(chan struct{}, 1), unlinking: make(chan struct{}, 1), doubts: make(chan struct{}, 1), orders: semaphore.NewWeighted(commandSlots), copies: semaphore.NewWeighted(copySlots), leftovers: leftovers{more: make(chan struct{}, 1)}, stretches: make(chan *replica, writeOutMost)}
 	err := makeDurably(fsys, path, disk.PrivateDir)
 	if err != nil {
-		return nil, fmt.Errorf("open data folder: %w", err)
+		return nil, fmt.Errorf("open data directory: %w", err)
 	}
 	if f.fs, f.pin, err = disk.Pin(fsys, path); err != nil {
-		return nil, fmt.Errorf("open data folder: %w", err)
+		return nil, fmt.Errorf("open data directory: %w", err)
 	}
 	if f.lock, err = f.fs.Lock(filepath.Join(path, lockName)); err != nil {
-		return nil, errors.Join(fmt.Errorf("open data folder: %w", err), f.pin.Close())
+		return nil, errors.Join(fmt.Errorf("open data directory: %w", err), f.pin.Close())
 	}
 	if f.lockFile, err = f.fs.OpenFile(filepath.Join(path, lockName), os.O_RDONLY, 0); err != nil {
-		return nil, errors.Join(fmt.Errorf("open data folder: %w", err), f.lock.Close(), f.pin.Close())
+		return nil, errors.Join(fmt.Errorf("open data directory: %w", err), f.lock.Close(), f.pin.Close())
 	}
 	return f, nil
 }
@@ -164,12 +165,12 @@ func (f *folder) checkEmpty() error {
 		case lockName, superblockName + ".tmp", bootName, originName, probeName, progressName, positionName, startsName, quarantineDir, "lost+found":
 		default:
 			if !isBucketDir(name) {
-				return f.refuse(proto.E(proto.Invalid, "", "", fmt.Sprintf("it holds %q and no superblock: use an empty folder, or bring the superblock back", name)))
+				return f.refuse(proto.E(proto.Invalid, "", "", fmt.Sprintf("it contains %q but no superblock; use an empty directory or restore the superblock", name)))
 			}
 			if inside, err := f.fs.ReadDir(filepath.Join(f.path, name)); disk.IsExhausted(err) {
 				return f.refuse(err)
 			} else if err != nil || len(inside) > 0 {
-				return f.refuse(damaged("it holds chunks and no superblock: bring the superblock back from another copy"))
+				return f.refuse(damaged("it contains chunks but no superblock; restore the superblock from a backup"))
 			}
 		}
 	}
@@ -178,7 +179,7 @@ func (f *folder) checkEmpty() error {
 
 // refuse puts the folder's name before the reason why it cannot be used.
 func (f *folder) refuse(err error) error {
-	return fmt.Errorf("open data folder %s: %w", f.path, err)
+	return fmt.Errorf("open data directory %s: %w", f.path, err)
 }
 
 // format gives a new folder its superblock and subfolders, durably.
@@ -226,7 +227,7 @@ func (f *folder) makePrivate() {
 		err = disk.MakePrivate(f.fs, f.dirOf(proto.ChunkID(b)))
 	}
 	if err != nil {
-		f.log.Warn("other users may be able to read the chunks: set the directory's mode to 0700", "error", err)
+		f.log.Warn("other users may be able to read the chunks; set the directory's mode to 0700", "error", err)
 	}
 }
 
@@ -237,7 +238,7 @@ func (f *folder) saveSuperblock(sb superblock) error {
 		err = f.overwriteSuperblock(sb)
 	}
 	if err != nil {
-		return fmt.Errorf("write superblock of data folder %s: %w", f.path, err)
+		return fmt.Errorf("write superblock of data directory %s: %w", f.path, err)
 	}
 	f.incarnation.Store(sb.Incarnation)
 	return nil
@@ -317,13 +318,13 @@ func (f *folder) failed(op, subject string, err error) error {
 		f.mu.Lock()
 		f.full = true
 		f.mu.Unlock()
-		return &proto.Error{Kind: proto.NoSpace, Op: op, Subject: subject, Detail: "delete files or add data folders", Err: err}
+		return &proto.Error{Kind: proto.NoSpace, Op: op, Subject: subject, Detail: "delete files or add data directories", Err: err}
 	}
 	if disk.IsExhausted(err) { // not the disk's fault
-		return &proto.Error{Kind: proto.Unavailable, Op: op, Subject: subject, Detail: "the chunkserver is out of descriptors or memory: raise its limits", Err: err}
+		return &proto.Error{Kind: proto.Unavailable, Op: op, Subject: subject, Detail: "the chunkserver is out of file descriptors or memory; raise its limits", Err: err}
 	}
 	if errors.Is(err, io.EOF) { // the file was long enough a moment ago: not the disk's fault either
-		return damaged("%s %s: it was cut short meanwhile", op, subject)
+		return damaged("%s %s: the file was truncated externally", op, subject)
 	}
 	failure := &proto.Error{Kind: proto.IO, Op: op, Subject: subject, Err: err}
 	f.mu.Lock()
@@ -331,7 +332,7 @@ func (f *folder) failed(op, subject string, err error) error {
 	if f.fault == nil {
 		f.fault = failure
 		f.judge()
-		f.log.Error("disk failed: folder is out of service for writes", "error", failure)
+		f.log.Error("disk failed; data directory is out of service for writes", "error", failure)
 	}
 	return failure
 }
@@ -341,7 +342,7 @@ func (f *folder) writable() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.fault != nil {
-		return &proto.Error{Kind: proto.IO, Op: "write to", Subject: f.path, Detail: "out of service since", Err: f.fault}
+		return &proto.Error{Kind: proto.IO, Op: "write to", Subject: f.path, Detail: "out of service after an earlier error", Err: f.fault}
 	}
 	return nil
 }
@@ -351,7 +352,7 @@ func (f *folder) prompt() error {
 	if err := f.writable(); err != nil || !f.isHanging() {
 		return err
 	}
-	return proto.E(proto.Unavailable, "write to", f.path, "the disk hangs")
+	return proto.E(proto.Unavailable, "write to", f.path, "the disk is not responding")
 }
 
 func (f *folder) isHanging() bool {
@@ -398,7 +399,7 @@ func (f *folder) status() *pb.DiskStatus {
 	case f.fault != nil:
 		st.Fault, st.FreeBytes = f.fault.Error(), 0
 	case f.hangs:
-		st.Fault, st.FreeBytes = "hangs: a write of 4KiB and its sync do not end", 0
+		st.Fault, st.FreeBytes = "hangs: a 4KiB write and sync did not complete", 0
 	case f.pulse.slow:
 		st.Fault, st.FreeBytes = f.pulse.reason(), 0
 	case f.full:

@@ -37,7 +37,7 @@ func TestFoldersRefused(t *testing.T) {
 		{"other cluster", func(t *testing.T, mem *disk.Mem) {
 			member(t, mem, "/a", testCluster, 1)
 			member(t, mem, "/b", proto.ClusterID(uuid.New()), 1)
-		}, []string{"/a", "/b"}, proto.WrongCluster, "start them separately"},
+		}, []string{"/a", "/b"}, proto.WrongCluster, "run a separate chunkserver"},
 		{"other node", func(t *testing.T, mem *disk.Mem) {
 			member(t, mem, "/a", testCluster, 1)
 			member(t, mem, "/b", testCluster, 2)
@@ -55,7 +55,7 @@ func TestFoldersRefused(t *testing.T) {
 			must(t, write(s, testChunk(1), 1, 0, []byte("x"), true))
 			must(t, s.Close())
 			must(t, mem.Remove("/a/superblock"))
-		}, []string{"/a"}, proto.Damaged, "bring the superblock back"},
+		}, []string{"/a"}, proto.Damaged, "restore the superblock"},
 		{"somebody's folder", func(t *testing.T, mem *disk.Mem) {
 			must(t, mem.Mkdir("/a", 0o755))
 			put(t, mem, "/a/thesis.tex", "x")

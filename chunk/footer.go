@@ -102,22 +102,22 @@ func decodeFooter(page []byte) (footer, error) {
 		return footer{}, damaged("footer page has %d bytes instead of %d", len(page), footerPageSize)
 	}
 	if string(page[:8]) != footerMagic {
-		return footer{}, damaged("footer page does not begin with %q", footerMagic)
+		return footer{}, damaged("footer page does not start with %q", footerMagic)
 	}
 	if got, want := crc32.Checksum(page[:60], castagnoli), binary.LittleEndian.Uint32(page[60:]); got != want {
-		return footer{}, damaged("footer has checksum %08x and says %08x", got, want)
+		return footer{}, damaged("footer checksum mismatch: computed %08x, stored %08x", got, want)
 	}
 	if format := binary.LittleEndian.Uint32(page[8:]); format > footerFormat {
-		return footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file of format %d, this software knows %d: use a newer one", format, footerFormat)}
+		return footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file has format %d, but this version supports up to %d; upgrade the chunkserver", format, footerFormat)}
 	} else if format != footerFormat {
-		return footer{}, damaged("footer of format %d", format)
+		return footer{}, damaged("footer has invalid format %d", format)
 	}
 	if unknown := binary.LittleEndian.Uint32(page[12:]) &^ flagsDefined; unknown != 0 {
-		return footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file with flags %#x, which this software does not know: use a newer one", unknown)}
+		return footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file has unknown flags %#x; upgrade the chunkserver", unknown)}
 	}
 	length, capacity := binary.LittleEndian.Uint64(page[40:]), binary.LittleEndian.Uint64(page[48:])
 	if capacity > proto.MaxChunkSize || !validCapacity(int64(capacity)) || length > capacity {
-		return footer{}, damaged("footer with length %d, capacity %d", length, capacity)
+		return footer{}, damaged("footer has invalid length %d or capacity %d", length, capacity)
 	}
 	f := footer{
 		flags:    binary.LittleEndian.Uint32(page[12:]),
@@ -127,7 +127,7 @@ func decodeFooter(page []byte) (footer, error) {
 		capacity: int64(capacity),
 	}
 	if f.version == 0 || !isZero(page[56:60]) || !isZero(page[footerUsed:]) {
-		return footer{}, damaged("footer with version %d, or bytes where zeros belong", f.version)
+		return footer{}, damaged("footer has invalid version %d or non-zero padding", f.version)
 	}
 	return f, nil
 }

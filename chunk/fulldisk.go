@@ -17,7 +17,7 @@ import (
 // saved returns NoSpace while the superblock on disk is out of date.
 func (f *folder) saved() error {
 	if f.unsaved.Load() {
-		return proto.E(proto.NoSpace, "write to", f.path, "the disk has no space to update the superblock: delete files")
+		return proto.E(proto.NoSpace, "write to", f.path, "no space to update the superblock; delete files")
 	}
 	return nil
 }

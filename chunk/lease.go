@@ -41,7 +41,7 @@ func (l *lease) check(op string, chunk uuid.UUID) error {
 	if int64(boottime.Now().Sub(l.start)) < l.until.Load() {
 		return nil
 	}
-	return proto.E(proto.Unavailable, op, chunk.String(), "this chunkserver has not been answered by a master for too long: it serves nobody until it is")
+	return proto.E(proto.Unavailable, op, chunk.String(), "this chunkserver has no valid lease; it refuses requests until the master responds")
 }
 
 // leased is the store as the data plane sees it.

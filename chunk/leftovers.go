@@ -102,7 +102,7 @@ func (f *folder) removeNextLeftover() (took time.Duration, ok bool) {
 func (f *folder) removeLeftover(file string) time.Duration {
 	began := time.Now()
 	if err := f.remove(file); err != nil {
-		f.log.Warn("remove what is left of a replica: the next start will", "file", file, "error", err)
+		f.log.Warn("cannot unlink a deleted replica; will retry at the next start", "file", file, "error", err)
 	}
 	if f.isFull() {
 		f.refresh()

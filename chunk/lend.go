@@ -20,21 +20,21 @@ const sealOffset = 16
 // no descriptor.
 func (s *Store) Lend(chunk uuid.UUID, v proto.Version) (loan.File, loan.Geometry, error) {
 	var g loan.Geometry
-	id, err := s.identify("lend", chunk)
+	id, err := s.identify("short-circuit read", chunk)
 	if err != nil {
 		return nil, g, err
 	}
 	r := s.find(id)
 	if r == nil {
-		return nil, g, proto.E(proto.NoReplica, "lend", fmt.Sprintf("chunk %v", id), "")
+		return nil, g, proto.E(proto.NoReplica, "short-circuit read", fmt.Sprintf("chunk %v", id), "")
 	}
-	exclusive, err := r.lockForRead("lend", v)
+	exclusive, err := r.lockForRead("short-circuit read", v)
 	if err != nil {
 		return nil, g, err
 	}
 	defer r.unlock(exclusive)
 	if r.stale || r.corrupt.Load() || r.broken == r.version {
-		return nil, g, r.fail(proto.Unavailable, "lend", "what is on disk is not what it should be", nil)
+		return nil, g, r.fail(proto.Unavailable, "short-circuit read", "the chunk file is not in a readable state", nil)
 	}
 	r.used.Store(true)
 	file, err := r.openFile(os.O_RDONLY)
@@ -53,7 +53,7 @@ func (s *Store) Lend(chunk uuid.UUID, v proto.Version) (loan.File, loan.Geometry
 }
 
 func (s *Store) cannotLend(cause error) error {
-	return &proto.Error{Kind: proto.NotSupported, Op: "lend", Subject: "a chunk file", Detail: "files here have no descriptor", Err: cause}
+	return &proto.Error{Kind: proto.NotSupported, Op: "short-circuit read", Subject: "a chunk file", Detail: "this store has no file descriptors", Err: cause}
 }
 
 // lend is Lend while the chunkserver may serve.
@@ -62,7 +62,7 @@ func (s *Server) lend(chunk uuid.UUID, v proto.Version) (loan.File, loan.Geometr
 	if err != nil {
 		return nil, g, err
 	}
-	if err := s.lease.check("lend", chunk); err != nil {
+	if err := s.lease.check("short-circuit read", chunk); err != nil {
 		file.Close()
 		return nil, g, err
 	}
@@ -73,7 +73,7 @@ func (s *Server) lend(chunk uuid.UUID, v proto.Version) (loan.File, loan.Geometr
 func (s *Server) lender(address string) func() {
 	server, err := loan.Listen(address, s.lend, s.config.Logger)
 	if err != nil {
-		s.config.Logger.Warn("no short-circuit reads", "error", err)
+		s.config.Logger.Warn("short-circuit reads are disabled", "error", err)
 		return func() {}
 	}
 	return func() { server.Serve(s.ctx) }

@@ -34,7 +34,7 @@ func (s *session) mend(ctx context.Context, id proto.ChunkID, order *pb.MendChun
 func (s *Store) Mend(ctx context.Context, id proto.ChunkID, v proto.Version, others []Source) error {
 	r := s.find(id)
 	if r == nil {
-		return proto.E(proto.NoReplica, "mend", fmt.Sprintf("chunk %v", id), "")
+		return proto.E(proto.NoReplica, "repair", fmt.Sprintf("chunk %v", id), "")
 	}
 	if r.corrupt.Load() { // if nobody has this one, the others need not be looked at
 		if _, err := r.mendBlock(ctx, v, r.damaged.Load(), others); err != nil {
@@ -68,14 +68,14 @@ func (r *replica) mendBlock(ctx context.Context, v proto.Version, block int64, o
 		sound, more, err = r.matches(v, block) // somebody may have written to it, and so made it whole
 	}
 	if err == nil && !sound {
-		err = r.fail(proto.DataCorrupt, "mend", fmt.Sprintf("nobody has block %d as it was written", block), nil)
+		err = r.fail(proto.DataCorrupt, "repair", fmt.Sprintf("no replica has a valid copy of block %d", block), nil)
 	}
 	return more, err
 }
 
 // matches tells whether a block matches its entry. A replica has none behind its length.
 func (r *replica) matches(v proto.Version, block int64) (sound, more bool, err error) {
-	exclusive, err := r.lockForRead("mend", v)
+	exclusive, err := r.lockForRead("repair", v)
 	if err != nil {
 		return false, false, err
 	}
@@ -91,7 +91,7 @@ func (r *replica) matches(v proto.Version, block int64) (sound, more bool, err e
 	} else if err == nil {
 		_, sound = r.table.verify(block, s.block[:])
 	}
-	return sound, block+1 < blocks, r.exists("mend")
+	return sound, block+1 < blocks, r.exists("repair")
 }
 
 // takeFrom puts another's block into the place of a damaged one, if it matches the table.
@@ -106,18 +106,18 @@ func (r *replica) takeFrom(ctx context.Context, other Source, block int64) error
 	clear(s.block[n:])
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.exists("mend"); err != nil {
+	if err := r.exists("repair"); err != nil {
 		return err
 	}
 	if err := r.open(); err != nil {
 		return err
 	}
 	if _, ok := r.table.verify(block, s.block[:]); !ok {
-		return r.fail(proto.DataCorrupt, "mend", fmt.Sprintf("block %d is another there", block), nil)
+		return r.fail(proto.DataCorrupt, "repair", fmt.Sprintf("block %d differs on the source replica", block), nil)
 	}
 	r.writes++ // there is something to sync
 	if _, err := r.file.WriteAt(s.block[:], block*blockSize); err != nil {
-		return r.folder.failed("mend", r.subject(), err)
+		return r.folder.failed("repair", r.subject(), err)
 	}
 	return nil
 }

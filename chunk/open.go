@@ -76,13 +76,13 @@ func OpenStore(o StoreOptions) (*Store, error) {
 // chunkserver is, and only then changes anything.
 func (s *Store) take(o StoreOptions) error {
 	if len(o.Dirs) == 0 {
-		return proto.E(proto.Invalid, "open data folders", "", "none given")
+		return proto.E(proto.Invalid, "open data directories", "", "none given")
 	}
 	var fresh, known []*folder
 	for i, dir := range o.Dirs {
 		dir = filepath.Clean(dir)
 		if slices.ContainsFunc(o.Dirs[:i], func(other string) bool { return filepath.Clean(other) == dir }) {
-			return proto.E(proto.Invalid, "open data folder", dir, "given twice")
+			return proto.E(proto.Invalid, "open data directory", dir, "given twice")
 		}
 		f, err := lockFolder(o.FS, dir, o.Logger)
 		if err != nil {
@@ -128,15 +128,15 @@ func (s *Store) recognize(known []*folder) error {
 		twin := known[slices.IndexFunc(known, func(other *folder) bool { return other.sb.Folder == f.sb.Folder })]
 		switch {
 		case twin != f:
-			return proto.E(proto.InUse, "open data folder", f.path, fmt.Sprintf("it and %s are copies of one directory: give only the newer one", twin.path))
+			return proto.E(proto.InUse, "open data directory", f.path, fmt.Sprintf("it and %s are copies of the same directory; use only the newer one", twin.path))
 		case f.sb.joined() && f.sb.Cluster != first.sb.Cluster:
-			return proto.E(proto.WrongCluster, "open data folder", f.path, fmt.Sprintf("it belongs to cluster %v, and %s to %v: start them separately",
+			return proto.E(proto.WrongCluster, "open data directory", f.path, fmt.Sprintf("it belongs to cluster %v, but %s belongs to %v; run a separate chunkserver for each",
 				proto.ClusterID(f.sb.Cluster), first.path, proto.ClusterID(first.sb.Cluster)))
 		case f.sb.joined() && (f.sb.Node != first.sb.Node || f.sb.Instance != first.sb.Instance):
-			return proto.E(proto.InUse, "open data folder", f.path, fmt.Sprintf("it belongs to chunkserver %d, and %s to chunkserver %d: start them separately",
+			return proto.E(proto.InUse, "open data directory", f.path, fmt.Sprintf("it belongs to chunkserver %d, but %s belongs to chunkserver %d; run a separate chunkserver for each",
 				f.sb.Node, first.path, first.sb.Node))
 		case f.sb.joined() && f.sb.ChunkSize != first.sb.ChunkSize:
-			return proto.E(proto.Damaged, "open data folder", f.path, fmt.Sprintf("it has chunks of %d bytes, and %s of %d", f.sb.ChunkSize, first.path, first.sb.ChunkSize))
+			return proto.E(proto.Damaged, "open data directory", f.path, fmt.Sprintf("its chunk size is %d bytes, but that of %s is %d", f.sb.ChunkSize, first.path, first.sb.ChunkSize))
 		}
 	}
 	return nil
@@ -158,7 +158,7 @@ func (s *Store) begin(boot string) error {
 	}
 	for _, f := range s.folders {
 		if f.sb.joined() && !f.sb.Clean {
-			f.log.Warn("the last stop was not clean: chunks that were being written are checked")
+			f.log.Warn("unclean shutdown; checking the chunks that were being written")
 		}
 		if err := f.makeDirs(); err != nil {
 			return err
@@ -208,11 +208,11 @@ func (s *Store) join(cluster proto.ClusterID, node proto.NodeID, chunkSize uint6
 	m := s.membership.Load()
 	switch {
 	case cluster == proto.ClusterID{} || node == 0 || chunkSize > proto.MaxChunkSize || !validCapacity(int64(chunkSize)):
-		return proto.E(proto.Invalid, "join", "cluster "+cluster.String(), fmt.Sprintf("the master answered node %d, chunk size %d", node, chunkSize))
+		return proto.E(proto.Invalid, "join", "cluster "+cluster.String(), fmt.Sprintf("the master sent an invalid node ID %d or chunk size %d", node, chunkSize))
 	case m != nil && m.cluster != cluster:
-		return proto.E(proto.WrongCluster, "register", "with the master of cluster "+cluster.String(), fmt.Sprintf("the data folders belong to cluster %v: use its master, or empty folders", m.cluster))
+		return proto.E(proto.WrongCluster, "register", "with the master of cluster "+cluster.String(), fmt.Sprintf("the data directories belong to cluster %v; use that cluster's master or empty directories", m.cluster))
 	case m != nil && (m.node != node || m.layout != layout(chunkSize)):
-		return proto.E(proto.Invalid, "register", "with cluster "+cluster.String(), fmt.Sprintf("the master answered node %d, chunk size %d, the data folders say %d, %d", node, chunkSize, m.node, m.layout))
+		return proto.E(proto.Invalid, "register", "with cluster "+cluster.String(), fmt.Sprintf("the master sent node ID %d and chunk size %d, but the data directories have %d and %d", node, chunkSize, m.node, m.layout))
 	case m != nil && epoch < m.epoch:
 		return oldEpoch(epoch, m.epoch)
 	}
@@ -228,7 +228,7 @@ func (s *Store) obey(epoch proto.Epoch) error {
 	defer s.joining.Unlock()
 	m := s.membership.Load()
 	if m == nil {
-		return proto.E(proto.Unavailable, "obey", "a master", "this chunkserver has not joined a cluster yet")
+		return proto.E(proto.Unavailable, "accept command from", "a master", "this chunkserver has not joined a cluster yet")
 	}
 	if epoch < m.epoch {
 		return oldEpoch(epoch, m.epoch)
@@ -237,7 +237,7 @@ func (s *Store) obey(epoch proto.Epoch) error {
 }
 
 func oldEpoch(epoch, highest proto.Epoch) error {
-	return proto.E(proto.OldEpoch, "obey", fmt.Sprintf("a master of epoch %d", epoch), fmt.Sprintf("one of epoch %d has succeeded it", highest))
+	return proto.E(proto.OldEpoch, "accept command from", fmt.Sprintf("a master of epoch %d", epoch), fmt.Sprintf("it was superseded by epoch %d", highest))
 }
 
 // become has the folders remember a place in the cluster. One that failed is out of service, and one whose disk
@@ -331,7 +331,7 @@ func (s *Store) Close() error {
 func (s *Store) unlockFolders() {
 	for _, f := range s.folders {
 		if err := f.unlock(); err != nil {
-			f.log.Warn("unlock data folder", "error", err)
+			f.log.Warn("cannot unlock the data directory", "error", err)
 		}
 	}
 }

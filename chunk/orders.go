@@ -19,7 +19,7 @@ import (
 func (s *Store) SetVersion(id proto.ChunkID, v proto.Version, create bool) error {
 	return s.raise(id, v, create, func(r *replica) error {
 		if r.unclean {
-			return r.fail(proto.Unavailable, "set version", "replica is unclean: it has to be made equal to another", nil)
+			return r.fail(proto.Unavailable, "set version", "replica is unclean and must be resynced first", nil)
 		}
 		return r.setVersion(v, true)
 	})
@@ -122,7 +122,7 @@ func (s *Store) Delete(id proto.ChunkID, v proto.Version, epoch proto.Epoch) err
 		return nil
 	}
 	if r.version > v {
-		return r.fail(proto.WrongVersion, "delete", fmt.Sprintf("the order is for version %d at most", v), nil)
+		return r.fail(proto.WrongVersion, "delete", fmt.Sprintf("the command applies only up to version %d", v), nil)
 	}
 	leftover := r.folder.draftPath(r.id, r.name)
 	err := r.folder.fs.Rename(r.path(), leftover)
@@ -155,11 +155,11 @@ func (s *Store) Copy(ctx context.Context, id proto.ChunkID, v proto.Version, rea
 	d := s.newReplica(id, v)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	folder, done, err := s.takeFolder(ctx, old)
+	folder, err := s.takeFolder(ctx, old)
 	if err != nil {
 		return err
 	}
-	defer done()
+	defer folder.copies.Release(1)
 	d.folder = folder
 	if err := s.draft(d); err != nil {
 		return err
@@ -186,23 +186,23 @@ func (r *replica) supersedes(v proto.Version) (bool, error) {
 
 func (r *replica) supersedesLocked(v proto.Version) (bool, error) {
 	if r.state == whole && r.version > v {
-		return false, r.fail(proto.WrongVersion, "copy", fmt.Sprintf("the order is for version %d", v), nil)
+		return false, r.fail(proto.WrongVersion, "copy", fmt.Sprintf("the command is for version %d", v), nil)
 	}
 	good := r.state == whole && r.lost.Load() == nil && !r.corrupt.Load() && !r.unclean
 	return good && r.version == v, nil
 }
 
-// takeFolder waits until a folder for a copy has a turn free. Which one that will be is not known before.
-func (s *Store) takeFolder(ctx context.Context, old *replica) (f *folder, done func(), err error) {
+// takeFolder acquires a copy slot. It polls, because the best directory may change while it waits.
+func (s *Store) takeFolder(ctx context.Context, old *replica) (f *folder, err error) {
 	for {
 		if f, err = s.folderForCopy(old); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
-		if done, ok := f.copies.try(); ok {
-			return f, done, nil
+		if f.copies.TryAcquire(1) {
+			return f, nil
 		}
-		if !sleepUntil(ctx, time.Now().Add(turnPause)) {
-			return nil, nil, context.Cause(ctx)
+		if !sleepUntil(ctx, time.Now().Add(copySlotPoll)) {
+			return nil, context.Cause(ctx)
 		}
 	}
 }
@@ -256,15 +256,15 @@ func (s *Store) name(d, old *replica) error {
 		s.replace(old, d)
 		if old.folder != d.folder {
 			if err := old.folder.fs.Remove(old.path()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				s.log.Warn("remove replaced replica: the next start puts it into quarantine", "file", old.path(), "error", err)
+				s.log.Warn("cannot remove a replaced replica; the next start will quarantine it", "file", old.path(), "error", err)
 			}
 		}
 	}
 	s.cache.add(d)
 	s.changes.note(d.id, false)
 	if err := d.folder.syncName(d.id); err != nil {
-		d.unclean, d.fresh = true, true                                                  // it must not count as a copy before a resync has synced it
-		return d.loseUnlessShortage(d.folder.failed("sync folder of", d.subject(), err)) // L9
+		d.unclean, d.fresh = true, true                                                     // it must not count as a copy before a resync has synced it
+		return d.loseUnlessShortage(d.folder.failed("sync directory of", d.subject(), err)) // L9
 	}
 	return nil
 }

@@ -111,9 +111,9 @@ func (f *folder) setHangs(hangs bool) {
 		return
 	}
 	if f.hangs = hangs; hangs {
-		f.log.Error("disk hangs: folder takes no writes, and its replicas are to be elsewhere")
+		f.log.Error("disk is not responding; data directory takes no writes and its replicas will be re-replicated")
 	} else {
-		f.log.Info("disk goes on")
+		f.log.Info("disk is responding again")
 	}
 	f.judge()
 }
@@ -126,9 +126,9 @@ func (f *folder) measured(now time.Time, took time.Duration) {
 		return
 	}
 	if f.pulse.slow {
-		f.log.Error("disk is slow: folder takes no new chunks, and its replicas are to move elsewhere", "why", f.pulse.reason())
+		f.log.Error("disk is slow; data directory takes no new chunks and its replicas will be moved", "why", f.pulse.reason())
 	} else {
-		f.log.Info("disk is as fast as others again: folder is in service")
+		f.log.Info("disk latency is normal again; data directory is back in service")
 	}
 	f.judge()
 }

@@ -66,17 +66,17 @@ func decodeProgress(text []byte) (progress, error) {
 	body, last, _ := strings.Cut(rest, "\n")
 	covered := text[:min(len(text), len(progressFirst)+len(body)+1)]
 	if want := fmt.Sprintf("crc32c %08x\n", crc32.Checksum(covered, castagnoli)); last != want {
-		return progress{}, damaged("the checksum does not match")
+		return progress{}, damaged("checksum mismatch")
 	}
 	var p progress
 	decoder := json.NewDecoder(bytes.NewReader([]byte(body)))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&p); err != nil {
-		return progress{}, damaged("the second line: %v", err)
+		return progress{}, damaged("invalid second line: %v", err)
 	}
 	for _, at := range []time.Time{p.Began.UTC(), p.Finished.UTC()} {
 		if at.Year() < 1 || at.Year() > 9000 {
-			return progress{}, damaged("the year %d", at.Year())
+			return progress{}, damaged("invalid year %d", at.Year())
 		}
 	}
 	return p, nil
@@ -94,7 +94,7 @@ func (f *folder) loadProgress() progress {
 		p, err = decodeProgress(text)
 	}
 	if err != nil {
-		f.log.Warn("the progress of the scrub cannot be read: it begins anew", "error", err)
+		f.log.Warn("cannot read the scrub progress; starting a new pass", "error", err)
 		return progress{}
 	}
 	if now := time.Now(); p.Began.After(now) {

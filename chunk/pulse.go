@@ -74,5 +74,5 @@ func (p *pulse) median() time.Duration {
 
 // reason says for people why the disk is slow.
 func (p *pulse) reason() string {
-	return fmt.Sprintf("slow: a write of 4KiB and its sync take %v, elsewhere %v", p.median().Round(time.Microsecond), p.typical.Round(time.Microsecond))
+	return fmt.Sprintf("slow: a 4KiB write and sync takes %v, compared with %v on other disks", p.median().Round(time.Microsecond), p.typical.Round(time.Microsecond))
 }

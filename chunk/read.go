@@ -23,7 +23,7 @@ func (s *Store) Read(chunk uuid.UUID, v proto.Version, off uint64, dst []byte, s
 	s.load.begin()
 	defer s.load.end()
 	if pieces := pieces(off, len(dst)); len(sums) < pieces {
-		return 0, proto.E(proto.Invalid, "read", chunk.String(), fmt.Sprintf("room for %d checksums of %d pieces", len(sums), pieces))
+		return 0, proto.E(proto.Invalid, "read", chunk.String(), fmt.Sprintf("buffer for %d checksums, but %d are needed", len(sums), pieces))
 	}
 	id, err := s.identify("read", chunk)
 	if err != nil {

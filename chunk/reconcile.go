@@ -18,7 +18,7 @@ import (
 func (a *agent) reconcile(ctx context.Context, nodes pb.DataNodesClient, request *pb.RegisterDataNodeRequest, position *pb.LogPosition) error {
 	retry := func(detail string) error { return proto.E(proto.Unavailable, "register with", a.master, detail) }
 	if a.store.membership.Load() == nil {
-		return retry("the master asks a new chunkserver to reconcile its replicas")
+		return retry("the master asked a new chunkserver to reconcile its replicas")
 	}
 	var ids []uint64
 	for _, r := range a.store.replicas(func(proto.ChunkID) bool { return true }) {
@@ -42,7 +42,7 @@ func (a *agent) reconcile(ctx context.Context, nodes pb.DataNodesClient, request
 		}
 	}
 	a.store.position.advance(position.GetEpoch(), position.GetIndex())
-	return retry("replicas are reconciled with the master's accepted stale directory")
+	return retry("replicas were reconciled with the master's accepted stale directory; registering again")
 }
 
 // quarantine durably moves a replica's file out of service. The epoch makes its name unique.

@@ -103,9 +103,9 @@ func (r *replica) check(op string, v proto.Version) error {
 	case err != nil:
 		return err
 	case r.fence > v:
-		return r.fail(proto.WrongVersion, op, fmt.Sprintf("version %d was asked for, the replica is fenced at %d", v, r.fence), nil)
+		return r.fail(proto.WrongVersion, op, fmt.Sprintf("requested version %d, but the replica is fenced at %d", v, r.fence), nil)
 	case r.version != v:
-		return r.fail(proto.WrongVersion, op, fmt.Sprintf("version %d was asked for, the replica has %d", v, r.version), nil)
+		return r.fail(proto.WrongVersion, op, fmt.Sprintf("requested version %d, but the replica has %d", v, r.version), nil)
 	}
 	return nil
 }
@@ -117,7 +117,7 @@ func (r *replica) serves(op string, v proto.Version) error {
 	if err := r.check(op, v); err != nil || !r.unclean {
 		return err
 	}
-	return r.fail(proto.NoReplica, op, "replica is unclean: it was being written when its chunkserver died", nil)
+	return r.fail(proto.NoReplica, op, "replica is unclean: it was being written when its chunkserver crashed", nil)
 }
 
 // lose gives the replica up: nothing of it is read again. Needs mu.
@@ -144,7 +144,7 @@ func (r *replica) damagedBlock(block int64, cause error) {
 func (r *replica) openFile(flags int) (disk.File, error) {
 	file, err := r.folder.openFile(r.path(), flags)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, r.lose(damaged("file %s is gone", r.path()))
+		return nil, r.lose(damaged("file %s is missing", r.path()))
 	}
 	if err != nil {
 		return nil, r.folder.failed("open", r.subject(), err)
@@ -212,7 +212,7 @@ func (r *replica) close() {
 		return
 	}
 	if err := r.file.Close(); err != nil {
-		r.store.log.Warn("close chunk file", "chunk", r.id, "error", err)
+		r.store.log.Warn("cannot close a chunk file", "chunk", r.id, "error", err)
 	}
 	r.file, r.table = nil, nil
 	r.store.cache.charge(r)

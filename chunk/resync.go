@@ -64,16 +64,16 @@ func (s *Store) Resync(ctx context.Context, id proto.ChunkID, v proto.Version, f
 	case !usable:
 		return s.Copy(ctx, id, v, from.Read)
 	}
-	done, err := r.folder.copies.take(ctx)
-	if err != nil {
-		return err
+	slots := r.folder.copies
+	if slots.Acquire(ctx, 1) != nil {
+		return context.Cause(ctx)
 	}
-	defer done()
+	defer slots.Release(1)
 	if err := r.makeEqual(ctx, from); err != nil {
 		return err
 	}
 	r.mu.Lock()
-	err = r.setVersion(v, true)
+	err := r.setVersion(v, true)
 	firm := r.firm == v
 	r.mu.Unlock()
 	if err != nil {
@@ -128,10 +128,10 @@ func (r *replica) makeEqual(ctx context.Context, from Source) error {
 		data := p.data[:min(int64(run)*blockSize, int64(length)-off)]
 		n, err := from.Read(ctx, uint64(off), data, p.sums[:])
 		if err != nil {
-			return fmt.Errorf("make %s equal: offset %d: %w", r.subject(), off, err)
+			return fmt.Errorf("resync %s: offset %d: %w", r.subject(), off, err)
 		}
 		if n < len(data) {
-			return r.fail(proto.Unavailable, "make equal", fmt.Sprintf("the other replica ends at %d", off+int64(n)), nil)
+			return r.fail(proto.Unavailable, "resync", fmt.Sprintf("the source replica ends at %d", off+int64(n)), nil)
 		}
 		if err := r.overwrite(off, data, p.sums[:blocksOf(int64(n))]); err != nil {
 			return err
@@ -171,7 +171,7 @@ func (r *replica) compare(length int64, sums []uint32) (differ []int64, err erro
 func (r *replica) change(write func() error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.exists("make equal"); err != nil {
+	if err := r.exists("resync"); err != nil {
 		return err
 	}
 	if err := r.folder.writable(); err != nil {

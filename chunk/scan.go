@@ -52,7 +52,7 @@ func (s *Store) scanDir(f *folder, bucket proto.ChunkID) error {
 		name, err := uuid.Parse(text)
 		id, ours := cluster.ChunkOf(name)
 		if !isChunk || err != nil || !ours || name.String() != text || uint8(id) != uint8(bucket) {
-			f.log.Warn("foreign file is left alone", "file", filepath.Join(f.dirOf(bucket), e.Name()))
+			f.log.Warn("ignoring an unrecognized file", "file", filepath.Join(f.dirOf(bucket), e.Name()))
 			continue
 		}
 		if err := s.found(f, id); err != nil {
@@ -115,7 +115,7 @@ func (r *replica) adoptFooter(file disk.File) error {
 		return err
 	}
 	if f.chunk != r.name || layout(f.capacity) != r.layout() {
-		return damaged("footer is that of chunk %v with chunk size %d", f.chunk, f.capacity)
+		return damaged("footer belongs to chunk %v with chunk size %d", f.chunk, f.capacity)
 	}
 	r.version, r.length, r.flags = f.version, f.length, f.flags
 	r.gaps = f.flags&flagUnclean != 0 || r.folder.outdated.Load()
@@ -139,7 +139,7 @@ func (s *Store) double(r *replica) error {
 	loser.state = gone
 	f := loser.folder
 	to := filepath.Join(f.path, quarantineDir, fmt.Sprintf("%s.%d", filepath.Base(loser.path()), s.incarnation))
-	f.log.Warn("a chunk stands in two data folders: the older file goes to quarantine", "chunk", r.id, "version", loser.version, "file", to)
+	f.log.Warn("chunk exists in two data directories; quarantining the older file", "chunk", r.id, "version", loser.version, "file", to)
 	if err := f.fs.Rename(loser.path(), to); err != nil {
 		_ = f.failed("quarantine", loser.path(), err) // noted: the folder is out of service and reported
 	}
@@ -161,7 +161,7 @@ func (r *replica) recover() error {
 	}
 	raw := make([]byte, r.layout().blocks()*entrySize)
 	if n, err := r.file.ReadAt(raw, r.layout().tableAt()); n < len(raw) {
-		return r.folder.failed("read table of", r.path(), err)
+		return r.folder.failed("read checksum table of", r.path(), err)
 	}
 	r.table = decodeEntries(raw)
 	blocks := max(blocksOf(r.length), r.table.used())
@@ -172,10 +172,10 @@ func (r *replica) recover() error {
 	}
 	r.writes++
 	if err := r.file.PunchHole(blocks*blockSize, int64(r.layout())-blocks*blockSize); err != nil { // doc.go, 4
-		return r.folder.failed("punch hole into", r.path(), err)
+		return r.folder.failed("punch hole in", r.path(), err)
 	}
 	if torn > 0 || end > r.length {
-		r.store.log.Warn("chunk was torn by the unclean stop: what stands is kept", "chunk", r.id, "version", r.version, "folder", r.folder.path, "blocks", torn)
+		r.store.log.Warn("chunk has torn writes from the unclean shutdown; keeping the data on disk", "chunk", r.id, "version", r.version, "folder", r.folder.path, "blocks", torn)
 	} else if !r.folder.inCacheOnly() {
 		return nil
 	}
@@ -225,7 +225,7 @@ func (r *replica) rescan(blocks int64) (torn int, end int64, err error) {
 func (r *replica) putBack(read []byte, off int64) error {
 	if isZero(read) {
 		if err := r.file.PunchHole(off, int64(len(read))); err != nil {
-			return r.folder.failed("punch hole into", r.path(), err)
+			return r.folder.failed("punch hole in", r.path(), err)
 		}
 		return nil
 	}

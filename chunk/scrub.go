@@ -111,7 +111,7 @@ func (sc *scrubber) verify(ctx context.Context, item scrubItem) bool {
 	}
 	if found {
 		sc.progress.Damaged++
-		sc.store.log.Error("the scrub found damage", "chunk", item.id, "folder", sc.folder.path, "error", err)
+		sc.store.log.Error("scrub found a damaged replica", "chunk", item.id, "folder", sc.folder.path, "error", err)
 	}
 	return ctx.Err() == nil
 }
@@ -145,7 +145,7 @@ func (sc *scrubber) save() {
 		return // what stands there now may be another disk, or an empty mountpoint
 	}
 	if err := sc.folder.saveProgress(sc.progress); err != nil {
-		sc.store.log.Warn("save the progress of the scrub: after a restart it begins anew", "folder", sc.folder.path, "error", err)
+		sc.store.log.Warn("cannot save the scrub progress; a restart may repeat part of the pass", "folder", sc.folder.path, "error", err)
 	}
 	sc.saved = time.Now()
 }
@@ -293,7 +293,7 @@ func (v *verification) readAgain() (err error) {
 	}
 	for block, entry := range v.read {
 		if v.table.entry(int64(block)) != entry {
-			return v.lose(damaged("the table's entry of block %d changed on disk", block))
+			return v.lose(damaged("the checksum table entry of block %d changed on disk", block))
 		}
 	}
 	return nil

@@ -129,7 +129,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	)...) {
 		return errors.Join(proto.E(proto.Unavailable, "serve", "", "the chunkserver is closed"), listener.Close())
 	}
-	s.config.Logger.Info("chunkserver serves", "address", address, "master", s.config.Master, "chunks", s.store.count())
+	s.config.Logger.Info("serving", "address", address, "master", s.config.Master, "chunks", s.store.count())
 	select {
 	case err := <-failed:
 		return err
@@ -162,12 +162,12 @@ func (s *Server) each(do func(*folder)) (run []func()) {
 func (s *Server) neighbours(service samehost.Service, address string) func() {
 	local, err := samehost.Listen(service, address)
 	if err != nil {
-		s.config.Logger.Warn("processes of this host connect by TCP", "error", err)
+		s.config.Logger.Warn("cannot listen on the local socket; processes on this host will use TCP", "error", err)
 		return func() {}
 	}
 	return func() {
 		if err := s.plane.Serve(local); err != nil {
-			s.config.Logger.Warn("processes of this host connect by TCP from now on", "error", err)
+			s.config.Logger.Warn("local socket failed; processes on this host will use TCP", "error", err)
 		}
 	}
 }
@@ -178,7 +178,7 @@ func (s *Server) advertised(listener net.Listener) (string, error) {
 		return s.config.Advertise, nil
 	}
 	if tcp, ok := listener.Addr().(*net.TCPAddr); ok && tcp.IP.IsUnspecified() {
-		return "", proto.E(proto.Invalid, "serve on", tcp.String(), "others cannot reach this address: name one with --advertise")
+		return "", proto.E(proto.Invalid, "serve on", tcp.String(), "other hosts cannot connect to this address; set --advertise")
 	}
 	return listener.Addr().String(), nil
 }
@@ -215,7 +215,7 @@ func (s *Server) settle() {
 		idle = settleEarly
 	}
 	if err := s.store.settle(idle, idleSyncers); err != nil {
-		s.config.Logger.Warn("sync chunks that were written", "error", err)
+		s.config.Logger.Warn("background sync failed", "error", err)
 	}
 }
 

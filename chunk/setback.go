@@ -21,7 +21,7 @@ const doubters = 16 // replicas at once
 // setBack doubts every replica, and begins an incarnation behind the newest that the
 // master knows. An error: it has to be done again.
 func (s *Store) setBack(newest uint64) error {
-	s.log.Error("the data folders are an older copy of themselves: what they hold is compared with other replicas",
+	s.log.Error("the data directories are an older copy; their replicas will be compared with others before use",
 		"incarnation", s.incarnation, "newest", newest, "replicas", s.count())
 	if err := s.doubtAll(nil); err != nil {
 		return err
@@ -36,7 +36,7 @@ func (f *folder) recognizeCopy(newest uint64) error {
 	current := f.sb.Incarnation == newest || advanced(f.sb.Incarnation) == newest
 	if err == nil && f.sb.joined() && (copied || !current) {
 		f.outdated.Store(true)
-		f.log.Warn("the data directory may be an older copy: its replicas are compared with others before use")
+		f.log.Warn("the data directory may be an older copy; its replicas will be compared with others before use")
 	}
 	return err
 }

@@ -96,7 +96,7 @@ func (f *folder) settleTogether(replicas []*replica) (left []*replica) {
 	if err := f.lockFile.SyncAll(); err != nil {
 		if !errors.Is(err, errors.ErrUnsupported) {
 			f.syncfsFailed.Store(true)
-			f.log.Warn("sync the filesystem: now each chunk by itself", "error", err)
+			f.log.Warn("cannot sync the filesystem; syncing chunks individually", "error", err)
 		}
 		return replicas
 	}

@@ -26,7 +26,7 @@ func (f *folder) refresh() (changed bool) {
 		info, err = disk.Describe(f.fs, f.path)
 	}
 	if err != nil {
-		_ = f.failed("ask for free space", f.path, err) // noted in f.fault, which status reports
+		_ = f.failed("query free space of", f.path, err) // noted in f.fault, which status reports
 		return false
 	}
 	usable := free >= minFree && !f.stillFull()

@@ -53,7 +53,7 @@ func (s *Store) recordStart(previous uint64) error {
 		if disk.IsExhausted(err) {
 			return f.refuse(err)
 		} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			f.log.Warn("ignoring the unreadable list of starts", "error", err)
+			f.log.Warn("ignoring the unreadable start history", "error", err)
 		}
 		if starts = startsUpTo(starts, previous); len(starts) > len(s.starts) {
 			s.starts = starts

@@ -91,7 +91,7 @@ func (s *Store) newReplica(id proto.ChunkID, v proto.Version) *replica {
 // drops before it unlocks.
 func (s *Store) lockForWrite(op string, id proto.ChunkID, v proto.Version, create bool) (*replica, error) {
 	if create && v == 0 {
-		return nil, proto.E(proto.Invalid, op, fmt.Sprintf("chunk %v", id), "version 0")
+		return nil, proto.E(proto.Invalid, op, fmt.Sprintf("chunk %v", id), "invalid version 0")
 	}
 	for {
 		r := s.find(id)
@@ -151,7 +151,7 @@ func (s *Store) replace(r, successor *replica) {
 // maybe for its disk hangs, or a slow one only if there is no other.
 func (s *Store) choose() (*folder, error) {
 	for _, acceptable := range []func(f *folder) bool{
-		func(f *folder) bool { return f.is(healthy) && f.copies.free() },
+		func(f *folder) bool { return f.is(healthy) && f.hasCopySlot() },
 		func(f *folder) bool { return f.is(healthy) },
 		func(f *folder) bool { return f.is(slow) },
 	} {
@@ -167,9 +167,9 @@ func (s *Store) choose() (*folder, error) {
 		}
 	}
 	if slices.ContainsFunc(s.folders, (*folder).isHanging) {
-		return nil, proto.E(proto.Unavailable, "place", "a new replica", "a disk hangs, and every other data folder is full or out of service")
+		return nil, proto.E(proto.Unavailable, "place", "a new replica", "a disk is not responding, and every other data directory is full or out of service")
 	}
-	return nil, proto.E(proto.NoSpace, "place", "a new replica", "every data folder is full or out of service")
+	return nil, proto.E(proto.NoSpace, "place", "a new replica", "every data directory is full or out of service")
 }
 
 // create gives an absent replica its file: made as a draft, filled by write, and
@@ -249,6 +249,15 @@ func (r *replica) adopt() error {
 func (s *Store) discard(r *replica) {
 	r.close()
 	if err := r.folder.remove(r.draft); err != nil {
-		s.log.Warn("remove unfinished replica: the next start will", "file", r.draft, "error", err)
+		s.log.Warn("cannot remove an unfinished replica; will retry at the next start", "file", r.draft, "error", err)
 	}
+}
+
+// hasCopySlot reports whether a copy could start in f now.
+func (f *folder) hasCopySlot() bool {
+	free := f.copies.TryAcquire(1)
+	if free {
+		f.copies.Release(1)
+	}
+	return free
 }

@@ -88,21 +88,21 @@ func decodeSuperblock(text []byte) (superblock, error) {
 		return superblock{}, damaged("the first line is not %q", superblockFirst+"1")
 	}
 	if format > superblockFormat {
-		return superblock{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("data folder of format %d, this software knows %d: use a newer one", format, superblockFormat)}
+		return superblock{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("data directory has format %d, but this version supports up to %d; upgrade the chunkserver", format, superblockFormat)}
 	}
 	body, last, _ := strings.Cut(rest, "\n")
 	covered := text[:min(len(text), len(first)+len(body)+2)]
 	if want := fmt.Sprintf("crc32c %08x\n", crc32.Checksum(covered, castagnoli)); last != want || format != superblockFormat {
-		return superblock{}, damaged("the checksum does not match")
+		return superblock{}, damaged("checksum mismatch")
 	}
 	var sb superblock
 	decoder := json.NewDecoder(bytes.NewReader([]byte(body)))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&sb); err != nil {
-		return superblock{}, damaged("the second line: %v", err)
+		return superblock{}, damaged("invalid second line: %v", err)
 	}
 	if sb.Instance == uuid.Nil || sb.Folder == uuid.Nil || sb.joined() != (sb.Node != 0) || sb.joined() != validCapacity(sb.ChunkSize) {
-		return superblock{}, damaged("fields that contradict each other")
+		return superblock{}, damaged("inconsistent fields")
 	}
 	return sb, nil
 }

@@ -71,8 +71,8 @@ func (r *replica) sync(settle bool) error {
 		return r.lose(r.folder.failed("sync", r.subject(), err)) // L9
 	}
 	if nameErr != nil {
-		r.synced = max(r.synced, at.writes)                                                  // so its descriptor can be freed
-		return r.loseUnlessShortage(r.folder.failed("sync folder of", r.subject(), nameErr)) // L9
+		r.synced = max(r.synced, at.writes)                                                     // so its descriptor can be freed
+		return r.loseUnlessShortage(r.folder.failed("sync directory of", r.subject(), nameErr)) // L9
 	}
 	r.durable(at)
 	if settle && r.writes == at.writes && r.file != nil {
@@ -133,7 +133,7 @@ func (r *replica) unsynced() bool {
 // them had failed. Needs mu for writing, and an open file.
 func (r *replica) rewrite() error {
 	if _, err := r.file.WriteAt(encodeEntries(nil, r.table), r.layout().tableAt()); err != nil {
-		return r.folder.failed("write table of", r.subject(), err)
+		return r.folder.failed("write checksum table of", r.subject(), err)
 	}
 	if err := r.writeFooter(r.flags); err != nil {
 		return err

@@ -50,7 +50,7 @@ func (s *Store) loseFolder(f *folder, cause error) {
 		count++
 	}
 	s.changes.kick()
-	s.log.Error("a disk is gone: its replicas are lost", "folder", f.path, "replicas", count, "error", cause)
+	s.log.Error("disk disappeared; its replicas are lost", "folder", f.path, "replicas", count, "error", cause)
 }
 
 func (r *replica) isIn(f *folder) bool {
@@ -60,8 +60,8 @@ func (r *replica) isIn(f *folder) bool {
 }
 
 var errDisplaced = errors.New("a disk was mounted or unmounted there, or the directory was moved, " +
-	"while it was in use: restart the chunkserver with the right disk mounted and keep the other " +
-	`directory: see "A disk was mounted late" in docs/OPERATIONS.md`)
+	"while it was in use; restart the chunkserver with the right disk mounted and keep the other " +
+	`directory; see "A disk was mounted late" in docs/OPERATIONS.md`)
 
 // lookForFolders gives up the folders whose disks are gone. One that its path no longer leads to
 // stays readable but takes no writes, because the next start would not find them.
@@ -71,7 +71,7 @@ func (s *Store) lookForFolders() {
 			_ = f.failed("use", f.path, errDisplaced) // status reports it
 		}
 		if gone, err := f.vanished(); gone {
-			s.loseFolder(f, proto.E(proto.IO, "use", f.path, "the disk is gone: "+err.Error()))
+			s.loseFolder(f, proto.E(proto.IO, "use", f.path, "the disk disappeared: "+err.Error()))
 		}
 	}
 }

@@ -21,7 +21,7 @@ import (
 // IO, Range, WrongCluster, Unavailable (not registered yet).
 func (s *Store) Write(chunk uuid.UUID, v proto.Version, off uint64, data []byte, sums []uint32, create bool) error {
 	if pieces := pieces(off, len(data)); len(sums) < pieces {
-		return proto.E(proto.Invalid, "write", chunk.String(), fmt.Sprintf("%d checksums for %d pieces", len(sums), pieces))
+		return proto.E(proto.Invalid, "write", chunk.String(), fmt.Sprintf("got %d checksums, expected %d", len(sums), pieces))
 	}
 	return s.change("write", chunk, v, off, uint64(len(data)), create, func(r *replica) error {
 		return r.put(int64(off), data, sums)
@@ -46,7 +46,7 @@ func (s *Store) change(op string, chunk uuid.UUID, v proto.Version, off, n uint6
 		return err
 	}
 	if c := uint64(s.layout()); off > c || n > c-off {
-		return proto.E(proto.Range, op, fmt.Sprintf("chunk %v", id), fmt.Sprintf("bytes %d to %d of %d", off, off+n, c))
+		return proto.E(proto.Range, op, fmt.Sprintf("chunk %v", id), fmt.Sprintf("range %d to %d exceeds the chunk size %d", off, off+n, c))
 	}
 	r, err := s.lockForWrite(op, id, v, create)
 	if err != nil {
@@ -181,7 +181,7 @@ func (r *replica) putEntries(s *scratch, first int64) error {
 		copy(r.table[first:], s.new)
 		return nil
 	}
-	err = r.folder.failed("write table of", r.subject(), err)
+	err = r.folder.failed("write checksum table of", r.subject(), err)
 	s.raw = encodeEntries(s.raw, s.old)
 	if _, undoErr := r.file.WriteAt(s.raw[:n], r.layout().tableAt()+first*entrySize); undoErr != nil {
 		r.stale = true
@@ -278,7 +278,7 @@ func (r *replica) punch(off, end int64) error {
 		return err
 	}
 	if err := r.file.PunchHole(off, end-off); err != nil {
-		return r.reconcile(s, first, 0, r.folder.failed("punch hole into", r.subject(), err))
+		return r.reconcile(s, first, 0, r.folder.failed("punch hole in", r.subject(), err))
 	}
 	return nil
 }

@@ -73,8 +73,8 @@ func dfCommand(master *string) *cobra.Command {
 		Use:   "df [PATH...]",
 		Short: "Show used and free space",
 		Args:  cli.Args(0, -1),
-		Long: `Show the space available to files after replication: only space where all replicas of a
-chunk can be placed counts. 'distrifs status' shows the raw capacity.
+		Long: `Show space in terms of file data, after replication. The available space is what can be
+placed on at least the minimum number of replicas. 'distrifs status' shows raw capacity.
 
 Each PATH selects a cluster; the default is the one at --master.`,
 		Example: `distrifs df

@@ -66,7 +66,7 @@ func TestClusterHealsItself(t *testing.T) {
 		}
 		return nil
 	})
-	if !strings.Contains(c.Chunkservers[1].Output(), "the scrub found damage") {
+	if !strings.Contains(c.Chunkservers[1].Output(), "scrub found a damaged replica") {
 		t.Error("it was not the scrub that found the damage")
 	}
 	whole()

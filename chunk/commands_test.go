@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/pipeline"
@@ -31,7 +32,7 @@ func TestHangingDiskHoldsFewOrders(t *testing.T) {
 			return copy(dst, "copied"), nil
 		}}
 		a := newAgent(s, agentOptions{log: slog.New(slog.DiscardHandler), forget: func(uuid.UUID) {}, peers: peers})
-		now := &session{agent: a, orders: make(turns, maxOrders), copies: make(turns, maxCopies)}
+		now := &session{agent: a, orders: semaphore.NewWeighted(maxOrders), copies: semaphore.NewWeighted(maxCopies)}
 		remove := func(id uint64) {
 			now.begin(t.Context(), now.orders, &pb.NodeCommand{Id: id, Epoch: 3, Command: &pb.NodeCommand_Delete{Delete: &pb.DeleteChunk{Chunk: id, Version: 1}}})
 		}
@@ -42,7 +43,7 @@ func TestHangingDiskHoldsFewOrders(t *testing.T) {
 			}
 			remove(id)
 		}
-		const copies = 10 * copyTurns
+		const copies = 10 * copySlots
 		for id := uint64(100); id < 100+copies; id++ {
 			now.begin(t.Context(), now.copies, &pb.NodeCommand{Id: id, Epoch: 3, Command: &pb.NodeCommand_Copy{
 				Copy: &pb.CopyChunk{Chunk: id, Version: 1, Sources: []*pb.Replica{{Node: 8, Address: "host:1"}}},
@@ -61,7 +62,7 @@ func TestHangingDiskHoldsFewOrders(t *testing.T) {
 				removed++
 			}
 		}
-		if removed != here || here > 60-2*orderTurns || copied != copies-copyTurns {
+		if removed != here || here > 60-2*commandSlots || copied != copies-copySlots {
 			t.Errorf("while the disk hangs %d replicas were removed and %d copied", removed, copied)
 		}
 		close(goOn)
@@ -81,7 +82,7 @@ func TestFreedReplicasGoFolderByFolder(t *testing.T) {
 		s.membership.Store(&membership{testCluster, 7, testCapacity, 3})
 		goOn := hang(mem, "/b/")
 		a := newAgent(s, agentOptions{log: slog.New(slog.DiscardHandler), forget: func(uuid.UUID) {}})
-		now := &session{agent: a, orders: make(turns, maxOrders)}
+		now := &session{agent: a, orders: semaphore.NewWeighted(maxOrders)}
 		order := &pb.DeleteFreed{}
 		there := 0 // on the disk that hangs
 		for id := uint64(1); id <= 20; id++ {
