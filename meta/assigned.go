@@ -1,9 +1,6 @@
 package meta
 
 import (
-	"slices"
-
-	"github.com/distrifs/distrifs/meta/leases"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -26,18 +23,14 @@ import (
 
 // recallReserves asks for reserved inodes whose chunks are in the wrong place.
 func (m *Master) recallReserves(inodes []proto.InodeID) {
-	for batch := range slices.Chunk(inodes, maxReturns) {
-		m.leases.use(func(t *leases.Table) { t.Ask(batch) })
-	}
+	m.leases.Recall(inodes)
 }
 
 // settleAssigned makes all members of an assigned chunk have a replica, as if its writer had
 // found the chain broken. Where nobody has one, nothing was acknowledged; but who has not said
 // yet what he has is waited for. The caller has the chunk to itself.
 func (m *Master) settleAssigned(c state.Chunk) {
-	leased := false
-	m.leases.use(func(t *leases.Table) { leased = len(t.Ask([]proto.InodeID{c.Inode})) > 0 })
-	if leased { // what its holder has written may have been lost with the power of all members
+	if len(m.leases.Recall([]proto.InodeID{c.Inode})) == 0 { // what its holder has written may have been lost with the power of all members
 		return
 	}
 	unwritten := true

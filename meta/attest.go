@@ -12,10 +12,10 @@ import (
 
 // attestInode reads an inode's attributes again; they stay as they were if it is gone.
 func (m *Master) attestInode(r *request, ino proto.InodeID, attr *state.Attr) {
-	m.attest(r, func(st *state.State) {
+	r.Grant(func(st *state.State) {
 		if now, kind := st.Attr(ino); kind == proto.OK {
 			*attr = now
-			r.name(ino)
+			r.Cover(ino)
 		}
 	})
 }
@@ -23,15 +23,15 @@ func (m *Master) attestInode(r *request, ino proto.InodeID, attr *state.Attr) {
 // attestName reads the inode that was given a name again, and the directory's change. It
 // is 0, and nothing is granted, if the name is another inode's by now.
 func (m *Master) attestName(r *request, parent proto.InodeID, name []byte, attr *state.Attr) (change uint64) {
-	m.attest(r, func(st *state.State) {
+	r.Grant(func(st *state.State) {
 		now, kind := st.Lookup(parent, name, state.Cred{})
 		if kind != proto.OK || now.Inode != attr.Inode {
 			return
 		}
 		*attr = now
 		change = changeOf(st, parent)
-		r.name(parent)
-		r.name(now.Inode)
+		r.Cover(parent)
+		r.Cover(now.Inode)
 	})
 	return change
 }

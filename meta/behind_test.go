@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -289,9 +290,9 @@ func TestBehindTellsWhoWaits(t *testing.T) {
 		}{
 			{&pb.ChangesBehind{TellReceived: true}, 0, (*pb.DurableBehind).GetReceived},
 			{&pb.ChangesBehind{TellDurable: true}, 0, (*pb.DurableBehind).GetDurable},
-			{&pb.ChangesBehind{}, tellAfter, (*pb.DurableBehind).GetDurable},
+			{&pb.ChangesBehind{}, writeback.ReportDelay, (*pb.DurableBehind).GetDurable},
 		} {
-			time.Sleep(2 * tellAfter) // whatever was to be told later
+			time.Sleep(2 * writeback.ReportDelay) // whatever was to be told later
 			began := time.Now()
 			sent++
 			tell.message.First = sent

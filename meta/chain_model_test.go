@@ -124,7 +124,7 @@ func (p predicament) arrange(one *client) (*pb.CreateReply, []*fakeNode) {
 	for _, n := range chain {
 		nodes = append(nodes, proto.NodeID(n.id))
 	}
-	if _, err := c.master.propose(&state.SetChain{Chunk: id, From: 1, To: 2, Chain: nodes}); err != nil {
+	if _, err := c.master.store.Propose(&state.SetChain{Chunk: id, From: 1, To: 2, Chain: nodes}); err != nil {
 		c.t.Fatal(err)
 	}
 	for i, n := range chain {

@@ -28,7 +28,7 @@ func (m *Master) unshareFirst(ctx context.Context, r *request, ino proto.InodeID
 		shared, kind := m.sharedFrom(r, ino, first, count)
 		switch {
 		case kind != proto.OK:
-			return 0, r.fail(kind, "")
+			return 0, r.Fail(kind, "")
 		case !shared.Shared():
 			return count, nil
 		case shared.Index > first:
@@ -43,7 +43,7 @@ func (m *Master) unshareFirst(ctx context.Context, r *request, ino proto.InodeID
 
 // sharedFrom finds the first shared chunk of a range, if the caller may write to it.
 func (m *Master) sharedFrom(r *request, ino proto.InodeID, first uint64, count int) (found state.Chunk, kind proto.Kind) {
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		if kind = m.mayWrite(st, r, ino); kind != proto.OK {
 			return
 		}
@@ -63,27 +63,27 @@ func (m *Master) unshare(ctx context.Context, r *request, ino proto.InodeID, ind
 	ctx, cancel := context.WithTimeout(ctx, chainWithin)
 	defer cancel()
 	// The claim lasts as long as the clone takes, and comes before the chunk is ours.
-	claim := &request{op: r.op, subject: r.subject, session: r.session}
-	if err := m.secure(ctx, claim, claim.exists(ino)); err != nil {
-		m.leave(claim)
+	claim := m.leases.NewClaim(&r.Call)
+	if err := claim.AdmitWrite(ctx, claim.Exists(ino)); err != nil {
+		claim.Release()
 		return err
 	}
 	done, err := m.work.wait(ctx, shared)
 	if err != nil {
-		m.leave(claim)
-		return r.fail(proto.Unavailable, "the chunk is being copied; try again")
+		claim.Release()
+		return r.Fail(proto.Unavailable, "the chunk is being copied; try again")
 	}
 	finished := make(chan error, 1)
-	m.loops.Go(func() {
-		defer m.leave(claim)
+	m.tasks.Go(func(context.Context) {
+		defer claim.Release()
 		defer done()
 		finished <- m.withReclaim(m.stopping, func() error { return m.clone(r, ino, index, shared) })
 	})
 	select {
 	case err := <-finished:
-		return r.wrap(err)
+		return r.Wrap(err)
 	case <-ctx.Done():
-		return r.fail(proto.Unavailable, "the chunk is being copied; try again")
+		return r.Fail(proto.Unavailable, "the chunk is being copied; try again")
 	}
 }
 
@@ -99,9 +99,9 @@ func (m *Master) clone(r *request, ino proto.InodeID, index uint64, id proto.Chu
 	if len(sources) < int(m.cluster.MinReplicas) {
 		return proto.E(proto.TooFewReplicas, "", chunkName(shared), "too few of its replicas can be copied at present")
 	}
-	c := &state.AssignChunks{Header: m.header(r), Inode: ino, First: index, Chains: [][]proto.NodeID{m.cloneChain(sources)}}
+	c := &state.AssignChunks{Header: m.sessions.Header(&r.Call), Inode: ino, First: index, Chains: [][]proto.NodeID{m.cloneChain(sources)}}
 	c.Origin = state.Origin{}
-	result, err := m.propose(c)
+	result, err := m.store.Propose(c)
 	if err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (m *Master) clone(r *request, ino proto.InodeID, index uint64, id proto.Chu
 	if clone, err = m.fillClone(ctx, clone, shared, sources); err != nil {
 		return err
 	}
-	if _, err = m.propose(&state.TakeClone{Clone: clone.ID}); proto.KindOf(err) == proto.NotFound {
+	if _, err = m.store.Propose(&state.TakeClone{Clone: clone.ID}); proto.KindOf(err) == proto.NotFound {
 		return proto.E(proto.Unavailable, "", chunkName(clone), "its place was changed meanwhile; try again")
 	}
 	if err == nil {
@@ -139,7 +139,7 @@ func (m *Master) cloneChain(sources []proto.NodeID) []proto.NodeID {
 
 // standsAt gives the chunk of a place, if it is shared.
 func (m *Master) standsAt(ino proto.InodeID, index uint64) (found state.Chunk, ok bool) {
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		st.FileChunks(ino, index, 1, func(c state.Chunk) bool {
 			found, ok = c, c.Shared()
 			return false

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -98,7 +99,7 @@ func (d *deletes) nodes() (list []proto.NodeID) {
 
 // deleteReplicas is the loop. What waits for a chunkserver that is away stays queued.
 func (m *Master) deleteReplicas(ctx context.Context) {
-	every(ctx, deleteEvery, m.deletes.wake, func() {
+	task.Every(ctx, deleteEvery, m.deletes.wake, func() {
 		if f := m.deletes.takeFlush(); f != nil {
 			f.complete = m.flushDeletes(ctx)
 			close(f.done)
@@ -109,7 +110,7 @@ func (m *Master) deleteReplicas(ctx context.Context) {
 }
 
 func (m *Master) deleteRound(ctx context.Context) {
-	if m.deletes.waiting() == 0 || m.inSafeMode() || !m.freshness.isConfirmed() {
+	if m.deletes.waiting() == 0 || m.inSafeMode() || !m.freshness.IsConfirmed() {
 		return
 	}
 	var group sync.WaitGroup
@@ -124,7 +125,7 @@ func (m *Master) deleteRound(ctx context.Context) {
 func (m *Master) deleteSome(ctx context.Context, node proto.NodeID) {
 	order := &pb.DeleteFreed{}
 	for chunk, version := range m.deletes.take(node) {
-		if m.fate(chunk) == state.Freed { // L2
+		if m.store.Fate(chunk) == state.Freed { // L2
 			order.Chunks, order.Versions = append(order.Chunks, uint64(chunk)), append(order.Versions, uint64(version))
 		}
 	}
@@ -138,18 +139,13 @@ func (m *Master) deleteSome(ctx context.Context, node proto.NodeID) {
 	}
 }
 
-func (m *Master) fate(id proto.ChunkID) (f state.Fate) {
-	m.machine.read(func(st *state.State) { f = st.Fate(id) })
-	return f
-}
-
 // homeless deals with replicas whose chunk is not live. Freed ones are deleted, unless their disk
 // has failed: they go with it, or when it is in service again. Of
 // those whose chunk this master never issued nothing is known, so they stay where
 // they are (L1, L2).
 func (m *Master) homeless(list []registry.Stray) {
 	for _, s := range list {
-		switch m.fate(s.Chunk) {
+		switch m.store.Fate(s.Chunk) {
 		case state.Freed:
 			if !s.Replica.Failing {
 				m.deletes.add(s.Node, s.Chunk, s.Replica.Version)

@@ -6,6 +6,9 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -16,54 +19,59 @@ const goodbye = "goodbye"
 
 // expireSessions ends the sessions that have been silent for too long, or that others wait for.
 func (m *Master) expireSessions(ctx context.Context) {
-	every(ctx, min(time.Second, m.cfg.SessionTimeout/4), nil, func() {
-		for _, one := range m.sessions.silent() {
+	task.Every(ctx, min(time.Second, m.cfg.SessionTimeout/4), nil, func() {
+		for _, one := range m.sessions.Idle(m.cfg.SessionTimeout) {
 			m.endSession(one, "silent", m.cfg.SessionTimeout, 0)
 		}
-		for _, one := range m.leases.overdue() {
-			m.endSession(one, "others wait for its leases", 0, m.leases.period)
+		for _, one := range m.leases.Overdue() {
+			m.endSession(one, "others wait for its leases", 0, m.cfg.LeaseTime)
 		}
 		// The grace period ends with the last absent session, so none can claim stale leases. A
 		// master without leases does not know how long its predecessor's last.
-		if !m.leases.off() && m.leases.awaited.Load() {
-			for _, one := range m.sessions.absent() {
-				m.endSession(one, "absent since the master started", 0, m.leases.period)
+		if m.leases.GraceAwaited() {
+			for _, one := range m.sessions.Absent() {
+				m.endSession(one, "absent since the master started", 0, m.cfg.LeaseTime)
 			}
 		}
-		for _, record := range m.tombstones.takeObsolete(m.cfg.Now().Add(-m.cfg.ReclaimTime), m.renewals.idle) {
-			if _, err := m.propose(&state.EndSession{Session: record, Now: m.now()}); err != nil {
-				m.log.Warn("could not remove the record of an expired session", "record", record, "error", err)
-			}
-		}
+		m.tombstones.Prune(m.cfg.ReclaimTime, m.renewals.idle)
 	})
 }
 
 // endSession ends a session if it has been silent for as long as sessions.end says. Its locks and
 // leases are freed only after the end is logged: otherwise the next start of the master would
 // revive the session after others have used them.
-func (m *Master) endSession(one *session, why string, unheard, dead time.Duration) {
-	written, absent := m.sessions.written(one), m.sessions.isSilent(one)
-	if !m.sessions.end(one, unheard, dead) {
+func (m *Master) endSession(one *session.Session, why string, unheard, dead time.Duration) {
+	written, absent := m.sessions.Writable(one), m.sessions.IsAbsent(one)
+	if !m.sessions.Remove(one, unheard, dead) {
 		return
 	}
-	one.behind.end() // before anybody else sees what it changed
+	m.writeback.Drain(one) // before anybody else sees what it changed
 	var err error
 	if why == goodbye {
-		_, err = m.propose(&state.EndSession{Session: one.id, Now: m.now()})
+		_, err = m.store.Propose(&state.EndSession{Session: one.ID, Now: m.now()})
 	} else {
-		err = m.logExpiry(one, written, absent)
+		files := written
+		if one.UsesLeases() {
+			files = m.leases.Exclusive(one)
+		}
+		err = m.tombstones.LogExpiry(one, files, absent)
 		m.fenceWriter(written, absent)
 	}
 	if err != nil { // the log has failed or is closing
-		m.log.Warn("end of a session could not be logged", "session", one.id, "error", err)
+		m.log.Warn("end of a session could not be logged", "session", one.ID, "error", err)
 		return
 	}
-	m.leases.end(one, why == goodbye)
-	m.locks.end(one)
-	m.sessions.finish(one)
-	m.locks.thaw()
-	m.leases.thaw()
-	m.log.Info("session ended", "session", one.id, "client", one.client, "why", why)
+	if why != goodbye { // before others are granted them
+		for _, ino := range m.leases.Exclusive(one) {
+			m.abandoned(ino)
+		}
+	}
+	m.leases.EndSession(one)
+	m.locks.EndSession(one)
+	m.sessions.Finish(one)
+	m.locks.CheckGrace()
+	m.leases.CheckGrace()
+	m.log.Info("session ended", "session", one.ID, "client", one.Client, "why", why)
 }
 
 // fenceWriter queues new versions for the chunks that an expired session may still write to.
@@ -73,44 +81,10 @@ func (m *Master) fenceWriter(written []proto.InodeID, absent bool) {
 	}
 	if absent {
 		m.renewals.suspectAll()
-		for _, ino := range m.sessions.writtenByAny() {
+		for _, ino := range m.sessions.AllWritable() {
 			m.writtenTo(ino)
 		}
 	}
-}
-
-// logExpiry logs the end of a session, after a tombstone if it may have uncommitted work.
-func (m *Master) logExpiry(one *session, written []proto.InodeID, absent bool) error {
-	t := &tombstone{session: one.id, at: m.cfg.Now().Unix()}
-	exclusive := m.leases.exclusive(one)
-	if one.leased.Load() {
-		written = exclusive
-	}
-	if !absent {
-		t.files = make(map[proto.InodeID]uint64, len(written))
-		for _, ino := range written {
-			t.files[ino] = 0
-		}
-	}
-	if absent || len(written) > 0 {
-		t.after = m.tombstones.lastSharing(t.files)
-		m.machine.read(func(st *state.State) { t.applied = st.Streamed(one.id) })
-		result, err := m.propose(&state.OpenSession{Client: t.name(), Now: m.now()})
-		if err != nil { // a full session table must not keep sessions from ending
-			m.log.Warn("uncommitted work of an expired session cannot be kept", "session", one.id, "error", err)
-		}
-		t.record = result.Session
-	}
-	if _, err := m.propose(&state.EndSession{Session: one.id, Now: m.now()}); err != nil || t.record == 0 {
-		return err
-	}
-	if !absent { // the counters are final now: the log refuses the session, and its leases stand
-		for _, ino := range exclusive {
-			t.files[ino] = m.attr(ino).Change
-		}
-	}
-	m.tombstones.add(t)
-	return nil
 }
 
 // withholdLocations is an interceptor. A request may outlive its session, and its reply may then
@@ -120,8 +94,8 @@ func (m *Master) withholdLocations(ctx context.Context, req any, _ *grpc.UnarySe
 	switch reply.(type) {
 	case *pb.ChunkLocation, *pb.ChunkLocations:
 		if call, ok := req.(interface{ GetCaller() *pb.Caller }); ok && err == nil {
-			if id := proto.SessionID(call.GetCaller().GetSession()); id != 0 && !m.sessions.lives(id) {
-				return nil, proto.E(proto.SessionExpired, "locate chunks for", sessionName(id), "open a new session")
+			if id := proto.SessionID(call.GetCaller().GetSession()); id != 0 && !m.sessions.IsLive(id) {
+				return nil, proto.E(proto.SessionExpired, "locate chunks for", wire.SessionName(id), "open a new session")
 			}
 		}
 	}

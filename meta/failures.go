@@ -40,27 +40,27 @@ func (m *Master) ReportChainFailure(ctx context.Context, req *pb.ReportChainFail
 	if err != nil {
 		return nil, err
 	}
-	if r.session == nil {
-		return nil, r.fail(proto.SessionExpired, "a report needs a session")
+	if r.Session == nil {
+		return nil, r.Fail(proto.SessionExpired, "a report needs a session")
 	}
 	ctx, cancel := context.WithTimeout(ctx, chainWithin)
 	defer cancel()
 	done, err := m.work.wait(ctx, id)
 	if err != nil {
-		return nil, r.fail(proto.Unavailable, "the chain is being changed; try again")
+		return nil, r.Fail(proto.Unavailable, "the chain is being changed; try again")
 	}
 	c, kind := m.reported(r, req)
 	if kind != proto.OK {
 		done()
-		return nil, r.fail(kind, "")
+		return nil, r.Fail(kind, "")
 	}
-	m.log.Info("chain failure reported", "chunk", id, "version", req.Version, "current", c.Version, "suspects", req.Failed, "by", r.session.client, "reason", req.Reason)
+	m.log.Info("chain failure reported", "chunk", id, "version", req.Version, "current", c.Version, "suspects", req.Failed, "by", r.Session.Client, "reason", req.Reason)
 	type outcome struct {
 		chunk state.Chunk
 		err   error
 	}
 	finished := make(chan outcome, 1)
-	m.loops.Go(func() {
+	m.tasks.Go(func(context.Context) {
 		defer done()
 		c, err := m.chainFor(c, req)
 		finished <- outcome{c, err}
@@ -68,11 +68,11 @@ func (m *Master) ReportChainFailure(ctx context.Context, req *pb.ReportChainFail
 	select {
 	case o := <-finished:
 		if o.err != nil {
-			return nil, r.wrap(o.err)
+			return nil, r.Wrap(o.err)
 		}
 		return m.locate(o.chunk), nil
 	case <-ctx.Done():
-		return nil, r.fail(proto.Unavailable, "the chain is being changed; try again")
+		return nil, r.Fail(proto.Unavailable, "the chain is being changed; try again")
 	}
 }
 
@@ -110,7 +110,7 @@ func mayReturn(member registry.Member) bool { return !member.Connected && !membe
 // discard frees a chunk that no byte was acknowledged in and that nobody has a replica
 // of: its writer gets another one. The error is never nil.
 func (m *Master) discard(c state.Chunk) error {
-	if _, err := m.propose(&state.DropAssigned{Inode: c.Inode, Chunks: []proto.ChunkID{c.ID}}); err != nil {
+	if _, err := m.store.Propose(&state.DropAssigned{Inode: c.Inode, Chunks: []proto.ChunkID{c.ID}}); err != nil {
 		return &proto.Error{Kind: proto.KindOf(err), Op: "drop", Subject: chunkName(c), Err: err}
 	}
 	m.log.Info("a chunk without replicas and acknowledged bytes is dropped", "chunk", c.ID, "version", c.Version)
@@ -119,7 +119,7 @@ func (m *Master) discard(c state.Chunk) error {
 
 // reported finds the chunk of a report, if the reporter may write to it.
 func (m *Master) reported(r *request, req *pb.ReportChainFailureRequest) (c state.Chunk, kind proto.Kind) {
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		var ok bool
 		if c, ok = st.Chunk(proto.ChunkID(req.Chunk)); !ok {
 			kind = proto.NotFound
@@ -166,7 +166,7 @@ func (m *Master) probe(ctx context.Context, c state.Chunk) {
 
 // current reads a chunk again.
 func (m *Master) current(c state.Chunk) (state.Chunk, error) {
-	now, ok := m.machine.chunk(c.ID)
+	now, ok := m.store.Chunk(c.ID)
 	if !ok {
 		return c, proto.E(proto.NotFound, "", chunkName(c), "it was freed meanwhile")
 	}

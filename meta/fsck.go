@@ -69,7 +69,7 @@ func (m *Master) Fsck(req *pb.FsckRequest, stream fsckStream) error {
 
 // reloaded gives a copy of the state that has passed all checks of a start.
 func (m *Master) reloaded() (*state.State, error) {
-	snapshot, err := m.machine.Snapshot()
+	snapshot, err := m.store.Snapshot()
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func (f *fsck) note(c state.Chunk, kind pb.FsckKind, detail, remedy string) {
 func (f *fsck) chunks() {
 	topology := f.nodes.Topology()
 	f.tree.EachChunk(1, func(c state.Chunk) bool {
-		now, ok := f.machine.chunk(c.ID)
+		now, ok := f.store.Chunk(c.ID)
 		if !ok || !c.Committed || f.stream.Context().Err() != nil {
 			return f.stream.Context().Err() == nil
 		}
@@ -154,7 +154,7 @@ func (f *fsck) lacking(id proto.ChunkID) {
 	if free {
 		defer done()
 	}
-	c, ok := f.machine.chunk(id)
+	c, ok := f.store.Chunk(id)
 	good := f.nodes.Good(c)
 	survives := good > 0 || f.survives(c)
 	switch {
@@ -238,7 +238,7 @@ func (f *fsck) lost(c state.Chunk) (detail, remedy string) {
 		remedy = "bring a chunkserver back that is away: that loses nothing"
 	case remains:
 		remedy = fmt.Sprintf("what is left stands as it is in the files chunk-%v of the data folders there"+keep, name)
-	case f.history.lastAccepted() != 0:
+	case f.freshness.AcceptedStale():
 		remedy = fmt.Sprintf("the master's directory is an older copy, and the chunk may have been moved or deleted since; look for chunk-%v on all chunkservers, also in quarantine/"+keep, name)
 	default:
 		remedy = fmt.Sprintf("bring its disks back, or look for chunk-%v on all chunkservers"+keep, name)
@@ -265,7 +265,7 @@ const maxStraysSeen = 1 << 16
 func (f *fsck) strays() (surplus []registry.Stray) {
 	var list []registry.Stray
 	fates := map[proto.ChunkID]state.Fate{}
-	f.machine.read(func(st *state.State) {
+	f.store.Read(func(st *state.State) {
 		list = f.nodes.Strays(maxStraysSeen, func(s registry.Stray) bool {
 			c, ok := st.Chunk(s.Chunk)
 			fates[s.Chunk] = st.Fate(s.Chunk)
@@ -274,7 +274,7 @@ func (f *fsck) strays() (surplus []registry.Stray) {
 		})
 	})
 	for _, s := range list {
-		c, ok := f.machine.chunk(s.Chunk)
+		c, ok := f.store.Chunk(s.Chunk)
 		switch {
 		case ok && s.Replica.Version > c.Version: // L1
 			f.note(c, pb.FsckKind_FSCK_STALE, fmt.Sprintf("%s, newer than the table's %d", whatIs(s), c.Version), "it is left alone: the master's folder may be an old copy")
@@ -308,7 +308,7 @@ func (f *fsck) lingering(surplus []registry.Stray) {
 		removes[s.Node] = removes[s.Node] || gone(s)
 	}
 	for _, s := range surplus {
-		c, ok := f.machine.chunk(s.Chunk)
+		c, ok := f.store.Chunk(s.Chunk)
 		switch {
 		case gone(s) || ok && (f.inMotion(c) || slices.Contains(c.Chain, s.Node)):
 		case removes[s.Node]:
@@ -410,13 +410,13 @@ func (f *fsck) nameless() error {
 // that a mount has a lease on are waited for: it may have them open, and has been asked.
 func (f *fsck) unreaped(orphans map[proto.InodeID]bool) error {
 	var still map[proto.InodeID]bool
-	f.machine.read(func(st *state.State) { still = f.orphans(st) })
+	f.store.Read(func(st *state.State) { still = f.orphans(st) })
 	for ino := range orphans {
 		if !still[ino] {
 			return nil
 		}
 	}
-	for _, ino := range f.leases.unleased(slices.Sorted(maps.Keys(orphans))) {
+	for _, ino := range f.leases.Recall(slices.Sorted(maps.Keys(orphans))) {
 		if err := f.send(&pb.FsckFinding{Inode: uint64(ino), Kind: pb.FsckKind_FSCK_ORPHANED, Detail: "a file without a name that nobody has open", Remedy: "it is freed within seconds; nothing is lost"}); err != nil {
 			return err
 		}
@@ -428,7 +428,7 @@ func (f *fsck) unreaped(orphans map[proto.InodeID]bool) error {
 func (f *fsck) orphans(st *state.State) map[proto.InodeID]bool {
 	orphans := map[proto.InodeID]bool{}
 	st.EachOrphan(func(ino proto.InodeID) bool {
-		if !f.sessions.isOpen(ino) && !st.Reserved(ino) {
+		if !f.sessions.IsOpen(ino) && !st.Reserved(ino) {
 			orphans[ino] = true
 		}
 		return true

@@ -12,6 +12,7 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -136,7 +137,7 @@ func (t *fuzzTarget) sign(caller *pb.Caller) {
 	if caller.Session == 1 {
 		caller.Session = t.caller.Session
 	}
-	if caller.Slot %= 2 * slots; caller.Sequence == 1 {
+	if caller.Slot %= 2 * session.Slots; caller.Sequence == 1 {
 		t.next[caller.Slot]++
 		caller.Sequence = t.next[caller.Slot]
 	}

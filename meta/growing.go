@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/distrifs/distrifs/meta/leases"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -23,52 +23,11 @@ import (
 // Chunkservers may all be away, and come back with what was synced. Until then the file is told to be as long as it is
 // known to be, without a lease, to those who only want to look at it, or at its name; nobody may write to it.
 
-// ending is what a request has to do with files that grow.
-type ending struct {
-	growing   [maxNamed]bool  // of those that it names
-	mustKnow  bool            // it is to write, and has to know where the file ends
-	notToFind []proto.InodeID // of those that grow, whose end nobody can tell at present
-}
+// lengthRecoverer lets the lease table recover lengths.
+type lengthRecoverer struct{ m *Master }
 
-// noteGrowing is called when a request has named what it is about, with the machine's lock held.
-func (r *request) noteGrowing(st *state.State) {
-	for k, ino := range r.named[:r.names] {
-		_, r.growing[k] = st.Growing(ino)
-	}
-}
-
-// openEnd gives a file that a request names and whose end only replicas know; 0: there is none.
-func (m *Master) openEnd(r *request) proto.InodeID {
-	for k, ino := range r.named[:r.names] {
-		if r.growing[k] && !slices.Contains(r.notToFind, ino) && !m.leases.isExclusive(ino) {
-			return ino
-		}
-	}
-	return 0
-}
-
-// isExclusive tells whether some session has an inode exclusive.
-func (k *leasing) isExclusive(ino proto.InodeID) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return !k.table.Free(0, ino, leases.Shared)
-}
-
-// closeEnd finds the end of a file for a request, if that can be done and has to.
-func (m *Master) closeEnd(ctx context.Context, r *request, ino proto.InodeID) error {
-	if r.frozen = m.leases.off() && m.leases.frozen(); r.frozen { // whoever had the file exclusive may still rely on it
-		return m.wait(ctx, r)
-	}
-	found, err := m.findEnd(ctx, ino)
-	switch {
-	case err != nil:
-		return r.wrap(err)
-	case !found && r.mustKnow:
-		return r.fail(proto.Unavailable, "no chunkserver that may know where the file ends is there")
-	case !found:
-		r.notToFind = append(r.notToFind, ino)
-	}
-	return nil
+func (l lengthRecoverer) RecoverLength(ctx context.Context, ino proto.InodeID) (bool, error) {
+	return l.m.findEnd(ctx, ino)
 }
 
 // findEnd puts into the log where a growing file ends. Its replicas are made equal first; where that cannot be done,
@@ -105,28 +64,23 @@ func (m *Master) findEnd(ctx context.Context, ino proto.InodeID) (found bool, er
 	case failed != nil:
 		return false, failed
 	default:
-		return false, proto.E(proto.Unavailable, "find end of", inodeName(uint64(ino)), "no chunkserver with its last chunk answers")
+		return false, proto.E(proto.Unavailable, "find end of", wire.InodeName(uint64(ino)), "no chunkserver with its last chunk answers")
 	}
-	attr := m.attr(ino)
-	m.tombstones.noteLengthRecovery(ino, attr.Change+1)
+	attr := m.store.Attr(ino)
+	m.tombstones.NoteLengthRecovery(ino, attr.Change+1)
 	if end.Size > attr.Size {
 		end.Mtime = end.Now
 	} else {
 		end.Mtime = attr.Mtime
 	}
-	_, err = m.propose(end)
+	_, err = m.store.Propose(end)
 	return err == nil, err
 }
 
 // endOf gives the chunk that a growing file ends in.
 func (m *Master) endOf(ino proto.InodeID) (c state.Chunk, growing bool) {
-	m.machine.read(func(st *state.State) { c, growing = st.Growing(ino) })
+	m.store.Read(func(st *state.State) { c, growing = st.Growing(ino) })
 	return c, growing
-}
-
-func (m *Master) attr(ino proto.InodeID) (attr state.Attr) {
-	m.machine.read(func(st *state.State) { attr, _ = st.Attr(ino) })
-	return attr
 }
 
 // commonLength is how many bytes all good replicas of a chunk have, of those that are there; false: none is.

@@ -17,7 +17,7 @@ func (one *client) grows(name string, lengths ...int) *pb.CreateReply {
 	one.c.t.Helper()
 	f := one.file(name)
 	one.write(f)
-	must[state.Result](one.c.t)(one.c.master.propose(&state.Commit{Inode: proto.InodeID(f.Attr.Inode), Growing: true}))
+	must[state.Result](one.c.t)(one.c.master.store.Propose(&state.Commit{Inode: proto.InodeID(f.Attr.Inode), Growing: true}))
 	for i, length := range lengths {
 		if n := one.c.nodes[i]; length < 0 {
 			n.kill()

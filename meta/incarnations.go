@@ -14,20 +14,20 @@ import (
 // running, so that an older snapshot of its disks is recognized. logged belongs to the heartbeat
 // stream. After a failure the next heartbeat tries again.
 func (m *Master) logIncarnation(beat *pb.HeartbeatRequest, logged *atomic.Uint64) {
-	if beat.SavedIncarnation <= max(beat.Incarnation, logged.Load()) || m.logFull() {
+	if beat.SavedIncarnation <= max(beat.Incarnation, logged.Load()) || m.store.Full() {
 		return
 	}
 	known, ok := m.nodeInfo(proto.NodeID(beat.Node))
 	if !ok || !m.admissions.begin(known.Instance) {
 		return
 	}
-	m.run(func(context.Context) {
+	m.tasks.Go(func(context.Context) {
 		defer m.admissions.end(known.Instance)
 		if !m.nodes.Known(known.ID, beat.Incarnation) {
 			return // another process has registered
 		}
 		step := &state.RegisterNode{Instance: known.Instance, Address: m.nodes.LastAddress(known.ID), Incarnation: beat.SavedIncarnation}
-		if _, err := m.propose(step); err == nil || proto.KindOf(err) == proto.OldEpoch {
+		if _, err := m.store.Propose(step); err == nil || proto.KindOf(err) == proto.OldEpoch {
 			logged.Store(beat.SavedIncarnation)
 		}
 	})

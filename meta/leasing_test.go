@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -282,27 +283,16 @@ func TestLateAndMissingAnswers(t *testing.T) {
 	})
 }
 
-// Whoever ends without a word may have left writes behind: somebody is told of the files.
+// A session that expires may have writes in flight to the files it leases exclusively, open or not.
+// Their chunks are fenced. A goodbye needs no fencing.
 func TestAbandonedFiles(t *testing.T) {
 	inCluster(t, 3, withLeases, func(c *cluster) {
-		var left []proto.InodeID
-		k := c.master.leases
-		k.mu.Lock()
-		k.abandoned = func(ino proto.InodeID) {
-			left = append(left, ino)
-			if !k.mu.TryLock() {
-				t.Error("it is told with the table locked: it may wait for who waits for that")
-				return
-			}
-			k.mu.Unlock()
-		}
-		k.mu.Unlock()
-		a, b := c.holder(), c.holder()
-		a.file("f")
-		var g *pb.CreateReply
-		done := later(func() { g = b.file("g") })
-		a.answers(a.recall())
-		<-done
+		writer, a, b := c.connect(&pb.Hello{}), c.holder(), c.holder()
+		f, g := writer.file("f"), writer.file("g")
+		writer.write(f)
+		writer.write(g)
+		must[*pb.AcquireReply](t)(a.acquire(f.Attr.Inode, pb.LeaseMode_LEASE_EXCLUSIVE))
+		must[*pb.AcquireReply](t)(b.acquire(g.Attr.Inode, pb.LeaseMode_LEASE_EXCLUSIVE))
 		if err := a.send(&pb.SessionRequest{Request: &pb.SessionRequest_KeepAlive{KeepAlive: &pb.KeepAlive{Goodbye: true}}}); err != nil {
 			t.Fatal(err)
 		}
@@ -310,12 +300,11 @@ func TestAbandonedFiles(t *testing.T) {
 		a.vanish()
 		b.vanish()
 		time.Sleep(time.Minute)
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		if len(left) != 1 || uint64(left[0]) != g.Attr.Inode {
-			t.Errorf("abandoned: %v", left)
+		defer writer.vanish()
+		if kept, fenced := writer.locate(f).Version, writer.locate(g).Version; kept != 1 || fenced != 2 {
+			t.Errorf("version %d after a goodbye and %d after an expiry, want 1 and 2", kept, fenced)
 		}
-		if held := k.table.Stats().Held; held != 0 {
+		if held := c.status().Leases; held != 0 {
 			t.Errorf("%d leases are left", held)
 		}
 	})
@@ -575,7 +564,7 @@ func TestAcquiringInTurn(t *testing.T) {
 		a.unasked()
 		began := time.Now()
 		a.answers(a.recall())
-		if time.Since(began) != ahead {
+		if time.Since(began) != coherence.HeadStart {
 			t.Errorf("recalled after %v", time.Since(began))
 		}
 		if <-second; len(order) != 2 || order[0] != "a" {

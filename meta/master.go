@@ -12,10 +12,16 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
 	"google.golang.org/grpc"
 
-	"github.com/google/uuid"
-
+	"github.com/distrifs/distrifs/meta/internal/coherence"
+	"github.com/distrifs/distrifs/meta/internal/feature"
+	"github.com/distrifs/distrifs/meta/internal/freshness"
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/meta/wal"
@@ -30,20 +36,18 @@ type Master struct {
 
 	cfg     Config
 	log     *slog.Logger
-	machine *machine
-	group   wal.Replicator
+	store   *store.Store
 	cluster state.Config // never changes after Open
 	started time.Time
 
-	history   epochHistory
-	freshness *freshness
-	announcer *announcer
+	freshness *freshness.Guard
 	fullness  fullness
-	levels    *peerLevels
+	levels    *feature.Levels
 
-	sessions   *sessions
-	locks      *locking
-	leases     *leasing
+	sessions   *session.Table
+	locks      *coherence.Locks
+	leases     *coherence.Leases
+	writeback  *writeback.Service
 	nodes      *registry.Registry
 	work       chunkWork
 	blames     blames
@@ -55,18 +59,17 @@ type Master struct {
 	hot        hot
 	mends      mends
 	writers    writers
-	sharings   sharings
+	sharings   session.Reflinks
 	safe       safeMode
 	census     census
 	foreign    atomic.Uint64 // replicas seen of chunks that were never issued
 	kick       chan struct{} // has one when the repair loop has reason to look at once
 	address    atomic.Pointer[string]
 
-	tombstones tombstones
+	tombstones *session.Tombstones
 
 	stopping context.Context // ends when Close begins
-	stop     context.CancelFunc
-	loops    sync.WaitGroup
+	tasks    *task.Group
 	closing  sync.Once
 	closed   error
 	server   *grpc.Server
@@ -81,76 +84,75 @@ func Open(cfg Config) (*Master, error) {
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
-	machine := &machine{st: state.New()}
-	stopping, stop := context.WithCancel(context.Background())
-	group, err := wal.Open(wal.Options{
-		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Stopping: stopping.Done(),
+	tasks := task.NewGroup()
+	st, err := store.Open(wal.Options{
+		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Stopping: tasks.Done(),
 		CheckpointEvery: cfg.CheckpointEvery, CheckpointBytes: cfg.CheckpointBytes,
-	}, machine)
+	})
 	if err != nil {
-		stop()
+		tasks.Stop()
 		return nil, err
 	}
 	m := &Master{
-		cfg: cfg, log: cfg.Logger, machine: machine, group: group, started: cfg.Now(),
+		cfg: cfg, log: cfg.Logger, store: st, started: cfg.Now(),
 		kick: make(chan struct{}, 1), deletes: newDeletes(), renewals: newRenewals(), repairs: newRepairs(cfg.RepairStreams),
 	}
-	m.stopping, m.stop = stopping, stop
+	m.stopping, m.tasks = tasks.Context(), tasks
 	if err := m.begin(); err != nil {
-		m.stop()
-		return nil, errors.Join(err, group.Close())
+		tasks.Stop()
+		return nil, errors.Join(err, st.Close())
 	}
 	m.server = newServer(m)
-	m.run(m.expireSessions)
-	m.run(m.limitChunkserverWait)
-	m.run(m.announcer.run)
-	m.run(m.reapOrphans)
-	m.run(m.watchNodes)
-	m.run(m.repair)
-	m.run(m.renewChunks)
-	m.run(m.removeExtras)
-	m.run(m.deleteReplicas)
+	m.tasks.Go(m.expireSessions)
+	m.tasks.Go(m.reapOrphans)
+	m.tasks.Go(m.watchNodes)
+	m.tasks.Go(m.repair)
+	m.tasks.Go(m.renewChunks)
+	m.tasks.Go(m.removeExtras)
+	m.tasks.Go(m.deleteReplicas)
 	return m, nil
 }
 
 // begin makes the recovered state ready to serve.
 func (m *Master) begin() error {
-	if m.machine.config().ChunkSize == 0 {
+	if m.store.Config().ChunkSize == 0 {
 		if err := m.found(); err != nil {
 			return err
 		}
-	} else if err := m.agree(m.machine.config()); err != nil {
+	} else if err := m.agree(m.store.Config()); err != nil {
 		return err
 	}
-	if err := m.initFeatureLevel(); err != nil {
+	if err := feature.Init(m.store, m.cfg.InitialFeatureLevel); err != nil {
 		return err
 	}
-	if err := m.beginEpoch(); err != nil {
-		return err
-	}
-	m.cluster = m.machine.config()
-	clock := newAttention(m.cfg.Now).now
-	m.machine.read(func(st *state.State) {
-		m.sessions = newSessions(clock, m.cfg.SessionTimeout, m.tombstones.load(st.Sessions()))
-		m.nodes = registry.New(registry.Options{
-			Now: clock, DeadAfter: m.cfg.DeadAfter, Recent: m.cfg.Quiet, MinRoom: min(m.cluster.ChunkSize, minRoom),
-		}, st.Nodes())
-		m.freshness = newFreshness(st.Nodes(), m.stopping.Done())
+	var err error
+	m.freshness, err = freshness.Begin(m.store, m.tasks, freshness.Config{
+		FS: m.cfg.FS, Dir: m.cfg.Dir, Logger: m.log, AcceptStale: m.cfg.AcceptStaleDir,
+		Wait: min(time.Second, m.cfg.DeadAfter/2, m.cfg.SessionTimeout/2), // covers several reconnection attempts
 	})
-	if m.tombstones.loaded != 0 { // the last start may not have fenced their writes
+	if err != nil {
+		return err
+	}
+	m.cluster = m.store.Config()
+	clock := session.NewClock(m.cfg.Now)
+	m.sessions = session.NewTable(m.store, clock)
+	m.tombstones = session.LoadTombstones(m.store, m.cfg.Now, m.log)
+	m.store.Read(func(st *state.State) {
+		m.nodes = registry.New(registry.Options{
+			Now: clock.Now, DeadAfter: m.cfg.DeadAfter, Recent: m.cfg.Quiet, MinRoom: min(m.cluster.ChunkSize, minRoom),
+		}, st.Nodes())
+	})
+	if m.tombstones.Inherited() {
 		m.renewals.suspectAll()
 	}
-	if m.history.lastAccepted() == m.cluster.Epoch {
-		m.freshness.confirm()
-	}
-	m.announcer, m.levels = newAnnouncer(), newPeerLevels()
-	m.locks = newLocking(m.sessions)
-	m.leases = newLeasing(m.sessions, m.cfg.LeaseTime)
-	m.leases.abandoned = m.abandoned
+	m.levels = feature.New(m.store, m.nodes, m.sessions, m.log)
+	m.leases = coherence.NewLeases(coherence.LeaseConfig{
+		Store: m.store, Sessions: m.sessions, Lengths: lengthRecoverer{m}, Period: m.cfg.LeaseTime, Stopping: m.tasks.Done(),
+	})
+	m.locks = coherence.NewLocks(m.leases)
+	m.writeback = writeback.New(m.store, m.sessions, m.leases, m.tasks.Done())
 	m.safe.begin(m.started)
-	m.machine.mu.Lock()
-	m.machine.applied = m.applied
-	m.machine.mu.Unlock()
+	m.store.Observe(m.applied)
 	m.log.Info("master is ready", "cluster", m.cluster.Cluster, "start", m.cluster.Epoch.Start(), "dir", m.cfg.Dir,
 		"chunk_size", m.cluster.ChunkSize, "replicas", m.cluster.Replicas, "min_replicas", m.cluster.MinReplicas)
 	return nil
@@ -183,10 +185,10 @@ func (m *Master) found() error {
 	if init.MinReplicas == 0 {
 		init.MinReplicas = min(2, init.Replicas)
 	}
-	if _, err = m.propose(init); err != nil || m.cfg.RootUID == 0 && m.cfg.RootGID == 0 {
+	if _, err = m.store.Propose(init); err != nil || m.cfg.RootUID == 0 && m.cfg.RootGID == 0 {
 		return err
 	}
-	_, err = m.propose(&state.SetAttr{
+	_, err = m.store.Propose(&state.SetAttr{
 		Header: state.Header{Now: m.now()}, Inode: proto.RootInode,
 		Set: state.SetUID | state.SetGID, UID: m.cfg.RootUID, GID: m.cfg.RootGID,
 	})
@@ -210,30 +212,9 @@ func (m *Master) agree(stored state.Config) error {
 	return nil
 }
 
-// run starts a loop that ends when stopping does.
-func (m *Master) run(loop func(ctx context.Context)) {
-	m.loops.Go(func() { loop(m.stopping) })
-}
-
-// every calls fn at intervals until ctx ends, and at once when woken (may be nil).
-func every(ctx context.Context, interval time.Duration, wake <-chan struct{}, fn func()) {
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		case <-wake:
-		}
-		fn()
-	}
-}
-
 // now is the time that commands carry.
 func (m *Master) now() state.Time {
-	t := m.cfg.Now()
-	return state.Time{Sec: t.Unix(), Nsec: uint32(t.Nanosecond())}
+	return store.Time(m.cfg.Now())
 }
 
 // Serve answers on l until Close (nil) or until the log fails for good, after which
@@ -251,9 +232,9 @@ func (m *Master) Serve(l net.Listener) error {
 			return nil
 		}
 		return err
-	case <-m.group.Failed():
+	case <-m.store.Failed():
 		m.server.Stop()
-		return proto.E(proto.IO, "write log", m.cfg.Dir, fmt.Sprintf("%v; nothing more is accepted, look after the disk and start again", m.group.Status().Failure))
+		return proto.E(proto.IO, "write log", m.cfg.Dir, fmt.Sprintf("%v; nothing more is accepted, look after the disk and start again", m.store.Status().Failure))
 	}
 }
 
@@ -261,10 +242,10 @@ func (m *Master) Serve(l net.Listener) error {
 // more than once.
 func (m *Master) Close() error {
 	m.closing.Do(func() {
-		m.stop()
+		m.tasks.Cancel()
 		m.server.GracefulStop() // streams end by themselves when stopping does
-		m.loops.Wait()
-		m.closed = m.group.Close()
+		m.tasks.Stop()
+		m.closed = m.store.Close()
 	})
 	return m.closed
 }

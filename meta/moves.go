@@ -29,7 +29,7 @@ const maxMaintenance = 7 * 24 * time.Hour
 // Operate begins or ends what an operator wants.
 func (m *Master) Operate(_ context.Context, req *pb.OperateRequest) (*pb.OperateReply, error) {
 	if req.FeatureLevel != 0 {
-		return &pb.OperateReply{}, m.raiseFeatureLevel(req)
+		return &pb.OperateReply{}, m.levels.Raise(req)
 	}
 	node := proto.NodeID(req.Node)
 	refuse := func(kind proto.Kind, detail string) error {
@@ -52,7 +52,7 @@ func (m *Master) Operate(_ context.Context, req *pb.OperateRequest) (*pb.Operate
 				fmt.Sprintf("%d others are there, and a chunk has %d replicas: add chunkservers first", left, m.cluster.Replicas))
 		}
 	}
-	if _, err := m.propose(c); err != nil {
+	if _, err := m.store.Propose(c); err != nil {
 		return nil, refuse(proto.KindOf(err), err.Error())
 	}
 	m.log.Info("operator", "move", moveNames[req.Move], "on", req.On, "node", node)
@@ -104,8 +104,8 @@ func (m *Master) goingAway(node proto.NodeID) (chunks, onlyThere uint64) {
 }
 
 // operated follows a change in the log. It needs the machine's lock.
-func (m *Master) operated(node proto.NodeID) {
-	for _, info := range m.machine.st.Nodes() {
+func (m *Master) operated(st *state.State, node proto.NodeID) {
+	for _, info := range st.Nodes() {
 		if info.ID == node {
 			m.nodes.Operate(info)
 		}
@@ -113,7 +113,7 @@ func (m *Master) operated(node proto.NodeID) {
 }
 
 func (m *Master) rebalancing() (on bool) {
-	m.machine.read(func(st *state.State) { on = st.Rebalancing() })
+	m.store.Read(func(st *state.State) { on = st.Rebalancing() })
 	return on
 }
 

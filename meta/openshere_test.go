@@ -55,7 +55,7 @@ func TestLeasesHideOpens(t *testing.T) {
 		if lines, _ := c.fsck(false); len(lines) > 0 {
 			t.Errorf("what is waited for is a fault: %v", lines)
 		}
-		if _, owes := c.master.leases.table.OwesSince(proto.SessionID(a.welcome.Session)); owes {
+		if _, owes := c.master.leases.RecallAge(proto.SessionID(a.welcome.Session)); owes {
 			t.Error("a session is held to answer what nobody waits for")
 		}
 		a.tells(&pb.Returned{Number: r.Number, Inodes: r.Inodes, OpenedHere: []uint64{open}})
@@ -154,31 +154,4 @@ func TestOpensHereAreTheSessions(t *testing.T) {
 			t.Error("it is there, though its session is gone")
 		}
 	})
-}
-
-// What a stream says after the Hello of the next one is out of date.
-func TestLateWordsOfOpensHere(t *testing.T) {
-	s := newSessions(time.Now, time.Minute, nil)
-	one := s.add(1, "test")
-	old := s.attach(one)
-	s.openedHere(one, old, &pb.Returned{OpenedHere: []uint64{7}})
-	s.claim(one, nil, []proto.InodeID{8})
-	s.openedHere(one, old, &pb.Returned{OpenedHere: []uint64{9}, ClosedHere: []uint64{8}})
-	f := s.attach(one)
-	s.openedHere(one, old, &pb.Returned{OpenedHere: []uint64{9}, ClosedHere: []uint64{8}})
-	if s.isOpen(7) || !s.isOpen(8) || s.isOpen(9) {
-		t.Error("what the earlier stream said counts")
-	}
-	if !s.isOpenOnlyBy(one, 8) || !s.has(one, 8) || s.isOpenOnlyBy(s.add(2, "other"), 8) {
-		t.Error("it is not the session's")
-	}
-	s.openedHere(one, f, &pb.Returned{OpenedHere: []uint64{8, 10}})
-	s.openedHere(one, f, &pb.Returned{ClosedHere: []uint64{8, 8, 11}})
-	if s.isOpen(8) || !s.isOpen(10) {
-		t.Error("what the stream says does not count once")
-	}
-	s.end(one, 0, 0)
-	if len(s.opens) != 0 {
-		t.Errorf("after the end of the session %v are open", s.opens)
-	}
 }

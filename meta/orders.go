@@ -122,7 +122,7 @@ func (m *Master) changeChain(c state.Chunk, chain []proto.NodeID, why string) (s
 		to = c.Version.NextAge()
 		m.log.Warn("all replicas were being written when their machines stopped: what was not synced may be lost", "chunk", c.ID, "version", to)
 	}
-	result, err := m.propose(&state.SetChain{Chunk: c.ID, From: c.Version, To: to, Chain: chain})
+	result, err := m.store.Propose(&state.SetChain{Chunk: c.ID, From: c.Version, To: to, Chain: chain})
 	if err != nil {
 		return c, &proto.Error{Kind: proto.KindOf(err), Op: "change chain", Subject: chunkName(c), Err: err}
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/coherence"
+	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -27,9 +29,9 @@ func (m *Master) reapOrphans(ctx context.Context) {
 	seen := map[proto.InodeID]bool{}
 	unused := map[proto.ChunkID]time.Time{}
 	var dropped time.Time
-	every(ctx, reapEvery, nil, func() {
+	task.Every(ctx, reapEvery, nil, func() {
 		now := m.cfg.Now()
-		if !m.sessions.complete() {
+		if !m.sessions.GraceOver() {
 			return
 		}
 		seen = m.reapRound(seen)
@@ -44,9 +46,9 @@ func (m *Master) reapOrphans(ctx context.Context) {
 // leases are looked at before the opens: who gives one back has said before what is open.
 func (m *Master) reapRound(last map[proto.InodeID]bool) map[proto.InodeID]bool {
 	var orphans []proto.InodeID
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		st.EachOrphan(func(ino proto.InodeID) bool {
-			if !m.sessions.isOpen(ino) && !m.retainsReserved(st, ino) {
+			if !m.sessions.IsOpen(ino) && !m.tombstones.RetainsReserved(st, ino) {
 				orphans = append(orphans, ino)
 			}
 			return len(orphans) < reapRound
@@ -57,17 +59,17 @@ func (m *Master) reapRound(last map[proto.InodeID]bool) map[proto.InodeID]bool {
 		seen[ino] = true
 	}
 	var due []proto.InodeID
-	for _, ino := range m.leases.ask(orphans) {
+	for _, ino := range m.leases.RecallOrphans(orphans) {
 		if last[ino] {
 			due = append(due, ino)
 			delete(seen, ino)
 		}
 	}
-	due = m.sessions.doom(due)
+	due = m.sessions.Doom(due)
 	for len(due) > 0 {
 		batch := due[:min(len(due), reapBatch)]
 		due = due[len(batch):]
-		if _, err := m.propose(&state.Reap{Inodes: batch}); err != nil {
+		if _, err := m.store.Propose(&state.Reap{Inodes: batch}); err != nil {
 			m.log.Warn("reap orphans", "error", err)
 			return seen
 		}
@@ -107,14 +109,14 @@ func graceOver(chunks []state.Chunk, since map[proto.ChunkID]time.Time, now time
 
 // drop takes a chunk from its file, when nobody relies on its being there.
 func (m *Master) drop(c state.Chunk) error {
-	ctx, cancel := context.WithTimeout(m.stopping, maxOwing)
+	ctx, cancel := context.WithTimeout(m.stopping, coherence.RecallTimeout)
 	defer cancel()
-	r := &request{op: "drop a chunk of", subject: inodeName(uint64(c.Inode))}
-	defer m.leave(r)
-	if err := m.secure(ctx, r, r.exists(c.Inode)); err != nil {
+	release, err := m.leases.Revoke(ctx, "drop a chunk of", c.Inode)
+	if err != nil {
 		return err
 	}
-	_, err := m.propose(&state.DropAssigned{Inode: c.Inode, Chunks: []proto.ChunkID{c.ID}})
+	defer release()
+	_, err = m.store.Propose(&state.DropAssigned{Inode: c.Inode, Chunks: []proto.ChunkID{c.ID}})
 	return err
 }
 
@@ -122,22 +124,19 @@ func (m *Master) drop(c state.Chunk) error {
 // nobody has open.
 func (m *Master) assignedUnopened() []state.Chunk {
 	var assigned uint64
-	m.machine.read(func(st *state.State) { assigned = st.Stats().Assigned })
+	m.store.Read(func(st *state.State) { assigned = st.Stats().Assigned })
 	if assigned == 0 {
 		return nil
 	}
 	var chunks []state.Chunk
 	m.eachChunk(func(c state.Chunk) bool {
-		if !c.Committed && !m.sessions.isOpen(c.Inode) && !m.retainsChunk(c) {
+		if !c.Committed && !m.sessions.IsOpen(c.Inode) && !m.retainsChunk(c) {
 			chunks = append(chunks, c)
 		}
 		return len(chunks) < maxWatched
 	})
 	return chunks
 }
-
-// scanPiece is how many chunks are looked at before writers get their turn.
-const scanPiece = 1 << 14
 
 // eachChunk calls fn for the live chunks in order of slots until it answers false.
 // Changes may come in between; fn must not block.
@@ -147,18 +146,5 @@ func (m *Master) eachChunk(fn func(state.Chunk) bool) {
 
 // eachChunkIn is eachChunk for those who look at more of the state than the chunk.
 func (m *Master) eachChunkIn(fn func(*state.State, state.Chunk) bool) {
-	for from, more := uint32(1), true; more && m.stopping.Err() == nil; {
-		more = false
-		count := 0
-		m.machine.read(func(st *state.State) {
-			st.EachChunk(from, func(c state.Chunk) bool {
-				if count == scanPiece {
-					from, more = c.ID.Slot(), true
-					return false
-				}
-				count++
-				return fn(st, c)
-			})
-		})
-	}
+	m.store.EachChunk(m.stopping, fn)
 }

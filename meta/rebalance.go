@@ -114,7 +114,7 @@ func (m *Master) batch(b *rebalance) []need {
 }
 
 func (m *Master) endRebalancing(why string) {
-	if _, err := m.propose(&state.Operate{Move: state.Rebalance}); err != nil {
+	if _, err := m.store.Propose(&state.Operate{Move: state.Rebalance}); err != nil {
 		m.log.Warn("end rebalancing", "error", err)
 		return
 	}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -53,7 +54,7 @@ func (m *Master) afterReclaim(ctx context.Context, try func() error) error {
 func (m *Master) awaitOrphans(ctx context.Context) bool {
 	orphans := m.orphansWithData()
 	for began := time.Now(); len(orphans) > 0 && time.Since(began) < orphanWait; {
-		if !m.sessions.complete() {
+		if !m.sessions.GraceOver() {
 			return false
 		}
 		select {
@@ -62,19 +63,19 @@ func (m *Master) awaitOrphans(ctx context.Context) bool {
 			return false
 		}
 		released := time.Since(began) >= releaseGrace
-		m.machine.read(func(st *state.State) {
+		m.store.Read(func(st *state.State) {
 			orphans = slices.DeleteFunc(orphans, func(ino proto.InodeID) bool {
 				attr, kind := st.Attr(ino)
-				return kind != proto.OK || attr.Nlink > 0 || released && m.sessions.isOpen(ino)
+				return kind != proto.OK || attr.Nlink > 0 || released && m.sessions.IsOpen(ino)
 			})
 		})
 	}
 	return true
 }
 
-// orphansWithData lists up to scanPiece orphans that occupy space on chunkservers.
+// orphansWithData lists up to store.ScanBatch orphans that occupy space on chunkservers.
 func (m *Master) orphansWithData() (orphans []proto.InodeID) {
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		st.EachOrphan(func(ino proto.InodeID) bool {
 			if st.Reserved(ino) {
 				return true
@@ -86,7 +87,7 @@ func (m *Master) orphansWithData() (orphans []proto.InodeID) {
 				}
 				return !written
 			})
-			return len(orphans) < scanPiece
+			return len(orphans) < store.ScanBatch
 		})
 	})
 	return orphans

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -135,7 +136,7 @@ func (r *renewals) list() []proto.ChunkID {
 // session ended.
 func (m *Master) abandoned(ino proto.InodeID) {
 	var chunks []proto.ChunkID
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		st.FileChunks(ino, 0, math.MaxInt, func(c state.Chunk) bool {
 			if c.Committed && !c.Shared() {
 				chunks = append(chunks, c.ID)
@@ -158,7 +159,7 @@ func (m *Master) writtenTo(ino proto.InodeID) {
 
 // renewChunks is the loop.
 func (m *Master) renewChunks(ctx context.Context) {
-	every(ctx, m.cfg.RepairEvery, m.renewals.wake, func() {
+	task.Every(ctx, m.cfg.RepairEvery, m.renewals.wake, func() {
 		var group errgroup.Group
 		group.SetLimit(renewalsAtOnce)
 		for _, id := range m.renewals.list() {
@@ -179,7 +180,7 @@ func (m *Master) renewOne(ctx context.Context, id proto.ChunkID) {
 		return
 	}
 	defer done()
-	c, ok := m.machine.chunk(id)
+	c, ok := m.store.Chunk(id)
 	if !ok {
 		m.renewals.set(id, 0)
 		return

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -129,7 +130,7 @@ func (m *Master) needy() (list []need, t tally) {
 					reserves = append(reserves, c.Inode)
 				}
 				return true
-			case !counted || !m.sessions.isOpen(c.Inode) || spared.spare(c.ID, hotFor*m.cfg.Quiet):
+			case !counted || !m.sessions.IsOpen(c.Inode) || spared.spare(c.ID, hotFor*m.cfg.Quiet):
 				return true
 			}
 			n.unsettled, n.leaving = !n.leaving, true
@@ -275,7 +276,7 @@ func (m *Master) beginRepair(ctx context.Context, n need, group *sync.WaitGroup)
 	if !ok {
 		return false, true
 	}
-	c, ok := m.machine.chunk(n.chunk)
+	c, ok := m.store.Chunk(n.chunk)
 	if !ok || !c.Committed && !n.leaving {
 		done()
 		return false, true
@@ -454,7 +455,7 @@ const (
 // chain of a chunk which has all it needs: what a repair or a returned server has left
 // behind.
 func (m *Master) removeExtras(ctx context.Context) {
-	every(ctx, m.cfg.RepairEvery, nil, func() {
+	task.Every(ctx, m.cfg.RepairEvery, nil, func() {
 		if m.inSafeMode() {
 			return
 		}
@@ -473,7 +474,7 @@ func (m *Master) removeExtras(ctx context.Context) {
 }
 
 func (m *Master) extras() (extra []registry.Stray) {
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		extra = m.nodes.Strays(maxExtra, func(s registry.Stray) bool {
 			c, ok := st.Chunk(s.Chunk)
 			// From a disk that has failed nothing can be removed.
@@ -490,7 +491,7 @@ func (m *Master) removeOneExtra(ctx context.Context, s registry.Stray) (gone boo
 		return false
 	}
 	defer done()
-	c, ok := m.machine.chunk(s.Chunk)
+	c, ok := m.store.Chunk(s.Chunk)
 	if !ok || slices.Contains(c.Chain, s.Node) || m.nodes.Good(c) < int(m.cluster.Replicas) || m.nodes.Recent(c.ID) {
 		return false
 	}
@@ -504,7 +505,7 @@ func (m *Master) removeOneExtra(ctx context.Context, s registry.Stray) (gone boo
 
 // watchNodes declares chunkservers dead.
 func (m *Master) watchNodes(ctx context.Context) {
-	every(ctx, min(time.Second, m.cfg.DeadAfter/4), nil, func() {
+	task.Every(ctx, min(time.Second, m.cfg.DeadAfter/4), nil, func() {
 		m.fullness.update(m.capacity)
 		for _, id := range m.nodes.Tick() {
 			m.log.Warn("chunkserver is dead", "node", id, "silent", m.cfg.DeadAfter)

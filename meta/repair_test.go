@@ -301,7 +301,7 @@ func TestNoHasteWithoutAGoodReplica(t *testing.T) {
 
 func mustChunk(c *cluster, f *pb.CreateReply) state.Chunk {
 	c.t.Helper()
-	found, ok := c.master.machine.chunk(proto.ChunkID(f.Chunk.Chunk))
+	found, ok := c.master.store.Chunk(proto.ChunkID(f.Chunk.Chunk))
 	if !ok {
 		c.t.Fatal("the chunk is gone")
 	}

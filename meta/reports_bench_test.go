@@ -51,34 +51,33 @@ func newFleet(b *testing.B, servers, each int) *fleet {
 	}
 	b.Cleanup(func() { master.Close() })
 	f := &fleet{Master: master, b: b, servers: make([]*reporter, servers)}
-	master.machine.mu.Lock()
-	defer master.machine.mu.Unlock()
-	st := master.machine.st
-	for i := range f.servers {
-		id := uuid.New()
-		r := st.Apply(0, &state.RegisterNode{Instance: id, Address: address(i)})
-		f.servers[i] = &reporter{node: uint32(r.Node), instance: id.String(), slots: make([]uint32, 0, each+each/50)}
-	}
-	const perFile = 100
-	for made := 0; made < servers*each/3; made += perFile {
-		ino := st.Apply(0, &state.Make{Parent: proto.RootInode, Name: fmt.Append(nil, made), Mode: 0o100644}).Inode
-		chains := make([][]proto.NodeID, perFile)
-		for i := range chains {
-			chains[i] = f.chain(made + i)
+	master.store.Preload(func(st *state.State) {
+		for i := range f.servers {
+			id := uuid.New()
+			r := st.Apply(0, &state.RegisterNode{Instance: id, Address: address(i)})
+			f.servers[i] = &reporter{node: uint32(r.Node), instance: id.String(), slots: make([]uint32, 0, each+each/50)}
 		}
-		r := st.Apply(0, &state.AssignChunks{Inode: ino, Chains: chains})
-		ids := make([]proto.ChunkID, perFile)
-		for i, c := range r.Chunks {
-			ids[i] = c.ID
-			for _, node := range c.Chain {
-				s := f.servers[node-1]
-				s.slots = append(s.slots, c.ID.Slot())
+		const perFile = 100
+		for made := 0; made < servers*each/3; made += perFile {
+			ino := st.Apply(0, &state.Make{Parent: proto.RootInode, Name: fmt.Append(nil, made), Mode: 0o100644}).Inode
+			chains := make([][]proto.NodeID, perFile)
+			for i := range chains {
+				chains[i] = f.chain(made + i)
+			}
+			r := st.Apply(0, &state.AssignChunks{Inode: ino, Chains: chains})
+			ids := make([]proto.ChunkID, perFile)
+			for i, c := range r.Chunks {
+				ids[i] = c.ID
+				for _, node := range c.Chain {
+					s := f.servers[node-1]
+					s.slots = append(s.slots, c.ID.Slot())
+				}
+			}
+			if r := st.Apply(0, &state.Commit{Inode: ino, Size: 1, Chunks: ids}); r.Kind != proto.OK {
+				b.Fatal(r.Kind)
 			}
 		}
-		if r := st.Apply(0, &state.Commit{Inode: ino, Size: 1, Chunks: ids}); r.Kind != proto.OK {
-			b.Fatal(r.Kind)
-		}
-	}
+	})
 	return f
 }
 
@@ -96,7 +95,7 @@ func (f *fleet) chain(i int) []proto.NodeID {
 
 // forget has the master know as little of its chunkservers as after a restart.
 func (f *fleet) forget() {
-	f.machine.read(func(st *state.State) {
+	f.store.Read(func(st *state.State) {
 		f.nodes = registry.New(registry.Options{Now: time.Now, DeadAfter: time.Hour, MinRoom: 1, Recent: time.Second}, st.Nodes())
 	})
 }
@@ -184,7 +183,7 @@ func (f *fleet) measure(b *testing.B, replicas int, run func()) {
 			case <-time.After(time.Millisecond):
 			}
 			began := time.Now()
-			if _, err := f.propose(&state.SetAttr{Inode: proto.RootInode, Set: state.SetMode, Mode: 0o755}); err != nil {
+			if _, err := f.store.Propose(&state.SetAttr{Inode: proto.RootInode, Set: state.SetMode, Mode: 0o755}); err != nil {
 				b.Error(err)
 			}
 			waits = append(waits, time.Since(began))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/distrifs/distrifs/meta/leases"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -20,12 +19,12 @@ func (m *Master) Reserve(_ context.Context, req *pb.ReserveRequest) (*pb.Reserve
 	switch {
 	case err != nil:
 		return nil, err
-	case r.session == nil:
-		return nil, r.fail(proto.SessionExpired, "who reserves needs a session")
+	case r.Session == nil:
+		return nil, r.Fail(proto.SessionExpired, "who reserves needs a session")
 	case req.Files > maxReserve || req.Others > maxReserve || req.Files+req.Others == 0:
-		return nil, r.fail(proto.Invalid, "1 to 512 of each")
+		return nil, r.Fail(proto.Invalid, "1 to 512 of each")
 	}
-	c := &state.Reserve{Header: m.header(r)}
+	c := &state.Reserve{Header: m.sessions.Header(&r.Call)}
 	c.Origin.Sequence = 0
 	for range req.Files {
 		chain := m.chainAhead()
@@ -37,14 +36,14 @@ func (m *Master) Reserve(_ context.Context, req *pb.ReserveRequest) (*pb.Reserve
 	files := len(c.Chains)
 	c.Chains = append(c.Chains, make([][]proto.NodeID, req.Others)...)
 	if len(c.Chains) == 0 {
-		return nil, r.fail(proto.TooFewReplicas, "")
+		return nil, r.Fail(proto.TooFewReplicas, "")
 	}
-	result, err := m.propose(c)
+	result, err := m.store.Propose(c)
 	if err != nil {
-		return nil, r.wrap(err)
+		return nil, r.Wrap(err)
 	}
-	if kind := m.sessions.reserved(r.session, result.Inodes); kind != proto.OK {
-		return nil, r.fail(kind, "")
+	if kind := m.sessions.AddReserved(r.Session, result.Inodes); kind != proto.OK {
+		return nil, r.Fail(kind, "")
 	}
 	reply := &pb.ReserveReply{Sec: c.Now.Sec, Nsec: c.Now.Nsec}
 	for i, ino := range result.Inodes {
@@ -57,20 +56,6 @@ func (m *Master) Reserve(_ context.Context, req *pb.ReserveRequest) (*pb.Reserve
 	for _, chunk := range result.Chunks {
 		reply.Chunks = append(reply.Chunks, m.fresh(chunk))
 	}
-	reply.Grants = m.leases.reserved(r.session, result.Inodes)
+	reply.Grants = m.leases.GrantReserved(r.Session, result.Inodes)
 	return reply, nil
-}
-
-// reserved grants a session what it has reserved.
-func (k *leasing) reserved(one *session, inodes []proto.InodeID) *pb.Grants {
-	g := &pb.Grants{}
-	k.use(func(t *leases.Table) {
-		for _, ino := range inodes {
-			if t.Grant(one.id, ino, leases.Exclusive) == leases.Exclusive {
-				g.Exclusive = append(g.Exclusive, uint64(ino))
-			}
-		}
-		g.Recalls = t.Sent(one.id)
-	})
-	return g
 }

@@ -63,7 +63,7 @@ func TestNoVersionIsSkipped(t *testing.T) { // G1, L1
 				c.refuse(func(*pb.SetVersion) bool { return false })
 				c.crash(9)
 				time.Sleep(time.Minute)
-				chunk, _ := c.master.machine.chunk(proto.ChunkID(f.Chunk.Chunk))
+				chunk, _ := c.master.store.Chunk(proto.ChunkID(f.Chunk.Chunk))
 				if chunk.Version.Age() == 0 {
 					t.Errorf("version %x: nobody learns that bytes may be lost (L9)", uint64(chunk.Version))
 				}
@@ -95,7 +95,7 @@ func TestWhoComesBackIsMadeEqual(t *testing.T) { // G3
 		for _, n := range chain {
 			nodes = append(nodes, proto.NodeID(n.id))
 		}
-		if _, err := c.master.propose(&state.SetChain{Chunk: proto.ChunkID(f.Chunk.Chunk), From: 1, To: 2, Chain: nodes}); err != nil {
+		if _, err := c.master.store.Propose(&state.SetChain{Chunk: proto.ChunkID(f.Chunk.Chunk), From: 1, To: 2, Chain: nodes}); err != nil {
 			t.Fatal(err)
 		}
 		away.hold(&pb.ReplicaState{Chunk: f.Chunk.Chunk, Version: 2, Length: 100}, false)

@@ -26,7 +26,7 @@ func (m *Master) inSafeMode() bool {
 		return false
 	}
 	var committed uint64
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		stats := st.Stats()
 		committed = stats.Chunks - stats.Assigned
 	})

@@ -11,7 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/cputime"
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/meta/leases"
+	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -24,25 +24,25 @@ func newLibrary(b *testing.B, fsys disk.FS, dir string, files int) (m *Master, f
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { m.Close() })
-	m.machine.mu.Lock()
-	defer m.machine.mu.Unlock()
-	for i := range files {
-		if i%1000 == 0 {
-			r := m.machine.st.Apply(0, &state.Make{Parent: proto.RootInode, Name: fmt.Append(nil, i), Mode: 0o40755})
-			folders = append(folders, uint64(r.Inode))
+	m.store.Preload(func(st *state.State) {
+		for i := range files {
+			if i%1000 == 0 {
+				r := st.Apply(0, &state.Make{Parent: proto.RootInode, Name: fmt.Append(nil, i), Mode: 0o40755})
+				folders = append(folders, uint64(r.Inode))
+			}
+			st.Apply(0, &state.Make{Parent: proto.InodeID(folders[i/1000]), Name: fmt.Append(nil, i), Mode: 0o100644})
 		}
-		m.machine.st.Apply(0, &state.Make{Parent: proto.InodeID(folders[i/1000]), Name: fmt.Append(nil, i), Mode: 0o100644})
-	}
+	})
 	return m, folders
 }
 
 // newcomer opens a session that is granted leases.
-func newcomer(b *testing.B, m *Master) *session {
+func newcomer(b *testing.B, m *Master) *session.Session {
 	one, err := m.openSession(&pb.Hello{Client: "host", Leases: true})
 	if err != nil {
 		b.Fatal(err)
 	}
-	m.leases.thaw()
+	m.leases.CheckGrace()
 	return one
 }
 
@@ -65,7 +65,7 @@ func BenchmarkMasterReads(b *testing.B) {
 								return
 							default:
 							}
-							if _, err := m.propose(&state.SetAttr{Inode: proto.RootInode, Set: state.SetMode, Mode: 0o755}); err != nil {
+							if _, err := m.store.Propose(&state.SetAttr{Inode: proto.RootInode, Set: state.SetMode, Mode: 0o755}); err != nil {
 								b.Error(err)
 							}
 							changes.Add(1)
@@ -77,7 +77,7 @@ func BenchmarkMasterReads(b *testing.B) {
 				b.RunParallel(func(p *testing.PB) {
 					caller := &pb.Caller{}
 					if leased {
-						caller.Session = uint64(newcomer(b, m).id)
+						caller.Session = uint64(newcomer(b, m).ID)
 					}
 					for i := 0; p.Next(); i += 7919 {
 						name := fmt.Append(nil, i%files)
@@ -103,18 +103,20 @@ func BenchmarkSessions(b *testing.B) {
 	const clients, each = 10_000, 200
 	m, _ := newLibrary(b, disk.NewMem(), "/master", 0)
 	before, spent := heap(), cputime.Process()
-	all := make([]*session, clients)
+	all := make([]*session.Session, clients)
 	for i := range all {
 		all[i] = newcomer(b, m)
 	}
 	spent = cputime.Process() - spent
 	idle := heap()
 	for i, one := range all {
-		r := &request{session: one}
+		claim := m.leases.NewClaim(&session.Call{Session: one})
 		for n := range each {
-			r.names = 0
-			r.name(proto.InodeID(i*each + n + 2))
-			if !m.leases.admit(r, leases.Read) {
+			err := claim.AdmitRead(b.Context(), func(*state.State) proto.Kind {
+				claim.Cover(proto.InodeID(i*each + n + 2))
+				return proto.OK
+			})
+			if err != nil {
 				b.Fatal("a lease was refused")
 			}
 		}
@@ -126,12 +128,12 @@ func BenchmarkSessions(b *testing.B) {
 	began := cputime.Thread()
 	for b.Loop() { // all keep alive once
 		for _, one := range all {
-			if m.leases.stubborn(one) || !m.sessions.keepAlive(one) {
+			if m.leases.IgnoresRecall(one) || !m.sessions.KeepAlive(one) {
 				b.Fatal("a session has ended")
 			}
 		}
-		m.sessions.silent()
-		m.leases.overdue()
+		m.sessions.Idle(time.Hour)
+		m.leases.Overdue()
 		rounds++
 	}
 	b.ReportMetric(float64(spent.Microseconds())/clients, "open-cpu-us")

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -21,7 +22,6 @@ import (
 const (
 	maxLocations = 1024
 	maxAssign    = 64
-	maxCommit    = 1 << 14
 )
 
 // locate is a chunk's location as clients get it.
@@ -83,25 +83,25 @@ func (m *Master) locationsOverHoles(st *state.State, ino proto.InodeID, first ui
 
 // GetChunkLocation tells where chunks of a file are.
 func (m *Master) GetChunkLocation(ctx context.Context, req *pb.GetChunkLocationRequest) (*pb.ChunkLocations, error) {
-	r, err := m.enter(req.Caller, "locate chunks of", inodeName(req.Inode))
+	r, err := m.enter(req.Caller, "locate chunks of", wire.InodeName(req.Inode))
 	if err != nil {
 		return nil, err
 	}
 	if req.Count == 0 || req.Count > maxLocations {
-		return nil, r.fail(proto.Invalid, "count is 1 to 1024")
+		return nil, r.Fail(proto.Invalid, "count is 1 to 1024")
 	}
 	find := m.locations
 	if req.OverHoles {
 		find = m.locationsOverHoles
 	}
-	defer m.leave(r)
+	defer r.end()
 	reply, ino := &pb.ChunkLocations{}, proto.InodeID(req.Inode)
-	err = m.observe(ctx, r, func(st *state.State) (kind proto.Kind) {
-		r.name(ino)
+	err = r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
+		r.Cover(ino)
 		reply.Chunks, kind = find(st, ino, req.First, int(req.Count))
 		return kind
 	})
-	reply.Grants = r.grants
+	reply.Grants = r.Grants
 	return reply, err
 }
 
@@ -114,33 +114,33 @@ func (m *Master) mayWrite(st *state.State, r *request, ino proto.InodeID) proto.
 		return kind
 	case attr.Mode&typeMask != regular:
 		return proto.Invalid
-	case m.sessions.writable(r.session, ino):
+	case m.sessions.HasWritable(r.Session, ino):
 		return proto.OK
 	}
-	return st.Access(ino, r.cred, 2)
+	return st.Access(ino, r.Cred, 2)
 }
 
 // AssignChunk gives a file chunks to write to. One that is there already is the answer,
 // unless it is shared.
 func (m *Master) AssignChunk(ctx context.Context, req *pb.AssignChunkRequest) (*pb.ChunkLocations, error) {
-	r, leave, err := m.enterChange(ctx, req.Caller, "assign chunks to", inodeName(req.Inode))
+	r, err := m.enterChange(ctx, req.Caller, "assign chunks to", wire.InodeName(req.Inode))
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer r.end()
 	ino, count := proto.InodeID(req.Inode), int(req.Count)
 	if count == 0 || count > maxAssign {
-		return nil, r.fail(proto.Invalid, "count is 1 to 64")
+		return nil, r.Fail(proto.Invalid, "count is 1 to 64")
 	}
 	if last := m.cluster.LastChunk(); req.First > last || uint64(count)-1 > last-req.First {
-		return nil, r.fail(proto.FileTooBig, "")
+		return nil, r.Fail(proto.FileTooBig, "")
 	}
-	r.mustKnow = true
+	r.NeedLength = true
 	count, err = m.unshareFirst(ctx, r, ino, req.First, count)
 	if err != nil {
 		return nil, err
 	}
-	if err := m.secure(ctx, r, r.exists(ino)); err != nil {
+	if err := r.AdmitWrite(ctx, r.Exists(ino)); err != nil {
 		return nil, err
 	}
 	there, err := m.assigned(r, ino, req.First, count)
@@ -154,24 +154,24 @@ func (m *Master) AssignChunk(ctx context.Context, req *pb.AssignChunkRequest) (*
 			return err
 		})
 		if err != nil {
-			return nil, r.wrap(err)
+			return nil, r.Wrap(err)
 		}
-		c := &state.AssignChunks{Header: m.header(r), Inode: ino, First: req.First, Chains: chains}
-		if _, err := m.change(ctx, r, c, r.exists(ino)); err != nil {
+		c := &state.AssignChunks{Header: m.sessions.Header(&r.Call), Inode: ino, First: req.First, Chains: chains}
+		if _, err := m.change(ctx, r, c, r.Exists(ino)); err != nil {
 			return nil, err
 		}
 	}
 	reply, kind := &pb.ChunkLocations{}, proto.OK
-	m.attest(r, func(st *state.State) {
-		r.name(ino)
+	r.Grant(func(st *state.State) {
+		r.Cover(ino)
 		reply.Chunks, kind = m.locations(st, ino, req.First, count)
 	})
 	for _, chunk := range reply.Chunks {
 		_, old := there[chunk.Index]
 		chunk.Fresh = !old
 	}
-	reply.Grants = r.grants
-	return reply, r.fail(kind, "")
+	reply.Grants = r.Grants
+	return reply, r.Fail(kind, "")
 }
 
 // assigned gives the chains that are there already, by index, and makes the caller a
@@ -180,7 +180,7 @@ func (m *Master) assigned(r *request, ino proto.InodeID, first uint64, count int
 	there := map[uint64][]proto.NodeID{}
 	drop := &state.DropAssigned{Inode: ino}
 	var kind proto.Kind
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		if kind = m.mayWrite(st, r, ino); kind != proto.OK {
 			return
 		}
@@ -188,22 +188,22 @@ func (m *Master) assigned(r *request, ino proto.InodeID, first uint64, count int
 			switch {
 			case c.Committed:
 				there[c.Index] = c.Chain
-			case m.writers.abandoned(c.ID, m.sessions.lives),
-				!m.writers.known(c.ID) && m.renewals.suspectsAll() && m.sessions.complete():
+			case m.writers.abandoned(c.ID, m.sessions.IsLive),
+				!m.writers.known(c.ID) && m.renewals.suspectsAll() && m.sessions.GraceOver():
 				drop.Chunks = append(drop.Chunks, c.ID)
 			default:
-				m.writers.assigned(c.ID, r.session.id, 0)
+				m.writers.assigned(c.ID, r.Session.ID, 0)
 				there[c.Index] = c.Chain
 			}
 			return true
 		})
 	})
 	if kind != proto.OK {
-		return nil, r.fail(kind, "")
+		return nil, r.Fail(kind, "")
 	}
 	if len(drop.Chunks) > 0 {
-		if _, err := m.propose(drop); err != nil {
-			return nil, r.wrap(err)
+		if _, err := m.store.Propose(drop); err != nil {
+			return nil, r.Wrap(err)
 		}
 	}
 	return there, nil
@@ -227,28 +227,18 @@ func (m *Master) chainsFor(there map[uint64][]proto.NodeID, first uint64, count 
 
 // Commit makes written data part of the file.
 func (m *Master) Commit(ctx context.Context, req *pb.CommitRequest) (*pb.AttrReply, error) {
-	r, leave, err := m.enterChange(ctx, req.Caller, "commit", inodeName(req.Inode))
+	r, err := m.enterChange(ctx, req.Caller, "commit", wire.InodeName(req.Inode))
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
-	if len(req.Chunks) > maxCommit {
-		return nil, r.fail(proto.TooLarge, "too many chunks in one commit")
+	defer r.end()
+	c := &state.Commit{Header: m.sessions.Header(&r.Call), Inode: proto.InodeID(req.Inode), Size: req.Size}
+	if kind := wire.FillCommit(c, req.Chunks, req.Mtime); kind != proto.OK {
+		return nil, r.Fail(kind, "")
 	}
-	c := &state.Commit{Header: m.header(r), Inode: proto.InodeID(req.Inode), Size: req.Size}
-	for _, id := range req.Chunks {
-		c.Chunks = append(c.Chunks, proto.ChunkID(id))
-	}
-	mtime, set, now, kind := timeOf(req.Mtime)
-	if kind != proto.OK {
-		return nil, r.fail(kind, "")
-	}
-	if c.Mtime = mtime; !set || now {
-		c.Mtime = c.Now
-	}
-	r.mustKnow = true
+	r.NeedLength = true
 	result, err := m.change(ctx, r, c, func(st *state.State) proto.Kind {
-		r.name(c.Inode)
+		r.Cover(c.Inode)
 		return m.mayWrite(st, r, c.Inode)
 	})
 	if err != nil {
@@ -263,13 +253,13 @@ func (m *Master) ReportCorrupt(_ context.Context, req *pb.ReportCorruptRequest) 
 	if err != nil {
 		return nil, err
 	}
-	if r.session == nil {
-		return nil, r.fail(proto.SessionExpired, "a report needs a session")
+	if r.Session == nil {
+		return nil, r.Fail(proto.SessionExpired, "a report needs a session")
 	}
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		c, ok := st.Chunk(proto.ChunkID(req.Chunk))
 		if ok && c.Version == proto.Version(req.Version) && m.nodes.Accuse(c, proto.NodeID(req.Node)) {
-			m.log.Warn("corrupt replica reported", "chunk", c.ID, "version", c.Version, "node", req.Node, "by", r.session.client, "reason", req.Reason)
+			m.log.Warn("corrupt replica reported", "chunk", c.ID, "version", c.Version, "node", req.Node, "by", r.Session.Client, "reason", req.Reason)
 			m.wakeRepair() // L13
 		}
 	})

@@ -3,6 +3,7 @@ package meta
 import (
 	"context"
 
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -25,27 +26,27 @@ import (
 
 // CopyRange has chunks of one file stand in another one, too.
 func (m *Master) CopyRange(ctx context.Context, req *pb.CopyRangeRequest) (*pb.CopyRangeReply, error) {
-	r, leave, err := m.enterChange(ctx, req.Caller, "copy chunks to", inodeName(req.To))
+	r, err := m.enterChange(ctx, req.Caller, "copy chunks to", wire.InodeName(req.To))
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer r.end()
 	c := &state.CopyChunks{
-		Header: m.header(r), From: proto.InodeID(req.From), To: proto.InodeID(req.To),
+		Header: m.sessions.Header(&r.Call), From: proto.InodeID(req.From), To: proto.InodeID(req.To),
 		FromIndex: req.FromIndex, ToIndex: req.ToIndex, Count: uint64(req.Count), Size: req.Size, FromChange: req.FromChange,
 	}
-	defer m.sharings.begin(c.From)()
-	r.mustKnow = true
+	defer m.sharings.Begin(c.From)()
+	r.NeedLength = true
 	result, err := m.change(ctx, r, c, func(st *state.State) proto.Kind {
-		r.name(c.From)
-		r.name(c.To)
+		r.Cover(c.From)
+		r.Cover(c.To)
 		if kind := m.mayRead(st, r, c.From); kind != proto.OK {
 			return kind
 		}
 		if kind := m.mayWrite(st, r, c.To); kind != proto.OK {
 			return kind
 		}
-		if !m.sessions.isOpenOnlyBy(r.session, c.From) {
+		if !m.sessions.IsOpenOnlyBy(r.Session, c.From) {
 			return proto.Busy
 		}
 		return proto.OK
@@ -54,23 +55,23 @@ func (m *Master) CopyRange(ctx context.Context, req *pb.CopyRangeRequest) (*pb.C
 		return nil, err
 	}
 	from, to := state.Attr{}, result.Attr
-	m.attest(r, func(st *state.State) {
+	r.Grant(func(st *state.State) {
 		from, _ = st.Attr(c.From)
-		r.name(c.From)
+		r.Cover(c.From)
 		if now, kind := st.Attr(c.To); kind == proto.OK {
 			to = now
-			r.name(c.To)
+			r.Cover(c.To)
 		}
 	})
-	return &pb.CopyRangeReply{From: attrOf(from), To: attrOf(to), Grants: r.grants}, nil
+	return &pb.CopyRangeReply{From: wire.Attr(from), To: wire.Attr(to), Grants: r.Grants}, nil
 }
 
 // mayRead is the check before a file's bytes become another's: the session has it open,
 // or the caller may read it.
 func (m *Master) mayRead(st *state.State, r *request, ino proto.InodeID) proto.Kind {
-	if m.sessions.has(r.session, ino) {
+	if m.sessions.HasOpen(r.Session, ino) {
 		_, kind := st.Attr(ino)
 		return kind
 	}
-	return st.Access(ino, r.cred, 4)
+	return st.Access(ino, r.Cred, 4)
 }

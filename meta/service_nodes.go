@@ -6,10 +6,11 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/google/uuid"
 	"google.golang.org/grpc"
 
-	"github.com/google/uuid"
-
+	"github.com/distrifs/distrifs/meta/internal/freshness"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -36,17 +37,17 @@ func (m *Master) register(ctx context.Context, req *pb.RegisterDataNodeRequest) 
 	if err != nil || proto.Incarnation(req.Incarnation).Start() == 0 || req.Address == "" || len(req.Address) > state.MaxAddress {
 		return nil, refuse(proto.Malformed, "an instance, an incarnation and an address are needed")
 	}
-	if err := m.checkChunkserverHistory(ctx, req); err != nil {
+	if err := m.freshness.CheckChunkserver(ctx, req); err != nil {
 		return nil, err
 	}
 	if err := m.belongs(req, instance, refuse); err != nil {
 		return nil, err
 	}
-	if err := m.checkPeerLevels("register chunkserver", req.Address, req.Levels); err != nil {
+	if err := m.levels.Check("register chunkserver", req.Address, req.Levels); err != nil {
 		return nil, err
 	}
-	if m.abandonedEpoch(newestEpoch(req)) {
-		return m.reconcile(req)
+	if m.freshness.MustReconcile(req) {
+		return m.freshness.Reconcile(req)
 	}
 	if !m.admissions.begin(instance) {
 		return nil, refuse(proto.Unavailable, "another registration of this chunkserver is under way")
@@ -76,10 +77,10 @@ func (m *Master) register(ctx context.Context, req *pb.RegisterDataNodeRequest) 
 		return nil, err
 	}
 	m.refused.forget(req.Address)
-	m.levels.setNode(node, req.Levels)
+	m.levels.SetNode(node, req.Levels)
 	m.log.Info("chunkserver registered", "node", node, "address", req.Address, "incarnation", req.Incarnation, "chunks", req.Chunks)
 	return &pb.RegisterDataNodeReply{
-		Cluster: m.cluster.Cluster.String(), Node: uint32(node), Epoch: m.epochToStore(req), FeatureLevel: uint32(m.featureLevel()),
+		Cluster: m.cluster.Cluster.String(), Node: uint32(node), Epoch: m.freshness.EpochToStore(req), FeatureLevel: uint32(m.store.FeatureLevel()),
 		HeartbeatMs: uint32(m.cfg.Heartbeat.Milliseconds()), DeadAfterMs: uint32(m.cfg.DeadAfter.Milliseconds()), ReportMs: uint32(m.cfg.Report.Milliseconds()),
 		ChunkSize: m.cluster.ChunkSize, Buckets: registry.Buckets,
 	}, nil
@@ -110,7 +111,7 @@ func (m *Master) nodeInfo(id proto.NodeID) (info state.NodeInfo, ok bool) {
 }
 
 func (m *Master) findNode(is func(state.NodeInfo) bool) (info state.NodeInfo, ok bool) {
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		nodes := st.Nodes()
 		if i := slices.IndexFunc(nodes, is); i >= 0 {
 			info, ok = nodes[i], true
@@ -135,7 +136,7 @@ func (m *Master) nodeID(req *pb.RegisterDataNodeRequest, instance uuid.UUID) (pr
 	if known, ok := m.instance(instance); ok && known.Address == req.Address && known.Incarnation == req.Incarnation {
 		return known.ID, nil
 	}
-	result, err := m.propose(&state.RegisterNode{Instance: instance, Address: req.Address, Incarnation: req.Incarnation})
+	result, err := m.store.Propose(&state.RegisterNode{Instance: instance, Address: req.Address, Incarnation: req.Incarnation})
 	return result.Node, err
 }
 
@@ -143,16 +144,14 @@ type heartbeatStream = grpc.BidiStreamingServer[pb.HeartbeatRequest, pb.NodeComm
 
 // Heartbeat serves the stream of a chunkserver.
 func (m *Master) Heartbeat(stream heartbeatStream) error {
-	requests := make(chan *pb.HeartbeatRequest)
-	broken := make(chan error, 1)
-	go receive(stream, requests, broken)
+	requests, broken := wire.Receive(stream)
 	var first *pb.HeartbeatRequest
 	select {
 	case first = <-requests:
 	case err := <-broken:
-		return endOfStream(err)
+		return wire.EndOfStream(err)
 	case <-m.stopping.Done():
-		return m.goingDown("heartbeat")
+		return wire.Stopping("heartbeat")
 	}
 	node := proto.NodeID(first.Node)
 	connection, err := m.nodes.Connect(node, first.Incarnation)
@@ -162,7 +161,7 @@ func (m *Master) Heartbeat(stream heartbeatStream) error {
 	}
 	err = m.converse(stream, connection, first, requests, broken)
 	if m.nodes.Disconnect(node, connection) && m.stopping.Err() == nil {
-		m.run(func(ctx context.Context) { m.buryIfGone(ctx, node, first.Incarnation) })
+		m.tasks.Go(func(ctx context.Context) { m.buryIfGone(ctx, node, first.Incarnation) })
 	}
 	return err
 }
@@ -170,7 +169,7 @@ func (m *Master) Heartbeat(stream heartbeatStream) error {
 // converse takes heartbeats in and sends commands until the stream ends.
 func (m *Master) converse(stream heartbeatStream, connection *registry.Stream, request *pb.HeartbeatRequest, requests <-chan *pb.HeartbeatRequest, broken <-chan error) error {
 	var logged atomic.Uint64
-	announce, unsubscribe := m.announcer.subscribe(everyChange, m.levels.ofNode(proto.NodeID(request.Node)))
+	announce, unsubscribe := m.freshness.Subscribe(freshness.AllChanges, m.levels.OfNode(proto.NodeID(request.Node)))
 	defer unsubscribe()
 	for {
 		if request != nil {
@@ -195,21 +194,21 @@ func (m *Master) converse(stream heartbeatStream, connection *registry.Stream, r
 				return err
 			}
 		case err := <-broken:
-			return endOfStream(err)
+			return wire.EndOfStream(err)
 		case <-connection.Done():
 			return proto.E(proto.Unavailable, "heartbeat", "", "the stream was replaced by a later one, or was silent for too long; register again")
 		case <-m.stopping.Done():
 			if announce != nil {
 				_ = m.announceToChunkserver(stream) // the stream ends either way
 			}
-			return m.goingDown("heartbeat")
+			return wire.Stopping("heartbeat")
 		}
 	}
 }
 
 func (m *Master) heartbeat(connection *registry.Stream, req *pb.HeartbeatRequest) (ok bool) {
 	var homeless []registry.Stray
-	m.machine.read(func(st *state.State) { homeless, ok = m.nodes.Heartbeat(connection, req, st) })
+	m.store.Read(func(st *state.State) { homeless, ok = m.nodes.Heartbeat(connection, req, st) })
 	m.homeless(homeless)
 	if slices.ContainsFunc(req.Changed, func(s *pb.ReplicaState) bool { return s.Corrupt }) {
 		m.wakeRepair() // L13
@@ -237,7 +236,7 @@ func (m *Master) BlockReport(_ context.Context, req *pb.BlockReportRequest) (*pb
 		var wanted []uint32
 		var homeless []registry.Stray
 		var err error
-		m.machine.read(func(st *state.State) { wanted, homeless, err = m.nodes.Report(piece, st) })
+		m.store.Read(func(st *state.State) { wanted, homeless, err = m.nodes.Report(piece, st) })
 		if err != nil {
 			return nil, err
 		}
@@ -248,4 +247,12 @@ func (m *Master) BlockReport(_ context.Context, req *pb.BlockReportRequest) (*pb
 		}
 		piece.Digests, piece.Buckets = nil, nil
 	}
+}
+
+// announceToChunkserver sends nothing before confirmation; see freshness.Guard.EpochToStore.
+func (m *Master) announceToChunkserver(stream heartbeatStream) error {
+	if !m.freshness.IsConfirmed() {
+		return nil
+	}
+	return stream.Send(&pb.NodeCommand{Command: &pb.NodeCommand_Position{Position: m.freshness.Position()}})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"syscall"
 
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -13,13 +14,13 @@ import (
 
 // Create makes a regular file, or opens the one that is there.
 func (m *Master) Create(ctx context.Context, req *pb.CreateRequest) (*pb.CreateReply, error) {
-	r, leave, err := m.enterChange(ctx, req.Caller, "create", entryName(req.Parent, req.Name))
+	r, err := m.enterChange(ctx, req.Caller, "create", wire.EntryName(req.Parent, req.Name))
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer r.end()
 	c := &state.Make{
-		Header: m.header(r), Parent: proto.InodeID(req.Parent), Name: req.Name,
+		Header: m.sessions.Header(&r.Call), Parent: proto.InodeID(req.Parent), Name: req.Name,
 		Mode: regular | req.Mode&permBits, Umask: req.Caller.GetUmask(),
 	}
 	if req.Assign {
@@ -40,35 +41,35 @@ func (m *Master) Create(ctx context.Context, req *pb.CreateRequest) (*pb.CreateR
 		if _, err := m.countOpen(r, result.Attr.Inode, forWriting(req.Flags)); err != nil {
 			return nil, err
 		}
-		r.alone = result.Attr.Inode
+		r.WantExclusive = result.Attr.Inode
 	}
 	reply.ParentChange = m.attestName(r, c.Parent, c.Name, &result.Attr)
-	reply.Attr, reply.Grants = attrOf(result.Attr), r.grants
+	reply.Attr, reply.Grants = wire.Attr(result.Attr), r.Grants
 	return reply, nil
 }
 
 // CreateUnnamed makes a file without a name and opens it.
 func (m *Master) CreateUnnamed(ctx context.Context, req *pb.CreateUnnamedRequest) (*pb.CreateReply, error) {
-	r, leave, err := m.enterChange(ctx, req.Caller, "create without a name", "in "+inodeName(req.Parent))
+	r, err := m.enterChange(ctx, req.Caller, "create without a name", "in "+wire.InodeName(req.Parent))
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer r.end()
 	c := &state.MakeUnnamed{
-		Header: m.header(r), Parent: proto.InodeID(req.Parent),
+		Header: m.sessions.Header(&r.Call), Parent: proto.InodeID(req.Parent),
 		Mode: req.Mode & permBits, Umask: req.Caller.GetUmask(), Chain: m.chainAhead(),
 	}
-	result, err := m.change(ctx, r, c, func(st *state.State) proto.Kind { return st.Access(c.Parent, r.cred, 2|1) })
+	result, err := m.change(ctx, r, c, func(st *state.State) proto.Kind { return st.Access(c.Parent, r.Cred, 2|1) })
 	if err != nil {
 		return nil, err
 	}
 	// It is an orphan that nobody has open for a moment; the reaper looks twice.
-	if kind := m.sessions.opened(r, result.Attr.Inode, forWriting(req.Flags), false); kind != proto.OK {
-		return nil, r.fail(kind, "")
+	if kind := m.sessions.AddOpen(&r.Call, result.Attr.Inode, forWriting(req.Flags), false); kind != proto.OK {
+		return nil, r.Fail(kind, "")
 	}
-	r.alone = result.Attr.Inode
+	r.WantExclusive = result.Attr.Inode
 	m.attestInode(r, result.Attr.Inode, &result.Attr)
-	reply := &pb.CreateReply{Attr: attrOf(result.Attr), Created: true, Grants: r.grants}
+	reply := &pb.CreateReply{Attr: wire.Attr(result.Attr), Created: true, Grants: r.Grants}
 	if len(result.Chunks) > 0 {
 		reply.Chunk = m.fresh(result.Chunks[0])
 	}
@@ -89,17 +90,17 @@ func (m *Master) chainAhead() []proto.NodeID {
 func (m *Master) createExisting(ctx context.Context, r *request, req *pb.CreateRequest) (*pb.CreateReply, error) {
 	parent := proto.InodeID(req.Parent)
 	var attr state.Attr
-	err := m.observe(ctx, r, func(st *state.State) (kind proto.Kind) {
-		if attr, kind = st.Lookup(parent, req.Name, r.cred); kind != proto.OK {
+	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
+		if attr, kind = st.Lookup(parent, req.Name, r.Cred); kind != proto.OK {
 			return kind
 		}
-		r.name(attr.Inode)
-		cred := r.cred
+		r.Cover(attr.Inode)
+		cred := r.Cred
 		cred.Privileges = 0 // they are for the directory: the caller's kernel has not seen this file
 		return mayOpen(st, attr, cred, req.Flags, req.Truncate)
 	})
 	if proto.KindOf(err) == proto.NotFound {
-		return nil, r.fail(proto.Unavailable, "the name is being removed and made again; try again")
+		return nil, r.Fail(proto.Unavailable, "the name is being removed and made again; try again")
 	}
 	if err != nil {
 		return nil, err
@@ -115,10 +116,10 @@ func (m *Master) createExisting(ctx context.Context, r *request, req *pb.CreateR
 		}
 	}
 	if req.Open && forWriting(req.Flags) {
-		r.alone = attr.Inode
+		r.WantExclusive = attr.Inode
 	}
 	change := m.attestName(r, parent, req.Name, &attr)
-	return &pb.CreateReply{Attr: attrOf(attr), Grants: r.grants, ParentChange: change}, nil
+	return &pb.CreateReply{Attr: wire.Attr(attr), Grants: r.Grants, ParentChange: change}, nil
 }
 
 // mayOpen checks what open(2) checks.
@@ -139,18 +140,18 @@ func mayOpen(st *state.State, attr state.Attr, cred state.Cred, flags uint32, tr
 // countOpen counts an open of the session, and gives the attributes at that moment:
 // from then on the inode stays.
 func (m *Master) countOpen(r *request, ino proto.InodeID, writable bool) (attr state.Attr, err error) {
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		var kind proto.Kind
 		if attr, kind = st.Attr(ino); kind == proto.OK {
-			kind = m.sessions.opened(r, ino, writable, attr.Nlink == 0)
+			kind = m.sessions.AddOpen(&r.Call, ino, writable, attr.Nlink == 0)
 		}
-		err = r.fail(kind, "")
+		err = r.Fail(kind, "")
 	})
 	if err == nil && writable {
 		m.writtenTo(ino)
 	}
-	if err == nil && m.sharings.wait(ino) { // as it is since
-		attr = m.attr(ino)
+	if err == nil && m.sharings.Wait(ino) { // as it is since
+		attr = m.store.Attr(ino)
 	}
 	return attr, err
 }
@@ -159,22 +160,22 @@ func (m *Master) countOpen(r *request, ino proto.InodeID, writable bool) (attr s
 // answer "exists" already, so it is this master's memory that tells: after a restart
 // the open has not been answered yet, and truncating again does no harm.
 func (m *Master) truncateOpened(ctx context.Context, r *request, ino proto.InodeID) (state.Attr, error) {
-	if r.slot != nil && r.slot.truncated == r.caller.Sequence {
+	if r.Truncated() {
 		var attr state.Attr
 		var kind proto.Kind
-		m.machine.read(func(st *state.State) { attr, kind = st.Attr(ino) })
-		return attr, r.fail(kind, "")
+		m.store.Read(func(st *state.State) { attr, kind = st.Attr(ino) })
+		return attr, r.Fail(kind, "")
 	}
-	if err := m.secure(ctx, r, r.exists(ino)); err != nil {
+	if err := r.AdmitWrite(ctx, r.Exists(ino)); err != nil {
 		return state.Attr{}, err
 	}
-	c := &state.SetAttr{Header: m.header(r), Inode: ino, Set: state.SetSize | state.SetOpened}
+	c := &state.SetAttr{Header: m.sessions.Header(&r.Call), Inode: ino, Set: state.SetSize | state.SetOpened}
 	c.Origin = state.Origin{}
-	result, err := m.propose(c)
-	if err == nil && r.slot != nil {
-		r.slot.truncated = r.caller.Sequence
+	result, err := m.store.Propose(c)
+	if err == nil {
+		r.MarkTruncated()
 	}
-	return result.Attr, r.wrap(err)
+	return result.Attr, r.Wrap(err)
 }
 
 // maxOpenLocations is how many chunks an Open's answer carries at most.
@@ -182,20 +183,20 @@ const maxOpenLocations = 1024
 
 // Open counts an open and gives attributes and the first locations.
 func (m *Master) Open(ctx context.Context, req *pb.OpenRequest) (*pb.OpenReply, error) {
-	r, leave, err := m.enterChange(ctx, req.Caller, "open", inodeName(req.Inode))
+	r, err := m.enterChange(ctx, req.Caller, "open", wire.InodeName(req.Inode))
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer r.end()
 	ino := proto.InodeID(req.Inode)
 	truncate := req.Flags&syscall.O_TRUNC != 0
-	err = m.observe(ctx, r, func(st *state.State) proto.Kind {
+	err = r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		attr, kind := st.Attr(ino)
 		if kind != proto.OK {
 			return kind
 		}
-		r.name(ino)
-		return mayOpen(st, attr, r.cred, req.Flags, truncate)
+		r.Cover(ino)
+		return mayOpen(st, attr, r.Cred, req.Flags, truncate)
 	})
 	if err != nil {
 		return nil, err
@@ -213,22 +214,22 @@ func (m *Master) Open(ctx context.Context, req *pb.OpenRequest) (*pb.OpenReply, 
 // opened is the answer to an open that was counted.
 func (m *Master) opened(ctx context.Context, r *request, ino proto.InodeID, req *pb.OpenRequest) (*pb.OpenReply, error) {
 	if forWriting(req.Flags) {
-		r.alone = ino
+		r.WantExclusive = ino
 	}
 	reply := &pb.OpenReply{}
-	err := m.observe(ctx, r, func(st *state.State) proto.Kind {
+	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		attr, kind := st.Attr(ino)
 		if kind != proto.OK {
 			return kind
 		}
-		r.name(ino)
-		reply.Attr, reply.Chunks = attrOf(attr), nil
+		r.Cover(ino)
+		reply.Attr, reply.Chunks = wire.Attr(attr), nil
 		if count := min(req.Locations, maxOpenLocations); count > 0 && attr.Mode&typeMask == regular {
 			reply.Chunks, kind = m.locations(st, ino, 0, int(count))
 		}
 		return kind
 	})
-	reply.Grants = r.grants
+	reply.Grants = r.Grants
 	return reply, err
 }
 
@@ -238,19 +239,19 @@ const maxReleases = 1 << 16
 // Release takes opens off, and records what was read; what has no name and is not open
 // any more is reaped soon.
 func (m *Master) Release(ctx context.Context, req *pb.ReleaseRequest) (*pb.ReleaseReply, error) {
-	r, leave, err := m.enterChange(ctx, req.Caller, "release", "")
+	r, err := m.enterChange(ctx, req.Caller, "release", "")
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer r.end()
 	if len(req.Closed) > maxReleases || len(req.Accessed) > maxReleases {
-		return nil, r.fail(proto.TooLarge, "")
+		return nil, r.Fail(proto.TooLarge, "")
 	}
-	if kind := m.sessions.released(r, req.Closed); kind != proto.OK {
-		return nil, r.fail(kind, "")
+	if kind := m.sessions.Release(&r.Call, req.Closed); kind != proto.OK {
+		return nil, r.Fail(kind, "")
 	}
 	if err := m.recordAccess(req.Accessed); err != nil {
-		return nil, r.wrap(err)
+		return nil, r.Wrap(err)
 	}
 	return &pb.ReleaseReply{}, nil
 }
@@ -259,7 +260,7 @@ func (m *Master) Release(ctx context.Context, req *pb.ReleaseRequest) (*pb.Relea
 // twice does no harm.
 func (m *Master) recordAccess(reads []*pb.Access) error {
 	var c state.Access
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		for _, a := range reads {
 			read := state.Read{Inode: proto.InodeID(a.Inode), At: state.Time{Sec: a.Sec, Nsec: a.Nsec}}
 			if !a.Relative || st.AccessDue(read) {
@@ -270,6 +271,6 @@ func (m *Master) recordAccess(reads []*pb.Access) error {
 	if len(c.Reads) == 0 {
 		return nil
 	}
-	_, err := m.propose(&c)
+	_, err := m.store.Propose(&c)
 	return err
 }

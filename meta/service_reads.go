@@ -5,6 +5,8 @@ import (
 	"math"
 	"slices"
 
+	"github.com/distrifs/distrifs/meta/internal/coherence"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/listing"
@@ -20,30 +22,30 @@ func (m *Master) look(ctx context.Context, caller *pb.Caller, op, subject string
 	if err != nil {
 		return nil, err
 	}
-	defer m.leave(r)
-	err = m.observe(ctx, r, func(st *state.State) proto.Kind { return fn(r, st) })
-	return r.grants, err
+	defer r.end()
+	err = r.AdmitRead(ctx, func(st *state.State) proto.Kind { return fn(r, st) })
+	return r.Grants, err
 }
 
 // Lookup finds a name in a directory.
 func (m *Master) Lookup(ctx context.Context, req *pb.LookupRequest) (*pb.AttrReply, error) {
 	reply, parent := &pb.AttrReply{}, proto.InodeID(req.Parent)
-	grants, err := m.look(ctx, req.Caller, "look up", entryName(req.Parent, req.Name), func(r *request, st *state.State) proto.Kind {
-		attr, kind := st.Lookup(parent, req.Name, r.cred)
+	grants, err := m.look(ctx, req.Caller, "look up", wire.EntryName(req.Parent, req.Name), func(r *request, st *state.State) proto.Kind {
+		attr, kind := st.Lookup(parent, req.Name, r.Cred)
 		switch {
 		case kind == proto.OK:
-			reply.Attr, reply.First = attrOf(attr), nil
+			reply.Attr, reply.First = wire.Attr(attr), nil
 			if req.First {
 				reply.First = m.first(st, &attr)
 			}
-			r.name(attr.Inode)
+			r.Cover(attr.Inode)
 		case kind == proto.NotFound && req.Absent:
 			reply.Attr, reply.First = nil, nil
 		default:
 			return kind
 		}
 		reply.ParentChange = changeOf(st, parent)
-		r.name(parent)
+		r.Cover(parent)
 		return proto.OK
 	})
 	if err != nil {
@@ -56,24 +58,24 @@ func (m *Master) Lookup(ctx context.Context, req *pb.LookupRequest) (*pb.AttrRep
 // GetAttr gives the attributes of an inode.
 func (m *Master) GetAttr(ctx context.Context, req *pb.GetAttrRequest) (*pb.AttrReply, error) {
 	var attr state.Attr
-	grants, err := m.look(ctx, req.Caller, "get attributes of", inodeName(req.Inode), func(r *request, st *state.State) (kind proto.Kind) {
+	grants, err := m.look(ctx, req.Caller, "get attributes of", wire.InodeName(req.Inode), func(r *request, st *state.State) (kind proto.Kind) {
 		if attr, kind = st.Attr(proto.InodeID(req.Inode)); kind == proto.OK {
-			r.name(attr.Inode)
+			r.Cover(attr.Inode)
 		}
 		return kind
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &pb.AttrReply{Attr: attrOf(attr), Grants: grants}, nil
+	return &pb.AttrReply{Attr: wire.Attr(attr), Grants: grants}, nil
 }
 
 // ReadLink gives the target of a symlink.
 func (m *Master) ReadLink(ctx context.Context, req *pb.ReadLinkRequest) (*pb.ReadLinkReply, error) {
 	var reply pb.ReadLinkReply
-	grants, err := m.look(ctx, req.Caller, "read link", inodeName(req.Inode), func(r *request, st *state.State) (kind proto.Kind) {
+	grants, err := m.look(ctx, req.Caller, "read link", wire.InodeName(req.Inode), func(r *request, st *state.State) (kind proto.Kind) {
 		if reply.Target, kind = st.ReadLink(proto.InodeID(req.Inode)); kind == proto.OK {
-			r.name(proto.InodeID(req.Inode))
+			r.Cover(proto.InodeID(req.Inode))
 		}
 		return kind
 	})
@@ -87,9 +89,9 @@ func (m *Master) ReadLink(ctx context.Context, req *pb.ReadLinkRequest) (*pb.Rea
 // GetXattr gives the value of an extended attribute.
 func (m *Master) GetXattr(ctx context.Context, req *pb.GetXattrRequest) (*pb.GetXattrReply, error) {
 	var reply pb.GetXattrReply
-	_, err := m.look(ctx, req.Caller, "get attribute of", inodeName(req.Inode), func(r *request, st *state.State) (kind proto.Kind) {
-		r.name(proto.InodeID(req.Inode))
-		reply.Value, kind = st.GetXattr(proto.InodeID(req.Inode), req.Name, r.cred)
+	_, err := m.look(ctx, req.Caller, "get attribute of", wire.InodeName(req.Inode), func(r *request, st *state.State) (kind proto.Kind) {
+		r.Cover(proto.InodeID(req.Inode))
+		reply.Value, kind = st.GetXattr(proto.InodeID(req.Inode), req.Name, r.Cred)
 		return kind
 	})
 	if err != nil {
@@ -101,9 +103,9 @@ func (m *Master) GetXattr(ctx context.Context, req *pb.GetXattrRequest) (*pb.Get
 // ListXattr gives the names of the extended attributes.
 func (m *Master) ListXattr(ctx context.Context, req *pb.GetAttrRequest) (*pb.ListXattrReply, error) {
 	var reply pb.ListXattrReply
-	_, err := m.look(ctx, req.Caller, "list attributes of", inodeName(req.Inode), func(r *request, st *state.State) (kind proto.Kind) {
-		r.name(proto.InodeID(req.Inode))
-		reply.Names, kind = st.ListXattr(proto.InodeID(req.Inode), r.cred)
+	_, err := m.look(ctx, req.Caller, "list attributes of", wire.InodeName(req.Inode), func(r *request, st *state.State) (kind proto.Kind) {
+		r.Cover(proto.InodeID(req.Inode))
+		reply.Names, kind = st.ListXattr(proto.InodeID(req.Inode), r.Cred)
 		return kind
 	})
 	if err != nil {
@@ -126,23 +128,22 @@ const (
 func (m *Master) ReadDir(ctx context.Context, req *pb.ReadDirRequest) (*pb.ReadDirReply, error) {
 	var reply *pb.ReadDirReply
 	ino := proto.InodeID(req.Inode)
-	grants, err := m.look(ctx, req.Caller, "read directory", inodeName(req.Inode), func(r *request, st *state.State) (kind proto.Kind) {
+	grants, err := m.look(ctx, req.Caller, "read directory", wire.InodeName(req.Inode), func(r *request, st *state.State) (kind proto.Kind) {
 		if len(req.Also) > maxAlso || req.Deep > maxAlso {
 			return proto.TooLarge
 		}
-		if r.name(ino); req.Alone {
-			r.alone = ino
+		if r.Cover(ino); req.Alone {
+			r.WantExclusive = ino
 		}
 		p := m.newPager(req)
-		if reply, kind = p.page(st, r.cred, ino, req.Cookie); kind != proto.OK {
+		if reply, kind = p.page(st, r.Cred, ino, req.Cookie); kind != proto.OK {
 			return kind
 		}
 		if reply.End {
-			reply.Also = p.others(st, r.cred, reply)
+			reply.Also = p.others(st, r.Cred, reply)
 		}
 		reply.Chains = p.chains.list
-		r.entries, r.also = reply.Entries, reply.Also
-		r.entriesAlone, r.recalls = req.Alone, req.Recall
+		r.Listing = coherence.Listing{Entries: reply.Entries, Also: reply.Also, Exclusive: req.Alone, Recall: req.Recall}
 		return proto.OK
 	})
 	if err != nil {
@@ -236,7 +237,7 @@ func (p *pager) entry(st *state.State, e state.DirEntry) (entry listing.Entry, c
 		return entry, cost
 	}
 	if attr, kind := st.Attr(e.Inode); kind == proto.OK {
-		putAttr(&p.attr, &attr)
+		wire.PutAttr(&p.attr, &attr)
 		entry.Attr = &p.attr
 		if p.req.First {
 			entry.First = p.firstOf(st, &attr)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -13,29 +14,29 @@ import (
 // Fallocate changes what space a file has. Room is asked for and never set aside:
 // others may take it before it is written to.
 func (m *Master) Fallocate(ctx context.Context, req *pb.FallocateRequest) (*pb.AttrReply, error) {
-	r, leave, err := m.enterChange(ctx, req.Caller, "fallocate", inodeName(req.Inode))
+	r, err := m.enterChange(ctx, req.Caller, "fallocate", wire.InodeName(req.Inode))
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer r.end()
 	if req.Length == 0 {
-		return nil, r.fail(proto.Invalid, "an empty range")
+		return nil, r.Fail(proto.Invalid, "an empty range")
 	}
 	if req.Offset > state.MaxFileSize || req.Length > state.MaxFileSize-req.Offset {
-		return nil, r.fail(proto.FileTooBig, "")
+		return nil, r.Fail(proto.FileTooBig, "")
 	}
-	c := &state.Fallocate{Header: m.header(r), Inode: proto.InodeID(req.Inode), Size: req.Size}
+	c := &state.Fallocate{Header: m.sessions.Header(&r.Call), Inode: proto.InodeID(req.Inode), Size: req.Size}
 	if req.Hole {
 		c.Offset, c.Length = req.Offset, req.Length
 		// Whoever else has the file open may have sent bytes behind the end of it,
 		// that become part of the file with his next commit.
-		c.Tail = m.sessions.isOpenOnlyBy(r.session, c.Inode)
+		c.Tail = m.sessions.IsOpenOnlyBy(r.Session, c.Inode)
 	}
-	r.mustKnow = true
+	r.NeedLength = true
 	var result state.Result
 	err = m.withReclaim(ctx, func() (err error) {
 		result, err = m.change(ctx, r, c, func(st *state.State) proto.Kind {
-			r.name(c.Inode)
+			r.Cover(c.Inode)
 			if kind := m.mayWrite(st, r, c.Inode); kind != proto.OK || req.Hole {
 				return kind
 			}

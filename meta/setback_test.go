@@ -41,7 +41,7 @@ func TestSetBackChunkserverIsMadeEqual(t *testing.T) {
 				t.Errorf("the log knows start %d, it was %d", last.Start(), newest.Start())
 			}
 			for _, f := range files {
-				chunk, _ := c.master.machine.chunk(proto.ChunkID(f.Chunk.Chunk))
+				chunk, _ := c.master.store.Chunk(proto.ChunkID(f.Chunk.Chunk))
 				if held := c.master.nodes.Holds(proto.NodeID(n.id), chunk); held.Unclean || held.Version != chunk.Version || chunk.Version == 1 {
 					t.Errorf("restart %v: chunk %v of version %d is held as %+v", restart, chunk.ID, chunk.Version, held)
 				}
@@ -58,7 +58,7 @@ func TestIncarnationsInTheLogOnlyGrow(t *testing.T) {
 			incarnation uint64
 			want        proto.Kind
 		}{{n.incarnation - 1, proto.OldEpoch}, {n.incarnation, proto.OK}, {n.incarnation + 1, proto.OK}, {n.incarnation, proto.OldEpoch}} {
-			result, err := c.master.propose(&state.RegisterNode{Instance: uuid.MustParse(n.instance), Address: n.address, Incarnation: step.incarnation})
+			result, err := c.master.store.Propose(&state.RegisterNode{Instance: uuid.MustParse(n.instance), Address: n.address, Incarnation: step.incarnation})
 			if got := max(result.Kind, proto.KindOf(err)); got != step.want {
 				t.Errorf("%d: %v, want %v", step.incarnation, got, step.want)
 			}

@@ -17,8 +17,8 @@ import (
 func (m *Master) Status(context.Context, *pb.StatusRequest) (*pb.StatusReply, error) {
 	var stats state.Stats
 	var sessions []*pb.SessionStatus
-	m.machine.read(func(st *state.State) { stats, sessions = st.Stats(), m.sessions.status(st.Reserved) })
-	log := m.group.Status()
+	m.store.Read(func(st *state.State) { stats, sessions = st.Stats(), m.sessions.Status(st) })
+	log := m.store.Status()
 	total, free := m.nodes.Space()
 	reply := &pb.StatusReply{
 		Cluster: m.cluster.Cluster.String(), Version: m.cfg.Version, Epoch: uint64(m.cluster.Epoch),
@@ -29,13 +29,13 @@ func (m *Master) Status(context.Context, *pb.StatusRequest) (*pb.StatusReply, er
 		Replicas: m.cluster.Replicas, MinReplicas: m.cluster.MinReplicas, ChunkSize: m.cluster.ChunkSize,
 		Sessions: sessions, SafeMode: m.inSafeMode(),
 		Repair: m.repairs.status(m.cfg.Now(), m.cfg.RepairRate), Rebalancing: m.rebalancing(),
-		Refused: m.refused.status(m.cfg.Now()), StaleDirectory: m.freshness.staleReason(),
+		Refused: m.refused.status(m.cfg.Now()), StaleDirectory: m.freshness.StaleReason(),
 	}
-	m.addLevels(reply)
+	m.levels.AddStatus(reply)
 	if log.Full != nil {
 		reply.LogFault = log.Full.Error()
 	}
-	leases := m.leases.stats()
+	leases := m.leases.Stats()
 	reply.Leases, reply.Claims, reply.Recalls = uint64(leases.Held), uint64(leases.Waiting), leases.Recalls
 	for _, n := range reply.Nodes {
 		left, known := m.repairs.toMove(proto.NodeID(n.Node))
@@ -73,7 +73,7 @@ const (
 // replaced (L13). One on a disk that has failed cannot be removed there: it does not wait any
 // more when its chunk has left it behind.
 func (m *Master) countCorrupt() (count uint64) {
-	m.machine.read(func(st *state.State) {
+	m.store.Read(func(st *state.State) {
 		m.nodes.Strays(1, func(s registry.Stray) bool {
 			if !s.Alive || !s.Replica.Corrupt && !s.Replica.Accused {
 				return false

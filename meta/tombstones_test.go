@@ -1,35 +1,12 @@
 package meta
 
 import (
-	"reflect"
 	"testing"
 	"time"
 
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto/pb"
 )
-
-const goldenTombstone = "expired-session v1 id=7 applied=300 after=5 at=1700000000"
-
-func TestTombstoneFormat(t *testing.T) {
-	want := &tombstone{record: 9, session: 7, applied: 300, after: 5, at: 1700000000}
-	if got, ok := parseTombstone(state.SessionInfo{ID: 9, Client: goldenTombstone}); !ok || !reflect.DeepEqual(got, want) {
-		t.Errorf("parsed %+v, %v", got, ok)
-	}
-}
-
-func FuzzTombstone(f *testing.F) {
-	f.Add(goldenTombstone)
-	f.Add(goldenTombstone + " more")
-	f.Fuzz(func(t *testing.T, name string) {
-		if got, ok := parseTombstone(state.SessionInfo{Client: name}); ok && got.name() != name {
-			t.Errorf("%q is read as %q", name, got.name())
-		}
-		if _, ok := parseTombstone(state.SessionInfo{Client: clientName(name)}); ok {
-			t.Errorf("a client named %q is taken for a tombstone", name)
-		}
-	})
-}
 
 func TestUncommittedWorkIsKeptForTheReclaimTime(t *testing.T) {
 	cfg := withLeases
@@ -41,7 +18,7 @@ func TestUncommittedWorkIsKeptForTheReclaimTime(t *testing.T) {
 		check := func(after time.Duration, chunks uint64, records int) {
 			t.Helper()
 			time.Sleep(after)
-			c.master.machine.read(func(st *state.State) {
+			c.master.store.Read(func(st *state.State) {
 				if st.Stats().Assigned != chunks || len(st.Sessions()) != records {
 					t.Errorf("%d chunks and the sessions %v, want %d and %d", st.Stats().Assigned, st.Sessions(), chunks, records)
 				}

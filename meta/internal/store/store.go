@@ -133,6 +133,12 @@ func (s *Store) Applied() (index uint64) {
 	return index
 }
 
+// Attr returns an inode's attributes, or the zero value if it does not exist.
+func (s *Store) Attr(ino proto.InodeID) (attr state.Attr) {
+	s.Read(func(st *state.State) { attr, _ = st.Attr(ino) })
+	return attr
+}
+
 // Chunk looks up a live chunk.
 func (s *Store) Chunk(id proto.ChunkID) (c state.Chunk, ok bool) {
 	s.Read(func(st *state.State) { c, ok = st.Chunk(id) })
@@ -166,3 +172,6 @@ func (s *Store) EachChunk(ctx context.Context, fn func(*state.State, state.Chunk
 		})
 	}
 }
+
+// Snapshot returns a copy-on-write view of the state. The caller must release it.
+func (s *Store) Snapshot() (wal.Snapshot, error) { return s.machine.Snapshot() }

@@ -1,10 +1,11 @@
-package meta
+package freshness
 
 import (
 	"context"
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -26,8 +27,8 @@ type announcer struct {
 	pending map[proto.SessionID]bool
 }
 
-// everyChange subscribes to the changes of all sessions and of the master itself.
-const everyChange proto.SessionID = 0
+// AllChanges subscribes to the changes of all sessions and of the master itself.
+const AllChanges proto.SessionID = 0
 
 func newAnnouncer() *announcer {
 	return &announcer{
@@ -36,28 +37,21 @@ func newAnnouncer() *announcer {
 	}
 }
 
-func notify(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
-// subscribe returns a channel that fires after changes by a session. It never fires for a peer
-// that supports only level 1, which does not know the message.
-func (a *announcer) subscribe(id proto.SessionID, levels *pb.LevelRange) (due <-chan struct{}, cancel func()) {
+// Subscribe returns a channel that fires when Position should be sent after changes by a session.
+// It is nil for a peer that supports only level 1, which does not know the message.
+func (g *Guard) Subscribe(id proto.SessionID, levels *pb.LevelRange) (due <-chan struct{}, cancel func()) {
 	if proto.LevelRangeOf(levels).Max == proto.FeatureLevel1 {
 		return nil, func() {}
 	}
-	stream := make(chan struct{}, 1)
+	a, stream := g.announcer, make(chan struct{}, 1)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.streams[id] == nil {
 		a.streams[id] = map[chan struct{}]bool{}
 	}
 	a.streams[id][stream] = true
-	if id == everyChange {
-		notify(a.changed)
+	if id == AllChanges {
+		task.Notify(a.changed)
 	}
 	return stream, func() {
 		a.mu.Lock()
@@ -68,14 +62,13 @@ func (a *announcer) subscribe(id proto.SessionID, levels *pb.LevelRange) (due <-
 	}
 }
 
-// applied runs in Apply.
 func (a *announcer) applied(c state.Command) {
 	a.mu.Lock()
 	a.pending[state.SessionOf(c)] = true
 	a.mu.Unlock()
-	notify(a.changed)
+	task.Notify(a.changed)
 	if op := c.Op(); op == state.OpOpenSession || op == state.OpEndSession {
-		notify(a.urgent)
+		task.Notify(a.urgent)
 	}
 }
 
@@ -97,25 +90,13 @@ func (a *announcer) run(ctx context.Context) {
 func (a *announcer) round() (messages int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.pending[everyChange] = true
+	a.pending[AllChanges] = true
 	for id := range a.pending {
 		for stream := range a.streams[id] {
-			notify(stream)
+			task.Notify(stream)
 			messages++
 		}
 	}
 	clear(a.pending)
 	return messages
-}
-
-func (m *Master) logPosition() *pb.LogPosition {
-	return &pb.LogPosition{Epoch: uint64(m.cluster.Epoch), Index: m.logIndex()}
-}
-
-// announceToChunkserver sends nothing before confirmation, for the reason given at epochToStore.
-func (m *Master) announceToChunkserver(stream heartbeatStream) error {
-	if !m.freshness.isConfirmed() {
-		return nil
-	}
-	return stream.Send(&pb.NodeCommand{Command: &pb.NodeCommand_Position{Position: m.logPosition()}})
 }

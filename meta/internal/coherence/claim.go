@@ -1,0 +1,358 @@
+package coherence
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/leases"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/listing"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// maxCovered is how many inodes a request covers, besides those of a listing.
+const maxCovered = 4
+
+// HeadStart is how long an acquired lease is protected from the claims queued after it. A recall
+// that overtook the reply would void the grant, and contending clients would never progress.
+const HeadStart = 2 * time.Millisecond
+
+// Claim is one request's dealings with leases: the inodes it covers, its place in their queues and
+// the leases granted with its reply. One goroutine uses it at a time, and must call Release. It
+// must not be copied after its first use.
+type Claim struct {
+	// WantExclusive is a covered inode to grant exclusively if no other session has it open.
+	WantExclusive proto.InodeID
+	// NeedLength fails the request if the length of a covered file cannot be recovered. Writers
+	// set it. Readers see the last known length instead, without a lease.
+	NeedLength bool
+	// Listing is set by a request that returns directory entries.
+	Listing Listing
+	// Grants is the result, to be sent with the reply. It is nil if nothing was granted.
+	Grants *pb.Grants
+
+	leases *Leases
+	call   *session.Call
+
+	inodes        [maxCovered]proto.InodeID
+	growing       [maxCovered]bool // which of them are under construction
+	count         int
+	unknownLength []proto.InodeID // length recovery has failed for these
+	queued        leases.Claim
+	waitsForGrace bool // rather than for queued
+}
+
+// Listing is the part of a reply whose inodes are leased only if that needs no waiting.
+type Listing struct {
+	// Entries lose their attributes where another session holds an exclusive lease.
+	Entries *pb.Entries
+	// Also holds further directories. End is cleared in those that cannot be leased.
+	Also []*pb.ReadDirReply
+	// Exclusive asks for exclusive leases on the entries, as WantExclusive does.
+	Exclusive bool
+	// Recall starts recalls of the leases that were in the way.
+	Recall bool
+}
+
+// Check reads the state for a request and calls Cover for each inode that the outcome depends on.
+// It runs inside store.Read, possibly several times; only the last run counts.
+type Check = func(st *state.State) proto.Kind
+
+// NewClaim returns an empty claim for a call.
+func (l *Leases) NewClaim(call *session.Call) Claim { return Claim{leases: l, call: call} }
+
+// Cover adds an inode to the request. Only a Check, or the callback of Grant, may call it.
+func (c *Claim) Cover(ino proto.InodeID) {
+	if !slices.Contains(c.covered(), ino) {
+		c.inodes[c.count] = ino
+		c.count++
+	}
+}
+
+func (c *Claim) covered() []proto.InodeID { return c.inodes[:c.count] }
+
+// Exists returns a Check that covers one inode and requires it to exist.
+func (c *Claim) Exists(ino proto.InodeID) Check {
+	return func(st *state.State) proto.Kind {
+		c.Cover(ino)
+		_, kind := st.Attr(ino)
+		return kind
+	}
+}
+
+// AdmitRead runs check once no other session holds a covered inode exclusively, and grants leases
+// on those inodes.
+func (c *Claim) AdmitRead(ctx context.Context, check Check) error {
+	return c.admit(ctx, leases.Read, check)
+}
+
+// AdmitWrite runs check once no other session holds a lease on a covered inode. Others are granted
+// none until Release.
+func (c *Claim) AdmitWrite(ctx context.Context, check Check) error {
+	return c.admit(ctx, leases.Write, check)
+}
+
+// Acquire runs check, which covers one inode, and recalls whatever prevents a lease on it.
+func (c *Claim) Acquire(ctx context.Context, exclusive bool, check Check) error {
+	c.NeedLength = true
+	if exclusive {
+		return c.admit(ctx, leases.Own, check)
+	}
+	return c.admit(ctx, leases.Share, check)
+}
+
+// Grant builds the reply to a mutation that has been applied. It runs read and grants what read
+// covers at the same moment, so the reply is current as of the grants, whatever the session's other
+// requests did meanwhile. It does not wait.
+func (c *Claim) Grant(read func(st *state.State)) {
+	l := c.leases
+	l.cfg.Store.Read(func(st *state.State) {
+		c.count = 0
+		read(st)
+		c.noteGrowing(st)
+		if c.count > 0 && !l.disabled() && !l.inGrace() {
+			l.update(c.grant)
+		}
+	})
+}
+
+// Release leaves the queues. It may be called more than once.
+func (c *Claim) Release() {
+	if c.queued.Queued() {
+		c.leases.update(func(t *leases.Table) { t.Release(&c.queued) })
+	}
+}
+
+// ReleaseAfterReply is Release for a claim that called Acquire: if others are waiting, it takes
+// effect after HeadStart. The claim must not be used again.
+func (c *Claim) ReleaseAfterReply() {
+	c.leases.mu.Lock()
+	contended := c.queued.IsGranted() && c.leases.table.IsAwaited(&c.queued)
+	c.leases.mu.Unlock()
+	if contended {
+		time.AfterFunc(HeadStart, c.Release)
+	} else {
+		c.Release()
+	}
+}
+
+// admit repeats check until, within one store.Read, the covered inodes are admitted and their
+// lengths known.
+func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error {
+	l := c.leases
+	for {
+		var kind proto.Kind
+		var unrecovered proto.InodeID
+		ready := true
+		l.cfg.Store.Read(func(st *state.State) {
+			c.count = 0
+			kind = check(st)
+			c.noteGrowing(st)
+			switch {
+			case c.count == 0 || l.disabled() || kind == proto.Stale:
+			case kind != proto.OK: // an exclusive holder may have a pending change that cures it
+				l.update(func(t *leases.Table) { ready = c.tryAdmit(t, leases.Read) })
+			case want == leases.Share || want == leases.Own:
+				l.update(func(t *leases.Table) { ready = c.tryAcquire(t, want) })
+			default:
+				l.update(func(t *leases.Table) { ready = c.tryAdmit(t, want) })
+			}
+			if ready && kind == proto.OK {
+				unrecovered = c.unrecovered()
+			}
+		})
+		var err error
+		switch {
+		case !ready:
+			err = c.wait(ctx)
+		case unrecovered != 0:
+			err = c.recoverLength(ctx, unrecovered)
+		default:
+			return c.call.Fail(kind, "")
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// tryAdmit reports whether the request may proceed. If not, it is queued or waits for the grace
+// period, during which only the holder of exclusive leases on all covered inodes may proceed.
+func (c *Claim) tryAdmit(t *leases.Table, want leases.Want) (ready bool) {
+	id := c.call.SessionID()
+	all := func(holds func(proto.InodeID) bool) bool {
+		return !slices.ContainsFunc(c.covered(), func(ino proto.InodeID) bool { return !holds(ino) })
+	}
+	c.waitsForGrace = c.leases.inGrace() &&
+		!all(func(ino proto.InodeID) bool { return t.Holds(id, ino) == leases.Exclusive })
+	if c.waitsForGrace {
+		return false
+	}
+	if !all(func(ino proto.InodeID) bool { return c.queued.Covers(ino, want) }) {
+		t.Release(&c.queued)
+	}
+	if want == leases.Read &&
+		(c.queued.IsGranted() || all(func(ino proto.InodeID) bool { return t.Free(id, ino, leases.Shared) })) {
+		c.grant(t)
+		return true
+	}
+	if !c.queued.Queued() {
+		c.queued.Reset()
+		c.queued.Session = id
+		for _, ino := range c.covered() {
+			c.queued.Add(ino, want)
+		}
+		t.Make(&c.queued)
+	}
+	return c.queued.IsGranted()
+}
+
+// tryAcquire is tryAdmit for a request that asks for a lease.
+func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
+	id, ino := c.call.SessionID(), c.inodes[0]
+	owns := t.Holds(id, ino) == leases.Exclusive
+	if c.waitsForGrace = c.leases.inGrace() && !owns; c.waitsForGrace {
+		return false
+	}
+	if owns || want == leases.Share && t.Free(id, ino, leases.Shared) {
+		if c.grant(t); c.Grants != nil {
+			return true
+		}
+	}
+	if !c.queued.Queued() {
+		c.queued.Session = id
+		c.queued.Add(ino, want)
+		t.Make(&c.queued)
+	}
+	ready = c.queued.IsGranted()
+	if ready && !c.growing[0] { // otherwise the length is recovered first, and admit tries again
+		t.Acquire(&c.queued)
+		c.grant(t)
+	}
+	return ready
+}
+
+// grant sets c.Grants.
+func (c *Claim) grant(t *leases.Table) {
+	sessions, id := c.leases.cfg.Sessions, c.call.SessionID()
+	var g *pb.Grants
+	add := func(ino proto.InodeID, mode leases.Mode) (got leases.Mode) {
+		if c.leases.orphans[ino] && !sessions.HasOpen(c.call.Session, ino) {
+			return leases.None
+		}
+		got = t.Grant(id, ino, mode)
+		if g == nil && got != leases.None {
+			g = &pb.Grants{Recalls: t.Sent(id)}
+		}
+		switch got {
+		case leases.Shared:
+			g.Shared = append(g.Shared, uint64(ino))
+		case leases.Exclusive:
+			g.Exclusive = append(g.Exclusive, uint64(ino))
+		}
+		return got
+	}
+	mode := func(ino proto.InodeID, exclusive bool) leases.Mode {
+		if exclusive && sessions.IsOpenOnlyBy(c.call.Session, ino) {
+			return leases.Exclusive
+		}
+		return leases.Shared
+	}
+	for i, ino := range c.covered() {
+		if !slices.Contains(c.unknownLength, ino) {
+			add(ino, mode(ino, ino == c.WantExclusive && !c.growing[i]))
+		}
+	}
+	pages := []*pb.Entries{c.Listing.Entries}
+	for _, dir := range c.Listing.Also {
+		ino := proto.InodeID(dir.Inode)
+		if dir.End = t.Free(id, ino, leases.Shared) && add(ino, leases.Shared) != leases.None; dir.End {
+			pages = append(pages, dir.Entries)
+		}
+	}
+	for _, page := range pages {
+		listing.Withhold(page, func(inode uint64, hasAttr bool) (keep bool) {
+			ino := proto.InodeID(inode)
+			want, got := mode(ino, c.Listing.Exclusive), leases.None
+			if keep = hasAttr && t.Free(id, ino, leases.Shared); keep {
+				got = add(ino, want)
+			}
+			switch {
+			case !c.Listing.Recall || got >= want:
+			case want == leases.Exclusive:
+				t.AskOthers(id, ino, leases.None)
+			default:
+				t.AskOthers(id, ino, leases.Shared)
+			}
+			return keep
+		})
+	}
+	c.Grants = g
+}
+
+// wait blocks until the queued claim is granted or the grace period is over.
+func (c *Claim) wait(ctx context.Context) error {
+	ready := c.queued.Granted()
+	if c.waitsForGrace {
+		c.leases.AwaitGrace()
+		ready = c.leases.graceOver
+	}
+	var ended <-chan struct{}
+	if c.call.Session != nil {
+		ended = c.call.Session.Done()
+	}
+	select {
+	case <-ready:
+		return nil
+	case <-ended:
+		return c.call.Fail(proto.SessionExpired, "open a new session")
+	case <-c.leases.cfg.Stopping:
+		return wire.Stopping(c.call.Op)
+	case <-ctx.Done():
+		return c.call.Fail(proto.Interrupted, "while recalling the leases of other clients")
+	}
+}
+
+// The holder of an exclusive lease may mark a file as under construction (state/growing.go) and
+// then sync appends without telling the master. It commits the length before it releases the
+// lease. If it dies instead, the length is recovered from the replicas before any request sees the
+// file. A client relies on such a sync only if its lease was still valid when the sync finished,
+// and its session does not end before the lease does, so recovery finds everything it synced.
+
+func (c *Claim) noteGrowing(st *state.State) {
+	for i, ino := range c.covered() {
+		_, c.growing[i] = st.Growing(ino)
+	}
+}
+
+// unrecovered returns a covered file whose length only its replicas know, or 0.
+func (c *Claim) unrecovered() proto.InodeID {
+	for i, ino := range c.covered() {
+		if c.growing[i] && !slices.Contains(c.unknownLength, ino) && !c.leases.heldExclusively(ino) {
+			return ino
+		}
+	}
+	return 0
+}
+
+func (c *Claim) recoverLength(ctx context.Context, ino proto.InodeID) error {
+	// Without leases nothing else waits for the grace period, but the holder of a lease from an
+	// earlier term may still be appending.
+	if c.waitsForGrace = c.leases.disabled() && c.leases.inGrace(); c.waitsForGrace {
+		return c.wait(ctx)
+	}
+	found, err := c.leases.cfg.Lengths.RecoverLength(ctx, ino)
+	switch {
+	case err != nil:
+		return c.call.Wrap(err)
+	case !found && c.NeedLength:
+		return c.call.Fail(proto.Unavailable, "the file's length is unknown: no chunkserver with its last chunk is reachable")
+	case !found:
+		c.unknownLength = append(c.unknownLength, ino)
+	}
+	return nil
+}

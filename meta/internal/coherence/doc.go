@@ -1,0 +1,32 @@
+// Package coherence keeps the clients' caches consistent. It owns the lease table (meta/leases)
+// and the file lock table (meta/locks) of one term, and admits each request only after the
+// conflicting leases of other sessions have been released.
+//
+// Neither table is logged. At the start of a term, sessions restate their exclusive leases and
+// their locks; until the grace period is over, requests that might conflict with them wait.
+//
+// # Invariants
+//
+//   - A read waits until no other session holds an exclusive lease on an inode that it covers. A
+//     write waits until no other session holds any lease on one, and keeps its claim from before
+//     it is logged until its reply is built. Access times and chains change without recalls.
+//   - A reply and its grants describe the same state: both are made inside one store.Read.
+//   - A request fails only after the holders of exclusive leases have written back, because their
+//     pending operations may make it succeed.
+//   - No lease is granted on a file under construction, and nothing is written to one, until its
+//     length is recovered.
+//   - A session that others wait for expires one lease time after its last answered keepalive
+//     (L8). If it keeps sending keepalives but ignores a recall, they are no longer answered.
+//   - A request that waits for a file lock holds no claim.
+//
+// # Locks
+//
+// In order: the store's lock, Locks.mu, Leases.mu, then those of package session. A claim is waited
+// for with the request's slot held, never with a chunk lock: length recovery takes one while the
+// claim is held.
+//
+// # What blocks
+//
+// The Admit methods, Acquire, Revoke, Locks.Set and Locks.Test wait for recalls, for the grace
+// period and for length recovery. They return when their context, session or term ends.
+package coherence

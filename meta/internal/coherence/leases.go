@@ -1,0 +1,292 @@
+package coherence
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/leases"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// leaseLimits bound the memory for leases to about 300 MB.
+var leaseLimits = leases.Limits{Held: 4 << 20, HeldBySession: 256 << 10}
+
+const (
+	// RecallTimeout is how long a session that still sends keepalives may ignore a recall.
+	RecallTimeout = time.Minute
+	// batchSize is how many inodes are processed before the table's lock is released.
+	batchSize = 1 << 12
+)
+
+// LengthRecoverer finds the length of a file under construction whose writer is gone, and logs it.
+// found is false if no chunkserver that may know the length is reachable.
+type LengthRecoverer interface {
+	RecoverLength(ctx context.Context, ino proto.InodeID) (found bool, err error)
+}
+
+// LeaseConfig holds the dependencies of Leases.
+type LeaseConfig struct {
+	Store    *store.Store
+	Sessions *session.Table
+	Lengths  LengthRecoverer
+	Period   time.Duration   // how long leases outlive an answered keepalive; 0 disables them
+	Stopping <-chan struct{} // closed when the term ends
+}
+
+// Leases is the lease table of one term.
+type Leases struct {
+	cfg          LeaseConfig
+	graceOver    chan struct{} // closed when all leases of earlier terms are known or void
+	endGrace     sync.Once
+	graceAwaited atomic.Bool
+
+	mu    sync.Mutex // protects the fields below
+	table *leases.Table
+	// orphans were not open in the reaper's last round. They are leased only to sessions that have
+	// them open; otherwise repeated lookups could keep one alive forever.
+	orphans map[proto.InodeID]bool
+}
+
+// NewLeases returns an empty table, in its grace period if any session is absent.
+func NewLeases(cfg LeaseConfig) *Leases {
+	l := &Leases{cfg: cfg, graceOver: make(chan struct{}), table: leases.New(leaseLimits, cfg.Sessions.Now)}
+	l.CheckGrace()
+	return l
+}
+
+func (l *Leases) disabled() bool { return l.cfg.Period == 0 }
+
+// update runs fn on the table and wakes the sessions that have new recalls.
+func (l *Leases) update(fn func(t *leases.Table)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	fn(l.table)
+	for _, id := range l.table.News() {
+		l.cfg.Sessions.NotifyRecalls(id)
+	}
+}
+
+// CheckGrace ends the grace period if no session is absent. Call it when one resumes or ends.
+func (l *Leases) CheckGrace() {
+	if l.cfg.Sessions.GraceOver() {
+		l.endGrace.Do(func() { close(l.graceOver) })
+	}
+}
+
+// inGrace reports whether there may be leases that the table does not know.
+func (l *Leases) inGrace() bool {
+	select {
+	case <-l.graceOver:
+		return false
+	default:
+		return true
+	}
+}
+
+// AwaitGrace records that a request is held up by the grace period.
+func (l *Leases) AwaitGrace() { l.graceAwaited.Store(true) }
+
+// GraceAwaited reports whether absent sessions should expire after one lease time instead of the
+// session timeout. A master without leases does not know how long its predecessor's last.
+func (l *Leases) GraceAwaited() bool { return !l.disabled() && l.graceAwaited.Load() }
+
+// OpenSession starts granting leases to a session. If it is absent, it gets back the exclusive
+// leases that it states.
+func (l *Leases) OpenSession(s *session.Session, exclusive []uint64) {
+	if l.disabled() {
+		return
+	}
+	s.EnableLeases()
+	l.update(func(t *leases.Table) {
+		if s.Ended() { // nothing would free its leases
+			return
+		}
+		t.Open(s.ID)
+		if l.cfg.Sessions.IsAbsent(s) {
+			for _, ino := range exclusive[:min(len(exclusive), leaseLimits.HeldBySession)] {
+				t.Restore(s.ID, proto.InodeID(ino))
+			}
+		}
+	})
+}
+
+// EndSession frees the leases of a session whose end is logged.
+func (l *Leases) EndSession(s *session.Session) {
+	l.update(func(t *leases.Table) { t.End(s.ID) })
+}
+
+// Exclusive lists the inodes on which a session holds an exclusive lease.
+func (l *Leases) Exclusive(s *session.Session) []proto.InodeID {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.table.Exclusive(s.ID)
+}
+
+// Owns reports whether a session holds exclusive leases on all the inodes, ignoring 0. It is always
+// true if leases are disabled, so that operations pending from an earlier term can be written back.
+func (l *Leases) Owns(id proto.SessionID, inodes [4]proto.InodeID) bool {
+	if l.disabled() {
+		return true
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, ino := range inodes {
+		if ino != 0 && l.table.Holds(id, ino) != leases.Exclusive {
+			return false
+		}
+	}
+	return true
+}
+
+// exclusiveHolder reports whether a session holds an inode exclusively, or another one may.
+func (l *Leases) exclusiveHolder(id proto.SessionID, ino proto.InodeID) (self, other bool) {
+	if l.disabled() {
+		return false, false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	self = l.table.Holds(id, ino) == leases.Exclusive
+	return self, !self && (l.inGrace() || !l.table.Free(id, ino, leases.Shared))
+}
+
+func (l *Leases) heldExclusively(ino proto.InodeID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !l.table.Free(0, ino, leases.Shared)
+}
+
+// GrantReserved gives a session exclusive leases on inodes that it has just reserved.
+func (l *Leases) GrantReserved(s *session.Session, inodes []proto.InodeID) *pb.Grants {
+	g := &pb.Grants{}
+	l.update(func(t *leases.Table) {
+		for _, ino := range inodes {
+			if t.Grant(s.ID, ino, leases.Exclusive) == leases.Exclusive {
+				g.Exclusive = append(g.Exclusive, uint64(ino))
+			}
+		}
+		g.Recalls = t.Sent(s.ID)
+	})
+	return g
+}
+
+// Forget drops the leases on inodes that were reaped.
+func (l *Leases) Forget(inodes []proto.InodeID) {
+	l.update(func(t *leases.Table) {
+		for _, ino := range inodes {
+			t.Forget(ino)
+		}
+	})
+}
+
+// Recall asks for the leases on inodes without waiting, and returns the inodes that have none. No
+// session expires for ignoring such a recall.
+func (l *Leases) Recall(inodes []proto.InodeID) (unleased []proto.InodeID) {
+	for batch := range slices.Chunk(inodes, batchSize) {
+		var leased []proto.InodeID // a subsequence of batch
+		l.update(func(t *leases.Table) { leased = t.Ask(batch) })
+		for _, ino := range batch {
+			if len(leased) > 0 && leased[0] == ino {
+				leased = leased[1:]
+			} else {
+				unleased = append(unleased, ino)
+			}
+		}
+	}
+	return unleased
+}
+
+// RecallOrphans is Recall for the reaper. Until its next call, the orphans are leased only to
+// sessions that have them open.
+func (l *Leases) RecallOrphans(orphans []proto.InodeID) (unleased []proto.InodeID) {
+	set := make(map[proto.InodeID]bool, len(orphans))
+	for _, ino := range orphans {
+		set[ino] = true
+	}
+	l.update(func(*leases.Table) { l.orphans = set })
+	return l.Recall(orphans)
+}
+
+// Revoke waits until no session has a lease on an inode, and grants none until release is called.
+// It is AdmitWrite for the master's own work.
+func (l *Leases) Revoke(ctx context.Context, op string, ino proto.InodeID) (release func(), err error) {
+	c := l.NewClaim(&session.Call{Op: op, Subject: wire.InodeName(ino)})
+	if err := c.AdmitWrite(ctx, c.Exists(ino)); err != nil {
+		c.Release()
+		return nil, err
+	}
+	return c.Release, nil
+}
+
+// TakeRecalls returns the recalls that a stream must send. A replaced stream gets none, because
+// the client no longer reads it.
+func (l *Leases) TakeRecalls(s *session.Session, f *session.Feed) []leases.Recall {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.cfg.Sessions.IsAttached(s, f) {
+		return nil
+	}
+	return l.table.Take(s.ID)
+}
+
+// OutstandingRecalls returns the recalls that a new stream must send: those that earlier streams
+// sent without an answer, then the new ones.
+func (l *Leases) OutstandingRecalls(s *session.Session) []leases.Recall {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return append(l.table.Unanswered(s.ID), l.table.Take(s.ID)...)
+}
+
+// Return processes a client's answer to a recall, or its voluntary release of leases.
+func (l *Leases) Return(s *session.Session, from *session.Feed, answer *pb.Returned) {
+	l.cfg.Sessions.ReportDelegated(s, from, answer)
+	if answer.Keep < 0 || answer.Keep > pb.LeaseMode_LEASE_EXCLUSIVE {
+		return
+	}
+	for inodes := range slices.Chunk(wire.IDs[proto.InodeID](answer.Inodes), batchSize) {
+		l.update(func(t *leases.Table) { t.Return(s.ID, answer.Number, leases.Mode(answer.Keep), inodes) })
+	}
+}
+
+// Overdue lists the sessions with outstanding recalls whose leases have run out.
+func (l *Leases) Overdue() (list []*session.Session) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, id := range l.table.Owing() {
+		if s := l.cfg.Sessions.Unrenewed(id, l.cfg.Period); s != nil {
+			list = append(list, s)
+		}
+	}
+	return list
+}
+
+// IgnoresRecall reports whether a session has left a recall unanswered for RecallTimeout. Its
+// keepalives must not be answered, so that its leases run out and it becomes overdue.
+func (l *Leases) IgnoresRecall(s *session.Session) bool {
+	age, outstanding := l.RecallAge(s.ID)
+	return outstanding && age >= RecallTimeout
+}
+
+// RecallAge returns the age of the oldest recall that a session is obliged to answer.
+func (l *Leases) RecallAge(id proto.SessionID) (age time.Duration, outstanding bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	since, outstanding := l.table.OwesSince(id)
+	if !outstanding {
+		return 0, false
+	}
+	return l.cfg.Sessions.Now().Sub(since), true
+}
+
+// Stats counts leases, waiting claims and recalls.
+func (l *Leases) Stats() leases.Stats {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.table.Stats()
+}

@@ -1,0 +1,203 @@
+package coherence
+
+import (
+	"context"
+	"math"
+	"sync"
+
+	"github.com/distrifs/distrifs/internal/ranges"
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/locks"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// lockLimits bound the memory for locks to about 100 MB.
+var lockLimits = locks.Limits{Held: 1 << 20, HeldBySession: 1 << 16, Waits: 1 << 16, WaitsOfSession: 1 << 13}
+
+// Locks is the table of POSIX and flock locks of one term. No call waits for a lock: the caller is
+// queued, and its stream announces the grant.
+//
+// The locks of a file that the table does not know may be delegated to the holder of its exclusive
+// lease, which hands them over before that lease is downgraded. Any other caller therefore recalls
+// the lease first. While the table knows a file, its locks are never delegated. Locks.mu is held
+// while the lease table is consulted, so that both facts are read at one moment.
+type Locks struct {
+	leases   *Leases
+	sessions *session.Table
+
+	mu    sync.Mutex // protects table
+	table *locks.Table
+}
+
+// NewLocks returns an empty table, in its grace period if any session is absent.
+func NewLocks(leases *Leases) *Locks {
+	l := &Locks{leases: leases, sessions: leases.cfg.Sessions, table: locks.New(lockLimits)}
+	l.CheckGrace()
+	return l
+}
+
+// update runs fn on the table and announces the locks that it granted.
+func (l *Locks) update(fn func(t *locks.Table)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	fn(l.table)
+	l.sessions.NotifyLockGrants(l.table.TakeTurns())
+}
+
+// updateFor is update on behalf of a session. It refuses an ended one, whose EndSession may have
+// run already.
+func (l *Locks) updateFor(s *session.Session, fn func(t *locks.Table) proto.Kind) proto.Kind {
+	kind := proto.SessionExpired
+	l.update(func(t *locks.Table) {
+		if !s.Ended() {
+			kind = fn(t)
+		}
+	})
+	return kind
+}
+
+// CheckGrace starts granting locks if no session is absent. Call it when one resumes or ends.
+func (l *Locks) CheckGrace() {
+	if l.sessions.GraceOver() {
+		l.update((*locks.Table).Thaw)
+	}
+}
+
+// EndSession frees the locks of a session whose end is logged.
+func (l *Locks) EndSession(s *session.Session) {
+	l.update(func(t *locks.Table) { t.EndSession(s.ID) })
+}
+
+// Restore enters the locks that an absent session states when it resumes, and returns how many it
+// cannot have. For any other session the table is authoritative.
+func (l *Locks) Restore(s *session.Session, held []*pb.Lock) (lost int) {
+	if l.sessions.IsAbsent(s) {
+		lost, _ = l.HandOver(context.Background(), s, held)
+	}
+	return lost
+}
+
+// HandOver enters locks that a session holds, and returns how many it cannot have. It waits for no
+// lease, because a recall is waiting for it.
+func (l *Locks) HandOver(ctx context.Context, s *session.Session, held []*pb.Lock) (lost int, kind proto.Kind) {
+	kind = l.updateFor(s, func(t *locks.Table) proto.Kind {
+		if ctx.Err() != nil { // the client has retried, and may have unlocked since
+			return proto.Interrupted
+		}
+		for _, stated := range held {
+			if lock, ok := parseLock(stated, s); !ok || lock.Mode == 0 || t.Claim(lock) != proto.OK {
+				lost++
+			}
+		}
+		t.Claimed(s.ID)
+		return proto.OK
+	})
+	return lost, kind
+}
+
+// IsLocked reports whether the table has locks or waiters on a file.
+func (l *Locks) IsLocked(asker *session.Session, ino proto.InodeID) (locked bool, kind proto.Kind) {
+	kind = l.updateFor(asker, func(t *locks.Table) proto.Kind {
+		locked = t.Knows(ino)
+		return proto.OK
+	})
+	return locked, kind
+}
+
+// Set takes, queues for or releases a lock, or delegates the file's locks to the caller. The
+// claim's call must have a session.
+func (l *Locks) Set(ctx context.Context, c *Claim, req *pb.SetLockRequest) (queued, delegated bool, err error) {
+	lock, ok := parseLock(req.Lock, c.call.Session)
+	switch {
+	case !ok || req.Wait && req.Ticket == 0:
+		return false, false, c.call.Fail(proto.Invalid, "")
+	case lock.Mode == 0:
+		kind := l.updateFor(c.call.Session, func(t *locks.Table) proto.Kind { return t.Unlock(lock) })
+		return false, false, c.call.Fail(kind, "")
+	}
+	err = l.withAllLocks(ctx, c, lock.Inode, func(t *locks.Table, owner bool) (kind proto.Kind) {
+		if delegated = req.Keep && owner && !t.Knows(lock.Inode); !delegated {
+			queued, kind = t.Set(lock, req.Wait, req.Ticket)
+		}
+		return kind
+	})
+	return queued, delegated, err
+}
+
+// Test finds a lock that conflicts with the given one or, for mode none, one that its owner holds.
+// The claim's call must have a session.
+func (l *Locks) Test(ctx context.Context, c *Claim, wanted *pb.Lock) (*pb.TestLockReply, error) {
+	lock, ok := parseLock(wanted, c.call.Session)
+	switch {
+	case !ok:
+		return nil, c.call.Fail(proto.Invalid, "")
+	case !l.sessions.GraceOver():
+		return nil, lockError(c, proto.Unavailable)
+	}
+	reply := &pb.TestLockReply{}
+	err := l.withAllLocks(ctx, c, lock.Inode, func(t *locks.Table, _ bool) proto.Kind {
+		other, conflict := t.Test(lock)
+		if reply.Conflict = conflict; conflict {
+			reply.Foreign = other.Owner.Session != lock.Owner.Session
+			reply.Lock = &pb.Lock{
+				Inode: uint64(other.Inode), Flock: other.Space == locks.Flock, Owner: other.Owner.ID,
+				Mode: pb.LockMode(other.Mode), Start: other.Range.Start, End: other.Range.End, Process: other.Process,
+			}
+		}
+		return proto.OK
+	})
+	return reply, err
+}
+
+// withAllLocks runs fn once no other session can have delegated locks on a file. owner reports
+// whether the caller holds the file's exclusive lease.
+func (l *Locks) withAllLocks(ctx context.Context, c *Claim, ino proto.InodeID, fn func(t *locks.Table, owner bool) proto.Kind) error {
+	s := c.call.Session
+	for {
+		var kind proto.Kind
+		delegated := false
+		l.leases.cfg.Store.Read(func(st *state.State) {
+			if _, kind = st.Attr(ino); kind != proto.OK {
+				return
+			}
+			kind = l.updateFor(s, func(t *locks.Table) proto.Kind {
+				self, other := l.leases.exclusiveHolder(s.ID, ino)
+				if delegated = other && !t.Knows(ino); delegated {
+					return proto.OK
+				}
+				return fn(t, self)
+			})
+		})
+		if !delegated {
+			return lockError(c, kind)
+		}
+		if err := c.AdmitRead(ctx, c.Exists(ino)); err != nil {
+			return err
+		}
+	}
+}
+
+func lockError(c *Claim, kind proto.Kind) error {
+	if kind == proto.Unavailable {
+		return c.call.Fail(kind, "the master has restarted and clients are still reclaiming their locks; try again")
+	}
+	return c.call.Fail(kind, "")
+}
+
+// parseLock converts a session's lock from its wire form. Mode 0 means unlock.
+func parseLock(l *pb.Lock, s *session.Session) (lock locks.Lock, ok bool) {
+	r := ranges.Range{Start: l.GetStart(), End: l.GetEnd()}
+	if l == nil || r.Start > r.End || r.End > math.MaxInt64 || l.Mode < 0 || l.Mode > pb.LockMode_LOCK_EXCLUSIVE {
+		return locks.Lock{}, false
+	}
+	lock = locks.Lock{
+		Inode: proto.InodeID(l.Inode), Owner: locks.Owner{Session: s.ID, ID: l.Owner},
+		Mode: locks.Mode(l.Mode), Range: r, Process: l.Process,
+	}
+	if l.Flock {
+		lock.Space, lock.Range = locks.Flock, ranges.All
+	}
+	return lock, true
+}

@@ -1,0 +1,140 @@
+// Package feature manages the cluster's feature level, which decides what formats and messages may
+// be used. The level is logged and only ever rises, and only when every peer is known to support
+// the new one, so that an upgrade can be rolled back until then.
+//
+// Levels.mu is a leaf. Init and Raise wait for the log.
+package feature
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// maxNamedPeers bounds the list in an error message.
+const maxNamedPeers = 20
+
+// Nodes lists the chunkservers.
+type Nodes interface {
+	Status() []*pb.NodeStatus
+}
+
+// Sessions lists the client sessions, with the levels that they stated.
+type Sessions interface {
+	Status(st *state.State) []*pb.SessionStatus
+}
+
+// Levels checks the peers of one term against the cluster's level.
+type Levels struct {
+	store    *store.Store
+	nodes    Nodes
+	sessions Sessions
+	log      *slog.Logger
+
+	mu     sync.Mutex
+	stated map[proto.NodeID]*pb.LevelRange
+}
+
+// Init sets the level of a cluster that has never served.
+func Init(st *store.Store, level proto.FeatureLevel) error {
+	if st.Config().Epoch != 0 || level <= st.FeatureLevel() {
+		return nil
+	}
+	_, err := st.Propose(&state.RaiseFeatureLevel{Level: level})
+	return err
+}
+
+// New returns Levels that know no chunkserver's range yet.
+func New(st *store.Store, nodes Nodes, sessions Sessions, log *slog.Logger) *Levels {
+	return &Levels{store: st, nodes: nodes, sessions: sessions, log: log, stated: map[proto.NodeID]*pb.LevelRange{}}
+}
+
+// Check refuses a peer that cannot work at the cluster's level. Level 2 changes only the master's
+// own files, so programs built for level 1 remain welcome.
+func (l *Levels) Check(op, peer string, stated *pb.LevelRange) error {
+	level, supported := l.store.FeatureLevel(), proto.LevelRangeOf(stated)
+	if supported.Overlaps(proto.LevelRange{Min: proto.FeatureLevel1, Max: level}) {
+		return nil
+	}
+	return proto.E(proto.NotSupported, op, peer, fmt.Sprintf(
+		"it supports feature %v and the cluster is at level %d: upgrade the cluster first", supported, level))
+}
+
+// SetNode records the range of a chunkserver that has registered.
+func (l *Levels) SetNode(id proto.NodeID, stated *pb.LevelRange) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.stated[id] = proto.LevelRangeOf(stated).Wire()
+}
+
+// OfNode returns nil for a chunkserver that has not registered in this term.
+func (l *Levels) OfNode(id proto.NodeID) *pb.LevelRange {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.stated[id]
+}
+
+// AddStatus completes a status that already lists the chunkservers.
+func (l *Levels) AddStatus(status *pb.StatusReply) {
+	status.FeatureLevel, status.Levels = uint32(l.store.FeatureLevel()), proto.SupportedLevels().Wire()
+	for _, n := range status.Nodes {
+		n.Levels = l.OfNode(proto.NodeID(n.Node))
+	}
+}
+
+// Raise completes an upgrade. Asking for the current level does nothing.
+func (l *Levels) Raise(req *pb.OperateRequest) error {
+	level, current := proto.FeatureLevel(req.FeatureLevel), l.store.FeatureLevel()
+	refuse := func(kind proto.Kind, format string, args ...any) error {
+		return proto.E(kind, "raise feature level", fmt.Sprintf("to %d", level), fmt.Sprintf(format, args...))
+	}
+	switch {
+	case req.Move != pb.Move_MOVE_NONE:
+		return refuse(proto.Invalid, "the request also names a move")
+	case level == current:
+		return nil
+	case level < current:
+		return refuse(proto.Invalid, "the cluster is at level %d, which cannot be lowered", current)
+	case !proto.SupportedLevels().Contains(level):
+		return refuse(proto.NotSupported, "the master supports %v", proto.SupportedLevels())
+	}
+	if peers := l.peersLacking(level); len(peers) > 0 {
+		if more := len(peers) - maxNamedPeers; more > 0 {
+			peers = append(peers[:maxNamedPeers], fmt.Sprintf("and %d more", more))
+		}
+		return refuse(proto.Busy, "first upgrade, unmount or decommission these: %s", strings.Join(peers, "; "))
+	}
+	if _, err := l.store.Propose(&state.RaiseFeatureLevel{Level: level}); err != nil {
+		return refuse(proto.KindOf(err), "%v", err)
+	}
+	l.log.Info("feature level raised", "from", current, "to", level)
+	return nil
+}
+
+// peersLacking describes the peers that are not known to support a level.
+func (l *Levels) peersLacking(level proto.FeatureLevel) (peers []string) {
+	check := func(peer string, stated *pb.LevelRange) {
+		if stated == nil {
+			peers = append(peers, peer+" has not connected since the master started")
+		} else if supported := proto.LevelRangeOf(stated); !supported.Contains(level) {
+			peers = append(peers, fmt.Sprintf("%s supports %v", peer, supported))
+		}
+	}
+	for _, n := range l.nodes.Status() {
+		if n.Alive || !n.Decommissioned {
+			check(fmt.Sprintf("chunkserver %d (%q)", n.Node, n.Address), l.OfNode(proto.NodeID(n.Node)))
+		}
+	}
+	var sessions []*pb.SessionStatus
+	l.store.Read(func(st *state.State) { sessions = l.sessions.Status(st) })
+	for _, s := range sessions {
+		check(fmt.Sprintf("session %d (%q)", s.Session, s.Client), s.Levels)
+	}
+	return peers
+}

@@ -1,0 +1,27 @@
+// Package freshness detects a master that was started from a stale copy of its directory. Such a
+// master would reissue ids that are in use and mix up files (G1, G10). Only its peers can tell, so
+// the master announces its log position to them, and they present the newest one they have seen
+// when they connect.
+//
+// Each term begins with a new epoch and a Guard, which is in one of four states:
+//
+//   - waiting: requests wait until every chunkserver has stated what it knows, or briefly if some
+//     are down.
+//   - provisional: the master serves, but chunkservers do not store its epoch and nothing is
+//     deleted, so they can still return to another directory.
+//   - confirmed: a majority knew nothing newer, or file data now depends on this log.
+//   - stale: a peer knew something newer. The master serves only Status until it is stopped.
+//
+// An operator who has lost the newest directory can accept a stale one (Config.AcceptStale). The
+// master then reissues ids that the lost records had issued. To keep files from mixing, earlier
+// clients are refused, and each chunkserver first quarantines the replicas that the accepted state
+// does not place on it.
+//
+// # Locks
+//
+// Both mutexes are leaves, and Guard.Applied takes them under the store's lock.
+//
+// # What blocks
+//
+// Begin waits for the disk. Await and CheckChunkserver wait while the guard is waiting.
+package freshness

@@ -1,0 +1,173 @@
+package freshness
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Config holds the settings of a Guard.
+type Config struct {
+	FS     disk.FS
+	Dir    string // the master's directory
+	Logger *slog.Logger
+	// AcceptStale is the epoch of a start that was refused as stale, or 0.
+	AcceptStale proto.Epoch
+	// Wait bounds the wait for absent chunkservers. One that arrives later is still checked.
+	Wait time.Duration
+}
+
+// Guard holds one term's verdict on whether the master's directory is the newest one.
+type Guard struct {
+	cfg       Config
+	store     *store.Store
+	stopping  <-chan struct{}
+	epoch     proto.Epoch
+	history   epochHistory
+	announcer *announcer
+
+	ready     chan struct{} // closed when waiting ends
+	confirmed atomic.Bool
+	stale     atomic.Pointer[string] // the reason
+
+	mu     sync.Mutex            // protects voters and the closing of ready
+	voters map[proto.NodeID]bool // chunkservers in service at the start; true: agreed
+}
+
+// Begin logs a new epoch and returns its guard, whose goroutines run in tasks.
+func Begin(st *store.Store, tasks *task.Group, cfg Config) (*Guard, error) {
+	g := &Guard{
+		cfg: cfg, store: st, stopping: tasks.Done(), announcer: newAnnouncer(),
+		ready: make(chan struct{}), voters: map[proto.NodeID]bool{},
+	}
+	if err := g.beginEpoch(); err != nil {
+		return nil, err
+	}
+	st.Read(func(st *state.State) {
+		for _, n := range st.Nodes() {
+			if !n.Decommissioned {
+				g.voters[n.ID] = false
+			}
+		}
+	})
+	g.decide(false)
+	if g.history.lastAccepted() == g.epoch {
+		g.confirmed.Store(true)
+	}
+	tasks.Go(g.announcer.run)
+	tasks.Go(func(ctx context.Context) {
+		select {
+		case <-g.ready:
+		case <-ctx.Done():
+		case <-time.After(cfg.Wait):
+			g.stopWaiting()
+		}
+	})
+	return g, nil
+}
+
+func (g *Guard) waiting() bool {
+	select {
+	case <-g.ready:
+		return false
+	default:
+		return true
+	}
+}
+
+// decide needs mu.
+func (g *Guard) decide(stopWaiting bool) {
+	missing := 0
+	for _, agreed := range g.voters {
+		if !agreed {
+			missing++
+		}
+	}
+	if missing > 0 && g.waiting() && !stopWaiting {
+		return
+	}
+	if missing == 0 || 2*missing < len(g.voters) {
+		g.confirmed.Store(true)
+	}
+	if g.waiting() {
+		close(g.ready)
+	}
+}
+
+// agree records that a chunkserver knows nothing newer, or that an operator has written it off.
+func (g *Guard) agree(node proto.NodeID) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if _, votes := g.voters[node]; votes {
+		g.voters[node] = true
+		g.decide(false)
+	}
+}
+
+func (g *Guard) stopWaiting() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.decide(true)
+}
+
+// markStale keeps the first reason.
+func (g *Guard) markStale(peer, evidence string) {
+	reason := fmt.Sprintf("this master was started with an older copy of its directory (%s %s): "+
+		"stop it and start it with the newest. If that is lost, stop all mounts and start with "+
+		"--accept-stale-dir %d to give up all later changes", peer, evidence, g.epoch)
+	if g.stale.CompareAndSwap(nil, &reason) {
+		g.cfg.Logger.Error("refusing to serve", "dir", g.cfg.Dir, "reason", reason)
+	}
+	g.stopWaiting()
+}
+
+// IsConfirmed reports whether the master may delete replicas and have its epoch stored.
+func (g *Guard) IsConfirmed() bool { return g.confirmed.Load() && g.stale.Load() == nil }
+
+// StaleReason is empty unless the directory is stale.
+func (g *Guard) StaleReason() string {
+	if reason := g.stale.Load(); reason != nil {
+		return *reason
+	}
+	return ""
+}
+
+// Await returns nil once the master may serve. A stale master answers Unavailable, so that peers
+// keep retrying and continue when the newest directory is started.
+func (g *Guard) Await(ctx context.Context) error {
+	if g.waiting() {
+		select {
+		case <-g.ready:
+		case <-g.stopping:
+			return wire.Stopping("")
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	if reason := g.StaleReason(); reason != "" {
+		return proto.E(proto.Unavailable, "", "", reason)
+	}
+	return nil
+}
+
+// Applied must be called from the store's observer. Confirming by use lets a cluster that has lost
+// half of its chunkservers continue.
+func (g *Guard) Applied(c state.Command, r *state.Result) {
+	if len(r.Chunks) > 0 && state.SessionOf(c) != 0 {
+		g.confirmed.Store(true)
+	}
+	if c, ok := c.(*state.Operate); ok && r.Kind == proto.OK && c.Move == state.Decommission && c.On {
+		g.agree(c.Node)
+	}
+	g.announcer.applied(c)
+}

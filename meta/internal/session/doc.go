@@ -1,0 +1,28 @@
+// Package session tracks the client sessions of one term: their liveness, their request slots and
+// the inodes they have open.
+//
+// That a session exists, and the reply in each of its slots, is in the log. Everything else is
+// soft state. A session that is in the log when a term begins is absent until its client resumes
+// it and restates its opens. The grace period lasts while any session is absent.
+//
+// # Invariants
+//
+//   - A request runs at most once: its slot is held while it runs, and the log keeps its reply.
+//     Opens and releases, which are not logged, are counted once per slot and sequence.
+//   - A session ends in two steps. Remove refuses its further calls; Finish follows when the end
+//     is logged. An absent session prolongs the grace period until Finish.
+//   - An orphan that Doom has returned cannot be opened.
+//   - Only a session's newest stream may report delegated opens or receive recalls.
+//   - Silence is measured on a Clock that stands still while the master is paused.
+//
+// # Locks
+//
+// A slot is held across proposals and waits for leases. The mutexes are short, may be taken inside
+// store.Read or an observer, and are never held while calling the store. Table.mu comes before
+// Feed.mu and Clock.mu. Tombstones.mu is held during the callback of Prune. The rest are leaves.
+//
+// # What blocks
+//
+// Call.TakeSlot waits for an earlier copy of the request. Table.Open, Tombstones.LogExpiry and
+// Tombstones.Prune wait for the log. Reflinks.Wait lasts as long as the reflink it waits for.
+package session

@@ -1,0 +1,197 @@
+package writeback
+
+import (
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	op       = "write back metadata"
+	maxBatch = 1 << 12 // operations in one message
+)
+
+// Leases reports whether a session holds exclusive leases on the non-zero inodes. An array does
+// not escape to the heap as a slice would.
+type Leases interface {
+	Owns(id proto.SessionID, inodes [4]proto.InodeID) bool
+}
+
+// Conn is the server's end of a ChangeBehind stream.
+type Conn interface {
+	wire.Receiver[pb.ChangesBehind]
+	Send(*pb.DurableBehind) error
+}
+
+// Service serves the write-back streams of one term.
+type Service struct {
+	store    *store.Store
+	sessions *session.Table
+	leases   Leases
+	stopping <-chan struct{}
+
+	mu     sync.Mutex
+	queues map[proto.SessionID]*queue
+}
+
+// New returns a service whose streams end when stopping is closed.
+func New(st *store.Store, sessions *session.Table, leases Leases, stopping <-chan struct{}) *Service {
+	return &Service{store: st, sessions: sessions, leases: leases, stopping: stopping, queues: map[proto.SessionID]*queue{}}
+}
+
+// Serve handles one stream. The goroutine that receives operations also submits and acknowledges
+// them: close(2) waits for that acknowledgement, and each hand-off would add a wake-up.
+func (w *Service) Serve(conn Conn) error {
+	hello := make(chan *pb.ChangesBehind, 1)
+	ready := make(chan *stream, 1)
+	broken := make(chan error, 1)
+	go func() { broken <- w.receive(conn, hello, ready) }()
+	var q *queue
+	select {
+	case first := <-hello:
+		if q = w.queueOf(proto.SessionID(first.Session)); q == nil {
+			return proto.E(proto.SessionExpired, op, "", "open a new session")
+		}
+	case err := <-broken:
+		return wire.EndOfStream(err)
+	case <-w.stopping:
+		return wire.Stopping(op)
+	}
+	name := wire.SessionName(q.session.ID)
+	if w.sessions.IsAbsent(q.session) {
+		return proto.E(proto.Unavailable, op, name, "resume the session first")
+	}
+	s := q.attach(conn)
+	defer q.detach(s)
+	w.store.Read(func(st *state.State) { s.start(st.Streamed(q.session.ID)) })
+	ready <- s
+	for {
+		select {
+		case <-s.wake:
+			if err := s.report(w.store.Full()); err != nil {
+				return err
+			}
+		case err := <-broken:
+			return wire.EndOfStream(err)
+		case <-s.replaced:
+			return proto.E(proto.Unavailable, op, name, "a later stream of the session took over")
+		case <-q.session.Done():
+			return proto.E(proto.SessionExpired, op, name, "open a new session")
+		case <-w.stopping:
+			return wire.Stopping(op)
+		}
+	}
+}
+
+// queueOf returns nil if the session has ended.
+func (w *Service) queueOf(id proto.SessionID) *queue {
+	s := w.sessions.Find(id)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if s == nil || s.Ended() { // Drain may have run, and nothing else would remove the queue
+		return nil
+	}
+	if w.queues[id] == nil {
+		w.queues[id] = newQueue(s)
+	}
+	return w.queues[id]
+}
+
+// Drain waits until everything that a removed session has submitted is applied.
+func (w *Service) Drain(s *session.Session) {
+	w.mu.Lock()
+	q := w.queues[s.ID]
+	delete(w.queues, s.ID)
+	w.mu.Unlock()
+	if q != nil {
+		q.drain()
+	}
+}
+
+// Close waits until everything submitted is applied. Every call of Serve must have returned.
+func (w *Service) Close() {
+	w.mu.Lock()
+	queues := slices.Collect(maps.Values(w.queues))
+	w.mu.Unlock()
+	for _, q := range queues {
+		q.drain()
+	}
+}
+
+// receive passes the first message to Serve and submits the others.
+func (w *Service) receive(conn Conn, hello chan<- *pb.ChangesBehind, ready <-chan *stream) error {
+	first, err := conn.Recv()
+	if err != nil {
+		return err
+	}
+	hello <- first
+	var s *stream
+	select {
+	case s = <-ready:
+	case <-conn.Context().Done():
+		return conn.Context().Err()
+	}
+	for {
+		batch, err := conn.Recv()
+		if err == nil && w.submitBatch(s, batch) {
+			err = s.report(w.store.Full())
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// submitBatch reports whether the client is waiting for an immediate reply.
+func (w *Service) submitBatch(s *stream, batch *pb.ChangesBehind) (reply bool) {
+	count := len(batch.Changes)
+	switch next := s.next(); {
+	case count > 0 && batch.First != next:
+		s.refuse(next, proto.Malformed, "a gap in the sequence")
+		return false
+	case count > maxBatch:
+		s.refuse(next, proto.TooLarge, "too many operations in one message")
+		return false
+	}
+	if kind := s.queue.add(s, count); kind != proto.OK {
+		s.refuse(batch.First, kind, "")
+		return false
+	}
+	for i, change := range batch.Changes {
+		if err := w.submit(s, batch.First+uint64(i), change); err != nil {
+			s.refuse(batch.First+uint64(i), proto.KindOf(err), err.Error())
+			s.queue.done(count - i)
+			count = i
+			break
+		}
+	}
+	if batch.TellDurable {
+		w.store.Hurry()
+	}
+	return s.submitted(count, batch)
+}
+
+func (w *Service) submit(s *stream, sequence uint64, change *pb.ChangeBehind) error {
+	id := s.queue.session.ID
+	if !w.leases.Owns(id, [...]proto.InodeID{
+		proto.InodeID(change.Inode), proto.InodeID(change.Parent),
+		proto.InodeID(change.NewParent), proto.InodeID(change.Replaced),
+	}) {
+		return proto.E(proto.Stale, op, wire.InodeName(change.Inode), "the session lacks an exclusive lease")
+	}
+	c, err := command(id, sequence, change)
+	if err != nil {
+		return err
+	}
+	return w.store.Submit(c, func(r state.Result, err error) {
+		s.applied(sequence, &r, err)
+		s.queue.done(1)
+	})
+}
