@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 
+	"github.com/distrifs/distrifs/client/internal/retry"
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -70,7 +72,7 @@ func (c *Client) exclusive(ctx context.Context, ino proto.InodeID, mapped bool) 
 					return func() {}, false, nil
 				}
 				l.mu.Unlock()
-				err := wait(limited, retryMin)
+				err := retry.Sleep(limited, retry.MinDelay)
 				l.mu.Lock()
 				if err != nil {
 					continue
@@ -146,7 +148,7 @@ func (c *Client) acquireLease(ctx context.Context, ino proto.InodeID) (got *leas
 
 // sendAcquire waits as long as ctx: the master answers when all others have given theirs back.
 func (c *Client) sendAcquire(ctx context.Context, ino proto.InodeID, mode pb.LeaseMode) (*pb.AcquireReply, error) {
-	return ask(ctx, c, Cred{}, "acquire lease on", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
+	return session.Call(ctx, c.sessions, Cred{}, "acquire lease on", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
 		return c.master.Acquire(ctx, &pb.AcquireRequest{Caller: who, Inode: uint64(ino), Mode: mode})
 	})
 }

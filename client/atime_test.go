@@ -95,31 +95,6 @@ func TestAnAccessTimeThatWasSetStands(t *testing.T) {
 	}
 }
 
-func TestReadsBeyondTheBoundAreNotNoted(t *testing.T) {
-	a := accesses{pending: map[proto.InodeID]access{}}
-	a.mode.Store(int32(StrictAtime))
-	now := time.Unix(1000, 0)
-	for i := range proto.InodeID(maxAccesses + 10) {
-		a.note(i+1, nil, now)
-	}
-	a.note(1, nil, now.Add(time.Second))
-	if len(a.pending) != maxAccesses || !a.pending[1].at.Equal(now.Add(time.Second)) {
-		t.Errorf("%d noted, the first at %v", len(a.pending), a.pending[1].at)
-	}
-	batch := a.batch(maxAccesses)
-	a.note(2, nil, now.Add(time.Minute))
-	a.reported(batch)
-	if left := a.batch(maxAccesses); len(batch) != maxAccesses || len(left) != 1 || left[0].Inode != 2 {
-		t.Errorf("behind a report of %d: %v", len(batch), left)
-	}
-	if a.note(maxAccesses+5, nil, now); a.pending[maxAccesses+5].at != now {
-		t.Error("what the master knows takes the place of what it does not")
-	}
-	if a.reported(a.batch(2)); len(a.pending) != 2 {
-		t.Errorf("%d are kept behind the next report", len(a.pending))
-	}
-}
-
 // A time as early as any is shown while no read is noted.
 func TestAnAccessTimeBeforeAllOthers(t *testing.T) {
 	cluster := clienttest.New(t, clienttest.Options{})

@@ -3,8 +3,10 @@ package client
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/atime"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/proto"
@@ -30,7 +32,7 @@ func (c *Client) merged(attr Attr, own bool) Attr {
 		ino.absorb(attr, own)
 		attr = ino.merge(ino.attr)
 	}
-	return c.accesses.show(attr)
+	return c.atimes.Overlay(attr)
 }
 
 // noteAttr caches attributes if a lease that came with them covers them; attr.lease is
@@ -93,7 +95,7 @@ func (c *Client) cachedAttr(ino proto.InodeID) (Attr, bool) {
 		}
 		attr = state.merge(attr)
 	}
-	return c.accesses.show(attr), true
+	return c.atimes.Overlay(attr), true
 }
 
 // xattrSet is a set of extended attributes: bit i stands for oftenAsked[i].
@@ -153,5 +155,18 @@ func (c *Client) Written(ino proto.InodeID) {
 	defer l.mu.Unlock()
 	if h := l.held[ino]; h != nil {
 		h.written = true
+	}
+}
+
+// accessed puts reads that the master has heard of into what is cached under leases that
+// were held all the while: no answer brings them. began is when the report began.
+func (l *leases) accessed(began uint64, mode Atime, batch []*pb.Access) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, access := range batch {
+		h, at := l.held[proto.InodeID(access.Inode)], time.Unix(access.Sec, int64(access.Nsec))
+		if h != nil && h.hasAttr && h.granted <= began && h.since <= began {
+			atime.Apply(mode, &h.attr, at)
+		}
 	}
 }

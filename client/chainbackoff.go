@@ -3,6 +3,7 @@ package client
 import (
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -14,23 +15,20 @@ const (
 	chainDoublings     = 4 // up to 2 s
 )
 
-const unreachableHint = "see that the chunkservers are running, and that clients and other " +
-	"chunkservers can reach their addresses (firewall, --listen, --advertise)"
-
 // backOffChain waits before a chain is replaced again; false means that the retry budget is spent.
-func (c *Client) backOffChain(p *patience, b *brokenChain) bool {
-	p.chains++
-	excess := p.chains - promptReplacements - 1
+func (c *Client) backOffChain(p *retry.Budget, b *brokenChain) bool {
+	p.Replacements++
+	excess := p.Replacements - promptReplacements - 1
 	if excess < 0 {
 		return true
 	}
 	if excess == chainDoublings && proto.KindOf(b.cause) == proto.ChainBroken {
-		c.opts.Logger.Warn("every new chain fails: "+unreachableHint, "chunk", b.loc.chunk, "error", b.cause)
+		c.opts.Logger.Warn("every new chain fails: "+retry.UnreachableHint, "chunk", b.loc.chunk, "error", b.cause)
 	}
 	select {
 	case <-time.After(minChainBackoff << min(excess, chainDoublings)):
 		return true
-	case <-p.ctx.Done():
+	case <-p.Context().Done():
 		return false
 	}
 }

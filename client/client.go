@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,8 +17,12 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/distrifs/distrifs/client/internal/atime"
+	"github.com/distrifs/distrifs/client/internal/filelock"
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
-	"github.com/distrifs/distrifs/internal/again"
+	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/budget"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/pipeline"
@@ -95,17 +98,18 @@ type Client struct {
 	conn      *grpc.ClientConn
 	master    pb.MasterClient
 	data      dataPlane
-	sessions  *sessions
-	locks     *heldLocks
+	sessions  *session.Manager
+	locks     *filelock.Table
+	locker    *filelock.Manager
 	locations *locations
 	health    *health
 	hedges    *hedges
 	shortcuts *shortcuts
 	ahead     *filesAhead
 	pages     pagesAhead
-	accesses  *accesses
+	atimes    *atime.Tracker
 	leases    *leases
-	behind    *behind
+	queue     *writeback.Queue
 	unsynced  *unsyncedChunks
 	cluster   proto.ClusterID
 	chunkSize int64 // bytes
@@ -210,7 +214,7 @@ func (o *Options) grpcOptions() []grpc.DialOption {
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 4 * time.Second, PermitWithoutStream: true}),
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           again.Connecting,
+			Backoff:           backoff.Dial,
 			MinConnectTimeout: 3 * time.Second,
 		}),
 	}
@@ -229,8 +233,8 @@ func newClient(opts Options, conn *grpc.ClientConn) *Client {
 		health:      newHealth(),
 		hedges:      newHedges(),
 		shortcuts:   newShortcuts(&opts),
-		locks:       newHeldLocks(),
-		accesses:    &accesses{reporting: newToken(), pending: map[proto.InodeID]access{}},
+		locks:       filelock.NewTable(),
+		queue:       writeback.New(opts.IOTimeout, opts.Logger),
 		writeBudget: budget.New(opts.WriteBuffer),
 		readBudget:  semaphore.NewWeighted(opts.ReadBuffer),
 		reports:     make(chan struct{}, maxReports),
@@ -240,13 +244,16 @@ func newClient(opts Options, conn *grpc.ClientConn) *Client {
 		dirs:        map[proto.InodeID]int{},
 	}
 	c.ahead = newFilesAhead(c.readBudget)
-	c.SetAtime(opts.Atime)
 	c.background, c.stop = context.WithCancel(context.Background())
-	c.sessions = newSessions(c.master, opts.Name, opts.Logger, c.locks)
-	c.sessions.leases = c.leases
-	c.leases.send = c.sessions.sendReturned
-	c.behind = newBehind(c)
-	c.leases.expires = c.noteExpiry
+	c.sessions = session.New(session.Config{
+		Conn: conn, Name: opts.Name, Leases: !opts.NoLeases, Timeout: opts.IOTimeout, Barrier: c.queue.Drain, Logger: opts.Logger,
+	})
+	c.atimes = atime.New(c.sessions.Now)
+	c.atimes.SetMode(opts.Atime)
+	c.locker = filelock.New(filelock.Config{
+		Table: c.locks, Sessions: c.sessions, Delegator: delegator{c}, Background: c.background, Go: c.workers.Go,
+	})
+	c.leases.send, c.leases.now, c.leases.queue = c.sessions.SendReturned, c.sessions.Now, c.queue
 	if opts.NamesBehind {
 		c.leases.reserve = func(r *pb.ReserveRequest) { c.workers.Go(func() { c.reserve(r) }) }
 	}
@@ -258,23 +265,25 @@ func newClient(opts Options, conn *grpc.ClientConn) *Client {
 
 // start opens the session and finds the root.
 func (c *Client) start(ctx context.Context, master string) error {
-	go c.sessions.run(c.background)
-	c.workers.Go(c.releaseClosed)
+	c.workers.Go(func() { c.sessions.Run(c.background, session.Handler{Leases: c.leases, Locks: c.locks}) })
+	c.workers.Go(func() { c.queue.Run(c.background, c.sessions, c.leases, openFiles{c}) })
+	c.workers.Go(c.recoverLoop)
+	c.workers.Go(c.releaseLoop)
 	c.workers.Go(c.commitOpen)
 	limited, cancel := context.WithTimeout(ctx, c.opts.DialTimeout)
 	defer cancel()
-	s, err := c.sessions.get(limited)
+	s, err := c.sessions.Await(limited, false)
 	if err != nil {
 		if ctx.Err() != nil {
 			return wire.Interrupted(ctx, "connect to master")
 		}
-		return unanswered(master, c.opts.DialTimeout, err)
+		return session.DialError(master, c.opts.DialTimeout, err)
 	}
-	if c.cluster, err = proto.ParseClusterID(s.welcome.Cluster); err != nil {
+	if c.cluster, err = proto.ParseClusterID(s.Welcome().Cluster); err != nil {
 		return err
 	}
-	c.chunkSize = int64(s.welcome.ChunkSize)
-	c.root = max(proto.InodeID(s.welcome.Root), proto.RootInode)
+	c.chunkSize = int64(s.Welcome().ChunkSize)
+	c.root = max(proto.InodeID(s.Welcome().Root), proto.RootInode)
 	return c.enterSubfolder(limited)
 }
 
@@ -303,12 +312,8 @@ func (c *Client) Close() error {
 		return proto.E(proto.BadHandle, "close client", "", "it is closed already")
 	}
 	failed := cmp.Or(c.closeFiles(), c.Sync(context.Background()))
-	c.releaseLast()
-	close(c.sessions.bye)
-	select {
-	case <-c.sessions.done:
-	case <-time.After(2 * goodbyeWait): // the master is away
-	}
+	c.reportLastReads()
+	c.sessions.Goodbye()
 	if err := c.end(); failed == nil {
 		failed = err
 	}
@@ -318,7 +323,6 @@ func (c *Client) Close() error {
 // end stops everything that goes on in the background.
 func (c *Client) end() error {
 	c.stop()
-	<-c.sessions.done
 	c.data.Close()
 	c.workers.Wait()
 	c.shortcuts.close()
@@ -383,11 +387,3 @@ func (c *Client) KeepsPages(ino proto.InodeID) bool {
 
 // SetCaches names who is told when something that was answered is to be forgotten.
 func (c *Client) SetCaches(caches Caches) { c.leases.setCaches(c.background, caches) }
-
-// softwareVersion of this build, for people.
-var softwareVersion = func() string {
-	if info, ok := debug.ReadBuildInfo(); ok {
-		return info.Main.Version
-	}
-	return ""
-}()

@@ -7,7 +7,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client/internal/retry"
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -104,7 +107,7 @@ func (i *inode) commitBehind(p *proposal) (done bool) {
 }
 
 // took takes in what a commit that was answered here has made of the file.
-func (i *inode) took(attr Attr, at mark) {
+func (i *inode) took(attr Attr, at writeback.Mark) {
 	i.c.changedHere(attr, at)
 	i.c.leases.outdated(i.id)
 	i.settle()
@@ -119,10 +122,10 @@ func (c *Client) Sync(ctx context.Context) error {
 		failed = cmp.Or(failed, i.syncAll(ctx))
 		c.giveBack(i)
 	}
-	if err := c.settleNames(ctx); err != nil {
+	if err := c.queue.Sync(ctx); err != nil {
 		return cmp.Or(failed, err)
 	}
-	return cmp.Or(failed, c.syncClosed(ctx), c.syncNames(ctx))
+	return cmp.Or(failed, c.syncClosed(ctx), c.queue.SyncAll(ctx))
 }
 
 // syncAll is flush with sync; it returns failures of writing, too.
@@ -208,8 +211,8 @@ func (i *inode) syncChains(ctx context.Context) error {
 // interrupt is returned, a failure sticks to the files.
 func (st *stream) sync(ctx context.Context) error {
 	i := st.ino
-	p := i.c.newPatience(ctx)
-	defer p.cancel()
+	p := retry.Start(ctx, i.c.opts.IOTimeout)
+	defer p.End()
 	for {
 		i.mu.Lock()
 		loc, target := st.loc, st.ackedSeq
@@ -218,7 +221,7 @@ func (st *stream) sync(ctx context.Context) error {
 		if done {
 			return nil
 		}
-		err := i.c.syncChain(p.ctx, loc)
+		err := i.c.syncChain(p.Context(), loc)
 		if err == nil {
 			i.mu.Lock()
 			if st.loc.chunk == loc.chunk && st.loc.version == loc.version {
@@ -369,7 +372,7 @@ func (i *inode) commit(ctx context.Context, sync bool) error {
 }
 
 func (i *inode) sendCommit(ctx context.Context, p proposal) (*pb.AttrReply, error) {
-	reply, _, err := change(forCommit(ctx), i.c, p.writer, "commit", wire.InodeName(i.id), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, _, err := session.Mutate(session.ForCommit(ctx), i.c.sessions, p.writer, "commit", wire.InodeName(i.id), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		if i.isVoid(&p) {
 			return nil, proto.E(proto.IO, "commit", wire.InodeName(i.id), "the session ended before the data was committed")
 		}

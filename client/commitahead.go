@@ -32,7 +32,7 @@ func (i *inode) commitAhead() {
 	}
 	i.mu.Unlock()
 	i.took(attr, at)
-	i.c.behind.hurry()
+	i.c.queue.Expedite()
 }
 
 // proposeAhead is propose for what is not on its chains yet; ok is false if more than the time will be new

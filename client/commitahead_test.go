@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/google/uuid"
+	"google.golang.org/grpc"
 
 	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -14,52 +15,55 @@ import (
 
 // behindMaster hears of changes that this client answers itself, all durable at once.
 type behindMaster struct {
+	grpc.ClientStream
 	told    chan *pb.ChangesBehind
-	answers chan *pb.DurableBehind
+	answers chan uint64
 }
 
-func (m *behindMaster) Send(message *pb.ChangesBehind) error {
-	answer := &pb.DurableBehind{}
-	if len(message.Changes) > 0 {
+// intercept is an option of connect that puts m in the place of the master's ChangeBehind.
+func (m *behindMaster) intercept(o *Options) {
+	o.DialOptions = append(o.DialOptions, grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+		if method != pb.Master_ChangeBehind_FullMethodName {
+			return next(ctx, desc, conn, method, opts...)
+		}
+		context.AfterFunc(ctx, func() { close(m.answers) })
+		return m, nil
+	}))
+}
+
+func (m *behindMaster) SendMsg(msg any) error {
+	var durable uint64
+	if message := msg.(*pb.ChangesBehind); len(message.Changes) > 0 {
 		m.told <- message
-		answer.Durable = message.First + uint64(len(message.Changes)) - 1
+		durable = message.First + uint64(len(message.Changes)) - 1
 	}
-	m.answers <- answer
+	m.answers <- durable
 	return nil
 }
 
-func (m *behindMaster) Recv() (*pb.DurableBehind, error) {
-	if answer, ok := <-m.answers; ok {
-		return answer, nil
+func (m *behindMaster) RecvMsg(msg any) error {
+	durable, ok := <-m.answers
+	if !ok {
+		return io.EOF
 	}
-	return nil, io.EOF
+	msg.(*pb.DurableBehind).Durable = durable
+	return nil
 }
-
-func (m *behindMaster) CloseSend() error { return nil }
 
 // syncedFile is a file of so many bytes that its client commits without asking from now on.
 func syncedFile(t *testing.T, size int) (*clienttest.Cluster, *File, *behindMaster) {
 	t.Helper()
 	cluster := clienttest.New(t, clienttest.Options{LeaseTime: testLease})
-	c := connect(t, cluster, checked)
+	m := &behindMaster{told: make(chan *pb.ChangesBehind, 100), answers: make(chan uint64, 100)}
+	c := connect(t, cluster, checked, m.intercept)
 	f := create(t, c, "/f")
 	mustWrite(t, f, noise(1, size), 0)
 	must(t, f.Sync(t.Context()))
-	return cluster, f, answersCommits(c, f)
-}
-
-// answersCommits has a client commit a file, of which it knows all, without asking.
-func answersCommits(c *Client, f *File) *behindMaster {
-	m := &behindMaster{make(chan *pb.ChangesBehind, 100), make(chan *pb.DurableBehind, 100)}
-	c.behind.open = func(ctx context.Context) (behindStream, error) {
-		context.AfterFunc(ctx, func() { close(m.answers) })
-		return m, nil
-	}
 	c.leases.mu.Lock()
 	defer c.leases.mu.Unlock()
 	c.leases.reserve = func(*pb.ReserveRequest) {}
 	c.leases.held[f.Inode()].attr.Plain = true
-	return m
+	return cluster, f, m
 }
 
 // G1: a sync has the time of a write within the file on its way to stable storage beside the bytes, and a

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/distrifs/distrifs/client/internal/retry"
 )
 
 // A program may write to a file for days and neither sync nor close it, as those do that keep a log.
@@ -19,7 +21,7 @@ const (
 
 // commitOpen commits what open files have had uncommitted for a while, as long as the client lives.
 func (c *Client) commitOpen() {
-	for wait(c.background, commitOpenEvery) == nil {
+	for retry.Sleep(c.background, commitOpenEvery) == nil {
 		c.commitRound()
 	}
 }

@@ -3,12 +3,13 @@ package client
 import (
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/proto"
 )
 
 // distrustTime is how long nothing is cached of an inode whose state at the master is in
 // doubt: longer than an attempt of a call lasts.
-const distrustTime = attemptTimeout + 5*time.Second
+const distrustTime = session.AttemptTimeout + 5*time.Second
 
 // distrusted are inodes of which nothing is cached for a while: a change of theirs was
 // not answered, or their lease was given back while grants may be on their way.

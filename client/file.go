@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -96,24 +97,16 @@ func (c *Client) openHeld(ctx context.Context, cred Cred, i *inode, flags uint32
 
 // sendOpen asks the master to count an open. With O_TRUNC it changes the file.
 func (c *Client) sendOpen(ctx context.Context, cred Cred, ino proto.InodeID, flags uint32) (*pb.OpenReply, error) {
-	ticket := c.sessions.ticket()
-	reply, on, err := change(ctx, c, cred, "open", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.OpenReply, error) {
+	ticket := c.sessions.Ticket()
+	reply, on, err := session.Mutate(ctx, c.sessions, cred, "open", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.OpenReply, error) {
 		return c.master.Open(ctx, &pb.OpenRequest{Caller: who, Inode: uint64(ino), Flags: flags, Locations: openLocations})
 	})
 	if err != nil {
-		c.openFailed(err)
+		c.sessions.OpenFailed(err)
 		return nil, err
 	}
-	c.sessions.opened(on, ino, ticket)
+	c.sessions.Opened(on, ino, ticket)
 	return reply, nil
-}
-
-// openFailed sets the master's counts right if it may have counted an open
-// whose answer was lost.
-func (c *Client) openFailed(err error) {
-	if wire.Transient(err) {
-		c.sessions.again()
-	}
 }
 
 // CreateInode makes a regular file and opens it, or opens the file of that name
@@ -122,19 +115,19 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 	if f := c.createHere(ctx, cred, parent, name, mode, flags); f != nil {
 		return f, nil
 	}
-	ticket := c.sessions.ticket()
+	ticket := c.sessions.Ticket()
 	own := c.leases.changing(append(c.leases.known(parent, name), parent)...)
 	reply, on, err := c.sendCreate(ctx, cred, parent, name, mode, flags)
 	own.ended(reply.GetGrants(), err)
 	if err != nil {
-		c.openFailed(err)
+		c.sessions.OpenFailed(err)
 		return nil, err
 	}
 	attr := wire.Attr(reply.Attr)
 	own.attr(reply.Grants, &attr)
 	own.name(reply.Grants, parent, name, attr.Inode, reply.ParentChange)
 	i := c.acquire(attr.Inode)
-	c.sessions.opened(on, attr.Inode, ticket)
+	c.sessions.Opened(on, attr.Inode, ticket)
 	same := false
 	if reply.Created {
 		c.locations.begin(attr.Inode, attr.Change)
@@ -161,20 +154,20 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 // CreateUnnamed makes a regular file without a name in a directory and opens it, as
 // O_TMPFILE does. It goes when it is closed, unless Link has given it a name by then.
 func (c *Client) CreateUnnamed(ctx context.Context, cred Cred, parent proto.InodeID, mode, flags uint32) (*File, error) {
-	ticket := c.sessions.ticket()
+	ticket := c.sessions.Ticket()
 	began := c.leases.begin()
-	reply, on, err := change(ctx, c, cred, "create", "a file without a name in "+wire.InodeName(parent), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
+	reply, on, err := session.Mutate(ctx, c.sessions, cred, "create", "a file without a name in "+wire.InodeName(parent), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
 		return c.master.CreateUnnamed(ctx, &pb.CreateUnnamedRequest{Caller: who, Parent: uint64(parent), Mode: mode, Flags: flags})
 	})
 	if err != nil {
-		c.openFailed(err)
+		c.sessions.OpenFailed(err)
 		return nil, err
 	}
 	c.leases.admit(began, reply.Grants)
 	attr := wire.Attr(reply.Attr)
 	c.leases.noteAttr(began, reply.Grants, &attr)
 	i := c.acquire(attr.Inode)
-	c.sessions.opened(on, attr.Inode, ticket)
+	c.sessions.Opened(on, attr.Inode, ticket)
 	c.locations.begin(attr.Inode, attr.Change)
 	f := i.attach(cred, flags, attr, false)
 	if reply.Chunk.GetChunk() != 0 {
@@ -186,8 +179,8 @@ func (c *Client) CreateUnnamed(ctx context.Context, cred Cred, parent proto.Inod
 // sendCreate makes or finds the file. A new one gets its first chunk with it,
 // so that writing a small file costs no more calls than create and commit. One that was
 // there is not truncated with it, since that takes the tokens of the inode that it turns out to be.
-func (c *Client) sendCreate(ctx context.Context, cred Cred, parent proto.InodeID, name string, mode, flags uint32) (*pb.CreateReply, *session, error) {
-	return change(ctx, c, cred, "create", wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
+func (c *Client) sendCreate(ctx context.Context, cred Cred, parent proto.InodeID, name string, mode, flags uint32) (*pb.CreateReply, *session.Session, error) {
+	return session.Mutate(ctx, c.sessions, cred, "create", wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
 		return c.master.Create(ctx, &pb.CreateRequest{
 			Caller: who, Parent: uint64(parent), Name: []byte(name), Mode: mode,
 			Exclusive: flags&unix.O_EXCL != 0,
@@ -239,7 +232,7 @@ func (f *File) Inode() proto.InodeID { return f.ino.id }
 func (f *File) Attr() Attr {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
-	return f.ino.c.accesses.show(f.ino.merge(f.ino.attr))
+	return f.ino.c.atimes.Overlay(f.ino.merge(f.ino.attr))
 }
 
 // KeepCache tells whether what the kernel cached at an earlier open of this

@@ -33,7 +33,7 @@ func (c *Client) learnedFiles(began uint64, g *pb.Grants, attrs []Attr, firsts [
 	for _, attr := range c.openAmong(all) {
 		*attr = c.merged(*attr, false)
 	}
-	c.accesses.showAll(all)
+	c.atimes.OverlayAll(all)
 }
 
 // noteFiles is noteAttr for many.

@@ -3,6 +3,8 @@ package client
 import (
 	"bytes"
 	"context"
+
+	"github.com/distrifs/distrifs/client/internal/session"
 )
 
 // The master frees the chunks beyond the new end of a truncated file. The rest of the chunk that
@@ -28,7 +30,7 @@ func (i *inode) freeTail(ctx context.Context, size, old int64) {
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if checkSession(ctx) == nil {
+	if session.Check(ctx) == nil {
 		i.cuts.Add(1)
 		i.stream(uint64(size / i.c.chunkSize)).keep(&run{off: from, n: to - from, optional: true})
 		_ = i.drain(ctx, false) // if interrupted, the run stays ordered before later writes

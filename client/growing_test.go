@@ -4,6 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -68,7 +69,7 @@ func TestAGrowingFileAfterItsSession(t *testing.T) {
 				mustWrite(t, f, noise(3, 100), 1400)
 			}
 			if f.ino.expire() != nil {
-				f.ino.applyVerdict(errSessionChanged)
+				f.ino.applyVerdict(session.ErrChanged)
 			}
 			if err := f.Flush(t.Context()); (err != nil) != more {
 				t.Errorf("something more was written: %v; the flush says %v", more, err)

@@ -2,9 +2,13 @@ package client
 
 import (
 	"context"
+	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"os"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -118,4 +122,37 @@ func eventually(t testing.TB, what string, ok func() bool) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	t.Fatal("never happened: " + what)
+}
+
+// spent is what has been spent in a cluster so far, by kind.
+func spent(cluster *clienttest.Cluster) map[string]int {
+	total := cluster.Counts()
+	for _, n := range cluster.Nodes {
+		for _, op := range []string{"read", "write", "zero", "sync"} {
+			total["node "+op] += n.Count(op)
+		}
+		total["bytes read"] += int(n.Bytes("read"))
+		total["bytes written"] += int(n.Bytes("write"))
+	}
+	for _, anytime := range []string{"Release", "KeepAlive"} { // many in one message, and nobody waits
+		delete(total, anytime)
+	}
+	return total
+}
+
+// price runs fn and wants it to cost that and no more.
+func price(t *testing.T, cluster *clienttest.Cluster, what string, fn func(), want map[string]int) {
+	t.Helper()
+	before := spent(cluster)
+	fn()
+	var got []string
+	after := spent(cluster)
+	for _, kind := range slices.Sorted(maps.Keys(after)) {
+		if n := after[kind] - before[kind]; n > want[kind] {
+			got = append(got, fmt.Sprintf("%d %s instead of %d", n, kind, want[kind]))
+		}
+	}
+	if len(got) > 0 {
+		t.Errorf("%s costs more: %s", what, strings.Join(got, ", "))
+	}
 }

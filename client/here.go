@@ -6,7 +6,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -61,7 +63,7 @@ func (c *Client) makeNodeHere(ctx context.Context, cred Cred, parent proto.Inode
 		return ok
 	})
 	if done {
-		c.sessions.close(m.attr.Inode) // it was open since it was reserved
+		c.sessions.Closed(m.attr.Inode) // it was open since it was reserved
 	}
 	return m.attr, done
 }
@@ -83,7 +85,7 @@ func (c *Client) createHere(ctx context.Context, cred Cred, parent proto.InodeID
 	i.durable = true // there are no bytes
 	i.behind, i.made = m.mark, m.mark
 	i.mu.Unlock()
-	c.behind.made()
+	c.queue.Created()
 	if m.first.chunk != 0 {
 		c.locations.put(i.id, 0, m.first)
 	}
@@ -91,7 +93,7 @@ func (c *Client) createHere(ctx context.Context, cred Cred, parent proto.InodeID
 }
 
 // changedHere takes in attributes that a change here has made.
-func (c *Client) changedHere(attr Attr, at mark) Attr {
+func (c *Client) changedHere(attr Attr, at writeback.Mark) Attr {
 	c.locations.ownChange(attr.Inode, attr.Change)
 	if i := c.lookupOpen(attr.Inode); i != nil {
 		i.mu.Lock()
@@ -107,28 +109,36 @@ func (i *inode) arrive(ctx context.Context, sync bool) error {
 	i.mu.Lock()
 	at, made := i.behind, i.made
 	i.mu.Unlock()
-	if made != (mark{}) {
-		i.c.behind.closes(at == made)
+	if made != (writeback.Mark{}) {
+		i.c.queue.ClosedNew(at == made)
 	}
-	switch {
-	case sync:
-		return i.c.settleNames(ctx)
-	case at == mark{} || i.c.behind.has(at):
-		return nil
+	if sync {
+		return i.c.queue.Sync(ctx)
 	}
-	p := i.c.newPatience(ctx)
-	defer p.cancel()
-	if err := i.c.behind.arrive(p.ctx, at); err != nil {
-		return p.spent("close", wire.InodeName(i.id), err)
-	}
-	return nil
+	return i.c.queue.AwaitReceived(ctx, i.id, at)
 }
 
-// has tells whether the master has received a change, or it was lost.
-func (b *behind) has(m mark) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.hasCome(m, arrived)
+// SyncDir is fsync(2) of a directory: it returns when all changes of its entries are durable. If
+// some were lost, it reports that once.
+func (c *Client) SyncDir(ctx context.Context, dir proto.InodeID) error {
+	return c.queue.SyncDir(ctx, dir)
+}
+
+// openFiles implements writeback.Files.
+type openFiles struct{ *Client }
+
+func (c openFiles) Fail(ino proto.InodeID, err error) (open bool) {
+	c.locations.begin(ino, 0)
+	i := c.holdIfOpen(ino)
+	if i == nil {
+		return false
+	}
+	defer c.giveBack(i)
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.forgetState()
+	i.fail(err)
+	return true
 }
 
 // wantDir is called when a directory's names were changed at the master: one in which that
@@ -153,7 +163,7 @@ func (c *Client) acquireDir(ctx context.Context, dir proto.InodeID) (attr Attr, 
 		return Attr{}, false
 	}
 	began := c.leases.begin()
-	reply, err := ask(ctx, c, Cred{}, "acquire lease on", wire.InodeName(dir), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
+	reply, err := session.Call(ctx, c.sessions, Cred{}, "acquire lease on", wire.InodeName(dir), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
 		return c.master.Acquire(ctx, &pb.AcquireRequest{Caller: who, Inode: uint64(dir), Mode: pb.LeaseMode_LEASE_EXCLUSIVE, IfFree: true})
 	})
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/budget"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -52,7 +53,6 @@ type inode struct {
 
 	writing    token // one write or truncation at a time
 	committing token // one commit, sync or truncation at a time
-	locking    token // one request for a lock at a time
 
 	holes    atomic.Uint64  // places without bytes that reads met
 	cuts     atomic.Uint64  // changes that may have freed a tail; see freetail.go
@@ -89,8 +89,8 @@ type inode struct {
 	uncommitted bool   // something was when commitOpen last looked
 	growth      growth // see growing.go
 
-	behind mark // the last change of the file that was answered here and may not have arrived
-	made   mark // likewise, the one that made it
+	behind writeback.Mark // the last change of the file that was answered here and may not have arrived
+	made   writeback.Mark // likewise, the one that made it
 
 	expiries   uint64  // how often the end of a session discarded what was not committed
 	sentMtime  int64   // of the last Commit call that carried a write, in Unix nanoseconds
@@ -113,7 +113,7 @@ func (c *Client) acquire(id proto.InodeID) *inode {
 	if i == nil {
 		i = &inode{
 			c: c, id: id,
-			writing: newToken(), committing: newToken(), locking: newToken(),
+			writing: newToken(), committing: newToken(),
 			files:   map[*File]struct{}{},
 			streams: map[uint64]*stream{},
 			fetched: c.takeFetched(id),
@@ -148,10 +148,10 @@ func (c *Client) giveBack(i *inode) {
 	i.forgetFetched()
 	c.shortcuts.forget(i.id)
 	if c.dirs[i.id] == 0 {
-		c.sessions.close(i.id)
+		c.sessions.Closed(i.id)
 	}
-	if c.accesses.untold(i.id) {
-		c.sessions.release()
+	if c.atimes.Unreported(i.id) {
+		c.sessions.ScheduleRelease()
 	}
 }
 
@@ -270,7 +270,7 @@ func (i *inode) accessed() {
 	i.mu.Lock()
 	attr := i.merge(i.attr)
 	i.mu.Unlock()
-	i.c.accesses.note(i.id, &attr, i.c.leases.masterClock.now())
+	i.c.atimes.Note(i.id, &attr)
 }
 
 // refresh asks the master for the attributes unless a lease covers them or, without

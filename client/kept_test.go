@@ -109,8 +109,8 @@ func TestAMovedNameIsKept(t *testing.T) { // G4
 func TestNamesAreForgottenWhenTheSessionResumes(t *testing.T) { // G4
 	a, _, kernel := toldOf(t)
 	close(kernel.locked)
-	a.leases.suspend()
-	a.leases.awaitUntold()
+	a.leases.Suspend()
+	a.leases.AwaitInvalidation()
 	if kernel.has("file") || kernel.has("absent") {
 		t.Errorf("the kernel has names that others may change: it was to drop %q", kernel.dropped)
 	}

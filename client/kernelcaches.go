@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -115,7 +116,7 @@ const expiryPoll = 50 * time.Millisecond
 // that: pages have none, and those of attributes and entries start late and stop during a suspend.
 func (l *leases) watchExpiry(ctx context.Context) {
 	var handled time.Time
-	for pause := time.Duration(0); wait(ctx, pause) == nil; {
+	for pause := time.Duration(0); retry.Sleep(ctx, pause) == nil; {
 		l.mu.Lock()
 		pause = expiryPoll
 		if left := l.until.Sub(boottime.Now()); left > 0 {

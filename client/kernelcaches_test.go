@@ -21,8 +21,8 @@ func (d *droppedPages) DropPages(ino proto.InodeID) { d.inodes.Store(ino, true) 
 func TestPagesGoWithTheirLease(t *testing.T) { // G3
 	for name, lose := range map[string]func(*testing.T, *clienttest.Cluster, *Client){
 		"partition":   func(_ *testing.T, cluster *clienttest.Cluster, _ *Client) { cluster.Mute(true) },
-		"reconnect":   func(_ *testing.T, _ *clienttest.Cluster, c *Client) { c.sessions.again() },
-		"session end": func(_ *testing.T, _ *clienttest.Cluster, c *Client) { c.leases.expired() },
+		"reconnect":   func(_ *testing.T, _ *clienttest.Cluster, c *Client) { c.sessions.Resync() },
+		"session end": func(_ *testing.T, _ *clienttest.Cluster, c *Client) { c.leases.Expire() },
 		"eviction": func(t *testing.T, _ *clienttest.Cluster, c *Client) {
 			c.leases.mu.Lock()
 			c.leases.limit = 4

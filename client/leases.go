@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -72,7 +74,6 @@ type leases struct {
 	acquiring  map[proto.InodeID]*acquisition
 	pool       pool
 	reserve    func(*pb.ReserveRequest) // has the pool filled; nil: nothing is answered behind
-	expires    func()                   // the session has ended
 	contested  inodesFor
 	restless   inodesFor
 	told       []told // in the last moment, in order of time: no more than the kernel can ask for in it
@@ -81,7 +82,8 @@ type leases struct {
 	wantedAt   time.Time // the last one
 	opened     uint32    // opens here so far
 
-	masterClock masterClock // needs no lock
+	now   func() time.Time // the master's clock
+	queue *writeback.Queue
 
 	caches     KernelCaches
 	lifetime   context.Context             // of calls to caches
@@ -144,7 +146,7 @@ func (h *lease) dir() *folder {
 func newLeases(wanted bool) *leases {
 	l := &leases{
 		wanted: wanted, limit: maxLeases, held: map[proto.InodeID]*lease{}, leaving: map[placeOf]int{}, above: map[proto.InodeID]proto.InodeID{},
-		acquiring: map[proto.InodeID]*acquisition{}, send: func() {},
+		acquiring: map[proto.InodeID]*acquisition{}, send: func() {}, now: time.Now,
 		caches: immediateCaches{noCaches{}}, lifetime: context.Background(), lastEntry: map[proto.InodeID]time.Time{},
 		contested: inodesFor{time: contestedTime}, restless: inodesFor{time: restlessTime},
 	}
@@ -292,7 +294,7 @@ func (l *leases) shrink() {
 func (l *leases) giveBack(number uint64, keep pb.LeaseMode, inodes ...proto.InodeID) {
 	r := &pb.Returned{Number: number, Keep: keep}
 	if last := len(l.returned) - 1; last >= 0 && number == 0 { // evictions come by the thousand
-		if queued := l.returned[last]; queued.Number == 0 && queued.Keep == keep && len(queued.Inodes) < releaseBatch {
+		if queued := l.returned[last]; queued.Number == 0 && queued.Keep == keep && len(queued.Inodes) < session.ReleaseBatch {
 			r, l.returned = queued, l.returned[:last]
 		}
 	}
@@ -306,8 +308,8 @@ func (l *leases) giveBack(number uint64, keep pb.LeaseMode, inodes ...proto.Inod
 	l.send()
 }
 
-// takeReturned empties the queue of what is to be sent.
-func (l *leases) takeReturned() []*pb.Returned {
+// TakeReturned empties the queue of what is to be sent.
+func (l *leases) TakeReturned() []*pb.Returned {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	list := l.returned

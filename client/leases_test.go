@@ -239,13 +239,13 @@ func TestNoExclusiveLeaseWhileAHelloIsUnderWay(t *testing.T) {
 	const ino = 7
 	for _, epoch := range []uint64{1, 2} {
 		l := newLeases(true)
-		l.welcomed(&pb.Welcome{Epoch: 1, LeaseMs: 10_000}, time.Now(), false)
+		l.Established(&pb.Welcome{Epoch: 1, LeaseMs: 10_000}, time.Now(), false)
 		began := l.begin()
 		a := &acquisition{}
 		l.acquiring[ino] = a
-		l.suspend()
+		l.Suspend()
 		l.admit(began, &pb.Grants{Exclusive: []uint64{ino}})
-		l.welcomed(&pb.Welcome{Epoch: epoch, LeaseMs: 10_000}, time.Now(), true)
+		l.Established(&pb.Welcome{Epoch: epoch, LeaseMs: 10_000}, time.Now(), true)
 		if a.got != nil && l.held[ino] != a.got {
 			t.Errorf("epoch %d: a writer was given a lease that is lost", epoch)
 		}
@@ -257,10 +257,10 @@ func TestNoExclusiveLeaseWhileAHelloIsUnderWay(t *testing.T) {
 
 func TestARecallOvertakesAGrant(t *testing.T) {
 	l := newLeases(true)
-	l.welcomed(&pb.Welcome{Epoch: 1, LeaseMs: 10_000}, time.Now(), false)
+	l.Established(&pb.Welcome{Epoch: 1, LeaseMs: 10_000}, time.Now(), false)
 	began := l.begin()
-	l.recalled(&pb.Recall{Number: 1, Inodes: []uint64{7}})
-	if got := l.takeReturned(); len(got) != 1 || got[0].Number != 1 {
+	l.Recall(&pb.Recall{Number: 1, Inodes: []uint64{7}})
+	if got := l.TakeReturned(); len(got) != 1 || got[0].Number != 1 {
 		t.Errorf("answered %v", got)
 	}
 	old := &pb.Grants{Recalls: 0, Shared: []uint64{7, 8}}
@@ -276,7 +276,7 @@ func TestARecallOvertakesAGrant(t *testing.T) {
 
 func TestAnAnswerFromBeforeAnOwnChangeIsNotCached(t *testing.T) {
 	l := newLeases(true)
-	l.welcomed(&pb.Welcome{Epoch: 1, LeaseMs: 10_000}, time.Now(), false)
+	l.Established(&pb.Welcome{Epoch: 1, LeaseMs: 10_000}, time.Now(), false)
 	g := &pb.Grants{Shared: []uint64{7}}
 	early := l.begin()
 	l.admit(early, g)
@@ -428,7 +428,7 @@ func TestTheKernelForgetsWhatACommitChanges(t *testing.T) {
 			c.Written(f.Inode())
 		}
 		must(t, f.Flush(t.Context()))
-		c.leases.awaitUntold()
+		c.leases.AwaitInvalidation()
 		select {
 		case <-dropped:
 			return true

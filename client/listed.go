@@ -106,7 +106,7 @@ func (c *Client) AttrsHere(entries []DirEntry) (lacking int) {
 			*attr = now
 		}
 	}
-	c.accesses.showAll(attrsIn(entries))
+	c.atimes.OverlayAll(attrsIn(entries))
 	return lacking
 }
 

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -16,16 +17,16 @@ import (
 const setIDs = unix.S_ISUID | unix.S_ISGID
 
 // setAttrHere changes attributes other than the size, if that can be answered here.
-func (c *Client) setAttrHere(cred Cred, ino proto.InodeID, set SetAttr) (attr Attr, at mark, done bool) {
+func (c *Client) setAttrHere(cred Cred, ino proto.InodeID, set SetAttr) (attr Attr, at writeback.Mark, done bool) {
 	l := c.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !c.mayAnswer() || set.Size != nil || set.DropSetIDs || set.DropCapability {
-		return Attr{}, mark{}, false
+		return Attr{}, writeback.Mark{}, false
 	}
 	h := l.ownedWhole(ino)
 	if h == nil || !maySet(cred, &h.attr, &set) {
-		return Attr{}, mark{}, false
+		return Attr{}, writeback.Mark{}, false
 	}
 	now := l.moment(h)
 	change := newChange(pb.ChangeBehind_SET_ATTR, cred, now)
@@ -51,7 +52,7 @@ func (c *Client) setAttrHere(cred Cred, ino proto.InodeID, set SetAttr) (attr At
 		change.Set, change.Mtime = change.Set|proto.BehindMtime, wire.TimeSet(set.Mtime)
 		h.attr.Mtime = timeAt(set.Mtime, now)
 	}
-	return h.attr, c.behind.add(change), true
+	return h.attr, c.queue.Append(change), true
 }
 
 // at is the time that is set by a change that happens now.
@@ -89,23 +90,23 @@ func maySet(c Cred, attr *Attr, set *SetAttr) bool {
 }
 
 // commitHere makes what was written part of a file, if that can be answered here.
-func (i *inode) commitHere(p *proposal) (attr Attr, at mark, done bool) {
+func (i *inode) commitHere(p *proposal) (attr Attr, at writeback.Mark, done bool) {
 	c, l := i.c, i.c.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h := l.owned(i.id)
 	if !c.mayAnswer() || h == nil || p.within > h.attr.Size || h.attr.Mode&setIDs != 0 && p.writer.UID != 0 {
-		return Attr{}, mark{}, false
+		return Attr{}, writeback.Mark{}, false
 	}
 	blocks, sure := p.blocks(&h.attr, uint64(c.chunkSize))
 	if !sure {
-		return Attr{}, mark{}, false
+		return Attr{}, writeback.Mark{}, false
 	}
 	mtime := time.Unix(p.mtime.Unix(), int64(p.mtime.Nanosecond()))
 	if !keptTime(mtime) {
-		return Attr{}, mark{}, false
+		return Attr{}, writeback.Mark{}, false
 	}
-	now := l.masterClock.now()
+	now := l.now()
 	ctime := h.attr.Ctime
 	if !mtime.Equal(h.attr.Mtime) {
 		ctime = latest(ctime, earliest(mtime, now))
@@ -115,7 +116,7 @@ func (i *inode) commitHere(p *proposal) (attr Attr, at mark, done bool) {
 	h.attr.Size, h.attr.Blocks = max(h.attr.Size, p.size), blocks
 	change := newChange(pb.ChangeBehind_COMMIT, p.writer, now)
 	change.Inode, change.Size, change.Chunks, change.Mtime, change.Growing = uint64(i.id), p.size, p.chunks, wire.Time(mtime), p.growing
-	return h.attr, c.behind.add(change), true
+	return h.attr, c.queue.Append(change), true
 }
 
 // blocks is the st_blocks that a file will have, if that is clear: the file has one chunk; or

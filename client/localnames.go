@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -81,10 +82,14 @@ func validName(name string) bool {
 	return name != "" && name != "." && name != ".." && len(name) <= proto.MaxName && strings.IndexByte(name, '/') < 0 && strings.IndexByte(name, 0) < 0
 }
 
+// maxClockError is how far a ctime may be ahead of the master's estimated time without being the
+// result of a clock step.
+const maxClockError = time.Second
+
 // moment is when a change of these happens: by the master's clock, and not before what
 // happened to them last, unless a clock step put that in the future; leases.mu is held.
 func (l *leases) moment(of ...*lease) time.Time {
-	now := l.masterClock.now()
+	now := l.now()
 	limit := now.Add(maxClockError)
 	for _, h := range of {
 		if h.attr.Ctime.After(now) && h.attr.Ctime.Before(limit) {
@@ -129,10 +134,10 @@ func (l *leases) localMade(attr Attr) *lease {
 }
 
 // mayAnswer tells whether changes are answered here at all; leases.mu is held.
-func (c *Client) mayAnswer() bool { return c.leases.reserve != nil && c.behind.hasRoom() }
+func (c *Client) mayAnswer() bool { return c.leases.reserve != nil && c.queue.HasRoom() }
 
 // mayAdd is mayAnswer for changes that take memory of the master which was not reserved.
-func (c *Client) mayAdd() bool { return c.mayAnswer() && !c.behind.masterFull.Load() }
+func (c *Client) mayAdd() bool { return c.mayAnswer() && !c.queue.MasterFull() }
 
 // newChange starts a pending operation. Of the caller's supplementary groups it carries only those
 // that own one of the checked inodes, which have no ACL: the master reaches the same verdict, and
@@ -163,7 +168,7 @@ type node struct {
 type made struct {
 	attr  Attr
 	first location // chunk of a file
-	mark  mark
+	mark  writeback.Mark
 }
 
 // makeHere makes a name in a directory, if that can be answered here.
@@ -220,7 +225,7 @@ func (c *Client) makeHere(cred Cred, parent proto.InodeID, name string, n node) 
 	change := newChange(pb.ChangeBehind_MAKE, cred, now, dir)
 	change.Inode, change.Parent, change.Name = uint64(ino), uint64(parent), []byte(name)
 	change.Mode, change.Rdev, change.Target = n.mode, n.rdev, []byte(n.target)
-	m = made{attr: h.attr, first: first, mark: c.behind.add(change)}
+	m = made{attr: h.attr, first: first, mark: c.queue.Append(change)}
 	l.shrink()
 	return m, true
 }
@@ -260,19 +265,19 @@ func (n *node) inherits(cred Cred, dir *Attr) (mode, gid uint32, sure bool) {
 }
 
 // linkHere gives a file one more name, if that can be answered here.
-func (c *Client) linkHere(cred Cred, ino, parent proto.InodeID, name string) (attr Attr, at mark, done bool) {
+func (c *Client) linkHere(cred Cred, ino, parent proto.InodeID, name string) (attr Attr, at writeback.Mark, done bool) {
 	l := c.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !c.mayAdd() || !validName(name) {
-		return Attr{}, mark{}, false
+		return Attr{}, writeback.Mark{}, false
 	}
 	dir, h := l.ownedDir(parent, cred), l.owned(ino)
 	if dir == nil || h == nil || h.attr.IsDir() || h.attr.Nlink == 0 || h.attr.Nlink >= maxLinks {
-		return Attr{}, mark{}, false
+		return Attr{}, writeback.Mark{}, false
 	}
 	if other, known := l.name(dir, name); !known || other != 0 {
-		return Attr{}, mark{}, false
+		return Attr{}, writeback.Mark{}, false
 	}
 	now := l.moment(dir, h)
 	l.localChange(h, now)
@@ -281,7 +286,7 @@ func (c *Client) linkHere(cred Cred, ino, parent proto.InodeID, name string) (at
 	l.putName(dir, name, ino, dir.attr.Change)
 	change := newChange(pb.ChangeBehind_LINK, cred, now, dir)
 	change.Inode, change.Parent, change.Name = uint64(ino), uint64(parent), []byte(name)
-	at = c.behind.add(change)
+	at = c.queue.Append(change)
 	return h.attr, at, true
 }
 
@@ -329,7 +334,7 @@ func (c *Client) removeHere(cred Cred, parent proto.InodeID, name string, isDir 
 	dir.dir().along.removed()
 	change := newChange(kind, cred, now, dir)
 	change.Inode, change.Parent, change.Name = uint64(ino), uint64(parent), []byte(name)
-	c.behind.add(change)
+	c.queue.Append(change)
 	return true
 }
 
@@ -372,7 +377,7 @@ func (c *Client) renameHere(cred Cred, parent proto.InodeID, name string, newPar
 	change := newChange(pb.ChangeBehind_RENAME, cred, now, from, to)
 	change.Inode, change.Parent, change.Name = uint64(ino), uint64(parent), []byte(name)
 	change.NewParent, change.NewName, change.Replaced = uint64(newParent), []byte(newName), uint64(old)
-	c.behind.add(change)
+	c.queue.Append(change)
 	return ino, true
 }
 

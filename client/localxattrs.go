@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/acl"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -86,19 +87,19 @@ func (l *leases) xattrNames(cred Cred, ino proto.InodeID) (names []string, known
 }
 
 // setXattrHere sets an extended attribute, if that can be answered here.
-func (c *Client) setXattrHere(cred Cred, ino proto.InodeID, name string, value []byte, flags uint32) (attr Attr, at mark, done bool) {
+func (c *Client) setXattrHere(cred Cred, ino proto.InodeID, name string, value []byte, flags uint32) (attr Attr, at writeback.Mark, done bool) {
 	l := c.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h := l.ownedWhole(ino)
 	if !c.mayAdd() || h == nil || !mayXattr(cred, &h.attr, name, unix.W_OK) || !h.xattrs.fits(name, value) {
-		return Attr{}, mark{}, false
+		return Attr{}, writeback.Mark{}, false
 	}
 	if _, there := h.xattrs[name]; there && flags&unix.XATTR_CREATE != 0 || !there && flags&unix.XATTR_REPLACE != 0 {
-		return Attr{}, mark{}, false
+		return Attr{}, writeback.Mark{}, false
 	}
 	if value = bytes.Clone(value); !h.putXattr(name, value) {
-		return Attr{}, mark{}, false
+		return Attr{}, writeback.Mark{}, false
 	}
 	at = c.changedXattr(pb.ChangeBehind_SET_XATTR, cred, h, name, value)
 	return h.attr, at, true
@@ -124,16 +125,16 @@ func (h *lease) putXattr(name string, value []byte) (sure bool) {
 }
 
 // removeXattrHere removes an extended attribute that is there, if that can be answered here.
-func (c *Client) removeXattrHere(cred Cred, ino proto.InodeID, name string) (attr Attr, at mark, done bool) {
+func (c *Client) removeXattrHere(cred Cred, ino proto.InodeID, name string) (attr Attr, at writeback.Mark, done bool) {
 	l := c.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h := l.ownedWhole(ino)
 	if !c.mayAnswer() || h == nil || !mayXattr(cred, &h.attr, name, unix.W_OK) {
-		return Attr{}, mark{}, false
+		return Attr{}, writeback.Mark{}, false
 	}
 	if _, there := h.xattrs[name]; !there {
-		return Attr{}, mark{}, false
+		return Attr{}, writeback.Mark{}, false
 	}
 	delete(h.xattrs, name)
 	at = c.changedXattr(pb.ChangeBehind_REMOVE_XATTR, cred, h, name, nil)
@@ -141,11 +142,11 @@ func (c *Client) removeXattrHere(cred Cred, ino proto.InodeID, name string) (att
 }
 
 // changedXattr counts a change of h.xattrs, and has it sent; leases.mu is held.
-func (c *Client) changedXattr(kind pb.ChangeBehind_Kind, cred Cred, h *lease, name string, value []byte) mark {
+func (c *Client) changedXattr(kind pb.ChangeBehind_Kind, cred Cred, h *lease, name string, value []byte) writeback.Mark {
 	now := c.leases.moment(h)
 	c.leases.localChange(h, now)
 	h.attr.Plain, h.lacking = len(h.xattrs) == 0, 0
 	change := newChange(kind, cred, now, h)
 	change.Inode, change.Name, change.Value = uint64(h.ino), []byte(name), value
-	return c.behind.add(change)
+	return c.queue.Append(change)
 }

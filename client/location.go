@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
@@ -286,7 +287,7 @@ func (c *Client) locate(ctx context.Context, ino proto.InodeID, index uint64) (l
 
 func (c *Client) locateAfresh(ctx context.Context, ino proto.InodeID, index uint64) (location, error) {
 	asked := c.locations.asking()
-	reply, err := ask(ctx, c, c.cred, "locate chunk of", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
+	reply, err := session.Call(ctx, c.sessions, c.cred, "locate chunk of", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
 		return c.master.GetChunkLocation(ctx, &pb.GetChunkLocationRequest{Caller: who, Inode: uint64(ino), First: index, Count: lookupCount})
 	})
 	if err != nil {
@@ -351,7 +352,7 @@ func (c *Client) assign(ctx context.Context, ino proto.InodeID, index uint64, ah
 }
 
 func (c *Client) sendAssign(ctx context.Context, ino proto.InodeID, index uint64, count uint32) (*pb.ChunkLocations, error) {
-	return ask(ctx, c, c.cred, "assign chunk of", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
+	return session.Call(ctx, c.sessions, c.cred, "assign chunk of", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
 		return c.master.AssignChunk(ctx, &pb.AssignChunkRequest{Caller: who, Inode: uint64(ino), First: index, Count: count})
 	})
 }

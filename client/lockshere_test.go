@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client/clienttest"
+	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -243,10 +244,10 @@ func TestTooManyLocksToKeep(t *testing.T) {
 	cluster := leasing(t)
 	c := connect(t, cluster, checked)
 	f := create(t, c, "/f")
-	for n := range uint64(maxKept + 1) {
+	for n := range uint64(filelock.MaxDelegated + 1) {
 		mustLock(t, f, Lock{Owner: 1, Mode: LockShared, Start: 2 * n, End: 2 * n})
 	}
-	if n := cluster.Locks(f.Inode()); n != maxKept+1 {
+	if n := cluster.Locks(f.Inode()); n != filelock.MaxDelegated+1 {
 		t.Errorf("the master has %d locks", n)
 	}
 	if n := cluster.Count("SetLock"); n != 2 {

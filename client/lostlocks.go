@@ -3,8 +3,8 @@ package client
 import (
 	"slices"
 
+	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/client/internal/wire"
-	"github.com/distrifs/distrifs/internal/ranges"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -16,15 +16,15 @@ import (
 
 // fileLocks is the lock state of a File. Guarded by inode.mu.
 type fileLocks struct {
-	owners     map[lockOwner]struct{} // that asked for a lock through it
-	lost       bool                   // one of them lost a lock
-	lostFcntl  bool                   // and it was not of flock(2)
-	bystander  bool                   // it was open when locks on the inode were lost
-	unreported []*ownedLocks          // lost, and no call has failed for it yet
+	owners     map[filelock.Owner]struct{} // that asked for a lock through it
+	lost       bool                        // one of them lost a lock
+	lostFcntl  bool                        // and it was not of flock(2)
+	bystander  bool                        // it was open when locks on the inode were lost
+	unreported []*filelock.Held            // lost, and no call has failed for it yet
 }
 
 // loseLocks fences the files whose locks ended with the session; i.mu is held.
-func (i *inode) loseLocks(lost map[lockOwner]*ownedLocks) {
+func (i *inode) loseLocks(lost map[filelock.Owner]*filelock.Held) {
 	if len(lost) == 0 {
 		return
 	}
@@ -33,7 +33,7 @@ func (i *inode) loseLocks(lost map[lockOwner]*ownedLocks) {
 		f.locks.bystander = true
 		for owner := range f.locks.owners {
 			if held := lost[owner]; held != nil {
-				f.locks.lost, f.locks.lostFcntl = true, f.locks.lostFcntl || !owner.flock
+				f.locks.lost, f.locks.lostFcntl = true, f.locks.lostFcntl || !owner.Flock
 				f.locks.unreported = append(f.locks.unreported, held)
 				i.fenced = append(slices.DeleteFunc(i.fenced, f.is), f)
 			}
@@ -50,7 +50,7 @@ func (i *inode) hasLostLocks() bool { return len(i.fenced) > 0 }
 func (f *File) isFenced(mapped bool) bool {
 	i := f.ino
 	if mapped { // the kernel writes pages back through any open file of the inode
-		return i.hasLostLocks() && !i.c.locks.hasAny(i.id)
+		return i.hasLostLocks() && !i.c.locks.HasAny(i.id)
 	}
 	return f.locks.lost || f.locks.bystander && slices.ContainsFunc(i.fenced, func(g *File) bool { return g.locks.lostFcntl })
 }
@@ -64,34 +64,34 @@ func (f *File) reportLostLock() error {
 }
 
 // noteOwner precedes a lock request.
-func (f *File) noteOwner(owner lockOwner) {
+func (f *File) noteOwner(owner filelock.Owner) {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
 	if f.locks.owners == nil {
-		f.locks.owners = map[lockOwner]struct{}{}
+		f.locks.owners = map[filelock.Owner]struct{}{}
 	}
 	f.locks.owners[owner] = struct{}{}
 }
 
 // forgetOwner is called when an owner has closed the file.
-func (f *File) forgetOwner(owner lockOwner) {
+func (f *File) forgetOwner(owner filelock.Owner) {
 	f.ino.mu.Lock()
 	defer f.ino.mu.Unlock()
-	if f.ino.c.locks.lostOn(f.ino.id) == nil { // otherwise loseLocks still needs it
+	if f.ino.c.locks.Lost(f.ino.id) == nil { // otherwise loseLocks still needs it
 		delete(f.locks.owners, owner)
 	}
 }
 
 // relocked lifts the fence after a lock was granted. A program that locks another range may still
 // rely on the lost one, so that loss is reported once all the same.
-func (f *File) relocked(span ranges.Range, owner lockOwner) {
+func (f *File) relocked(l Lock) {
 	i := f.ino
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if !f.locks.bystander || !i.c.locks.has(i.id, owner) {
+	if !f.locks.bystander || !i.c.locks.Has(i.id, filelock.OwnerOf(l)) {
 		return
 	}
-	f.locks.unreported = slices.DeleteFunc(f.locks.unreported, func(o *ownedLocks) bool { return len(o.ranges.Over(span)) > 0 })
+	f.locks.unreported = slices.DeleteFunc(f.locks.unreported, func(o *filelock.Held) bool { return o.Overlaps(l) })
 	f.unfence()
 }
 

@@ -6,7 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/listing"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -57,7 +59,7 @@ func (c *Client) lookupOrFind(ctx context.Context, cred Cred, parent proto.Inode
 	}
 	absent := c.leases.enabled() && name != ".."
 	began, asked := c.leases.begin(), c.locations.asking()
-	reply, err := ask(ctx, c, cred, "lookup", wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, err := session.Call(ctx, c.sessions, cred, "lookup", wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.Lookup(ctx, &pb.LookupRequest{Caller: who, Parent: uint64(parent), Name: []byte(name), Absent: absent, First: absent})
 	})
 	if err != nil {
@@ -107,7 +109,7 @@ func (c *Client) GetAttr(ctx context.Context, ino proto.InodeID) (Attr, error) {
 
 // sendGetAttr asks for the attributes as the master has them.
 func (c *Client) sendGetAttr(ctx context.Context, ino proto.InodeID) (*pb.AttrReply, error) {
-	return ask(ctx, c, c.cred, "getattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	return session.Call(ctx, c.sessions, c.cred, "getattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.GetAttr(ctx, &pb.GetAttrRequest{Caller: who, Inode: uint64(ino)})
 	})
 }
@@ -146,7 +148,7 @@ func (c *Client) sendSetAttr(ctx context.Context, cred Cred, ino proto.InodeID, 
 // sendSetAttrWithLevel also returns AttrReply.ClientLevel.
 func (c *Client) sendSetAttrWithLevel(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, proto.FeatureLevel, error) {
 	if set.Atime != nil {
-		if err := c.accesses.forget(ctx, ino); err != nil {
+		if err := c.atimes.Forget(ctx, ino); err != nil {
 			return Attr{}, 0, err
 		}
 	}
@@ -157,7 +159,7 @@ func (c *Client) sendSetAttrWithLevel(ctx context.Context, cred Cred, ino proto.
 		return c.changedHere(attr, at), 0, nil
 	}
 	own := c.leases.changingModes(ino)
-	reply, _, err := change(ctx, c, cred, "setattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, _, err := session.Mutate(ctx, c.sessions, cred, "setattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.SetAttr(ctx, &pb.SetAttrRequest{
 			Caller: who, Inode: uint64(ino),
 			Mode: set.Mode, Uid: set.UID, Gid: set.GID, Size: set.Size,
@@ -181,7 +183,7 @@ func (c *Client) ReadDir(ctx context.Context, cred Cred, ino proto.InodeID, cook
 	req := &pb.ReadDirRequest{Inode: uint64(ino), Cookie: cookie, MaxEntries: entriesOfPage(attrs), Attrs: attrs}
 	if cookie == 0 {
 		if page, ok := c.listedHere(cred, ino, attrs); ok {
-			c.accesses.note(ino, nil, c.leases.masterClock.now())
+			c.atimes.Note(ino, nil)
 			return page, nil
 		}
 		if req.Also, req.Deep, req.Alone = c.leases.walkOn(ino); attrs && len(req.Also) == 0 && req.Deep == 0 {
@@ -202,7 +204,7 @@ func (c *Client) ReadDir(ctx context.Context, cred Cred, ino proto.InodeID, cook
 	if cred.UID == 0 && (ahead || cookie == 0) { // not where somebody begins in the middle, perhaps again and again
 		c.readPageAhead(ino, &page, want)
 	}
-	c.accesses.note(ino, nil, c.leases.masterClock.now())
+	c.atimes.Note(ino, nil)
 	return page, nil
 }
 
@@ -211,7 +213,7 @@ func (c *Client) readPage(ctx context.Context, cred Cred, req *pb.ReadDirRequest
 	ino := proto.InodeID(req.Inode)
 	req.MaxBytes, req.First = pageBytes, req.Attrs && c.leases.enabled()
 	began, asked := c.leases.begin(), c.locations.asking()
-	reply, err := ask(ctx, c, cred, "readdir", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ReadDirReply, error) {
+	reply, err := session.Call(ctx, c.sessions, cred, "readdir", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ReadDirReply, error) {
 		req.Caller = who
 		return c.master.ReadDir(ctx, req)
 	})
@@ -253,17 +255,17 @@ func (c *Client) readPage(ctx context.Context, cred Cred, req *pb.ReadDirRequest
 // ReadLink reads the target of a symlink.
 func (c *Client) ReadLink(ctx context.Context, ino proto.InodeID) (string, error) {
 	if target, ok := c.leases.target(ino); ok {
-		c.accesses.note(ino, nil, c.leases.masterClock.now())
+		c.atimes.Note(ino, nil)
 		return target, nil
 	}
 	began := c.leases.begin()
-	reply, err := ask(ctx, c, c.cred, "readlink", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ReadLinkReply, error) {
+	reply, err := session.Call(ctx, c.sessions, c.cred, "readlink", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ReadLinkReply, error) {
 		return c.master.ReadLink(ctx, &pb.ReadLinkRequest{Caller: who, Inode: uint64(ino)})
 	})
 	if err != nil {
 		return "", err
 	}
-	c.accesses.note(ino, nil, c.leases.masterClock.now())
+	c.atimes.Note(ino, nil)
 	c.leases.admit(began, reply.Grants)
 	c.leases.noteTarget(began, reply.Grants, ino, string(reply.Target))
 	return string(reply.Target), nil
@@ -302,7 +304,7 @@ func (c *Client) Symlink(ctx context.Context, cred Cred, parent proto.InodeID, n
 // Link gives an inode another name.
 func (c *Client) Link(ctx context.Context, cred Cred, ino, parent proto.InodeID, name string) (Attr, error) {
 	var attr Attr
-	var at mark
+	var at writeback.Mark
 	if c.tryHere(ctx, parent, func() (done bool) {
 		attr, at, done = c.linkHere(cred, ino, parent, name)
 		return done
@@ -310,7 +312,7 @@ func (c *Client) Link(ctx context.Context, cred Cred, ino, parent proto.InodeID,
 		return c.changedHere(attr, at), nil
 	}
 	own := c.leases.changing(parent, ino)
-	reply, _, err := change(ctx, c, cred, "link", wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, _, err := session.Mutate(ctx, c.sessions, cred, "link", wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.Link(ctx, &pb.LinkRequest{Caller: who, Inode: uint64(ino), Parent: uint64(parent), Name: []byte(name)})
 	})
 	return c.madeName(own, parent, name, reply, err)
@@ -318,7 +320,7 @@ func (c *Client) Link(ctx context.Context, cred Cred, ino, parent proto.InodeID,
 
 func (c *Client) makeName(ctx context.Context, cred Cred, op string, parent proto.InodeID, name string, fn func(context.Context, *pb.Caller) (*pb.AttrReply, error)) (Attr, error) {
 	own := c.leases.changing(parent)
-	reply, _, err := change(ctx, c, cred, op, wire.EntryName(parent, name), fn)
+	reply, _, err := session.Mutate(ctx, c.sessions, cred, op, wire.EntryName(parent, name), fn)
 	attr, err := c.madeName(own, parent, name, reply, err)
 	if err == nil {
 		c.wantDir(ctx, parent)
@@ -361,7 +363,7 @@ func (c *Client) removeName(ctx context.Context, cred Cred, op string, parent pr
 	}
 	own := c.leases.changing(append(c.leases.known(parent, name), parent)...)
 	defer c.leases.leave(placeOf{parent, name})()
-	reply, _, err := change(ctx, c, cred, op, wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.UnlinkReply, error) {
+	reply, _, err := session.Mutate(ctx, c.sessions, cred, op, wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.UnlinkReply, error) {
 		return fn(ctx, &pb.UnlinkRequest{Caller: who, Parent: uint64(parent), Name: []byte(name)})
 	})
 	own.ended(nil, err)
@@ -391,7 +393,7 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 	sole := c.leases.soleName(parent, name)
 	own := c.leases.changing(append(append(c.leases.known(parent, name), c.leases.known(newParent, newName)...), parent, newParent)...)
 	defer c.leases.leave(placeOf{parent, name}, placeOf{newParent, newName})()
-	reply, _, err := change(ctx, c, cred, "rename", subject, func(ctx context.Context, who *pb.Caller) (*pb.RenameReply, error) {
+	reply, _, err := session.Mutate(ctx, c.sessions, cred, "rename", subject, func(ctx context.Context, who *pb.Caller) (*pb.RenameReply, error) {
 		return c.master.Rename(ctx, &pb.RenameRequest{
 			Caller: who, Parent: uint64(parent), Name: []byte(name),
 			NewParent: uint64(newParent), NewName: []byte(newName), NoReplace: noReplace, Exchange: exchange,
@@ -424,7 +426,7 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 
 // StatFS tells the space of the cluster.
 func (c *Client) StatFS(ctx context.Context) (FSStat, error) {
-	reply, err := ask(ctx, c, c.cred, "statfs", "", func(ctx context.Context, who *pb.Caller) (*pb.StatFSReply, error) {
+	reply, err := session.Call(ctx, c.sessions, c.cred, "statfs", "", func(ctx context.Context, who *pb.Caller) (*pb.StatFSReply, error) {
 		return c.master.StatFS(ctx, &pb.StatFSRequest{Caller: who})
 	})
 	if err != nil {

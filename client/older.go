@@ -5,6 +5,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -73,7 +74,7 @@ func (i *inode) begins() {
 }
 
 func (i *inode) locateMany(ctx context.Context, first uint64) ([]*pb.ChunkLocation, error) {
-	reply, err := ask(ctx, i.c, i.c.cred, "locate chunks of", wire.InodeName(i.id), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
+	reply, err := session.Call(ctx, i.c.sessions, i.c.cred, "locate chunks of", wire.InodeName(i.id), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
 		return i.c.master.GetChunkLocation(ctx, &pb.GetChunkLocationRequest{Caller: who, Inode: uint64(i.id), First: first, Count: syncLookup})
 	})
 	return reply.GetChunks(), err

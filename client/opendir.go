@@ -16,7 +16,7 @@ func (c *Client) OpenDir(ctx context.Context, ino proto.InodeID) error {
 	c.inodesMu.Lock()
 	c.dirs[ino]++
 	c.inodesMu.Unlock()
-	if _, ok := c.sessions.openHere(ino, (*Attr).IsDir); ok {
+	if _, ok := c.openDelegated(ino, (*Attr).IsDir); ok {
 		return nil
 	}
 	began := c.leases.begin()
@@ -35,7 +35,7 @@ func (c *Client) CloseDir(ino proto.InodeID) {
 	defer c.inodesMu.Unlock()
 	if c.dirs[ino]--; c.dirs[ino] == 0 {
 		delete(c.dirs, ino)
-		c.sessions.close(ino)
+		c.sessions.Closed(ino)
 	}
 }
 

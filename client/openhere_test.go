@@ -3,7 +3,6 @@ package client
 import (
 	"bytes"
 	"fmt"
-	"math/rand/v2"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -86,7 +85,7 @@ func TestOpensHereAreClaimed(t *testing.T) {
 	content := noise(4, 10_000)
 	f := openedHere(t, cluster, a, "/f", content)
 	g := openedHere(t, cluster, a, "/g", content)
-	a.sessions.again()
+	a.sessions.Resync()
 	eventually(t, "both are claimed", func() bool { return cluster.Opens(f.Inode()) == 1 && cluster.Opens(g.Inode()) == 1 })
 	must(t, g.Close())
 	eventually(t, "one is released", func() bool { return cluster.Opens(g.Inode()) == 0 })
@@ -123,7 +122,7 @@ func TestOpenDirectories(t *testing.T) {
 	_, err = a.SetAttr(ctx, root, attr.Inode, SetAttr{Mtime: &TimeSet{Now: true}})
 	must(t, err)
 	a.CloseDir(attr.Inode)
-	a.sessions.again()
+	a.sessions.Resync()
 	eventually(t, "it is claimed", func() bool { return cluster.Opens(attr.Inode) == 1 })
 	cluster.Expire()
 	eventually(t, "it is opened again", func() bool { return cluster.Opens(attr.Inode) == 1 })
@@ -171,52 +170,6 @@ func TestMayOpenHere(t *testing.T) {
 			}
 			if got := mayRead(cred, attr, test.flags); got != want {
 				t.Errorf("mode %o, plain %v, flags %x: user %d may is %v", test.mode, test.plain, test.flags, cred.UID, got)
-			}
-		}
-	}
-}
-
-// Whatever happens in whatever order: as long as it was told all in that order, the master
-// knows what is open and was told of, and nothing that is not.
-func TestOpensHereAreToldInOrder(t *testing.T) {
-	for seed := range uint64(200) {
-		rnd := rand.New(rand.NewPCG(seed, 5))
-		s := &sessions{leases: newLeases(true)}
-		open, master := map[proto.InodeID]bool{}, map[proto.InodeID]bool{}
-		for range 100 {
-			ino := proto.InodeID(1 + rnd.IntN(3))
-			switch rnd.IntN(5) {
-			case 0, 1:
-				s.here.add(ino)
-				open[ino] = true
-			case 2:
-				s.here.close(ino)
-				delete(open, ino)
-			case 3: // its lease goes
-				for _, r := range s.tellOpens([]*pb.Returned{{Inodes: []uint64{uint64(ino)}}}) {
-					for _, told := range r.OpenedHere {
-						master[proto.InodeID(told)] = true
-					}
-					for _, told := range r.ClosedHere {
-						delete(master, proto.InodeID(told))
-					}
-				}
-				if master[ino] != open[ino] || len(s.here.left) > 0 {
-					t.Fatalf("seed %d: the lease went, the file is open: %v, the master knows: %v", seed, open[ino], master[ino])
-				}
-			case 4:
-				clear(master)
-				for _, told := range s.here.all() {
-					master[proto.InodeID(told)] = true
-				}
-				if len(master) != len(open) {
-					t.Fatalf("seed %d: %v are claimed, %v are open", seed, master, open)
-				}
-			}
-			for told := range master {
-				if _, left := s.here.left[told]; !open[told] && !left {
-					t.Fatalf("seed %d: the master will never hear that %d is closed", seed, told)
-				}
 			}
 		}
 	}

@@ -2,9 +2,7 @@ package client
 
 import (
 	"context"
-	"time"
 
-	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -88,40 +86,16 @@ func (l *leases) awaitPool(ctx context.Context, dir proto.InodeID) bool {
 func (c *Client) reserve(request *pb.ReserveRequest) {
 	l := c.leases
 	began := l.begin()
-	ticket := c.sessions.ticket()
-	var on *session
-	asked := boottime.Now()
-	reply, err := c.sendReserve(request, &on)
-	answered := boottime.Now()
-	ours := err == nil && c.sessions.reserved(on, reply, ticket)
+	reply, err := c.sessions.Reserve(c.background, request)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.pool.asking = false
 	l.changed.Broadcast()
 	if err != nil {
 		c.opts.Logger.Debug("reserve inodes", "error", err)
-		if proto.KindOf(err) != proto.TooFewReplicas { // then none was
-			c.openFailed(err)
-		}
-	}
-	if !ours {
 		return
 	}
-	l.masterClock.observe(time.Unix(reply.Sec, int64(reply.Nsec)), asked, answered)
 	l.stock(reply, began >= l.oldest)
-}
-
-func (c *Client) sendReserve(request *pb.ReserveRequest, on **session) (*pb.ReserveReply, error) {
-	s, err := c.sessions.get(c.background)
-	if err != nil {
-		return nil, err
-	}
-	*on = s
-	ctx, cancel := context.WithTimeout(c.background, attemptTimeout)
-	defer cancel()
-	request.Caller = c.caller(s, Cred{})
-	reply, err := c.master.Reserve(ctx, request)
-	return reply, proto.FromStatus(err)
 }
 
 // stock takes in what was reserved and granted, if the grants are good, and gives the rest back;
@@ -181,6 +155,6 @@ func (p *pool) drop(ino proto.InodeID) bool {
 // unreserve has inodes of which nothing will be made closed at the master.
 func (c *Client) unreserve(inodes []proto.InodeID) {
 	for _, ino := range inodes {
-		c.sessions.close(ino)
+		c.sessions.Closed(ino)
 	}
 }

@@ -11,10 +11,8 @@ import (
 func reservedHere(t *testing.T, inodes ...proto.InodeID) *Client {
 	t.Helper()
 	c := connect(t, leasing(t), checked)
-	c.sessions.mu.Lock()
-	defer c.sessions.mu.Unlock()
 	for _, ino := range inodes {
-		c.sessions.opens[ino] = 1
+		c.sessions.Opened(c.sessions.Peek(false), ino, c.sessions.Ticket())
 	}
 	return c
 }
@@ -23,14 +21,13 @@ func reservedHere(t *testing.T, inodes ...proto.InodeID) *Client {
 func isOpen(t *testing.T, c *Client, inodes ...proto.InodeID) {
 	t.Helper()
 	eventually(t, "what is not needed is released, and only that", func() bool {
-		c.sessions.mu.Lock()
-		defer c.sessions.mu.Unlock()
+		opens := c.sessions.OpenCounts()
 		for _, ino := range inodes {
-			if c.sessions.opens[ino] != 1 {
+			if opens[ino] != 1 {
 				return false
 			}
 		}
-		return len(c.sessions.opens) == len(inodes)
+		return len(opens) == len(inodes)
 	})
 }
 
@@ -42,7 +39,7 @@ func TestReservedInodesAreGivenBack(t *testing.T) {
 	l.mu.Lock()
 	l.pool.files, l.pool.others = []reservedFile{{ino: 1001}, {ino: 1002}}, []proto.InodeID{1003, 1004}
 	l.mu.Unlock()
-	l.recalled(&pb.Recall{Number: 1, Inodes: []uint64{1001, 1004}, Unnamed: true})
+	l.Recall(&pb.Recall{Number: 1, Inodes: []uint64{1001, 1004}, Unnamed: true})
 	isOpen(t, c, 1002, 1003)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,7 +56,7 @@ func TestReservedInodesThatCannotBeUsed(t *testing.T) {
 		Grants: &pb.Grants{Exclusive: []uint64{1001, 1002, 1003}},
 	}
 	c := reservedHere(t, 1001, 1002, 1003, 1004)
-	c.leases.recalled(&pb.Recall{Number: 1, Inodes: []uint64{1001}, Unnamed: true})
+	c.leases.Recall(&pb.Recall{Number: 1, Inodes: []uint64{1001}, Unnamed: true})
 	c.leases.mu.Lock()
 	c.leases.stock(reply, true)
 	c.leases.mu.Unlock()
@@ -89,7 +86,7 @@ func TestReservedInodeThatHasANameByNow(t *testing.T) {
 	eventually(t, "it is closed", func() bool { return c.lookupOpen(ino) == nil })
 	dropped := make(droppedAttrs, 10)
 	c.SetCaches(dropped)
-	c.leases.recalled(&pb.Recall{Number: 1, Inodes: []uint64{uint64(ino)}, Unnamed: true})
+	c.leases.Recall(&pb.Recall{Number: 1, Inodes: []uint64{uint64(ino)}, Unnamed: true})
 	eventually(t, "the lease is given back", func() bool { return !c.leases.covers(ino) })
 	select {
 	case got := <-dropped:

@@ -11,6 +11,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client/internal/retry"
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/late"
 	"github.com/distrifs/distrifs/pipeline"
@@ -216,12 +218,12 @@ func (i *inode) where(ctx context.Context, index uint64) (location, error) {
 func (i *inode) readFrame(ctx context.Context, p []byte, off int64) error {
 	c := i.c
 	index, at := uint64(off/c.chunkSize), off%c.chunkSize
-	budget := c.newPatience(ctx)
-	defer budget.cancel()
+	budget := retry.Start(ctx, c.opts.IOTimeout)
+	defer budget.End()
 	corruptRounds, committing := 0, false
 	var last error
 	for {
-		loc, err := i.where(budget.ctx, index)
+		loc, err := i.where(budget.Context(), index)
 		if err != nil {
 			return readError(err, i.id, index, last)
 		}
@@ -238,7 +240,7 @@ func (i *inode) readFrame(ctx context.Context, p []byte, off int64) error {
 			}
 			return nil
 		}
-		n, corrupt, err := c.readReplicas(budget.ctx, loc, suspect, p, at)
+		n, corrupt, err := c.readReplicas(budget.Context(), loc, suspect, p, at)
 		if err == nil {
 			c.wasRead(i.id, index, loc, 1)
 			if n < len(p) {
@@ -262,9 +264,9 @@ func (i *inode) readFrame(ctx context.Context, p []byte, off int64) error {
 		}
 		c.locations.drop(i.id, index, loc)
 		if i.pauseRead(budget) != nil {
-			return budget.spent("read", subject, last)
+			return budget.Exhausted("read", subject, last)
 		}
-		if _, err := c.locateAfresh(budget.ctx, i.id, index); err != nil {
+		if _, err := c.locateAfresh(budget.Context(), i.id, index); err != nil {
 			return readError(err, i.id, index, last)
 		}
 	}
@@ -272,13 +274,13 @@ func (i *inode) readFrame(ctx context.Context, p []byte, off int64) error {
 
 // pauseRead waits before a read is retried. Each retry asks the master, so the pause
 // grows with the number of the file's reads that wait: a deep queue must not flood the master.
-func (i *inode) pauseRead(p *patience) error {
+func (i *inode) pauseRead(p *retry.Budget) error {
 	crowding := time.Duration(i.retrying.Add(1) / promptRetries)
 	defer i.retrying.Add(-1)
-	if err := p.pause(); err != nil || crowding == 0 {
+	if err := p.Pause(); err != nil || crowding == 0 {
 		return err
 	}
-	return wait(p.ctx, min(crowding*retryMax, maxRetrySpread, i.c.opts.IOTimeout/4))
+	return retry.Sleep(p.Context(), min(crowding*retry.MaxDelay, maxRetrySpread, i.c.opts.IOTimeout/4))
 }
 
 func readError(err error, ino proto.InodeID, index uint64, last error) error {
@@ -361,7 +363,7 @@ func (c *Client) reportCorrupt(loc location, hop pipeline.Hop, failure error) {
 	}
 	c.workers.Go(func() {
 		defer func() { <-c.reports }()
-		_, err := ask(c.background, c, c.cred, "report corrupt", "chunk "+loc.chunk.String(), func(ctx context.Context, who *pb.Caller) (*pb.ReportCorruptReply, error) {
+		_, err := session.Call(c.background, c.sessions, c.cred, "report corrupt", "chunk "+loc.chunk.String(), func(ctx context.Context, who *pb.Caller) (*pb.ReportCorruptReply, error) {
 			return c.master.ReportCorrupt(ctx, &pb.ReportCorruptRequest{
 				Caller: who, Chunk: uint64(loc.chunk), Version: uint64(loc.version), Node: uint32(hop.Node), Reason: failure.Error(),
 			})

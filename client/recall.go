@@ -1,10 +1,9 @@
 package client
 
 import (
-	"context"
 	"slices"
-	"time"
 
+	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -29,8 +28,8 @@ type recall struct {
 	waiting  int  // writers
 }
 
-// recalled takes a message of the master in.
-func (l *leases) recalled(r *pb.Recall) {
+// Recall takes a message of the master in.
+func (l *leases) Recall(r *pb.Recall) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var at, unused []proto.InodeID
@@ -83,7 +82,7 @@ func (c *Client) letGo(list []*lease) {
 		}
 		return needed
 	})
-	c.behind.settleAlways()
+	_ = c.queue.Drain(c.background) // fails only when the client closes
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	gone := map[uint64][]proto.InodeID{} // by recall
@@ -137,7 +136,7 @@ func (c *Client) carryOut(h *lease) {
 			h.recall.sealed = true
 			l.mu.Unlock()
 			c.writeBack(h.ino)
-			c.behind.settleAlways()
+			_ = c.queue.Drain(c.background) // fails only when the client closes
 			l.mu.Lock()
 			c.leaveLocks(h)
 		}
@@ -169,12 +168,12 @@ func (c *Client) writeBack(ino proto.InodeID) {
 		return
 	}
 	defer c.giveBack(i)
-	for delay := retryMin; ; delay = min(2*delay, retryMax) {
+	for delay := retry.MinDelay; ; delay = min(2*delay, retry.MaxDelay) {
 		err := i.flush(c.background, false)
 		i.mu.Lock()
 		done := i.lost != nil || !i.unfinished(false)
 		i.mu.Unlock()
-		if done || wait(c.background, delay) != nil {
+		if done || retry.Sleep(c.background, delay) != nil {
 			return
 		}
 		c.opts.Logger.Warn("write back for another client: trying on", "inode", uint64(ino), "error", err)
@@ -207,15 +206,4 @@ func (l *leases) endRecall(h *lease) {
 		l.giveBack(r.number, r.keep, h.ino)
 	}
 	l.changed.Broadcast()
-}
-
-func wait(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

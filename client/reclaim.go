@@ -1,12 +1,12 @@
 package client
 
 import (
-	"context"
 	"maps"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -24,14 +24,6 @@ const (
 	reclaimChunks   = 1 << 14 // in one request; a commit finds out about the rest
 )
 
-// expiry is what an expired session left pending.
-type expiry struct {
-	session proto.SessionID
-	ops     []*pb.ChangeBehind       // not known to be durable
-	durable uint64                   // the sequence before that of ops[0]
-	changes map[proto.InodeID]uint64 // change counters after all ops, under exclusive leases
-}
-
 // verdict is the master's answer to the claims of one recovery.
 type verdict struct {
 	replay, lost []*pb.ChangeBehind
@@ -39,30 +31,15 @@ type verdict struct {
 	cause        error                   // why the first operation was lost
 }
 
-// noteExpiry queues the recovery of the session that just ended. sessions.mu and leases.mu are
-// held.
-func (c *Client) noteExpiry() {
-	e := &expiry{session: c.leases.session, changes: map[proto.InodeID]uint64{}}
-	e.ops, e.durable = c.behind.lose(true)
-	for ino, h := range c.leases.held {
-		if h.writes() && h.hasAttr {
-			e.changes[ino] = h.attr.Change
-		}
-	}
-	if c.sessions.expiries = append(c.sessions.expiries, e); len(c.sessions.expiries) == 1 {
-		c.workers.Go(func() {
-			c.sessions.mu.Lock() // until the session's locks are marked as lost
-			next := c.sessions.expiries[0]
-			c.sessions.mu.Unlock()
-			for next != nil {
-				next = c.recoverSession(next)
-			}
-		})
+// recoverLoop recovers each session that expires.
+func (c *Client) recoverLoop() {
+	for e := c.sessions.NextExpiry(c.background); e != nil; e = c.sessions.NextExpiry(c.background) {
+		c.recoverSession(e)
 	}
 }
 
-// recoverSession settles what an expired session left, and returns the next expiry, if any.
-func (c *Client) recoverSession(e *expiry) *expiry {
+// recoverSession replays or discards what an expired session left.
+func (c *Client) recoverSession(e *session.Expiry) {
 	inodes := c.hold(func(*inode) bool { return true })
 	dirty := map[proto.InodeID]*pb.ReclaimRequest{}
 	for _, i := range inodes {
@@ -70,44 +47,44 @@ func (c *Client) recoverSession(e *expiry) *expiry {
 			dirty[i.id] = claim
 		}
 	}
-	c.locks.forgetLost()
-	var s *session
+	c.locks.ForgetLost()
+	var s *session.Session
 	var v verdict
 	var attempts []uint64
 	for adopted := false; !adopted; {
 		var err error
-		if s, err = c.sessions.latest(c.background); err != nil {
-			return nil
+		if s, err = c.sessions.Latest(c.background); err != nil {
+			return
 		}
-		attempts = c.sessions.expiredSince(e)
+		attempts = nil
+		for _, later := range c.sessions.Expiries()[1:] {
+			attempts = append(attempts, uint64(later.Session))
+		}
 		if v = c.reclaimAll(s, e, attempts, dirty); c.background.Err() != nil {
-			return nil
+			return
 		}
-		adopted = c.sessions.whileCurrent(s, func() {
+		adopted = c.sessions.WhileCurrent(s, func() {
 			for _, op := range v.replay {
-				c.behind.add(op)
+				c.queue.Append(op)
 			}
 		})
 	}
-	c.reportLost(v.lost, v.cause)
+	c.queue.ReportLost(openFiles{c}, v.lost, v.cause)
 	for _, i := range inodes {
 		if dirty[i.id] != nil {
 			i.applyVerdict(v.refused[i.id])
 		}
 	}
-	c.behind.awaitReplay()
-	next := c.sessions.recovered(1 + len(attempts))
-	for range 1 + len(attempts) {
-		c.behind.told()
-	}
-	c.workers.Go(func() { c.finishRecovery(s, append(attempts, uint64(e.session)), inodes, dirty) })
+	c.queue.AwaitReplay(c.background)
+	c.sessions.Recovered(1 + len(attempts))
+	c.queue.Reported(1 + len(attempts))
+	c.workers.Go(func() { c.finishRecovery(s, append(attempts, uint64(e.Session)), inodes, dirty) })
 	c.workers.Go(c.reopen)
-	return next
 }
 
 // finishRecovery commits the reclaimed data, and gives the inodes back.
-func (c *Client) finishRecovery(s *session, expired []uint64, inodes []*inode, dirty map[proto.InodeID]*pb.ReclaimRequest) {
-	c.sessions.releaseReclaimed(s, slices.DeleteFunc(c.sessions.reclaimedBy(s), func(ino proto.InodeID) bool { return dirty[ino] != nil })...)
+func (c *Client) finishRecovery(s *session.Session, expired []uint64, inodes []*inode, dirty map[proto.InodeID]*pb.ReclaimRequest) {
+	c.sessions.ReleaseReclaimed(s, slices.DeleteFunc(c.sessions.Reclaimed(s), func(ino proto.InodeID) bool { return dirty[ino] != nil })...)
 	var group errgroup.Group // unlimited: a file with a dead chain must not hold up the others
 	for _, i := range inodes {
 		if dirty[i.id] == nil {
@@ -117,9 +94,9 @@ func (c *Client) finishRecovery(s *session, expired []uint64, inodes []*inode, d
 		group.Go(func() error {
 			defer c.giveBack(i)
 			c.writeBack(i.id)
-			c.behind.settleAlways()
+			_ = c.queue.Drain(c.background) // fails only when the client closes
 			c.forgetPlaces(i.id)
-			c.sessions.releaseReclaimed(s, i.id)
+			c.sessions.ReleaseReclaimed(s, i.id)
 			i.mu.Lock()
 			defer i.mu.Unlock()
 			i.reclaiming--
@@ -130,27 +107,27 @@ func (c *Client) finishRecovery(s *session, expired []uint64, inodes []*inode, d
 	_ = group.Wait() // failures stick to the files
 	for _, id := range expired {
 		// If this fails, the master frees the leftovers after its reclaim time.
-		_, _ = c.sendReclaim(s, &pb.ReclaimRequest{Expired: id, Done: true})
+		_, _ = c.sessions.Reclaim(c.background, s, &pb.ReclaimRequest{Expired: id, Done: true})
 	}
 }
 
 // reclaimAll claims every inode with dirty data or an operation that the master has not applied.
-func (c *Client) reclaimAll(s *session, e *expiry, attempts []uint64, dirty map[proto.InodeID]*pb.ReclaimRequest) verdict {
-	if len(e.ops) == 0 && len(dirty) == 0 {
+func (c *Client) reclaimAll(s *session.Session, e *session.Expiry, attempts []uint64, dirty map[proto.InodeID]*pb.ReclaimRequest) verdict {
+	if len(e.Ops) == 0 && len(dirty) == 0 {
 		return verdict{}
 	}
-	reply, unknown := c.sendReclaim(s, &pb.ReclaimRequest{Expired: uint64(e.session)})
-	applied := max(reply.GetApplied(), e.durable) - e.durable
-	ops := e.ops[min(applied, uint64(len(e.ops))):]
-	claims := e.claims(ops, dirty)
+	reply, unknown := c.sessions.Reclaim(c.background, s, &pb.ReclaimRequest{Expired: uint64(e.Session)})
+	applied := max(reply.GetApplied(), e.Durable) - e.Durable
+	ops := e.Ops[min(applied, uint64(len(e.Ops))):]
+	claims := claimsOf(e, ops, dirty)
 	errs := make([]error, len(claims))
 	var group errgroup.Group
 	group.SetLimit(reclaimParallel)
 	for k, claim := range claims {
-		claim.Expired, claim.Attempts = uint64(e.session), attempts
+		claim.Expired, claim.Attempts = uint64(e.Session), attempts
 		group.Go(func() error {
 			if errs[k] = unknown; unknown == nil {
-				_, errs[k] = c.sendReclaim(s, claim)
+				_, errs[k] = c.sessions.Reclaim(c.background, s, claim)
 			}
 			return nil
 		})
@@ -175,15 +152,15 @@ func touchedBy(op *pb.ChangeBehind) (list []proto.InodeID) {
 	return list
 }
 
-// claims describes each inode as it must be at the master before ops and dirty data are applied.
-func (e *expiry) claims(ops []*pb.ChangeBehind, dirty map[proto.InodeID]*pb.ReclaimRequest) []*pb.ReclaimRequest {
+// claimsOf describes each inode as it must be at the master before ops and dirty data are applied.
+func claimsOf(e *session.Expiry, ops []*pb.ChangeBehind, dirty map[proto.InodeID]*pb.ReclaimRequest) []*pb.ReclaimRequest {
 	claims := map[proto.InodeID]*pb.ReclaimRequest{}
 	exact := map[proto.InodeID]bool{} // the operations do more than add entries to it
 	for _, op := range ops {
 		for _, ino := range touchedBy(op) {
 			claim := claims[ino]
 			if claim == nil {
-				claim = &pb.ReclaimRequest{Inode: uint64(ino), Change: e.changes[ino]}
+				claim = &pb.ReclaimRequest{Inode: uint64(ino), Change: e.Changes[ino]}
 				claims[ino] = claim
 			}
 			claim.Chunks = append(claim.Chunks, op.Chunks...)
@@ -201,7 +178,7 @@ func (e *expiry) claims(ops []*pb.ChangeBehind, dirty map[proto.InodeID]*pb.Recl
 	for ino, data := range dirty {
 		claim := claims[ino]
 		if claim == nil {
-			claim = &pb.ReclaimRequest{Inode: uint64(ino), Change: max(e.changes[ino], data.Change), CommitMtime: data.CommitMtime}
+			claim = &pb.ReclaimRequest{Inode: uint64(ino), Change: max(e.Changes[ino], data.Change), CommitMtime: data.CommitMtime}
 			claims[ino] = claim
 		}
 		claim.Chunks, claim.Locked, claim.Open = append(claim.Chunks, data.Chunks...), data.Locked, true
@@ -242,33 +219,11 @@ func judgeOperations(ops []*pb.ChangeBehind, refused map[proto.InodeID]error) ve
 	return v
 }
 
-// sendReclaim repeats a request until it is answered or the session is gone. It has no time limit:
-// nobody could be told that the data was given up, and waiting callers have their own.
-func (c *Client) sendReclaim(s *session, req *pb.ReclaimRequest) (*pb.ReclaimReply, error) {
-	req.Caller = c.caller(s, Cred{})
-	ino := proto.InodeID(req.Inode)
-	for delay := retryMin; ; delay = min(2*delay, retryMax) {
-		ticket := c.sessions.beginReclaim(s, ino)
-		attempt, cancel := context.WithTimeout(c.background, attemptTimeout)
-		reply, err := pb.NewRecoveryClient(c.conn).Reclaim(attempt, req)
-		cancel()
-		switch err = proto.FromStatus(err); {
-		case err == nil && c.sessions.endReclaim(s, ino, req.Open, ticket):
-			return reply, nil
-		case err != nil && !wire.Transient(err):
-			c.sessions.releaseReclaimed(s, ino)
-			return nil, err
-		case s.expired() || wait(c.background, delay) != nil:
-			return nil, proto.E(proto.SessionExpired, "reclaim", wire.InodeName(ino), "the new session ended too")
-		}
-	}
-}
-
 // expire drops what an inode knew under the expired session, and describes its dirty data, if any.
 func (i *inode) expire() *pb.ReclaimRequest {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.loseLocks(i.c.locks.lostOn(i.id))
+	i.loseLocks(i.c.locks.Lost(i.id))
 	i.c.locations.dropFrom(i.id, 0)
 	if !i.unfinished(false) || i.foundByMaster() {
 		i.discardWrites()

@@ -14,7 +14,6 @@ import (
 
 	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/proto"
-	"github.com/distrifs/distrifs/proto/pb"
 )
 
 func TestDialGivesUp(t *testing.T) {
@@ -145,9 +144,9 @@ func TestOpenPassedByAHello(t *testing.T) {
 	f := create(t, c, "/f")
 	cluster.Hook(func(method string, _ any, after bool) error {
 		if method == "Open" && after {
-			ticket := c.sessions.ticket()
-			c.sessions.again() // its Hello does not know of this open
-			eventually(t, "the Hello", func() bool { return c.sessions.ticket() > ticket && cluster.Opens(f.Inode()) == 1 })
+			ticket := c.sessions.Ticket()
+			c.sessions.Resync() // its Hello does not know of this open
+			eventually(t, "the Hello", func() bool { return c.sessions.Ticket() > ticket && cluster.Opens(f.Inode()) == 1 })
 		}
 		return nil
 	})
@@ -302,29 +301,10 @@ func TestSilentMasterIsCalledAgain(t *testing.T) {
 	cluster := clienttest.New(t, clienttest.Options{SessionTimeout: 90 * time.Millisecond})
 	c := connect(t, cluster)
 	cluster.Mute(true)
-	before := c.sessions.ticket()
-	eventually(t, "another Hello", func() bool { return c.sessions.ticket() >= before+2 })
+	before := c.sessions.Ticket()
+	eventually(t, "another Hello", func() bool { return c.sessions.Ticket() >= before+2 })
 	cluster.Mute(false)
 	if n := cluster.Sessions(); n != 1 {
 		t.Errorf("%d sessions: it must resume", n)
-	}
-}
-
-func TestWelcomeIsChecked(t *testing.T) {
-	good := &pb.Welcome{Session: 1, Cluster: "01234567-89ab-4def-8123-456789abcdef", ChunkSize: 1 << 20}
-	must(t, checkWelcome(good))
-	for name, spoil := range map[string]func(w *pb.Welcome){
-		"no session":       func(w *pb.Welcome) { w.Session = 0 },
-		"no uuid":          func(w *pb.Welcome) { w.Cluster = "x" },
-		"small chunks":     func(w *pb.Welcome) { w.ChunkSize = 4096 },
-		"huge chunks":      func(w *pb.Welcome) { w.ChunkSize = 1 << 40 },
-		"no power of two":  func(w *pb.Welcome) { w.ChunkSize = 3 << 20 },
-		"no chunks at all": func(w *pb.Welcome) { w.ChunkSize = 0 },
-	} {
-		w := &pb.Welcome{Session: good.Session, Cluster: good.Cluster, ChunkSize: good.ChunkSize}
-		spoil(w)
-		if checkWelcome(w) == nil {
-			t.Errorf("%s was accepted", name)
-		}
 	}
 }

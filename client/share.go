@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -90,7 +91,7 @@ func (i *inode) beginChange(ctx context.Context, op string) error {
 	if err := i.writing.acquire(ctx, op); err != nil {
 		return err
 	}
-	if err := checkSession(ctx); err != nil {
+	if err := session.Check(ctx); err != nil {
 		i.writing.release()
 		return err
 	}
@@ -200,7 +201,7 @@ func (i *inode) sendShare(ctx context.Context, dst *File, off, dstOff, n int64) 
 
 func (i *inode) askShare(ctx context.Context, dst *File, request *pb.CopyRangeRequest) (*pb.CopyRangeReply, error) {
 	request.From, request.To = uint64(i.id), uint64(dst.ino.id)
-	reply, _, err := change(ctx, i.c, dst.changer(), "copy to", wire.InodeName(dst.ino.id), func(ctx context.Context, who *pb.Caller) (*pb.CopyRangeReply, error) {
+	reply, _, err := session.Mutate(ctx, i.c.sessions, dst.changer(), "copy to", wire.InodeName(dst.ino.id), func(ctx context.Context, who *pb.Caller) (*pb.CopyRangeReply, error) {
 		request.Caller = who
 		return i.c.master.CopyRange(ctx, request)
 	})

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -162,7 +163,7 @@ func (i *inode) zeroPart(ctx context.Context, index uint64, from, to int64) erro
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if err := checkSession(ctx); err != nil {
+	if err := session.Check(ctx); err != nil {
 		return err
 	}
 	i.stream(index).keep(&run{off: from, n: to - from})
@@ -178,7 +179,7 @@ func (i *inode) fallocate(ctx context.Context, cred Cred, request *pb.FallocateR
 	defer i.committing.release()
 	request.Inode = uint64(i.id)
 	own := i.c.leases.changing(i.id)
-	reply, _, err := change(ctx, i.c, cred, "fallocate", wire.InodeName(i.id), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, _, err := session.Mutate(ctx, i.c.sessions, cred, "fallocate", wire.InodeName(i.id), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		request.Caller = who
 		return i.c.master.Fallocate(ctx, request)
 	})

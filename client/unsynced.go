@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -221,10 +222,10 @@ func (c *Client) syncChunk(ctx context.Context, u unsyncedChunk) error {
 		defer cancel()
 		ctx = limited
 	}
-	p := c.newPatience(ctx)
-	defer p.cancel()
+	p := retry.Start(ctx, c.opts.IOTimeout)
+	defer p.End()
 	for loc := u.loc; ; {
-		err := c.syncChain(p.ctx, loc)
+		err := c.syncChain(p.Context(), loc)
 		if err == nil {
 			return nil
 		}

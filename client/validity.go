@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -27,10 +28,10 @@ func (l *leases) validAt(h *lease, now time.Time) bool {
 	return now.Before(l.until) && !h.isLost() && !(l.suspended && h.mode != pb.LeaseMode_LEASE_EXCLUSIVE)
 }
 
-// suspend is called before a Hello that resumes a session: the master may have been
+// Suspend is called before a Hello that resumes a session: the master may have been
 // started anew, and lets others go on when it has heard of everybody. It gives the
 // inodes to be claimed.
-func (l *leases) suspend() (exclusive []uint64) {
+func (l *leases) Suspend() (exclusive []uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.suspended = true
@@ -77,9 +78,9 @@ func (l *leases) dropUntold() {
 	l.changed.Broadcast()
 }
 
-// awaitUntold delays a Hello until the kernel's caches are invalidated, because the Hello lets a
+// AwaitInvalidation delays a Hello until the kernel's caches are invalidated, because the Hello lets a
 // restarted master admit writers. After one lease time the master does so anyway.
-func (l *leases) awaitUntold() {
+func (l *leases) AwaitInvalidation() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	late := false
@@ -95,9 +96,9 @@ func (l *leases) awaitUntold() {
 	}
 }
 
-// welcomed is called when a Hello, sent at that time, was answered. resumed: the session
+// Established is called when a Hello, sent at that time, was answered. resumed: the session
 // is the one there was.
-func (l *leases) welcomed(w *pb.Welcome, sent time.Time, resumed bool) {
+func (l *leases) Established(w *pb.Welcome, sent time.Time, resumed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.duration = time.Duration(w.LeaseMs) * time.Millisecond
@@ -134,12 +135,16 @@ func (l *leases) lose(h *lease) {
 	l.remove(h)
 }
 
-// expired is called when the session has ended, and all its leases with it.
-func (l *leases) expired() {
+// Expire is called when the session has ended, and all its leases with it.
+func (l *leases) Expire() session.Pending {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.expires != nil {
-		l.expires()
+	pending := session.Pending{Changes: map[proto.InodeID]uint64{}}
+	pending.Ops, pending.Durable = l.queue.Expire()
+	for ino, h := range l.held {
+		if h.writes() && h.hasAttr {
+			pending.Changes[ino] = h.attr.Change
+		}
 	}
 	l.discard(anyLease)
 	for _, h := range l.held {
@@ -150,6 +155,22 @@ func (l *leases) expired() {
 	l.pool = pool{asking: l.pool.asking}
 	l.startAnew()
 	l.changed.Broadcast()
+	return pending
+}
+
+// DiscardExclusive implements writeback.Cache.
+func (l *leases) DiscardExclusive(abort func() bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !abort() {
+		return
+	}
+	l.discard((*lease).writes)
+	for _, h := range l.held {
+		if h.writes() {
+			l.unlearn(h)
+		}
+	}
 }
 
 // startAnew voids the grants of answers that are on their way from a master, or to a
@@ -160,8 +181,8 @@ func (l *leases) startAnew() {
 	l.recalls = recallLog{}
 }
 
-// renew is called when a KeepAlive, sent at that time, was answered.
-func (l *leases) renew(sent time.Time) {
+// Renewed is called when a KeepAlive, sent at that time, was answered.
+func (l *leases) Renewed(sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.renewLocked(sent)
@@ -174,17 +195,6 @@ func (l *leases) renewLocked(sent time.Time) {
 	}
 	l.dropTold(time.Now())
 	l.changed.Broadcast()
-}
-
-// keepAliveEvery is how often KeepAlives are sent; timeout is the session's.
-func (l *leases) keepAliveEvery(timeout time.Duration) time.Duration {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	every := timeout / 3
-	if l.enabled() {
-		every = min(every, l.duration/4)
-	}
-	return max(every, 5*time.Millisecond)
 }
 
 // ttl is how long the kernel may keep attributes that were answered: 0 if no lease

@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
@@ -28,7 +29,7 @@ type placement struct {
 // len(p) comes with an error. If p is a piece of the file, it may be all that is in a piece of memory: with n > 0 that
 // is the file's.
 func (i *inode) write(ctx context.Context, f *File, p []byte, piece *Piece, place placement) (n int, err error) {
-	if i.c.sessions.clusterFull.Load() && !place.mapped {
+	if i.c.sessions.ClusterFull() && !place.mapped {
 		return i.writeThrough(ctx, f, p, piece, place)
 	}
 	return i.writeBuffered(ctx, f, p, piece, place)
@@ -167,7 +168,7 @@ func (i *inode) gather(ctx context.Context, p []byte, off int64) (int, error) {
 	p = p[:min(int64(len(p)), pieceEnd(at)-at)]
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if err := checkSession(ctx); err != nil {
+	if err := session.Check(ctx); err != nil {
 		return 0, err
 	}
 	st := i.stream(index)
@@ -199,7 +200,7 @@ func (i *inode) take(ctx context.Context, piece *Piece, off int64) error {
 	r.sum(r.off, r.end()/proto.BlockSize*proto.BlockSize)
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if err := checkSession(ctx); err != nil {
+	if err := session.Check(ctx); err != nil {
 		return err
 	}
 	if err := i.reserve(ctx, pieceSize); err != nil {
@@ -221,7 +222,7 @@ func (i *inode) take(ctx context.Context, piece *Piece, off int64) error {
 func (i *inode) wrote(end int64) {
 	i.end = max(i.end, end)
 	i.lastWrite = end
-	i.mtime = i.c.leases.masterClock.now()
+	i.mtime = i.c.sessions.Now()
 	if known := i.attr.Ctime; !i.mtime.After(known) { // a clock behind the master's: what is written has to show
 		i.mtime = known.Add(1)
 	}
@@ -274,7 +275,7 @@ func (i *inode) reserve(ctx context.Context, size int) error {
 	if err != nil {
 		return wire.Interrupted(ctx, "write")
 	}
-	if err = checkSession(ctx); err != nil {
+	if err = session.Check(ctx); err != nil {
 		i.c.writeBudget.Release(&i.buffered, int64(size))
 	}
 	return err
@@ -343,7 +344,7 @@ func (i *inode) zeroGap(ctx context.Context, from, to int64, sync bool) error {
 	at := from % i.c.chunkSize
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if err := checkSession(ctx); err != nil {
+	if err := session.Check(ctx); err != nil {
 		return err
 	}
 	st := i.stream(uint64(from / i.c.chunkSize))

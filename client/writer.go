@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/retry"
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
@@ -47,11 +49,11 @@ type stream struct {
 	syncedSeq   uint64   // up to here on stable storage of the present chain
 	durableSeq  uint64   // up to here on stable storage of some chain
 
-	failure   error     // of a frame: why the chain it was sent to must be replaced
-	failed    location  // that chain
-	patience  *patience // since the last progress; nil: all is well
-	abandoned uint64    // runs up to this seq are not wanted any more
-	uprooted  bool      // the chunk may be the file's no more: ask again where to write
+	failure   error         // of a frame: why the chain it was sent to must be replaced
+	failed    location      // that chain
+	patience  *retry.Budget // since the last progress; nil: all is well
+	abandoned uint64        // runs up to this seq are not wanted any more
+	uprooted  bool          // the chunk may be the file's no more: ask again where to write
 }
 
 // stream finds or makes the stream of a chunk; i.mu is held.
@@ -284,14 +286,14 @@ func (st *stream) retire() {
 // relax is called at every progress: the budget of retries starts anew (L18).
 func (st *stream) relax() {
 	if st.patience != nil {
-		st.patience.cancel()
+		st.patience.End()
 		st.patience = nil
 	}
 }
 
-func (st *stream) tense() *patience {
+func (st *stream) tense() *retry.Budget {
 	if st.patience == nil {
-		st.patience = st.ino.c.newPatience(st.ino.c.background)
+		st.patience = retry.Start(st.ino.c.background, st.ino.c.opts.IOTimeout)
 	}
 	return st.patience
 }
@@ -301,7 +303,7 @@ func (st *stream) findChunk() {
 	i := st.ino
 	ahead := i.assignAhead(st.index)
 	p := st.tense()
-	if err := i.wait(p.ctx, "write", func() bool { return !i.emptying }); err != nil {
+	if err := i.wait(p.Context(), "write", func() bool { return !i.emptying }); err != nil {
 		st.giveUp(err)
 		return
 	}
@@ -311,7 +313,7 @@ func (st *stream) findChunk() {
 	st.unlocked(func() {
 		var ok bool
 		if loc, ok = i.c.locations.take(i.id, st.index); !ok {
-			loc, err = i.c.assign(p.ctx, i.id, st.index, ahead)
+			loc, err = i.c.assign(p.Context(), i.id, st.index, ahead)
 		}
 	})
 	i.assigning--
@@ -479,11 +481,11 @@ type brokenChain struct {
 // replaceChain finds the location that takes the place of one whose chain
 // failed: the same chunk at a higher version, another chunk, or none. NoSpace: too few
 // chunkservers have room.
-func (c *Client) replaceChain(p *patience, b *brokenChain) (location, error) {
+func (c *Client) replaceChain(p *retry.Budget, b *brokenChain) (location, error) {
 	c.locations.drop(b.ino, b.index, b.loc)
 	began := time.Now()
-	for again := c.backOffChain(p, b); again; again = p.pause() == nil {
-		loc, err := c.proposeChain(p.ctx, b)
+	for again := c.backOffChain(p, b); again; again = p.Pause() == nil {
+		loc, err := c.proposeChain(p.Context(), b)
 		if err == nil && loc.serves(b.loc) {
 			if loc.chunk != 0 {
 				c.locations.put(b.ino, b.index, loc)
@@ -496,7 +498,7 @@ func (c *Client) replaceChain(p *patience, b *brokenChain) (location, error) {
 		}
 	}
 	subject := fmt.Sprintf("%s chunk %v version %d", wire.InodeName(b.ino), b.loc.chunk, b.loc.version)
-	return location{}, p.spent("write", subject, b.cause)
+	return location{}, p.Exhausted("write", subject, b.cause)
 }
 
 // proposeChain asks once. Who was refused with a wrong version, met no replica, or was
@@ -524,7 +526,7 @@ func (c *Client) reportChainFailure(ctx context.Context, b *brokenChain) (locati
 	if errors.As(b.cause, &chain) && chain.FailedNode != 0 && !behind {
 		failed = []uint32{uint32(chain.FailedNode)}
 	}
-	reply, err := ask(ctx, c, Cred{}, "report chain failure of", b.loc.chunk.String(), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocation, error) {
+	reply, err := session.Call(ctx, c.sessions, Cred{}, "report chain failure of", b.loc.chunk.String(), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocation, error) {
 		return c.master.ReportChainFailure(ctx, &pb.ReportChainFailureRequest{
 			Caller: who, Inode: uint64(b.ino), Chunk: uint64(b.loc.chunk), Version: uint64(b.loc.version),
 			Failed: failed, Reason: b.cause.Error(), Unwritten: b.unwritten, Full: proto.KindOf(b.cause) == proto.NoSpace,

@@ -5,6 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -19,7 +20,7 @@ func (c *Client) GetXattr(ctx context.Context, cred Cred, ino proto.InodeID, nam
 		return nil, proto.NoAttr
 	}
 	began := c.leases.begin()
-	reply, err := ask(ctx, c, cred, "getxattr", wire.InodeName(ino)+" "+name, func(ctx context.Context, who *pb.Caller) (*pb.GetXattrReply, error) {
+	reply, err := session.Call(ctx, c.sessions, cred, "getxattr", wire.InodeName(ino)+" "+name, func(ctx context.Context, who *pb.Caller) (*pb.GetXattrReply, error) {
 		return c.master.GetXattr(ctx, &pb.GetXattrRequest{Caller: who, Inode: uint64(ino), Name: []byte(name)})
 	})
 	if proto.KindOf(err) == proto.NoAttr {
@@ -36,7 +37,7 @@ func (c *Client) ListXattr(ctx context.Context, cred Cred, ino proto.InodeID) ([
 	if names, known := c.leases.xattrNames(cred, ino); known {
 		return names, nil
 	}
-	reply, err := ask(ctx, c, cred, "listxattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ListXattrReply, error) {
+	reply, err := session.Call(ctx, c.sessions, cred, "listxattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ListXattrReply, error) {
 		return c.master.ListXattr(ctx, &pb.GetAttrRequest{Caller: who, Inode: uint64(ino)})
 	})
 	if err != nil {
@@ -60,7 +61,7 @@ func (c *Client) SetXattr(ctx context.Context, cred Cred, ino proto.InodeID, nam
 		return nil
 	}
 	own := c.leases.changingModes(ino)
-	reply, _, err := change(ctx, c, cred, "setxattr", wire.InodeName(ino)+" "+name, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, _, err := session.Mutate(ctx, c.sessions, cred, "setxattr", wire.InodeName(ino)+" "+name, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.SetXattr(ctx, &pb.SetXattrRequest{
 			Caller: who, Inode: uint64(ino), Name: []byte(name), Value: value,
 			Create: flags&unix.XATTR_CREATE != 0, Replace: flags&unix.XATTR_REPLACE != 0,
@@ -84,7 +85,7 @@ func (c *Client) RemoveXattr(ctx context.Context, cred Cred, ino proto.InodeID, 
 		return proto.NoAttr
 	}
 	own := c.leases.changingModes(ino)
-	reply, _, err := change(ctx, c, cred, "removexattr", wire.InodeName(ino)+" "+name, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, _, err := session.Mutate(ctx, c.sessions, cred, "removexattr", wire.InodeName(ino)+" "+name, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.RemoveXattr(ctx, &pb.RemoveXattrRequest{Caller: who, Inode: uint64(ino), Name: []byte(name)})
 	})
 	own.ended(reply.GetGrants(), err)

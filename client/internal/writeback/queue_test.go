@@ -1,4 +1,4 @@
-package client
+package writeback
 
 import (
 	"context"
@@ -9,56 +9,55 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// promptStream is one whose answer is taken in before Send returns.
+// promptStream acknowledges a message before Send returns.
 type promptStream struct {
-	behindStream
-	b *behind
+	stream
+	q *Queue
 }
 
 func (s promptStream) Send(message *pb.ChangesBehind) error {
-	s.b.mu.Lock()
-	defer s.b.mu.Unlock()
+	s.q.mu.Lock()
+	defer s.q.mu.Unlock()
 	reply := &pb.DurableBehind{Received: message.First - 1 + uint64(len(message.Changes))}
 	if message.TellDurable {
 		reply.Durable = reply.Received
 	}
-	s.b.advance(reply)
+	s.q.acknowledge(reply)
 	return nil
 }
 
-// Who waits for an answer does not miss one that comes while the question is being sent.
-func TestNobodyWaitsForAnAnswerThatHasCome(t *testing.T) {
+func TestAcknowledgementDuringSendIsNotMissed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBehind(nil)
-		b.stream, b.running = promptStream{b: b}, true
+		q := newQueue()
+		q.stream = promptStream{q: q}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		must(t, b.arrive(ctx, b.add(&pb.ChangeBehind{})))
-		must(t, b.settle(ctx))
-		b.add(&pb.ChangeBehind{})
-		must(t, b.settle(ctx))
+		must(t, q.AwaitReceived(ctx, 1, q.Append(&pb.ChangeBehind{})))
+		must(t, q.Drain(ctx))
+		q.Append(&pb.ChangeBehind{})
+		must(t, q.Drain(ctx))
 	})
 }
 
-// What nobody waits for is sent when it is due, not when something else was.
-func TestChangesAreSentLate(t *testing.T) {
+// The batch delay counts from the first unsent operation, not from an earlier one.
+func TestBatchDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, out := newBehind(nil), &mutedStream{}
-		b.stream, b.running = out, true
+		q, out := newQueue(), &mutedStream{}
+		q.stream = out
 		wantSent := func(n int) {
 			t.Helper()
 			synctest.Wait()
-			b.mu.Lock()
-			defer b.mu.Unlock()
+			q.mu.Lock()
+			defer q.mu.Unlock()
 			if len(out.sent) != n {
 				t.Errorf("%d messages, not %d", len(out.sent), n)
 			}
 		}
-		b.add(&pb.ChangeBehind{})
-		time.Sleep(pushAfter - 1)
-		b.hurry()
-		b.add(&pb.ChangeBehind{})
-		time.Sleep(pushAfter - 1)
+		q.Append(&pb.ChangeBehind{})
+		time.Sleep(batchDelay - 1)
+		q.Expedite()
+		q.Append(&pb.ChangeBehind{})
+		time.Sleep(batchDelay - 1)
 		wantSent(1)
 		time.Sleep(time.Nanosecond)
 		wantSent(2)
@@ -67,7 +66,7 @@ func TestChangesAreSentLate(t *testing.T) {
 
 // mutedStream takes messages and answers none.
 type mutedStream struct {
-	behindStream
+	stream
 	sent []*pb.ChangesBehind
 }
 
@@ -76,41 +75,41 @@ func (s *mutedStream) Send(message *pb.ChangesBehind) error {
 	return nil
 }
 
-// That a file was made is sent before its close where files are closed as they were made, unless
-// more is on its way.
-func TestWhatIsClosedAsMadeIsSentAtOnce(t *testing.T) {
+// While new files are closed unchanged, a creation is sent before its close, unless a message is in
+// flight.
+func TestCreatesAreSentEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // no time passes
-		b, out := newBehind(nil), &mutedStream{}
-		b.stream, b.running = out, true
+		q, out := newQueue(), &mutedStream{}
+		q.stream = out
 		arrive := func(sequence uint64) {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			b.advance(&pb.DurableBehind{Received: sequence})
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			q.acknowledge(&pb.DurableBehind{Received: sequence})
 		}
-		b.add(&pb.ChangeBehind{})
-		b.made()
+		q.Append(&pb.ChangeBehind{})
+		q.Created()
 		if len(out.sent) != 0 {
 			t.Fatal("it was sent though files may well be written to")
 		}
-		b.closes(true)
-		b.made()
+		q.ClosedNew(true)
+		q.Created()
 		if len(out.sent) != 1 || !out.sent[0].TellReceived || len(out.sent[0].Changes) != 1 {
 			t.Fatalf("sent %v", out.sent)
 		}
-		b.add(&pb.ChangeBehind{})
-		b.made()
+		q.Append(&pb.ChangeBehind{})
+		q.Created()
 		if len(out.sent) != 1 {
 			t.Fatal("it did not wait for what is on its way")
 		}
 		arrive(1)
-		b.made()
+		q.Created()
 		if len(out.sent) != 2 {
 			t.Fatal("it waited for what had arrived")
 		}
 		arrive(2)
-		b.closes(false)
-		b.add(&pb.ChangeBehind{})
-		b.made()
+		q.ClosedNew(false)
+		q.Append(&pb.ChangeBehind{})
+		q.Created()
 		if len(out.sent) != 2 {
 			t.Fatal("a file that is written to was sent twice")
 		}

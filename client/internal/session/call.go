@@ -1,0 +1,246 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/retry"
+	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	// AttemptTimeout is how long one attempt of a call waits for its reply.
+	AttemptTimeout = 10 * time.Second
+	// InterruptGrace is how long an interrupted mutation still waits for the reply to an attempt.
+	InterruptGrace = time.Second
+
+	maxSlots = 1024
+	// One slot in commitShare is reserved for commits. Other mutations may be waiting for a recall
+	// that needs a commit, and would deadlock if they held every slot.
+	commitShare = 8
+)
+
+// Call sends an idempotent request, and retries it after transient errors. op and subject describe
+// it in errors.
+func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject string, send func(context.Context, *pb.Caller) (R, error)) (R, error) {
+	budget := retry.Start(ctx, m.cfg.Timeout)
+	defer budget.End()
+	var none R
+	var last error
+	if err := m.cfg.Barrier(budget.Context()); err != nil {
+		return none, budget.Exhausted(op, subject, err)
+	}
+	for {
+		s, err := m.Await(budget.Context(), false)
+		if err != nil {
+			return none, budget.Exhausted(op, subject, errors.Join(last, err))
+		}
+		attempt, cancel := context.WithTimeout(budget.Context(), AttemptTimeout)
+		reply, err := send(attempt, s.caller(cred))
+		cancel()
+		if err == nil {
+			return reply, nil
+		}
+		if last = proto.FromStatus(err); !wire.Transient(last) {
+			return none, describe(op, subject, last)
+		}
+		if proto.KindOf(last) == proto.SessionExpired {
+			err = m.Verify(budget.Context(), s)
+		} else {
+			err = budget.Pause()
+		}
+		if err != nil {
+			return none, budget.Exhausted(op, subject, last)
+		}
+	}
+}
+
+// Mutate sends a request that the master must apply at most once, and also returns the session in
+// which it was sent. It fails with SessionExpired if that session ends after an attempt whose
+// outcome is unknown, because the next session could apply the request again.
+func Mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject string, send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
+	budget := retry.Start(ctx, m.cfg.Timeout)
+	defer budget.End()
+	var none R
+	if err := m.cfg.Barrier(budget.Context()); err != nil {
+		return none, nil, budget.Exhausted(op, subject, err)
+	}
+	commit := ctx.Value(commitKey{}) != nil
+	s, sl, err := m.takeSlot(budget.Context(), commit)
+	if err != nil {
+		return none, nil, budget.Exhausted(op, subject, err)
+	}
+	defer func() { sl.release() }()
+	unknown := false // an attempt may have been applied
+	for {
+		if !unknown && !commit { // the recovery decides about the data that a commit carries
+			if err := Check(ctx); err != nil {
+				return none, s, err
+			}
+		}
+		who := s.caller(cred)
+		who.Slot, who.Sequence = sl.index, sl.sequence
+		reply, err := attemptMutation(budget.Context(), who, send)
+		if err == nil {
+			return reply, s, nil
+		}
+		last := proto.FromStatus(err)
+		kind := proto.KindOf(last)
+		if !wire.Transient(last) || kind == proto.TooFewReplicas {
+			return none, s, describe(op, subject, last)
+		}
+		if kind != proto.SessionExpired {
+			unknown = true
+			if budget.Pause() != nil {
+				return none, s, budget.Exhausted(op, subject, last)
+			}
+			continue
+		}
+		if m.Verify(budget.Context(), s) != nil {
+			return none, s, budget.Exhausted(op, subject, last)
+		}
+		if !s.Expired() {
+			continue
+		}
+		if unknown {
+			const detail = "outcome unknown: the session expired before the reply arrived"
+			return none, s, &proto.Error{Kind: proto.SessionExpired, Op: op, Subject: subject, Detail: detail, Err: last}
+		}
+		next, nextSlot, err := m.takeSlot(budget.Context(), commit)
+		if err != nil {
+			return none, s, budget.Exhausted(op, subject, last)
+		}
+		sl.release()
+		s, sl = next, nextSlot
+	}
+}
+
+// attemptMutation sends a mutation once. It outlives ctx by InterruptGrace, so that a mutation that
+// was applied is usually reported as successful.
+func attemptMutation[R any](ctx context.Context, who *pb.Caller, send func(context.Context, *pb.Caller) (R, error)) (R, error) {
+	attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), AttemptTimeout)
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() {
+		timer := time.AfterFunc(InterruptGrace, cancel)
+		context.AfterFunc(attempt, func() { timer.Stop() })
+	})
+	defer stop()
+	return send(attempt, who)
+}
+
+// describe adds the operation to a permanent error from the master.
+func describe(op, subject string, err error) error {
+	var e *proto.Error
+	if !errors.As(err, &e) {
+		return &proto.Error{Kind: proto.KindOf(err), Op: op, Subject: subject, Err: err}
+	}
+	if e.Op == "" {
+		e.Op, e.Subject = op, subject
+	}
+	return e
+}
+
+// slot is the right to have one mutation in flight.
+type slot struct {
+	index    uint32
+	sequence uint64 // of its latest mutation
+	pool     chan *slot
+}
+
+func (s *slot) release() { s.pool <- s }
+
+// slotTable holds the free slots of a session.
+type slotTable struct{ general, commits chan *slot }
+
+func newSlotTable(n uint32) slotTable {
+	n = min(max(n, 1), maxSlots)
+	t := slotTable{general: make(chan *slot, n), commits: make(chan *slot, n)}
+	for i := range n {
+		pool := t.general
+		if i < n/commitShare {
+			pool = t.commits
+		}
+		pool <- &slot{index: i, pool: pool}
+	}
+	return t
+}
+
+// takeSlot waits for a session and a free slot, and advances the slot's sequence number.
+func (m *Manager) takeSlot(ctx context.Context, commit bool) (*Session, *slot, error) {
+	for {
+		s, err := m.Await(ctx, false)
+		if err != nil {
+			return nil, nil, err
+		}
+		var reserved chan *slot
+		if commit {
+			reserved = s.slots.commits
+		}
+		var sl *slot
+		select {
+		case sl = <-s.slots.general:
+		case sl = <-reserved:
+		case <-s.gone:
+			continue
+		case <-ctx.Done():
+			return nil, nil, wire.Interrupted(ctx, "wait for a slot")
+		}
+		sl.sequence++
+		return s, sl, nil
+	}
+}
+
+type commitKey struct{}
+
+// ForCommit marks a mutation as a commit. It may use the reserved slots, and ignores Session.Bind.
+func ForCommit(ctx context.Context) context.Context { return context.WithValue(ctx, commitKey{}, true) }
+
+// ErrChanged is wrapped in the error of Check. The caller starts over in the next session.
+var ErrChanged = errors.New("the session expired during the call")
+
+type boundKey struct{}
+
+// Bind ties ctx to the session. A file modification checks its lease, its locks and the file size
+// once and may then block. An expiry voids those checks, so it must not take effect afterwards.
+func (s *Session) Bind(ctx context.Context) context.Context { return &boundContext{ctx, s} }
+
+type boundContext struct {
+	context.Context
+	session *Session
+}
+
+// Value implements context.Context.
+func (b *boundContext) Value(key any) any {
+	if key == (boundKey{}) {
+		return b.session
+	}
+	return b.Context.Value(key)
+}
+
+// Check fails if ctx is bound to a session that has expired. It precedes each effect of a
+// modification; Mutate calls it itself.
+func Check(ctx context.Context) error {
+	if s, ok := ctx.Value(boundKey{}).(*Session); ok && s.Expired() {
+		return &proto.Error{Kind: proto.IO, Op: "modify a file", Err: ErrChanged}
+	}
+	return nil
+}
+
+// HandLocks gives delegated locks of session id back to the master. If that session has expired,
+// the locks ended with it and nothing is sent.
+func (m *Manager) HandLocks(ctx context.Context, id proto.SessionID, ino proto.InodeID, locks []*pb.Lock) error {
+	_, err := Call(ctx, m, fstypes.Cred{}, "hand over locks on", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.HandLocksReply, error) {
+		if who.Session != uint64(id) {
+			return nil, nil
+		}
+		return m.master.HandLocks(ctx, &pb.HandLocksRequest{Caller: who, Locks: locks})
+	})
+	if err != nil && !wire.Transient(err) {
+		m.cfg.Logger.Error("the master rejected delegated locks; they are lost", "inode", uint64(ino), "locks", len(locks), "error", err)
+	}
+	return err
+}

@@ -1,0 +1,210 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Config holds the dependencies and settings of a Manager. All fields are required.
+type Config struct {
+	Conn    grpc.ClientConnInterface // to the master
+	Name    string                   // of this client, for operators
+	Leases  bool                     // ask the master for leases
+	Timeout time.Duration            // how long a call retries
+	// Barrier waits until the master has applied every operation that was completed locally.
+	Barrier func(context.Context) error
+	Logger  *slog.Logger
+}
+
+// Session is one session at the master.
+type Session struct {
+	welcome   *pb.Welcome // the first
+	slots     slotTable
+	gone      chan struct{}   // closed when it has expired
+	reclaimed reclaimedLeases // guarded by Manager.mu
+}
+
+// ID returns the master's name for the session.
+func (s *Session) ID() proto.SessionID { return proto.SessionID(s.welcome.Session) }
+
+// Welcome returns the message that began the session. The caller must not modify it.
+func (s *Session) Welcome() *pb.Welcome { return s.welcome }
+
+// Expired reports whether the master has ended the session.
+func (s *Session) Expired() bool { return isClosed(s.gone) }
+
+func (s *Session) caller(cred fstypes.Cred) *pb.Caller {
+	return &pb.Caller{
+		Session: s.welcome.Session, Uid: cred.UID, Gid: cred.GID, Groups: cred.Groups, Umask: cred.Umask,
+		Privileges: uint32(cred.Privileges),
+	}
+}
+
+// Manager keeps the successive sessions of one client, at most one at a time.
+type Manager struct {
+	cfg    Config
+	master pb.MasterClient
+	clock  clock
+	full   atomic.Bool // the cluster has no free space, as the master last said
+
+	resync   chan struct{} // requests another Hello
+	returns  chan struct{} // replies to recalls are ready
+	releases chan struct{} // a Release is due
+	expired  chan struct{} // expiries has grown
+	bye      chan struct{} // closed by Goodbye
+	done     chan struct{} // closed when Run returns
+
+	mu        sync.Mutex
+	changed   chan struct{} // closed and replaced when what await tests may have changed
+	current   *Session      // nil between sessions
+	lastErr   error         // why the stream broke
+	confirmed time.Time     // boottime before which the master cannot time the session out
+	expiries  []*Expiry     // not recovered yet, oldest first
+	cluster   string        // from the first Welcome
+	epoch     uint64        // from the last Welcome
+	logIndex  uint64        // the highest that the master announced in that epoch
+	hellos    Ticket        // Hellos built
+	welcomes  uint64        // Hellos answered
+
+	opens     map[proto.InodeID]uint32 // the counts that the master should have
+	closed    map[proto.InodeID]uint32 // the part of opens that is to be released
+	delegated delegatedOpens
+}
+
+// New returns a Manager without a session. Calls block until Run has opened one.
+func New(cfg Config) *Manager {
+	return &Manager{
+		cfg: cfg, master: pb.NewMasterClient(cfg.Conn),
+		resync: make(chan struct{}, 1), returns: make(chan struct{}, 1),
+		releases: make(chan struct{}, 1), expired: make(chan struct{}, 1),
+		bye: make(chan struct{}), done: make(chan struct{}), changed: make(chan struct{}),
+		opens: map[proto.InodeID]uint32{}, closed: map[proto.InodeID]uint32{},
+	}
+}
+
+// Master returns the stub for the functions passed to Call and Mutate.
+func (m *Manager) Master() pb.MasterClient { return m.master }
+
+// Now estimates the master's wall clock, which is the source of all file times.
+func (m *Manager) Now() time.Time { return m.clock.at(boottime.Now(), time.Now()) }
+
+// ClusterFull reports whether the master last said that the cluster has no free space.
+func (m *Manager) ClusterFull() bool { return m.full.Load() }
+
+// Await waits for a session whose predecessors have been recovered. If confirmed is set, it also
+// waits for a keepalive reply recent enough to prove that the session still exists.
+func (m *Manager) Await(ctx context.Context, confirmed bool) (*Session, error) {
+	return m.await(ctx, func() bool { return m.usable(confirmed) })
+}
+
+// Peek is Await, but returns nil rather than wait.
+func (m *Manager) Peek(confirmed bool) *Session {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.usable(confirmed) {
+		return nil
+	}
+	return m.current
+}
+
+// Latest waits for any session. Only the recovery and the write-back stream, on which the recovery
+// depends, may use it.
+func (m *Manager) Latest(ctx context.Context) (*Session, error) {
+	return m.await(ctx, func() bool { return m.current != nil })
+}
+
+// Verify is for a caller whose session the master did not recognize. It sends another Hello and
+// waits until the session has either resumed or expired.
+func (m *Manager) Verify(ctx context.Context, suspect *Session) error {
+	m.mu.Lock()
+	seen := m.welcomes
+	m.mu.Unlock()
+	m.Resync()
+	_, err := m.await(ctx, func() bool { return m.current != suspect || m.welcomes != seen })
+	return err
+}
+
+// WhileCurrent runs fn unless s has expired, and keeps s from expiring meanwhile. It reports
+// whether fn ran. fn runs under Manager.mu.
+func (m *Manager) WhileCurrent(s *Session, fn func()) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.current == s {
+		fn()
+	}
+	return m.current == s
+}
+
+// usable needs m.mu.
+func (m *Manager) usable(confirmed bool) bool {
+	return m.current != nil && len(m.expiries) == 0 && (!confirmed || boottime.Now().Before(m.confirmed))
+}
+
+// await returns the current session once ready, which runs under m.mu, is true.
+func (m *Manager) await(ctx context.Context, ready func() bool) (*Session, error) {
+	for {
+		m.mu.Lock()
+		current, changed, lastErr, ok := m.current, m.changed, m.lastErr, ready()
+		m.mu.Unlock()
+		if ok {
+			return current, nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil, &proto.Error{Kind: proto.KindOf(ctx.Err()), Op: "wait for a session", Err: lastErr}
+		}
+	}
+}
+
+// broadcast wakes await. It needs m.mu.
+func (m *Manager) broadcast() {
+	close(m.changed)
+	m.changed = make(chan struct{})
+}
+
+// DialError turns the error of the first Await into one line that names the root cause.
+func DialError(address string, waited time.Duration, err error) error {
+	for errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
+	}
+	text := err.Error()
+	if st, ok := status.FromError(err); ok {
+		text = st.Message()
+	}
+	// gRPC quotes the operating system's message inside its own.
+	const prefix = "transport: Error while dialing: "
+	text = text[strings.LastIndex(text, `"`+prefix)+1:]
+	text = strings.TrimSuffix(strings.TrimPrefix(text, prefix), `"`)
+	return proto.E(proto.Unavailable, "connect to master", address,
+		"no answer in "+waited.String()+" ("+text+"): check the address and that the master is running")
+}
+
+func notify(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}
+
+func isClosed(ch <-chan struct{}) bool {
+	select {
+	case <-ch:
+		return true
+	default:
+		return false
+	}
+}

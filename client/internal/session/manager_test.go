@@ -1,0 +1,101 @@
+package session_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distrifs/distrifs/client/clienttest"
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/client/internal/session/sessiontest"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// run runs a test in fake time with one session.
+func run(t *testing.T, test func(*testing.T, *clienttest.Cluster, *session.Manager, *session.Session)) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := clienttest.New(t, clienttest.Options{})
+		m := session.New(sessiontest.Config(t, cluster))
+		test(t, cluster, m, sessiontest.Run(t, m, session.Handler{}))
+	})
+}
+
+func mkdir(ctx context.Context, m *session.Manager, name string) error {
+	_, _, err := session.Mutate(ctx, m, fstypes.Cred{}, "mkdir", name, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+		return m.Master().Mkdir(ctx, &pb.MkdirRequest{Caller: who, Parent: 1, Name: []byte(name), Mode: 0o755})
+	})
+	return err
+}
+
+func TestMutationIsAppliedOnce(t *testing.T) {
+	run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, _ *session.Session) {
+		var replies atomic.Int32
+		cluster.Hook(func(method string, _ any, after bool) error {
+			if method == "Mkdir" && after && replies.Add(1) <= 2 {
+				return proto.Unavailable
+			}
+			return nil
+		})
+		if err := mkdir(t.Context(), m, "d"); err != nil || cluster.Count("Mkdir") != 1 || replies.Load() != 3 {
+			t.Errorf("applied %d times in %d attempts: %v", cluster.Count("Mkdir"), replies.Load(), err)
+		}
+	})
+}
+
+func TestCallsWaitForTheRecovery(t *testing.T) {
+	run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, first *session.Session) {
+		cluster.Expire()
+		plain, bound := make(chan error, 1), make(chan error, 1)
+		go func() { plain <- mkdir(t.Context(), m, "plain") }()
+		go func() { bound <- mkdir(first.Bind(t.Context()), m, "bound") }()
+		if e := m.NextExpiry(t.Context()); e.Session != first.ID() || !first.Expired() {
+			t.Fatalf("expiry of %v, want %v", e.Session, first.ID())
+		}
+		time.Sleep(time.Second)
+		if len(plain) > 0 || m.Peek(false) != nil {
+			t.Fatal("the next session is in use before the recovery has ended")
+		}
+		m.Recovered(1)
+		if err := <-plain; err != nil {
+			t.Error(err)
+		}
+		if err := <-bound; !errors.Is(err, session.ErrChanged) {
+			t.Errorf("a mutation bound to the expired session: %v", err)
+		}
+	})
+}
+
+func TestOpenThatOverlapsAHelloIsSentAgain(t *testing.T) {
+	run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, s *session.Session) {
+		ticket := m.Ticket()
+		m.Resync()
+		time.Sleep(time.Second)
+		m.Opened(s, proto.RootInode, ticket)
+		time.Sleep(time.Second)
+		if n := cluster.Opens(proto.RootInode); n != 1 {
+			t.Fatalf("the master counts %d opens", n)
+		}
+		m.Closed(proto.RootInode)
+		if n, err := m.Release(t.Context(), nil); n != 1 || err != nil || cluster.Opens(proto.RootInode) != 0 || len(m.OpenCounts()) != 0 {
+			t.Errorf("released %d: %v; left: %v", n, err, m.OpenCounts())
+		}
+	})
+}
+
+func TestBarrierPrecedesMutations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := clienttest.New(t, clienttest.Options{})
+		cfg := sessiontest.Config(t, cluster)
+		cfg.Barrier = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+		m := session.New(cfg)
+		sessiontest.Run(t, m, session.Handler{})
+		if err := mkdir(t.Context(), m, "d"); proto.KindOf(err) != proto.Timeout || cluster.Count("Mkdir") != 0 {
+			t.Errorf("sent %d times: %v", cluster.Count("Mkdir"), err)
+		}
+	})
+}

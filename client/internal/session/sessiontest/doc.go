@@ -1,0 +1,2 @@
+// Package sessiontest opens real sessions for the tests of packages that depend on one.
+package sessiontest

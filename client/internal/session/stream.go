@@ -1,0 +1,352 @@
+package session
+
+import (
+	"context"
+	"io"
+	"runtime/debug"
+	"time"
+
+	"golang.org/x/time/rate"
+	"google.golang.org/grpc"
+
+	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	// GoodbyeWait is how long a closing client waits for one reply of the master.
+	GoodbyeWait = time.Second
+
+	welcomeWait       = 10 * time.Second
+	minSessionTimeout = 30 * time.Millisecond
+	minKeepAlive      = 5 * time.Millisecond
+)
+
+// Handler receives the events of the session stream, one at a time, from Run's goroutine.
+type Handler struct {
+	Leases Leases
+	Locks  Locks
+}
+
+// Leases is the client's lease table. Times are boottime readings.
+type Leases interface {
+	// Suspend precedes a Hello that resumes a session, and returns the exclusive leases to claim.
+	// It runs under Manager.mu.
+	Suspend() (exclusive []uint64)
+	// AwaitInvalidation delays each Hello until the kernel caches nothing under a lease that the
+	// Hello gives up. It must return within one lease time.
+	AwaitInvalidation()
+	// Established reports the reply to a Hello sent at the given time. It runs under Manager.mu.
+	Established(w *pb.Welcome, sent time.Time, resumed bool)
+	// Renewed reports the reply to a keepalive sent at the given time.
+	Renewed(sent time.Time)
+	// Recall starts to release leases. It must not block.
+	Recall(*pb.Recall)
+	// TakeReturned removes and returns the replies to recalls that SendReturned announced.
+	TakeReturned() []*pb.Returned
+	// Expire ends all leases and, in the same step, takes the pending operations out of the
+	// write-back queue. It runs under Manager.mu.
+	Expire() Pending
+}
+
+// Locks is the client's table of file locks.
+type Locks interface {
+	// All lists the locks to claim in a Hello. It runs under Manager.mu, after Leases.Suspend, which
+	// freezes the delegated ones.
+	All() []*pb.Lock
+	// Wake tells the waiter with the ticket to ask again.
+	Wake(ticket uint64)
+	// WakeAll follows each Welcome, because a restarted master has forgotten its queues.
+	WakeAll()
+	// Expire marks all locks as lost. It runs under Manager.mu, after Leases.Expire.
+	Expire()
+}
+
+// Run keeps a session open until ctx ends or Goodbye is called. Call it once.
+func (m *Manager) Run(ctx context.Context, h Handler) {
+	defer close(m.done)
+	delays, log := backoff.Reconnect.Start(), &rate.Sometimes{Interval: backoff.ReconnectLogInterval}
+	for {
+		s := &stream{m: m, Handler: h, timeout: welcomeWait, interval: welcomeWait / 3}
+		err := s.serve(ctx)
+		if m.Closing() || ctx.Err() != nil {
+			return
+		}
+		if err == nil {
+			continue
+		}
+		m.update(func() { m.lastErr = err })
+		if s.welcomed {
+			delays, log = backoff.Reconnect.Start(), &rate.Sometimes{Interval: backoff.ReconnectLogInterval}
+		}
+		log.Do(func() { m.cfg.Logger.Warn("session stream broke; resuming", "error", err) })
+		select {
+		case <-time.After(delays.Next()):
+		case <-m.bye: // try once more, to end the session at the master
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Goodbye ends the session at the master. It gives up soon if the master is unreachable.
+func (m *Manager) Goodbye() {
+	close(m.bye)
+	select {
+	case <-m.done:
+	case <-time.After(2 * GoodbyeWait):
+	}
+}
+
+// Closing reports whether Goodbye has been called.
+func (m *Manager) Closing() bool { return isClosed(m.bye) }
+
+// Resync reopens the stream, so that a new Hello resets the master's open counts.
+func (m *Manager) Resync() { notify(m.resync) }
+
+// SendReturned announces that Leases.TakeReturned has replies. It takes no lock.
+func (m *Manager) SendReturned() { notify(m.returns) }
+
+// update runs fn under m.mu and wakes await.
+func (m *Manager) update(fn func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	fn()
+	m.broadcast()
+}
+
+// stream is one attempt to open or resume a session. It belongs to Run's goroutine.
+type stream struct {
+	Handler
+	m      *Manager
+	rpc    pb.Master_SessionClient
+	events chan *pb.SessionEvent
+	broken chan error
+
+	timeout    time.Duration // of the session
+	interval   time.Duration // between keepalives
+	helloSent  time.Time
+	keepAlives []time.Time // when the unanswered ones were sent
+	welcomed   bool
+}
+
+// serve runs the stream until it breaks. It returns nil if another Hello is due at once.
+func (s *stream) serve(ctx context.Context) (err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if s.rpc, err = s.m.master.Session(ctx, grpc.WaitForReady(false)); err != nil {
+		return proto.FromStatus(err)
+	}
+	hello := s.hello()
+	s.Leases.AwaitInvalidation()
+	s.helloSent = boottime.Now()
+	if err := s.send(&pb.SessionRequest{Request: &pb.SessionRequest_Hello{Hello: hello}}); err != nil {
+		return err
+	}
+	s.events, s.broken = make(chan *pb.SessionEvent), make(chan error, 1)
+	go s.receive(ctx)
+	return s.loop()
+}
+
+func (s *stream) receive(ctx context.Context) {
+	for {
+		event, err := s.rpc.Recv()
+		if err != nil {
+			s.broken <- proto.FromStatus(err)
+			return
+		}
+		select {
+		case s.events <- event:
+		case <-ctx.Done():
+			s.broken <- proto.FromStatus(ctx.Err())
+			return
+		}
+	}
+}
+
+func (s *stream) loop() (err error) {
+	m := s.m
+	silence, tick := time.NewTimer(s.timeout), time.NewTimer(s.interval)
+	defer silence.Stop()
+	defer tick.Stop()
+	stale := false // the Hello in flight is already out of date
+	for err == nil {
+		select {
+		case event := <-s.events:
+			switch e := event.Event.(type) {
+			case *pb.SessionEvent_Welcome:
+				if err := s.welcome(e.Welcome); err != nil || stale {
+					return err
+				}
+				m.update(func() { m.confirmed = s.helloSent.Add(s.timeout) })
+				tick.Reset(s.interval)
+			case *pb.SessionEvent_Alive:
+				s.alive(e.Alive.GetUnixNanos())
+			case *pb.SessionEvent_Position:
+				m.mu.Lock()
+				m.logIndex = e.Position.GetIndex()
+				m.mu.Unlock()
+				continue // does not show that keepalives are being answered
+			case *pb.SessionEvent_Full:
+				m.full.Store(e.Full)
+				continue // nor does this
+			case *pb.SessionEvent_Recall:
+				s.Leases.Recall(e.Recall)
+			case *pb.SessionEvent_LockTurn:
+				s.Locks.Wake(e.LockTurn.Ticket)
+			case *pb.SessionEvent_Expired:
+				m.expire(s.Handler)
+				return nil
+			}
+			silence.Reset(s.timeout)
+		case err := <-s.broken:
+			return err
+		case <-silence.C:
+			return proto.E(proto.Unavailable, "keep session alive", "", "the master does not respond")
+		case <-tick.C:
+			s.keepAlives = append(s.keepAlives, boottime.Now())
+			err = s.sendKeepAlive(false)
+			tick.Reset(s.interval)
+		case <-m.returns:
+			err = s.sendReturned()
+		case <-m.resync:
+			if stale = true; s.welcomed {
+				return nil
+			}
+		case <-m.bye:
+			return s.goodbye()
+		}
+	}
+	return err
+}
+
+// send ignores io.EOF, because only receive learns why a stream has ended.
+func (s *stream) send(request *pb.SessionRequest) error {
+	if err := s.rpc.Send(request); err != nil && err != io.EOF {
+		return proto.FromStatus(err)
+	}
+	return nil
+}
+
+func (s *stream) sendKeepAlive(goodbye bool) error {
+	return s.send(&pb.SessionRequest{Request: &pb.SessionRequest_KeepAlive{KeepAlive: &pb.KeepAlive{Goodbye: goodbye}}})
+}
+
+func (s *stream) sendReturned() error {
+	for _, r := range s.m.addOpens(s.m.withhold(s.Leases.TakeReturned())) {
+		if err := s.send(&pb.SessionRequest{Request: &pb.SessionRequest_Returned{Returned: r}}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *stream) goodbye() error {
+	if err := s.sendKeepAlive(true); err != nil {
+		return err
+	}
+	if err := s.rpc.CloseSend(); err != nil {
+		return proto.FromStatus(err)
+	}
+	timeout := time.After(GoodbyeWait)
+	for {
+		select {
+		case <-s.events:
+		case <-s.broken:
+			return nil
+		case <-timeout:
+			return nil
+		}
+	}
+}
+
+var softwareVersion = func() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		return info.Main.Version
+	}
+	return ""
+}()
+
+func (s *stream) hello() *pb.Hello {
+	m := s.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.hellos++
+	hello := &pb.Hello{
+		Client: m.cfg.Name, Version: softwareVersion, Leases: m.cfg.Leases, Levels: proto.SupportedLevels().Wire(),
+		Cluster: m.cluster, Epoch: m.epoch, LogIndex: m.logIndex,
+	}
+	if m.current != nil {
+		hello.Resume = uint64(m.current.ID())
+		for ino, count := range m.opens {
+			hello.Open = append(hello.Open, &pb.OpenCount{Inode: uint64(ino), Count: count})
+		}
+		hello.Exclusive = append(s.Leases.Suspend(), m.current.reclaimed.resume()...)
+		hello.Locks = s.Locks.All()
+		hello.OpenedHere = m.delegated.reportAll()
+	}
+	return hello
+}
+
+// welcome resumes the current session or begins a new one.
+func (s *stream) welcome(w *pb.Welcome) error {
+	s.m.full.Store(w.Full)
+	if err := checkWelcome(w); err != nil {
+		return err
+	}
+	if err := s.adopt(w); err != nil {
+		return err
+	}
+	s.Locks.WakeAll()
+	s.welcomed = true
+	s.timeout = max(time.Duration(w.TimeoutMs)*time.Millisecond, minSessionTimeout)
+	s.interval = s.timeout / 3
+	if lease := time.Duration(w.LeaseMs) * time.Millisecond; s.m.cfg.Leases && lease > 0 {
+		s.interval = max(min(s.interval, lease/4), minKeepAlive)
+	}
+	return nil
+}
+
+func (s *stream) adopt(w *pb.Welcome) error {
+	m := s.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.cluster != "" && m.cluster != w.Cluster {
+		return proto.E(proto.WrongCluster, "resume session", w.Cluster, "this client belongs to "+m.cluster)
+	}
+	m.cluster, m.epoch, m.logIndex = w.Cluster, w.Epoch, w.LogIndex
+	resumed := m.current != nil && m.current.ID() == proto.SessionID(w.Session)
+	s.Leases.Established(w, s.helloSent, resumed)
+	if !resumed {
+		m.current = &Session{welcome: w, slots: newSlotTable(w.Slots), gone: make(chan struct{})}
+	}
+	m.welcomes++
+	m.lastErr = nil
+	m.broadcast()
+	return nil
+}
+
+func checkWelcome(w *pb.Welcome) error {
+	_, err := proto.ParseClusterID(w.Cluster)
+	size := w.ChunkSize
+	if err != nil || w.Session == 0 || size < proto.MinChunkSize || size > proto.MaxChunkSize || size&(size-1) != 0 {
+		return &proto.Error{Kind: proto.Malformed, Op: "open session", Detail: "invalid reply from the master", Err: err}
+	}
+	return nil
+}
+
+// alive handles the reply to the oldest keepalive. Validity counts from when that was sent, because
+// the master's timers cannot have restarted earlier (L8).
+func (s *stream) alive(masterNanos int64) {
+	if len(s.keepAlives) == 0 {
+		return
+	}
+	sent := s.keepAlives[0]
+	s.keepAlives = s.keepAlives[1:]
+	s.Leases.Renewed(sent)
+	s.m.update(func() { s.m.confirmed = sent.Add(s.timeout) })
+	if masterNanos != 0 {
+		s.m.clock.observe(time.Unix(0, masterNanos), sent, boottime.Now())
+	}
+}

@@ -1,0 +1,146 @@
+package writeback
+
+import (
+	"context"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	maxLogged = 16      // lost operations that are logged individually
+	maxFailed = 1 << 12 // directories that remember a loss
+)
+
+// Cache is the metadata cache, which already shows the effects of the queued operations.
+type Cache interface {
+	// DiscardExclusive calls abort under the lock that orders Append. If abort returns true, it
+	// drops everything cached under exclusive leases before it releases that lock.
+	DiscardExclusive(abort func() bool)
+}
+
+// Files are the open files.
+type Files interface {
+	// Fail drops what is known of an inode after one of its operations was lost. If the inode is
+	// open, Fail makes each of its files report err and returns true.
+	Fail(ino proto.InodeID, err error) (open bool)
+}
+
+// reject drops the whole queue after the master rejected an operation, because the later ones may
+// depend on it.
+func (q *Queue) reject(round uint64, cache Cache, files Files, err error) {
+	var lost []*pb.ChangeBehind
+	aborted := false
+	cache.DiscardExclusive(func() bool {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if aborted = q.round == round; aborted {
+			lost = q.drop(q.acked[durable])
+		}
+		return aborted
+	})
+	if aborted {
+		q.ReportLost(files, lost, err)
+		q.Reported(1)
+	}
+}
+
+// Expire empties the queue when the session has expired, and restarts the sequence numbers. It
+// returns the operations and the sequence number before the first of them. The caller holds the lock
+// that orders Append. All waits block until Reported is called.
+func (q *Queue) Expire() (ops []*pb.ChangeBehind, lastDurable uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	lastDurable = q.acked[durable]
+	return q.drop(0), lastDurable
+}
+
+// drop empties the queue, and continues after the given sequence number on a new stream. It needs
+// q.mu.
+func (q *Queue) drop(sequence uint64) (ops []*pb.ChangeBehind) {
+	ops, q.pending = q.pending, nil
+	q.acked, q.sent = [2]uint64{sequence, sequence}, sequence
+	q.stream = nil
+	q.round++
+	q.unreported++
+	q.changed.Broadcast()
+	return ops
+}
+
+// AwaitReplay waits until the queue is empty. It is Drain for the recovery, which Drain waits for.
+func (q *Queue) AwaitReplay(ctx context.Context) {
+	defer context.AfterFunc(ctx, func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.changed.Broadcast()
+	})()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for len(q.pending) > 0 && ctx.Err() == nil {
+		q.changed.Wait()
+	}
+}
+
+// ReportLost logs lost operations and makes their files and directories report err at the next sync.
+func (q *Queue) ReportLost(files Files, lost []*pb.ChangeBehind, err error) {
+	if len(lost) > 0 {
+		q.logger.Error("metadata write-back failed: operations already reported as successful were lost", "count", len(lost), "error", err)
+	}
+	for k, op := range lost {
+		if k < maxLogged {
+			q.logger.Error("lost operation", "change", op.Kind.String(), "inode", op.Inode, "directory", op.Parent, "name", string(op.Name))
+		}
+		q.fail(op.Parent, err)
+		q.fail(op.NewParent, err)
+		if open := files.Fail(proto.InodeID(op.Inode), err); !open && op.Parent == 0 { // for SyncAll
+			q.fail(op.Inode, err)
+		}
+	}
+}
+
+func (q *Queue) fail(ino uint64, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if ino == 0 || len(q.failed) >= maxFailed {
+		return
+	}
+	if q.failed == nil {
+		q.failed = map[proto.InodeID]error{}
+	}
+	q.failed[proto.InodeID(ino)] = err
+}
+
+// Reported lets waits end again, after the operations from count calls of Expire have been replayed
+// or passed to ReportLost.
+func (q *Queue) Reported(count int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.unreported -= count
+	q.wake()
+}
+
+// SyncDir is Sync, but also reports, once, if operations in the directory were lost.
+func (q *Queue) SyncDir(ctx context.Context, dir proto.InodeID) error {
+	if err := q.Sync(ctx); err != nil {
+		return err
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	err := q.failed[dir]
+	delete(q.failed, dir)
+	return err
+}
+
+// SyncAll is SyncDir for all directories. It reports one of the losses and forgets all.
+func (q *Queue) SyncAll(ctx context.Context) error {
+	if err := q.Sync(ctx); err != nil {
+		return err
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, err := range q.failed {
+		q.failed = nil
+		return err
+	}
+	return nil
+}

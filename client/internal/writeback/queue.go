@@ -1,0 +1,278 @@
+package writeback
+
+import (
+	"context"
+	"log/slog"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distrifs/distrifs/client/internal/retry"
+	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/late"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	maxPending = 1 << 13          // operations; further ones go to the master synchronously
+	maxBatch   = 512              // operations in one message
+	batchDelay = time.Millisecond // before an operation that nobody waits for is sent
+)
+
+// Mark is the position of an operation in the queue. The zero value means none.
+type Mark struct{ round, sequence uint64 }
+
+// stage is how far an operation has come.
+type stage int
+
+const (
+	received stage = iota
+	durable
+)
+
+type waiter struct {
+	mark  Mark
+	stage stage
+	done  chan struct{}
+}
+
+// Queue holds the operations that are not durable yet. It sends nothing until Run is called.
+type Queue struct {
+	timeout time.Duration
+	logger  *slog.Logger
+	used    chan struct{} // closed by the first Append
+
+	masterFull atomic.Bool // the master has no memory for more inodes
+	logFull    atomic.Bool // the master's disk is full
+
+	mu      sync.Mutex
+	changed *sync.Cond         // sending has ended, or pending has become empty
+	pending []*pb.ChangeBehind // pending[0] has the sequence number acked[durable]+1
+	acked   [2]uint64          // the last sequence number that has reached each stage
+	round   uint64             // incremented when pending is dropped
+	waiters []*waiter
+	started bool // used is closed
+
+	stream      stream      // nil while there is none
+	sending     bool        // a goroutine is in flush
+	sent        uint64      // the last sequence number sent on stream
+	requested   [2]uint64   // up to here the master will acknowledge each stage at once
+	request     [2]bool     // the next message asks for that
+	timer       *time.Timer // runs while an operation is unsent
+	createsOnly bool        // the last new file was closed unchanged
+
+	unreported int                     // losses that Reported has not been called for
+	failed     map[proto.InodeID]error // for the next sync of each directory
+}
+
+// New returns an empty queue. timeout is the client's I/O timeout.
+func New(timeout time.Duration, logger *slog.Logger) *Queue {
+	q := &Queue{timeout: timeout, logger: logger, used: make(chan struct{})}
+	q.changed = sync.NewCond(&q.mu)
+	q.timer = time.AfterFunc(math.MaxInt64, func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.flush()
+	})
+	q.timer.Stop()
+	return q
+}
+
+// HasRoom reports whether another operation may be appended. While the master's disk is full,
+// operations must go to the master, which can refuse them.
+func (q *Queue) HasRoom() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.pending) < maxPending && !q.logFull.Load()
+}
+
+// MasterFull reports whether the master last said that it has no memory for more metadata.
+func (q *Queue) MasterFull() bool { return q.masterFull.Load() }
+
+// Append queues an operation and returns its position.
+func (q *Queue) Append(op *pb.ChangeBehind) Mark {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.unsent()) == 0 {
+		q.timer.Reset(batchDelay)
+	}
+	q.pending = append(q.pending, op)
+	if !q.started {
+		q.started = true
+		close(q.used)
+	}
+	return q.last()
+}
+
+// Expedite starts to make all operations durable, for a caller that is about to wait for that.
+func (q *Queue) Expedite() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.request[durable] = true
+	q.flush()
+}
+
+// Created follows the Append of a file's creation. If new files are being closed unchanged, it
+// sends the operation at once, so that the round trip overlaps the program's close. If a message is
+// already in flight, that close sends it instead, in one batch with others.
+func (q *Queue) Created() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.createsOnly && q.requested[received] <= q.acked[received] {
+		q.request[received] = true
+		q.flush()
+	}
+}
+
+// ClosedNew records, for Created, whether a file that was created locally was closed unchanged.
+func (q *Queue) ClosedNew(unchanged bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.createsOnly = unchanged
+}
+
+// Drain waits until all operations so far are durable or reported as lost.
+func (q *Queue) Drain(ctx context.Context) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.pending) == 0 && q.unreported == 0 {
+		return nil
+	}
+	return q.await(ctx, q.last(), durable)
+}
+
+// Sync is Drain limited by the I/O timeout.
+func (q *Queue) Sync(ctx context.Context) error {
+	budget := retry.Start(ctx, q.timeout)
+	defer budget.End()
+	if err := q.Drain(budget.Context()); err != nil {
+		return budget.Exhausted("sync metadata", "", err)
+	}
+	return nil
+}
+
+// AwaitReceived waits until the operation at m has reached the master or is reported as lost. It is
+// what the close of file ino waits for.
+func (q *Queue) AwaitReceived(ctx context.Context, ino proto.InodeID, m Mark) error {
+	if m == (Mark{}) || q.isReceived(m) {
+		return nil
+	}
+	budget := retry.Start(ctx, q.timeout)
+	defer budget.End()
+	q.mu.Lock()
+	err := q.await(budget.Context(), m, received)
+	q.mu.Unlock()
+	if err != nil {
+		return budget.Exhausted("close", wire.InodeName(ino), err)
+	}
+	return nil
+}
+
+func (q *Queue) isReceived(m Mark) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.reached(m, received)
+}
+
+// The methods below need q.mu.
+
+func (q *Queue) last() Mark { return Mark{q.round, q.acked[durable] + uint64(len(q.pending))} }
+
+func (q *Queue) unsent() []*pb.ChangeBehind { return q.pending[q.sent-q.acked[durable]:] }
+
+// reached reports whether the operation at m has reached a stage or is reported as lost.
+func (q *Queue) reached(m Mark, s stage) bool {
+	return q.unreported == 0 && (q.round != m.round || q.acked[s] >= m.sequence)
+}
+
+// await releases q.mu while it waits.
+func (q *Queue) await(ctx context.Context, m Mark, s stage) error {
+	if !q.reached(m, s) && q.requested[s] < m.sequence {
+		q.request[s] = true
+		q.flush() // the acknowledgement may arrive before this returns
+	}
+	if q.reached(m, s) {
+		return nil
+	}
+	w := &waiter{m, s, make(chan struct{})}
+	q.waiters = append(q.waiters, w)
+	q.mu.Unlock()
+	err := late.Wait(ctx, w.done)
+	q.mu.Lock()
+	if err != nil {
+		q.waiters = slices.DeleteFunc(q.waiters, func(other *waiter) bool { return other == w })
+		return wire.Interrupted(ctx, "wait for metadata write-back")
+	}
+	return nil
+}
+
+func (q *Queue) wake() {
+	q.waiters = slices.DeleteFunc(q.waiters, func(w *waiter) bool {
+		done := q.reached(w.mark, w.stage)
+		if done {
+			close(w.done)
+		}
+		return done
+	})
+}
+
+// flush sends what is unsent, unless another goroutine is doing so. It releases q.mu while sending.
+func (q *Queue) flush() {
+	if q.stream == nil || q.sending {
+		return
+	}
+	q.sending = true
+	for stream := q.stream; stream == q.stream; {
+		message := q.nextMessage()
+		if message == nil {
+			break
+		}
+		q.mu.Unlock()
+		err := stream.Send(message)
+		q.mu.Lock()
+		if err != nil { // receive learns the reason
+			break
+		}
+	}
+	q.sending = false
+	q.changed.Broadcast()
+}
+
+func (q *Queue) nextMessage() *pb.ChangesBehind {
+	unsent := q.unsent()
+	if len(unsent) == 0 && q.request == [2]bool{} {
+		return nil
+	}
+	message := &pb.ChangesBehind{First: q.sent + 1, Changes: slices.Clone(unsent[:min(len(unsent), maxBatch)])}
+	q.sent += uint64(len(message.Changes))
+	if len(message.Changes) == len(unsent) {
+		q.timer.Stop()
+		message.TellReceived, message.TellDurable = q.request[received], q.request[durable]
+		for s, wanted := range q.request {
+			if wanted {
+				q.requested[s] = q.sent
+			}
+		}
+		q.request = [2]bool{}
+	}
+	return message
+}
+
+// acknowledge applies a reply of the master.
+func (q *Queue) acknowledge(reply *pb.DurableBehind) {
+	if more := reply.Durable - q.acked[durable]; reply.Durable > q.acked[durable] && more <= uint64(len(q.pending)) {
+		q.pending, q.acked[durable] = q.pending[more:], reply.Durable
+		if len(q.pending) == 0 {
+			q.pending = nil
+			q.changed.Broadcast()
+		}
+	}
+	q.acked[received] = max(q.acked[received], q.acked[durable], reply.Received)
+	q.sent = max(q.sent, q.acked[durable])
+	q.masterFull.Store(reply.Full)
+	q.logFull.Store(reply.LogFull)
+	q.wake()
+}

@@ -1,0 +1,58 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/distrifs/distrifs/client/internal/retry"
+	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	releaseDelay = 20 * time.Millisecond // so that closes in quick succession share one Release
+	atimeDelay   = 30 * time.Second      // after which reads of files that are still open are reported
+)
+
+// SetAtime selects which reads update access times from now on.
+func (c *Client) SetAtime(mode Atime) { c.atimes.SetMode(mode) }
+
+// releaseLoop reports closed files and access times to the master, in batches.
+func (c *Client) releaseLoop() {
+	ticker := time.NewTicker(atimeDelay)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-c.sessions.ReleaseDue():
+			_ = retry.Sleep(c.background, releaseDelay) // release notices the end
+		case <-ticker.C:
+		case <-c.background.Done():
+			return
+		}
+		for c.release(c.background) {
+		}
+	}
+}
+
+// reportLastReads sends the remaining access times before the session ends, unless that takes long.
+func (c *Client) reportLastReads() {
+	ctx, cancel := context.WithTimeout(c.background, session.GoodbyeWait)
+	defer cancel()
+	for c.atimes.AnyUnreported() && c.release(ctx) {
+	}
+}
+
+// release sends one batch, and reports whether another should follow at once.
+func (c *Client) release(ctx context.Context) (more bool) {
+	c.atimes.Report(ctx, session.ReleaseBatch, func(reads []*pb.Access) bool {
+		began := c.leases.begin()
+		released, err := c.sessions.Release(ctx, reads)
+		more = err != nil || released == session.ReleaseBatch || len(reads) == session.ReleaseBatch
+		if err != nil || released+len(reads) == 0 {
+			return false
+		}
+		c.leases.accessed(began, c.atimes.Mode(), reads)
+		return true
+	})
+	return more
+}
