@@ -67,54 +67,19 @@ func (m *Master) applied(st *state.State, c state.Command, before []state.Chunk,
 		return
 	}
 	m.freshness.Applied(c, r)
-	for _, chunk := range r.Freed {
-		m.writers.forget(chunk.ID)
-		for _, node := range m.nodes.Freed(chunk) {
-			m.deletes.add(node, chunk.ID, chunk.Version)
-		}
-	}
+	m.collector.Freed(r.Freed)
+	m.chains.Applied(c, before, r)
 	if r.Kind != proto.OK {
 		return
 	}
 	switch c := c.(type) {
 	case *state.Reap:
 		m.leases.Forget(c.Inodes)
-	case *state.Make:
-		m.assignedTo(c.Session, r.Chunks)
-	case *state.MakeUnnamed:
-		m.assignedTo(c.Session, r.Chunks)
-	case *state.Reserve:
-		m.assignedTo(c.Session, r.Chunks)
-	case *state.AssignChunks:
-		m.assignedTo(c.Session, r.Chunks)
-	case *state.TakeClone:
-		m.writers.forget(c.Clone)
-		m.nodes.Touch(c.Clone)
 	case *state.Operate:
-		m.operated(st, c.Node)
-	case *state.SetChain:
-		m.nodes.Changed(before[0], r.Chunks[0])
-	case *state.Commit:
-		for _, chunk := range before {
-			since := m.writers.forget(chunk.ID)
-			// The members of a chain that was changed have confirmed one by one.
-			if !chunk.Committed && chunk.Version == firstVersion {
-				m.nodes.Committed(chunk, since)
-			} else {
-				m.nodes.Touch(chunk.ID)
+		for _, info := range st.Nodes() {
+			if info.ID == c.Node {
+				m.nodes.Operate(info)
 			}
 		}
 	}
 }
-
-func (m *Master) assignedTo(id proto.SessionID, chunks []state.Chunk) {
-	arrivals := m.nodes.Arrivals()
-	for _, chunk := range chunks {
-		if !chunk.Committed {
-			m.writers.assigned(chunk.ID, id, arrivals)
-		}
-	}
-}
-
-// firstVersion is the version of a chunk that was just assigned.
-const firstVersion proto.Version = 1

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -59,9 +60,6 @@ type Config struct {
 	Now func() time.Time // default: time.Now; tests give another
 }
 
-// maxReplicas is how many chain members the presence table has bits for.
-const maxReplicas = 8
-
 func (c *Config) setDefaults() error {
 	set := func(value *time.Duration, standard time.Duration) {
 		if *value == 0 {
@@ -112,7 +110,7 @@ func (c *Config) check() error {
 		return invalid("the chunk size must be a power of two from 1MiB to 1GiB")
 	case !proto.SupportedLevels().Contains(c.InitialFeatureLevel):
 		return invalid("initial-feature-level: this software supports " + proto.SupportedLevels().String())
-	case c.Replicas > maxReplicas:
+	case c.Replicas > health.MaxReplicas:
 		return invalid("a chunk has at most 8 replicas")
 	case c.Replicas != 0 && c.MinReplicas > c.Replicas:
 		return invalid("min-replicas must not be more than replicas")

@@ -16,37 +16,13 @@
 //   - frozen: sessions of an earlier start may have leases that are not known yet.
 //   - soft state: opens, locks, leases, liveness, presence of replicas, queues. Rebuilt after a start.
 //   - open here: by a client that has a lease and did not ask; see openshere.go.
-//   - order: a command to a chunkserver whose result is awaited.
-//   - survivors: the members a chain goes on with after a failure.
-//   - fence: to have replicas refuse requests of other versions than a new one, and be
-//     equal to each other at it (resync.go).
-//   - base: the replica that the others are made equal to.
-//   - renewal: a new version for a chunk whose writer is gone, and equal replicas.
-//   - whole: a replica that has every byte that it acknowledged.
-//   - ripe: a version that a member has taken on with whom the chain goes on, so that the
-//     next may be logged.
 //   - orphan: an inode without a name that is open, or not reaped yet.
-//   - clone: the chunk that a writer gets in the place of a shared one.
-//   - homeless: a replica whose chunk is not live.
-//   - safe mode: the time after a start in which too few replicas have reported.
 //
 // # Invariants
 //
 //   - Nothing is answered before it is durable (G2); nothing is ordered of a
 //     chunkserver before the version it is about is durable (L1).
-//   - A version of a chunk is raised by one party at a time (chunkWork), by
-//     compare-and-set (L3), to a chain of at least min-replicas (L4).
-//   - A location names the whole logged chain. So nobody can write to a part of it
-//     and have it acknowledged: to go on with fewer, the chain is changed in the log.
-//   - Members of a chain that may be read are equal. Members at the version just before
-//     have all that was acknowledged, but nobody reads or writes there.
-//   - A version is raised only when it is ripe. So who has all that was acknowledged is
-//     at most one version behind, however often master and members die.
-//   - The age of a version is raised when acknowledged bytes may be lost by a change (L9).
-//   - A replica is deleted only if its chunk was freed by this log, or its version is
-//     older than, or its server outside, a chain whose replicas are good (G10, L2).
-//   - Rebalancing, relocation and trimming never cost a chunk a host that it needs (misplaced.go).
-//   - Deleted data is reclaimed before a writer is told that chunkservers are full (reclaim.go).
+//   - The packages chain, repair, gc and datanode in meta/internal state those about chunks.
 //   - A request is carried out once: its slot is held while it is under way, and the
 //     log keeps the answer. Opens, which are not logged, are counted once likewise.
 //   - Before a request takes effect that leases of other sessions exclude, they have been

@@ -33,7 +33,7 @@ func (m *Master) expireSessions(ctx context.Context) {
 				m.endSession(one, "absent since the master started", 0, m.cfg.LeaseTime)
 			}
 		}
-		m.tombstones.Prune(m.cfg.ReclaimTime, m.renewals.idle)
+		m.tombstones.Prune(m.cfg.ReclaimTime, m.chains.AllFenced)
 	})
 }
 
@@ -63,7 +63,7 @@ func (m *Master) endSession(one *session.Session, why string, unheard, dead time
 	}
 	if why != goodbye { // before others are granted them
 		for _, ino := range m.leases.Exclusive(one) {
-			m.abandoned(ino)
+			m.chains.FenceFile(ino)
 		}
 	}
 	m.leases.EndSession(one)
@@ -77,12 +77,12 @@ func (m *Master) endSession(one *session.Session, why string, unheard, dead time
 // fenceWriter queues new versions for the chunks that an expired session may still write to.
 func (m *Master) fenceWriter(written []proto.InodeID, absent bool) {
 	for _, ino := range written {
-		m.abandoned(ino)
+		m.chains.FenceFile(ino)
 	}
 	if absent {
-		m.renewals.suspectAll()
+		m.chains.SuspectAllFiles()
 		for _, ino := range m.sessions.AllWritable() {
-			m.writtenTo(ino)
+			m.chains.FenceIfSuspect(ino)
 		}
 	}
 }

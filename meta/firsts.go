@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -24,11 +25,11 @@ func (m *Master) first(st *state.State, attr *state.Attr) *pb.ChunkLocation {
 	if !firstChunk(st, attr, &chunk) {
 		return nil
 	}
-	readers := m.readers(chunk)
+	readers := m.chains.Readers(chunk)
 	if !allReadable(readers) {
 		return nil
 	}
-	return locationOf(chunk, readers)
+	return chain.Location(chunk, readers)
 }
 
 func allReadable(readers []registry.Member) bool {
@@ -78,8 +79,8 @@ func (p *pager) firstOf(st *state.State, attr *state.Attr) listing.First {
 		return listing.First{}
 	}
 	place, known := p.chains.find(c.Chain)
-	if !known || !p.m.nodes.Intact(c) || p.m.isHidden(c.ID) || p.m.renewals.retries(c.ID) {
-		members := p.m.readers(*c)
+	if !known || !p.m.chains.Intact(c) {
+		members := p.m.chains.Readers(*c)
 		if !allReadable(members) {
 			return listing.First{}
 		}

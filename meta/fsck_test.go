@@ -58,11 +58,11 @@ func TestFsck(t *testing.T) {
 		text := strings.Join(lines, "\n")
 		for _, want := range []string{
 			"/f000[0] FSCK_LOST: no replica is good: chunkserver ",
-			", corrupt: what is left stands as it is in the files chunk-",
+			", corrupt: the remaining data is in the files chunk-",
 			"/f001[0] FSCK_UNDER_REPLICATED: ",
 			"/f002[0] FSCK_UNDER_REPLICATED: 2 of 3 replicas are good: repair does not overwrite the newer",
-			"/f002[0] FSCK_STALE: chunkserver 1 has version 9, newer than the table's 1: it is left alone",
-			"[0] FSCK_ORPHANED: chunkserver 1 has version 3 of a chunk that this master never issued: it is left alone",
+			"/f002[0] FSCK_STALE: chunkserver 1 has version 9, newer than the master's 1: it is kept",
+			"[0] FSCK_ORPHANED: chunkserver 1 has version 3 of a chunk that this master never issued: it is kept",
 		} {
 			if !strings.Contains(text, want) {
 				t.Errorf("%q is not in\n%s", want, text)
@@ -160,7 +160,7 @@ func TestFsckRemovesWhatItSays(t *testing.T) {
 			repair bool
 			says   string
 			left   uint64
-		}{{false, ": its chunkserver does not remove it, and is asked again and again; nothing is lost", 1}, {true, ": removed; nothing is lost", 0}} {
+		}{{false, ": its chunkserver has not removed it, and the master keeps retrying; nothing is lost", 1}, {true, ": removed; nothing is lost", 0}} {
 			lines, _ := c.fsck(r.repair)
 			if len(lines) != 1 || !strings.HasSuffix(lines[0], r.says) || other.has(f.Chunk.Chunk) != r.left {
 				t.Errorf("version %d is there after %v", other.has(f.Chunk.Chunk), lines)

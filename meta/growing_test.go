@@ -75,7 +75,9 @@ func TestEndOfAGrowingFile(t *testing.T) {
 				if got := other.sizeOf(f); got != test.want {
 					t.Errorf("%d bytes, want %d", got, test.want)
 				}
-				if _, growing := c.master.endOf(proto.InodeID(f.Attr.Inode)); growing {
+				var growing bool
+				c.master.store.Read(func(st *state.State) { _, growing = st.Growing(proto.InodeID(f.Attr.Inode)) })
+				if growing {
 					t.Error("the end is still to be found")
 				}
 				if size, known := other.listedSize(); !known || size != test.want {

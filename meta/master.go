@@ -38,33 +38,18 @@ type Master struct {
 	log     *slog.Logger
 	store   *store.Store
 	cluster state.Config // never changes after Open
-	started time.Time
 
 	freshness *freshness.Guard
-	fullness  fullness
 	levels    *feature.Levels
 
-	sessions   *session.Table
-	locks      *coherence.Locks
-	leases     *coherence.Leases
-	writeback  *writeback.Service
-	nodes      *registry.Registry
-	work       chunkWork
-	blames     blames
-	deletes    *deletes
-	repairs    *repairs
-	renewals   *renewals
-	admissions admissions
-	refused    turnedAway
-	hot        hot
-	mends      mends
-	writers    writers
-	sharings   session.Reflinks
-	safe       safeMode
-	census     census
-	foreign    atomic.Uint64 // replicas seen of chunks that were never issued
-	kick       chan struct{} // has one when the repair loop has reason to look at once
-	address    atomic.Pointer[string]
+	sessions  *session.Table
+	locks     *coherence.Locks
+	leases    *coherence.Leases
+	writeback *writeback.Service
+	nodes     *registry.Registry
+	sharings  session.Reflinks
+	storage
+	address atomic.Pointer[string]
 
 	tombstones *session.Tombstones
 
@@ -93,10 +78,7 @@ func Open(cfg Config) (*Master, error) {
 		tasks.Stop()
 		return nil, err
 	}
-	m := &Master{
-		cfg: cfg, log: cfg.Logger, store: st, started: cfg.Now(),
-		kick: make(chan struct{}, 1), deletes: newDeletes(), renewals: newRenewals(), repairs: newRepairs(cfg.RepairStreams),
-	}
+	m := &Master{cfg: cfg, log: cfg.Logger, store: st}
 	m.stopping, m.tasks = tasks.Context(), tasks
 	if err := m.begin(); err != nil {
 		tasks.Stop()
@@ -104,12 +86,7 @@ func Open(cfg Config) (*Master, error) {
 	}
 	m.server = newServer(m)
 	m.tasks.Go(m.expireSessions)
-	m.tasks.Go(m.reapOrphans)
-	m.tasks.Go(m.watchNodes)
-	m.tasks.Go(m.repair)
-	m.tasks.Go(m.renewChunks)
-	m.tasks.Go(m.removeExtras)
-	m.tasks.Go(m.deleteReplicas)
+	m.storage.run(m.tasks)
 	return m, nil
 }
 
@@ -142,16 +119,14 @@ func (m *Master) begin() error {
 			Now: clock.Now, DeadAfter: m.cfg.DeadAfter, Recent: m.cfg.Quiet, MinRoom: min(m.cluster.ChunkSize, minRoom),
 		}, st.Nodes())
 	})
-	if m.tombstones.Inherited() {
-		m.renewals.suspectAll()
-	}
 	m.levels = feature.New(m.store, m.nodes, m.sessions, m.log)
+	m.newStorage()
 	m.leases = coherence.NewLeases(coherence.LeaseConfig{
-		Store: m.store, Sessions: m.sessions, Lengths: lengthRecoverer{m}, Period: m.cfg.LeaseTime, Stopping: m.tasks.Done(),
+		Store: m.store, Sessions: m.sessions, Lengths: m.chains, Period: m.cfg.LeaseTime, Stopping: m.tasks.Done(),
 	})
 	m.locks = coherence.NewLocks(m.leases)
 	m.writeback = writeback.New(m.store, m.sessions, m.leases, m.tasks.Done())
-	m.safe.begin(m.started)
+	m.newMaintenance()
 	m.store.Observe(m.applied)
 	m.log.Info("master is ready", "cluster", m.cluster.Cluster, "start", m.cluster.Epoch.Start(), "dir", m.cfg.Dir,
 		"chunk_size", m.cluster.ChunkSize, "replicas", m.cluster.Replicas, "min_replicas", m.cluster.MinReplicas)

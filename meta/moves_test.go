@@ -37,7 +37,7 @@ func (c *cluster) settled(done func() bool, look func()) {
 // before where the change is under way.
 func (c *cluster) redundant() {
 	c.t.Helper()
-	c.master.eachChunk(func(chunk state.Chunk) bool {
+	c.master.store.EachChunk(c.t.Context(), func(_ *state.State, chunk state.Chunk) bool {
 		held := 0
 		for _, n := range c.nodes {
 			if n.has(uint64(chunk.ID))+1 >= uint64(chunk.Version) {
@@ -102,7 +102,7 @@ func TestDecommissionCutOffInMidCopy(t *testing.T) {
 		time.Sleep(500 * time.Millisecond)
 		one.vanish()
 		widened := 0
-		c.master.eachChunk(func(chunk state.Chunk) bool {
+		c.master.store.EachChunk(c.t.Context(), func(_ *state.State, chunk state.Chunk) bool {
 			if len(chunk.Chain) > 3 {
 				widened++
 			}

@@ -43,7 +43,7 @@ func onHosts(t *testing.T, hosts string, test func(*cluster, *client)) {
 // hold and does not use the master's predicate.
 func (c *cluster) wantHosts(want int) {
 	c.t.Helper()
-	c.master.eachChunk(func(chunk state.Chunk) bool {
+	c.master.store.EachChunk(c.t.Context(), func(_ *state.State, chunk state.Chunk) bool {
 		hosts := map[byte]bool{}
 		for _, id := range chunk.Chain {
 			if n := c.node(uint32(id)); n.has(uint64(chunk.ID)) != 0 {
@@ -61,7 +61,7 @@ func (c *cluster) wantHosts(want int) {
 func (c *cluster) wantWellPlaced(hosts int) {
 	c.t.Helper()
 	c.wantHosts(hosts)
-	c.master.eachChunk(func(chunk state.Chunk) bool {
+	c.master.store.EachChunk(c.t.Context(), func(_ *state.State, chunk state.Chunk) bool {
 		if good := c.master.nodes.Good(chunk); good != 3 {
 			c.t.Errorf("chunk %v with chain %v has %d good replicas", chunk.ID, chunk.Chain, good)
 		}

@@ -1,8 +1,6 @@
 package meta
 
 import (
-	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -160,27 +158,4 @@ func TestRebalanceEndsWhereNothingCanBeMoved(t *testing.T) {
 			})
 		})
 	}
-}
-
-// Large chunks move, and not hundreds of small ones that make no difference.
-func TestRebalanceMovesFewChunks(t *testing.T) {
-	inCluster(t, 4, Config{}, func(c *cluster) {
-		one := c.connect(&pb.Hello{})
-		defer one.vanish()
-		one.files(50)
-		one.size = 1 << 20
-		for i := range 20 {
-			one.write(one.file(fmt.Sprintf("large-%d", i)))
-		}
-		time.Sleep(time.Minute)
-		for _, r := range []struct {
-			excess uint64
-			want   int
-		}{{4 << 20, 4}, {5<<20 - 1, 4}, {1 << 19, 1}} {
-			list, _ := c.master.movable(uneven{from: 1, excess: r.excess, to: []proto.NodeID{2, 3, 4}})
-			if len(list) != r.want || slices.ContainsFunc(list, func(n need) bool { return n.bytes != 1<<20 }) {
-				t.Errorf("of %d bytes: %v", r.excess, list)
-			}
-		}
-	})
 }

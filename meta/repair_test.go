@@ -147,56 +147,6 @@ func TestBuryOnlyTheDead(t *testing.T) {
 	})
 }
 
-// The chunks with the fewest good replicas are repaired first.
-func TestNeediestFirst(t *testing.T) {
-	inCluster(t, 5, Config{RepairStreams: 1}, func(c *cluster) {
-		one := c.connect(&pb.Hello{})
-		defer one.vanish()
-		files := one.files(12)
-		time.Sleep(time.Minute)
-		for _, n := range c.nodes {
-			n.set(func() { n.copying = 10 * time.Second })
-		}
-		c.take()
-		worst := map[string]bool{}
-		for _, n := range c.nodes[:2] {
-			n.kill()
-		}
-		for _, f := range files {
-			held := 0
-			for _, r := range f.Chunk.Chain {
-				if r.Node <= 2 {
-					held++
-				}
-			}
-			if held == 2 {
-				worst[proto.ChunkID(f.Chunk.Chunk).String()] = true
-			}
-		}
-		if len(worst) == 0 || len(worst) == len(files) {
-			t.Fatalf("%d of %d chunks lost two replicas: this shows nothing", len(worst), len(files))
-		}
-		time.Sleep(12 * time.Second)
-		list, _ := c.master.needy()
-		c.master.repairs.mu.Lock()
-		begun := len(c.master.repairs.active)
-		for id, n := range c.master.repairs.active {
-			if !worst[id.String()] || n.good != 1 {
-				t.Errorf("chunk %v with %d good replicas came first", id, n.good)
-			}
-		}
-		c.master.repairs.mu.Unlock()
-		if begun == 0 {
-			t.Error("nothing is being repaired")
-		}
-		for i, n := range list {
-			if i > 0 && n.good < list[i-1].good {
-				t.Errorf("the queue is not in order: %v", list)
-			}
-		}
-	})
-}
-
 // A chunkserver takes part in few copies at a time, each at its share of the rate; the
 // status tells how far it is.
 func TestRepairIsBounded(t *testing.T) {

@@ -98,6 +98,8 @@ func (f *fleet) forget() {
 	f.store.Read(func(st *state.State) {
 		f.nodes = registry.New(registry.Options{Now: time.Now, DeadAfter: time.Hour, MinRoom: 1, Recent: time.Second}, st.Nodes())
 	})
+	f.newStorage()
+	f.newMaintenance()
 }
 
 func (f *fleet) register(s *reporter) {
@@ -239,7 +241,7 @@ func BenchmarkReports(b *testing.B) {
 	b.Run("look", func(b *testing.B) { // at all chunks, for what has to be repaired
 		f.measure(b, replicas/3, func() {
 			began := cputime.Thread()
-			if list, _ := f.needy(); len(list) > 0 {
+			if f.repairs.Scan(b.Context()); f.repairs.Status().Waiting > 0 {
 				b.Fatal("chunks lack replicas")
 			}
 			f.inMaster += cputime.Thread() - began

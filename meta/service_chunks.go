@@ -4,10 +4,9 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"slices"
 
+	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/wire"
-	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -24,49 +23,18 @@ const (
 	maxAssign    = 64
 )
 
-// locate is a chunk's location as clients get it.
-func (m *Master) locate(c state.Chunk) *pb.ChunkLocation { return locationOf(c, m.readers(c)) }
-
 // fresh is the location of a chunk that was just made for who is answered.
 func (m *Master) fresh(c state.Chunk) *pb.ChunkLocation {
-	location := m.locate(c)
+	location := m.chains.Locate(c)
 	location.Fresh = true
 	return location
 }
-
-func locationOf(c state.Chunk, readers []registry.Member) *pb.ChunkLocation {
-	location := &pb.ChunkLocation{Index: c.Index, Chunk: uint64(c.ID), Version: uint64(c.Version), Committed: c.Committed, Shared: c.Shared()}
-	for _, member := range readers {
-		location.Chain = append(location.Chain, &pb.Replica{Node: uint32(member.Node), Address: member.Address})
-	}
-	return location
-}
-
-// readers gives the members of a chunk's chain. Those that may not be read now have no address.
-func (m *Master) readers(c state.Chunk) []registry.Member {
-	members := m.members(c)
-	may := readable(c, members, m.giveUp())
-	hidden := m.isHidden(c.ID)
-	if m.renewals.retries(c.ID) && !slices.Contains(may, false) {
-		// A writer needs every address, so it asks for a new version, which fences the dead one.
-		may[len(may)-1] = false
-	}
-	for i := range members {
-		if hidden || !may[i] {
-			members[i].Address = ""
-		}
-	}
-	return members
-}
-
-// isHidden tells whether a chunk may not be read now, however many replicas it has.
-func (m *Master) isHidden(id proto.ChunkID) bool { return m.work.isUnlike(id) || m.renewals.hides(id) }
 
 // locations are those of a file's chunks at first <= index < first+count. Chain and
 // standing of a chunk are read at one moment.
 func (m *Master) locations(st *state.State, ino proto.InodeID, first uint64, count int) (list []*pb.ChunkLocation, kind proto.Kind) {
 	kind = st.FileChunks(ino, first, count, func(c state.Chunk) bool {
-		list = append(list, m.locate(c))
+		list = append(list, m.chains.Locate(c))
 		return true
 	})
 	return list, kind
@@ -75,7 +43,7 @@ func (m *Master) locations(st *state.State, ino proto.InodeID, first uint64, cou
 // locationsOverHoles are those of the first count chunks from an index on.
 func (m *Master) locationsOverHoles(st *state.State, ino proto.InodeID, first uint64, count int) (list []*pb.ChunkLocation, kind proto.Kind) {
 	kind = st.FileChunks(ino, first, math.MaxInt, func(c state.Chunk) bool {
-		list = append(list, m.locate(c))
+		list = append(list, m.chains.Locate(c))
 		return len(list) < count
 	})
 	return list, kind
@@ -149,7 +117,7 @@ func (m *Master) AssignChunk(ctx context.Context, req *pb.AssignChunkRequest) (*
 	}
 	if len(there) < count {
 		var chains [][]proto.NodeID
-		err := m.withReclaim(ctx, func() (err error) {
+		err := m.collector.WithReclaim(ctx, func() (err error) {
 			chains, err = m.chainsFor(there, req.First, count)
 			return err
 		})
@@ -174,6 +142,55 @@ func (m *Master) AssignChunk(ctx context.Context, req *pb.AssignChunkRequest) (*
 	return reply, r.Fail(kind, "")
 }
 
+// unshareFirst sees to it that the first chunk of a range is not shared, and gives how
+// many from there on are not. Shared ones are cloned one by one, when they are written to.
+func (m *Master) unshareFirst(ctx context.Context, r *request, ino proto.InodeID, first uint64, count int) (int, error) {
+	for {
+		shared, kind := m.sharedFrom(r, ino, first, count)
+		switch {
+		case kind != proto.OK:
+			return 0, r.Fail(kind, "")
+		case !shared.Shared():
+			return count, nil
+		case shared.Index > first:
+			return int(shared.Index - first), nil
+		}
+		if err := m.unshare(ctx, r, ino, first, shared.ID); err != nil {
+			return 0, err
+		}
+		count = 1
+	}
+}
+
+// sharedFrom finds the first shared chunk of a range, if the caller may write to it.
+func (m *Master) sharedFrom(r *request, ino proto.InodeID, first uint64, count int) (found state.Chunk, kind proto.Kind) {
+	m.store.Read(func(st *state.State) {
+		if kind = m.mayWrite(st, r, ino); kind != proto.OK {
+			return
+		}
+		kind = st.FileChunks(ino, first, count, func(c state.Chunk) bool {
+			if c.Shared() {
+				found = c
+			}
+			return !c.Shared()
+		})
+	})
+	return found, kind
+}
+
+// unshare replaces a reflinked chunk by a writable copy. It uses a claim of its own, because the
+// copy may outlast the request.
+func (m *Master) unshare(ctx context.Context, r *request, ino proto.InodeID, index uint64, shared proto.ChunkID) error {
+	ctx, cancel := context.WithTimeout(ctx, chain.RequestTimeout)
+	defer cancel()
+	claim := m.leases.NewClaim(&r.Call)
+	if err := claim.AdmitWrite(ctx, claim.Exists(ino)); err != nil {
+		claim.Release()
+		return err
+	}
+	return r.Wrap(m.chains.Unshare(ctx, m.sessions.Header(&r.Call).Cred, ino, index, shared, claim.Release))
+}
+
 // assigned gives the chains that are there already, by index, and makes the caller a
 // writer of those chunks. What a dead writer left is dropped and not there.
 func (m *Master) assigned(r *request, ino proto.InodeID, first uint64, count int) (map[uint64][]proto.NodeID, error) {
@@ -188,11 +205,10 @@ func (m *Master) assigned(r *request, ino proto.InodeID, first uint64, count int
 			switch {
 			case c.Committed:
 				there[c.Index] = c.Chain
-			case m.writers.abandoned(c.ID, m.sessions.IsLive),
-				!m.writers.known(c.ID) && m.renewals.suspectsAll() && m.sessions.GraceOver():
+			case m.chains.Abandoned(c.ID):
 				drop.Chunks = append(drop.Chunks, c.ID)
 			default:
-				m.writers.assigned(c.ID, r.Session.ID, 0)
+				m.chains.AddWriter(c.ID, r.Session.ID)
 				there[c.Index] = c.Chain
 			}
 			return true
@@ -247,6 +263,23 @@ func (m *Master) Commit(ctx context.Context, req *pb.CommitRequest) (*pb.AttrRep
 	return m.changed(r, c.Inode, result.Attr), nil
 }
 
+// ReportChainFailure gives a writer a working chain, at a higher version, in place of one that
+// failed. Errors: TooFewReplicas or Unavailable if it may succeed later; NoSpace; IO if the data is
+// lost; NotFound if the chunk is gone.
+func (m *Master) ReportChainFailure(ctx context.Context, req *pb.ReportChainFailureRequest) (*pb.ChunkLocation, error) {
+	r, err := m.enter(req.Caller, "replace chain of", fmt.Sprintf("chunk %v version %d", proto.ChunkID(req.Chunk), req.Version))
+	if err != nil {
+		return nil, err
+	}
+	if r.Session == nil {
+		return nil, r.Fail(proto.SessionExpired, "a report needs a session")
+	}
+	location, err := m.chains.ReportFailure(ctx, req, r.Session.Client, func(st *state.State, ino proto.InodeID) proto.Kind {
+		return m.mayWrite(st, r, ino)
+	})
+	return location, r.Wrap(err)
+}
+
 // ReportCorrupt takes a replica out of service whose bytes did not match.
 func (m *Master) ReportCorrupt(_ context.Context, req *pb.ReportCorruptRequest) (*pb.ReportCorruptReply, error) {
 	r, err := m.enter(req.Caller, "report corrupt replica of", fmt.Sprintf("chunk %v", proto.ChunkID(req.Chunk)))
@@ -265,5 +298,3 @@ func (m *Master) ReportCorrupt(_ context.Context, req *pb.ReportCorruptRequest) 
 	})
 	return &pb.ReportCorruptReply{}, nil
 }
-
-func chunkName(c state.Chunk) string { return fmt.Sprintf("chunk %v version %d", c.ID, c.Version) }

@@ -39,7 +39,7 @@ func (m *Master) Acquire(ctx context.Context, req *pb.AcquireRequest) (*pb.Acqui
 	default:
 		err = r.Acquire(ctx, exclusive, read)
 		if err == nil && exclusive { // truncation by path writes without an open
-			m.writtenTo(ino)
+			m.chains.FenceIfSuspect(ino)
 		}
 	}
 	reply.Grants = r.Grants

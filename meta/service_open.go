@@ -148,7 +148,7 @@ func (m *Master) countOpen(r *request, ino proto.InodeID, writable bool) (attr s
 		err = r.Fail(kind, "")
 	})
 	if err == nil && writable {
-		m.writtenTo(ino)
+		m.chains.FenceIfSuspect(ino)
 	}
 	if err == nil && m.sharings.Wait(ino) { // as it is since
 		attr = m.store.Attr(ino)

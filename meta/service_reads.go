@@ -265,7 +265,7 @@ func (m *Master) StatFS(ctx context.Context, req *pb.StatFSRequest) (*pb.StatFSR
 	if err != nil {
 		return nil, err
 	}
-	capacity := m.fullness.update(m.capacity)
+	capacity := m.capacity.Update()
 	if capacity.Starting {
 		return nil, proto.E(proto.Unavailable, "stat filesystem", "", "the master has just started and has heard from too few chunkservers")
 	}

@@ -3,11 +3,9 @@ package meta
 import (
 	"context"
 	"math"
-	"slices"
 
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/wire"
-	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -49,7 +47,7 @@ func (s recoveryServer) Reclaim(ctx context.Context, req *pb.ReclaimRequest) (*p
 
 func (m *Master) reclaimInode(ctx context.Context, r *request, t *session.Tombstone, req *pb.ReclaimRequest) error {
 	ino, leased := proto.InodeID(req.Inode), r.Session.UsesLeases()
-	m.writtenTo(ino) // even if it is refused: frames of the expired session may be in flight
+	m.chains.FenceIfSuspect(ino) // even if it is refused: frames of the expired session may be in flight
 	var conflict string
 	check := func(st *state.State) proto.Kind {
 		if conflict = m.tombstones.Conflict(st, t, req); conflict != "" {
@@ -86,7 +84,7 @@ func (m *Master) reclaimInode(ctx context.Context, r *request, t *session.Tombst
 	m.store.Read(func(st *state.State) {
 		for _, id := range req.Chunks {
 			if c, ok := st.Chunk(proto.ChunkID(id)); ok && !c.Committed {
-				m.writers.assigned(c.ID, r.Session.ID, 0)
+				m.chains.AddWriter(c.ID, r.Session.ID)
 			}
 		}
 	})
@@ -104,17 +102,10 @@ func (m *Master) restoreWriter(one *session.Session) {
 		m.store.Read(func(st *state.State) {
 			st.FileChunks(ino, 0, math.MaxInt, func(c state.Chunk) bool {
 				if !c.Committed {
-					m.writers.assigned(c.ID, one.ID, 0)
+					m.chains.AddWriter(c.ID, one.ID)
 				}
 				return true
 			})
 		})
 	}
-}
-
-// retainsChunk reports whether an uncommitted chunk is kept for an expired session. Decommissioning
-// does not wait for a client that may never return.
-func (m *Master) retainsChunk(c state.Chunk) bool {
-	return m.tombstones.Retains(c.Inode, !m.writers.known(c.ID)) &&
-		!slices.ContainsFunc(m.members(c), func(member registry.Member) bool { return member.Leaving && !member.Holds.Slow })
 }

@@ -40,7 +40,7 @@ func (m *Master) Session(stream sessionStream) error {
 	}
 	m.locks.CheckGrace()
 	m.leases.CheckGrace()
-	full, fullChanged := m.fullness.watch()
+	full, fullChanged := m.capacity.Watch()
 	if proto.LevelRangeOf(hello.Levels).Max == proto.FeatureLevel1 {
 		fullChanged = nil
 	}
@@ -84,7 +84,7 @@ func (m *Master) Session(stream sessionStream) error {
 				return err
 			}
 		case <-fullChanged:
-			full, fullChanged = m.fullness.watch()
+			full, fullChanged = m.capacity.Watch()
 			if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Full{Full: full}}); err != nil {
 				return err
 			}
@@ -170,7 +170,7 @@ func (m *Master) greet(stream sessionStream, hello *pb.Hello) (*session.Session,
 	}
 	m.sessions.RestoreOpens(one, hello)
 	for _, ino := range m.sessions.Writable(one) {
-		m.writtenTo(ino)
+		m.chains.FenceIfSuspect(ino)
 	}
 	if hello.Leases {
 		m.leases.OpenSession(one, hello.Exclusive)

@@ -5,7 +5,6 @@ import (
 	"math"
 
 	"github.com/distrifs/distrifs/meta/internal/wire"
-	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -34,7 +33,7 @@ func (m *Master) Fallocate(ctx context.Context, req *pb.FallocateRequest) (*pb.A
 	}
 	r.NeedLength = true
 	var result state.Result
-	err = m.withReclaim(ctx, func() (err error) {
+	err = m.collector.WithReclaim(ctx, func() (err error) {
 		result, err = m.change(ctx, r, c, func(st *state.State) proto.Kind {
 			r.Cover(c.Inode)
 			if kind := m.mayWrite(st, r, c.Inode); kind != proto.OK || req.Hole {
@@ -67,7 +66,7 @@ func (m *Master) roomFor(st *state.State, ino proto.InodeID, offset, length uint
 		}
 		return from < end
 	})
-	switch capacity := m.capacity(); {
+	switch capacity := m.capacity.Measure(); {
 	case kind != proto.OK:
 		return kind
 	case missing <= capacity.FreeBytes && missing/size <= capacity.FreeChunks:
@@ -76,8 +75,4 @@ func (m *Master) roomFor(st *state.State, ino proto.InodeID, offset, length uint
 		return proto.TooFewReplicas
 	}
 	return proto.NoSpace
-}
-
-func (m *Master) capacity() registry.Capacity {
-	return m.nodes.Capacity(int(m.cluster.Replicas), int(m.cluster.MinReplicas))
 }

@@ -30,14 +30,14 @@ func TestSetBackChunkserverIsMadeEqual(t *testing.T) {
 				n.kill()
 			}
 			n.incarnation = earlier // its next start is one that the log has seen another of
-			newest := c.master.newest(uuid.MustParse(n.instance))
+			newest := n.loggedIncarnation()
 			if next := proto.Incarnation(earlier).Next(n.starts + 1); next.Continues(newest) {
 				t.Fatalf("%d goes on from %d: this shows nothing", next, newest)
 			}
 			n.start()
 			c.take()
 			time.Sleep(time.Minute)
-			if last := c.master.newest(uuid.MustParse(n.instance)); last.Start() <= newest.Start() {
+			if last := n.loggedIncarnation(); last.Start() <= newest.Start() {
 				t.Errorf("the log knows start %d, it was %d", last.Start(), newest.Start())
 			}
 			for _, f := range files {
@@ -64,4 +64,16 @@ func TestIncarnationsInTheLogOnlyGrow(t *testing.T) {
 			}
 		}
 	})
+}
+
+// loggedIncarnation is the chunkserver's newest incarnation in the master's log.
+func (n *fakeNode) loggedIncarnation() (newest proto.Incarnation) {
+	n.c.master.store.Read(func(st *state.State) {
+		for _, info := range st.Nodes() {
+			if info.Instance.String() == n.instance {
+				newest = proto.Incarnation(info.Incarnation)
+			}
+		}
+	})
+	return newest
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -23,7 +24,7 @@ func TestOrdersToASilentChunkserverFailSoon(t *testing.T) {
 		chunk := state.Chunk{ID: proto.ChunkID(f.Chunk.Chunk), Version: 1}
 		order := func() (time.Duration, proto.Kind) {
 			began := time.Now()
-			err := c.master.setVersion(context.Background(), proto.NodeID(n.id), chunk, false, false)
+			_, err := c.master.commands.SetVersion(context.Background(), proto.NodeID(n.id), chunk, command.VersionOptions{})
 			return time.Since(began), proto.KindOf(err)
 		}
 		n.set(func() { n.deaf = true })

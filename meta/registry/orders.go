@@ -74,7 +74,7 @@ func (n *node) close() {
 	n.stream = nil
 	close(s.done)
 	for _, p := range s.pending {
-		p.result <- outcome{err: proto.E(proto.Unavailable, "order", nodeName(n.id), "the connection broke")}
+		p.result <- outcome{err: proto.E(proto.Unavailable, "send command to", nodeName(n.id), "the connection broke")}
 	}
 	s.pending = nil
 }
@@ -104,9 +104,9 @@ func (r *Registry) Order(ctx context.Context, id proto.NodeID, chunk proto.Chunk
 				silence.Reset(left)
 				continue
 			}
-			err = proto.E(proto.Unavailable, "order", nodeName(id), "it says nothing")
+			err = proto.E(proto.Unavailable, "send command to", nodeName(id), "it is not responding")
 		case <-ctx.Done():
-			err = &proto.Error{Kind: proto.Timeout, Op: "order", Subject: nodeName(id), Err: context.Cause(ctx)}
+			err = &proto.Error{Kind: proto.Timeout, Op: "send command to", Subject: nodeName(id), Err: context.Cause(ctx)}
 		}
 		r.mu.Lock()
 		delete(stream.pending, command.Id)
@@ -130,10 +130,10 @@ func (r *Registry) send(id proto.NodeID, p *pending, command *pb.NodeCommand) (*
 	defer r.mu.Unlock()
 	n := r.nodes[id]
 	if n == nil || n.stream == nil {
-		return nil, proto.E(proto.Unavailable, "order", nodeName(id), "not connected")
+		return nil, proto.E(proto.Unavailable, "send command to", nodeName(id), "not connected")
 	}
 	if n.mute {
-		return nil, proto.E(proto.Unavailable, "order", nodeName(id), "it says nothing")
+		return nil, proto.E(proto.Unavailable, "send command to", nodeName(id), "it is not responding")
 	}
 	if len(n.stream.pending) == 0 {
 		n.asked = r.opts.Now()
@@ -145,7 +145,7 @@ func (r *Registry) send(id proto.NodeID, p *pending, command *pb.NodeCommand) (*
 		n.stream.pending[command.Id] = p
 		return n.stream, nil
 	default:
-		return nil, proto.E(proto.Unavailable, "order", nodeName(id), "it does not keep up with its orders")
+		return nil, proto.E(proto.Unavailable, "send command to", nodeName(id), "its command queue is full")
 	}
 }
 

@@ -42,10 +42,10 @@ func (r *Registry) Extend(keep []proto.NodeID, want, least int, exclude ...proto
 			fmt.Sprintf("%d chunkservers are alive and %d are needed; start more", connected, least))
 	case len(candidates) < least && len(candidates)+awaited >= least:
 		return nil, proto.E(proto.TooFewReplicas, "place chunk", "",
-			fmt.Sprintf("%d of %d live chunkservers have room and %d are needed; %d were there a moment ago", len(candidates), connected, least, awaited))
+			fmt.Sprintf("%d of %d live chunkservers have free space and %d are needed; %d more may reconnect shortly", len(candidates), connected, least, awaited))
 	case len(candidates) < least:
 		return nil, proto.E(proto.NoSpace, "place chunk", "",
-			fmt.Sprintf("%d of %d live chunkservers have room and %d are needed; delete files or add chunkservers", len(candidates), connected, least))
+			fmt.Sprintf("%d of %d live chunkservers have free space and %d are needed; delete files or add chunkservers", len(candidates), connected, least))
 	}
 	if trusted >= least {
 		candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.suspect })

@@ -143,7 +143,7 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 		n = r.add(who.Node, who.Instance, who.Address)
 	}
 	if who.Incarnation < n.incarnation {
-		return proto.E(proto.OldEpoch, "register", who.Address, "a later start of this chunkserver is registered already") // L5
+		return proto.E(proto.OldEpoch, "register", who.Address, "a later start of this chunkserver is already registered") // L5
 	}
 	if who.Incarnation > n.incarnation {
 		r.arrivals++

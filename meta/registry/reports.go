@@ -51,7 +51,7 @@ func (r *Registry) Report(req *pb.BlockReportRequest, view Chunks) (wanted []uin
 	case n == nil || n.incarnation == 0 || n.incarnation != req.Incarnation:
 		return nil, nil, proto.E(proto.Unavailable, "block report", nodeName(id), "this incarnation is not registered with this master")
 	case len(req.Digests) != 0 && len(req.Digests) != Buckets:
-		return nil, nil, proto.E(proto.Malformed, "block report", nodeName(id), "the number of digests is not that of the buckets")
+		return nil, nil, proto.E(proto.Malformed, "block report", nodeName(id), "the number of digests does not match the number of buckets")
 	case req.Sequence < n.report:
 		return nil, nil, nil // L5
 	}
@@ -59,7 +59,7 @@ func (r *Registry) Report(req *pb.BlockReportRequest, view Chunks) (wanted []uin
 	n.hear(r.opts.Now())
 	for _, bucket := range req.Buckets {
 		if bucket.Bucket >= Buckets {
-			return nil, nil, proto.E(proto.Malformed, "block report", nodeName(id), "a bucket that does not exist")
+			return nil, nil, proto.E(proto.Malformed, "block report", nodeName(id), "bucket number out of range")
 		}
 		if req.Sequence < n.touched[bucket.Bucket] {
 			wanted = append(wanted, bucket.Bucket) // a heartbeat has overtaken it

@@ -1,0 +1,12 @@
+// Package admin serves the operator's requests about chunks and chunkservers: status, fsck,
+// decommissioning, maintenance and rebalancing. A Service lives for one term of leadership.
+//
+// Nothing here can lose data. Operate only logs a request, which package repair carries out, and
+// fsck deletes only what the garbage collector would.
+//
+// # Locks and blocking
+//
+// The mutex of the chunk counts is held across a scan, so it comes before the store's lock. Status
+// and Operate scan all chunks: do not call them at a high rate. Fsck takes as much memory as the
+// state, may pause for a few seconds, and skips chunks whose lock is taken.
+package admin

@@ -1,0 +1,76 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// maxMaintenance bounds how long the replicas of an absent chunkserver are not replaced.
+const maxMaintenance = 7 * 24 * time.Hour
+
+var operationNames = map[pb.Move]string{
+	pb.Move_MOVE_NONE: "operate", pb.Move_MOVE_DECOMMISSION: "decommission",
+	pb.Move_MOVE_MAINTENANCE: "maintenance", pb.Move_MOVE_REBALANCE: "rebalance",
+}
+
+// Operate begins or ends a decommission, maintenance or rebalance.
+func (s *Service) Operate(ctx context.Context, req *pb.OperateRequest) (*pb.OperateReply, error) {
+	node := proto.NodeID(req.Node)
+	refuse := func(kind proto.Kind, detail string) (*pb.OperateReply, error) {
+		return nil, proto.E(kind, operationNames[req.Move], fmt.Sprintf("chunkserver %d", node), detail)
+	}
+	var known bool
+	s.cfg.Store.Read(func(st *state.State) {
+		known = slices.ContainsFunc(st.Nodes(), func(n state.NodeInfo) bool { return n.ID == node })
+	})
+	c := &state.Operate{Node: node, Move: state.Move(req.Move), On: req.On}
+	maintenance := req.Move == pb.Move_MOVE_MAINTENANCE && req.On
+	switch {
+	case !known && req.Move != pb.Move_MOVE_REBALANCE:
+		return refuse(proto.NotFound, "no chunkserver has this number; see 'distrifs status'")
+	case maintenance:
+		if req.Seconds == 0 || req.Seconds > uint64(maxMaintenance/time.Second) {
+			return refuse(proto.Invalid, "the duration must be between 1 second and 7 days")
+		}
+		c.Until = state.Time{Sec: s.cfg.Now().Add(time.Duration(req.Seconds) * time.Second).Unix()}
+	case req.Move == pb.Move_MOVE_DECOMMISSION && req.On:
+		if left := s.cfg.Nodes.Staying(node); left < s.replicas {
+			return refuse(proto.Busy, fmt.Sprintf("only %d chunkservers would remain for %d replicas: add chunkservers first", left, s.replicas))
+		}
+	}
+	if _, err := s.cfg.Store.Propose(c); err != nil {
+		return refuse(proto.KindOf(err), err.Error())
+	}
+	s.cfg.Log.Info("operator request", "move", operationNames[req.Move], "on", req.On, "node", node)
+	task.Notify(s.cfg.RepairWake)
+	return s.chunksOn(ctx, node, maintenance), nil
+}
+
+// chunksOn counts the chunks that have the node in their chain. For maintenance it also counts the
+// committed ones that no other available chunkserver can serve; otherwise, the uncommitted ones.
+func (s *Service) chunksOn(ctx context.Context, node proto.NodeID, maintenance bool) *pb.OperateReply {
+	reply := &pb.OperateReply{}
+	s.cfg.Store.EachChunk(ctx, func(_ *state.State, c state.Chunk) bool {
+		if !slices.Contains(c.Chain, node) {
+			return true
+		}
+		reply.Chunks++
+		serves := func(m registry.Member) bool { return m.Node != node && !m.Maintenance && m.Good(c.Version) }
+		switch {
+		case !maintenance && !c.Committed:
+			reply.Assigned++
+		case maintenance && c.Committed && !slices.ContainsFunc(s.cfg.Nodes.Members(c), serves):
+			reply.OnlyThere++
+		}
+		return true
+	})
+	return reply
+}

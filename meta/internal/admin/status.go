@@ -1,0 +1,153 @@
+package admin
+
+import (
+	"context"
+	"log/slog"
+	"runtime/metrics"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/chain"
+	"github.com/distrifs/distrifs/meta/internal/chunklock"
+	"github.com/distrifs/distrifs/meta/internal/repair"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Collector is the garbage collector of replicas.
+type Collector interface {
+	Pending() uint64
+	DeleteSurplus(context.Context, registry.Stray) (deleted bool)
+}
+
+// Config holds the dependencies of a Service.
+type Config struct {
+	Store      *store.Store
+	Nodes      *registry.Registry
+	Locks      *chunklock.Table
+	Chains     *chain.Manager
+	Repair     *repair.Scheduler
+	Collector  Collector
+	Log        *slog.Logger
+	Now        func() time.Time
+	InSafeMode func() bool
+	RepairWake chan<- struct{}          // requests a repair scan
+	IsOpen     func(proto.InodeID) bool // called inside Store.Read
+	// Recall asks for the leases on the inodes without waiting. It returns those that have none.
+	Recall func([]proto.InodeID) (unleased []proto.InodeID)
+	// AcceptedStale says that an operator once accepted an older copy of the master's directory.
+	AcceptedStale bool
+}
+
+// Service answers operators.
+type Service struct {
+	cfg      Config
+	cluster  state.Config
+	replicas int
+	started  time.Time
+
+	mu      sync.Mutex // held while counting, so that one scan serves all callers
+	counted time.Time
+	counts  chunkCounts
+}
+
+// New returns a Service.
+func New(cfg Config) *Service {
+	cluster := cfg.Store.Config()
+	return &Service{cfg: cfg, cluster: cluster, replicas: int(cluster.Replicas), started: cfg.Now()}
+}
+
+// Status describes the log, the namespace, the chunks and the chunkservers. The caller adds what it
+// knows of sessions and peers. Because a canceled scan would leave wrong counts for later callers,
+// term must be the context of the term, not of a request.
+func (s *Service) Status(term context.Context) *pb.StatusReply {
+	var stats state.Stats
+	var rebalancing bool
+	s.cfg.Store.Read(func(st *state.State) { stats, rebalancing = st.Stats(), st.Rebalancing() })
+	log, counts := s.cfg.Store.Status(), s.countChunks(term, stats.Chunks)
+	total, free := s.cfg.Nodes.Space()
+	reply := &pb.StatusReply{
+		Cluster: s.cluster.Cluster.String(), Epoch: uint64(s.cluster.Epoch),
+		Replicas: s.cluster.Replicas, MinReplicas: s.cluster.MinReplicas, ChunkSize: s.cluster.ChunkSize,
+		LogIndex: log.LastIndex, CheckpointIndex: log.CheckpointIndex,
+		UptimeSeconds: uint64(s.cfg.Now().Sub(s.started).Seconds()), MemoryBytes: liveHeap(),
+		Files: stats.Named(), Directories: stats.Directories, OtherInodes: stats.Others,
+		Nodes: s.cfg.Nodes.Status(), TotalBytes: total, FreeBytes: free,
+		SafeMode: s.cfg.InSafeMode(), Repair: s.cfg.Repair.Status(), Rebalancing: rebalancing,
+		Chunks: &pb.ChunkStatus{
+			Total: stats.Chunks, Assigned: stats.Assigned, ToDelete: s.cfg.Collector.Pending(), Misplaced: counts.misplaced,
+			UnderReplicated: counts.underReplicated, Missing: counts.missing, CorruptReplicas: counts.corrupt,
+		},
+	}
+	if log.Full != nil {
+		reply.LogFault = log.Full.Error()
+	}
+	for _, n := range reply.Nodes {
+		var known bool
+		if n.ToMove, known = s.cfg.Repair.ToMove(proto.NodeID(n.Node)); n.Decommissioned && !known {
+			n.ToMove = s.chunksOn(term, proto.NodeID(n.Node), false).Chunks
+		}
+	}
+	return reply
+}
+
+func liveHeap() uint64 {
+	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64()
+}
+
+// chunkCounts counts committed chunks by condition, and corrupt replicas.
+type chunkCounts struct{ underReplicated, missing, misplaced, corrupt uint64 }
+
+// Counting scans every chunk, so a large cluster reuses the result for a while.
+const (
+	cacheCountsFrom = 1 << 18 // chunks
+	cacheCountsFor  = 5 * time.Second
+)
+
+func (s *Service) countChunks(ctx context.Context, total uint64) chunkCounts {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.cfg.Now()
+	if total >= cacheCountsFrom && now.Sub(s.counted) < cacheCountsFor {
+		return s.counts
+	}
+	var counts chunkCounts
+	topology := s.cfg.Nodes.Topology()
+	s.cfg.Store.EachChunk(ctx, func(_ *state.State, c state.Chunk) bool {
+		switch good := s.cfg.Nodes.Good(c); {
+		case !c.Committed:
+		case good == 0:
+			counts.missing++
+		case good < s.replicas:
+			counts.underReplicated++
+		case s.cfg.Repair.Misplaced(topology, c):
+			counts.misplaced++
+		}
+		return true
+	})
+	counts.corrupt = s.countCorrupt()
+	s.counts, s.counted = counts, now
+	return counts
+}
+
+// countCorrupt counts the corrupt replicas that await replacement. One on a failed disk cannot be
+// deleted, so it stops counting when it has left the chain.
+func (s *Service) countCorrupt() (count uint64) {
+	s.cfg.Store.Read(func(st *state.State) {
+		s.cfg.Nodes.Strays(1, func(stray registry.Stray) bool {
+			if held := stray.Replica; stray.Alive && (held.Corrupt || held.Accused) {
+				if c, live := st.Chunk(stray.Chunk); live && (!held.Failing || slices.Contains(c.Chain, stray.Node)) {
+					count++
+				}
+			}
+			return false
+		})
+	})
+	return count
+}

@@ -1,0 +1,189 @@
+package chain
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"github.com/distrifs/distrifs/meta/internal/chunklock"
+	"github.com/distrifs/distrifs/meta/internal/command"
+	"github.com/distrifs/distrifs/meta/internal/health"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// RequestTimeout bounds how long a request waits for work on a chain. The client then asks again.
+const RequestTimeout = 20 * time.Second
+
+// maxRemembered bounds the per-chunk hints that outlive a request.
+const maxRemembered = 1 << 14
+
+// Sessions tells which writers are alive.
+type Sessions interface {
+	IsLive(proto.SessionID) bool
+	// GraceOver reports whether every session of earlier terms has resumed or ended.
+	GraceOver() bool
+}
+
+// Reclaimer frees the space of deleted data on demand.
+type Reclaimer interface {
+	// AfterReclaim frees what it can and then runs try.
+	AfterReclaim(ctx context.Context, try func() error) error
+	// Deleted counts the replicas that chunkservers have been told to delete.
+	Deleted() uint64
+}
+
+// Config holds the dependencies and settings of a Manager. All fields are required.
+type Config struct {
+	Store      *store.Store
+	Tasks      *task.Group
+	Nodes      *registry.Registry
+	Commands   *command.Sender
+	Locks      *chunklock.Table
+	Sessions   Sessions
+	Reclaimer  Reclaimer
+	Log        *slog.Logger
+	Now        func() time.Time
+	RepairWake chan<- struct{} // requests a repair scan
+	// LengthRecovered is called before length recovery raises a file's change counter to change.
+	LengthRecovered func(ino proto.InodeID, change uint64)
+
+	DeadAfter   time.Duration // silence after which a chunkserver is dead
+	RepairDelay time.Duration // from its death to the first copy
+	RetryEvery  time.Duration // between attempts to fence a chunk
+}
+
+// Manager changes chains for one term of leadership.
+type Manager struct {
+	cfg         Config
+	started     time.Time
+	chunkSize   uint64
+	minReplicas int
+
+	accusers     *lru.Cache[proto.ChunkID, proto.NodeID] // the last member to blame its successor
+	spaceRetries *lru.Cache[proto.ChunkID, uint64]       // Reclaimer.Deleted at the last retry
+	patches      Backoffs
+	fencing      fenceQueue
+	writers      writers
+}
+
+// New returns a Manager. Run must be started for dead writers to be fenced.
+func New(cfg Config) *Manager {
+	cluster := cfg.Store.Config()
+	m := &Manager{cfg: cfg, started: cfg.Now(), chunkSize: cluster.ChunkSize, minReplicas: int(cluster.MinReplicas)}
+	m.accusers, _ = lru.New[proto.ChunkID, proto.NodeID](maxRemembered) // fails only for a size below 1
+	m.spaceRetries, _ = lru.New[proto.ChunkID, uint64](maxRemembered)
+	m.fencing.init()
+	m.writers.of = map[proto.ChunkID]assignment{}
+	return m
+}
+
+// Health assesses a chunk's chain. It gives silent members more time than repair does, because a
+// chain without a good replica would otherwise settle for a worse one too soon.
+func (m *Manager) Health(c state.Chunk) health.Chain {
+	giveUp := m.cfg.DeadAfter + max(m.cfg.DeadAfter, m.cfg.RepairDelay)
+	return health.Assess(c, m.cfg.Nodes.Members(c), giveUp)
+}
+
+// Readers returns the members of a chunk's chain. Those that clients must not use have no address.
+func (m *Manager) Readers(c state.Chunk) []registry.Member {
+	h := m.Health(c)
+	readable := h.Readable()
+	hidden, unfenced := m.fencing.restrictions(c.ID)
+	if unfenced && !slices.Contains(readable, false) {
+		// A writer needs every address, so it asks for a new version, which fences the dead one.
+		readable[len(readable)-1] = false
+	}
+	for i := range h.Members {
+		if hidden || !readable[i] {
+			h.Members[i].Address = ""
+		}
+	}
+	return h.Members
+}
+
+// Intact is a cheap test that Readers would return every address. It may give false negatives.
+func (m *Manager) Intact(c *state.Chunk) bool {
+	if !m.cfg.Nodes.Intact(c) {
+		return false
+	}
+	hidden, unfenced := m.fencing.restrictions(c.ID)
+	return !hidden && !unfenced
+}
+
+// Locate returns a chunk's location for clients. A writer that finds an address missing reports
+// the chain as failed.
+func (m *Manager) Locate(c state.Chunk) *pb.ChunkLocation { return Location(c, m.Readers(c)) }
+
+// Location is Locate for a caller that has the result of Readers.
+func Location(c state.Chunk, readers []registry.Member) *pb.ChunkLocation {
+	location := &pb.ChunkLocation{
+		Index: c.Index, Chunk: uint64(c.ID), Version: uint64(c.Version), Committed: c.Committed, Shared: c.Shared(),
+	}
+	for _, member := range readers {
+		location.Chain = append(location.Chain, &pb.Replica{Node: uint32(member.Node), Address: member.Address})
+	}
+	return location
+}
+
+// Reason says in the log why a chain changed.
+type Reason string
+
+// Changes for these reasons are logged at debug level, because the repair loop logs their number.
+const (
+	Repair Reason = "repair"
+	Move   Reason = "move"
+)
+
+// Set logs the next version of a chunk with a new chain. The caller holds the chunk's lock, and
+// a member of the new chain must have adopted the current version.
+func (m *Manager) Set(c state.Chunk, chain []proto.NodeID, why Reason) (state.Chunk, error) {
+	to := c.Version.Next()
+	if m.Health(c).MayLoseWrites(chain) {
+		to = c.Version.NextAge()
+		m.cfg.Log.Warn("all replicas were being written when their machines stopped: unsynced data may be lost",
+			"chunk", c.ID, "version", to)
+	}
+	result, err := m.cfg.Store.Propose(&state.SetChain{Chunk: c.ID, From: c.Version, To: to, Chain: chain})
+	if err != nil {
+		return c, &proto.Error{Kind: proto.KindOf(err), Op: "change chain", Subject: command.Subject(c), Err: err}
+	}
+	next, level := result.Chunks[0], slog.LevelInfo
+	if why == Repair || why == Move {
+		level = slog.LevelDebug
+	}
+	m.cfg.Log.Log(context.Background(), level, "chain changed",
+		"chunk", c.ID, "version", next.Version, "from", c.Chain, "to", chain, "why", string(why))
+	return next, nil
+}
+
+// reload returns the chunk as the log has it now.
+func (m *Manager) reload(c state.Chunk) (state.Chunk, error) {
+	now, ok := m.cfg.Store.Chunk(c.ID)
+	if !ok {
+		return c, proto.E(proto.NotFound, "", command.Subject(c), "the chunk has been freed")
+	}
+	return now, nil
+}
+
+// detach runs work in the background and waits for it until ctx ends; then it fails with busy. The
+// work continues, because a long copy would otherwise restart with every retry of the client.
+func (m *Manager) detach(ctx context.Context, busy error, work func(context.Context) error) error {
+	finished := make(chan error, 1)
+	m.cfg.Tasks.Go(func(term context.Context) { finished <- work(term) })
+	select {
+	case err := <-finished:
+		return err
+	case <-ctx.Done():
+		return busy
+	}
+}
+
+func unavailable(detail string) error { return proto.E(proto.Unavailable, "", "", detail) }

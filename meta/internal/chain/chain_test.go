@@ -1,0 +1,167 @@
+package chain_test
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/chain"
+	"github.com/distrifs/distrifs/meta/internal/chain/chaintest"
+	"github.com/distrifs/distrifs/meta/internal/nodetest"
+	"github.com/distrifs/distrifs/meta/internal/store/storetest"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// fixture is a chunk of 100 bytes on chunkservers 1 to 3, with a fourth one to spare.
+type fixture struct {
+	*nodetest.Cluster
+	*chain.Manager
+	t     *testing.T
+	chunk state.Chunk
+}
+
+func run(t *testing.T, test func(*testing.T, fixture)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, 4)
+		test(t, fixture{c, chaintest.New(c), t, c.AddChunk(100, 1, 2, 3)})
+	})
+}
+
+func (f fixture) report(version uint64, suspects ...uint32) error {
+	req := &pb.ReportChainFailureRequest{Chunk: uint64(f.chunk.ID), Version: version, Failed: suspects}
+	_, err := f.ReportFailure(f.t.Context(), req, "test", func(*state.State, proto.InodeID) proto.Kind { return proto.OK })
+	return err
+}
+
+// expect compares the location. Members without an address are in parentheses.
+func (f fixture) expect(want string) {
+	f.t.Helper()
+	synctest.Wait()
+	location := f.Locate(f.Chunk(f.chunk.ID))
+	got := fmt.Sprintf("%d:", location.Version)
+	for _, r := range location.Chain {
+		if r.Address == "" {
+			got += fmt.Sprintf(" (%d)", r.Node)
+		} else {
+			got += fmt.Sprintf(" %d", r.Node)
+		}
+	}
+	if got != want {
+		f.t.Errorf("location %q, want %q", got, want)
+	}
+}
+
+func TestReportFailureKeepsMinReplicas(t *testing.T) {
+	run(t, func(t *testing.T, f fixture) {
+		f.Kill(2)
+		f.Kill(3)
+		time.Sleep(time.Minute)
+		for range 2 { // the second report is outdated and changes nothing
+			if err := f.report(1, 2); err != nil {
+				t.Fatal(err)
+			}
+			f.expect("2: 1 4")
+		}
+		if got := f.Replica(4, f.chunk.ID).GetLength(); got != 100 {
+			t.Errorf("the new member has %d bytes", got)
+		}
+		f.Kill(4)
+		if err := f.report(2, 4); proto.KindOf(err) != proto.TooFewReplicas {
+			t.Errorf("with one chunkserver left: %v", err)
+		}
+		if err := f.report(3); proto.KindOf(err) != proto.Invalid {
+			t.Errorf("a version that was never issued: %v", err)
+		}
+	})
+}
+
+func TestVersionIsLoggedAndHiddenBeforeTheSourceAdoptsIt(t *testing.T) {
+	run(t, func(t *testing.T, f fixture) {
+		proceed := make(chan struct{})
+		f.Intercept(func(proto.NodeID, *pb.NodeCommand) proto.Kind { <-proceed; return proto.OK })
+		go func() { _ = f.report(1) }()
+		proceed <- struct{}{} // the source has adopted the version, the others have not
+		f.expect("2: (1) (2) (3)")
+		close(proceed)
+		f.expect("2: 1 2 3")
+	})
+}
+
+func TestLocationIsHiddenUntilFenced(t *testing.T) {
+	run(t, func(t *testing.T, f fixture) {
+		unlock, _ := f.Locks.TryLock(f.chunk.ID)
+		f.FenceFile(f.chunk.Inode)
+		f.expect("1: (1) (2) (3)")
+		if f.AllFenced() || f.Intact(&f.chunk) {
+			t.Error("a queued chunk counts as fenced or intact")
+		}
+		unlock()
+		f.expect("2: 1 2 3")
+		if !f.AllFenced() {
+			t.Error("the chunk is still queued")
+		}
+	})
+}
+
+func TestSuspectFilesAreFencedOnce(t *testing.T) {
+	run(t, func(t *testing.T, f fixture) {
+		f.FenceIfSuspect(f.chunk.Inode)
+		f.expect("1: 1 2 3")
+		f.SuspectAllFiles()
+		for range 2 {
+			f.FenceIfSuspect(f.chunk.Inode)
+			f.expect("2: 1 2 3")
+		}
+	})
+}
+
+func TestRecoverLengthMakesReplicasAgree(t *testing.T) {
+	run(t, func(t *testing.T, f fixture) {
+		storetest.Apply(t, f.Store, &state.Commit{Inode: f.chunk.Inode, Size: 100, Growing: true})
+		for node, length := range map[proto.NodeID]uint64{1: 300, 2: 250, 3: 200} {
+			f.Put(node, f.chunk.ID, &pb.ReplicaState{Version: 1, Length: length})
+		}
+		if known, err := f.RecoverLength(t.Context(), f.chunk.Inode); !known || err != nil {
+			t.Fatal(known, err)
+		}
+		f.expect("2: 1 2 3")
+		attr := f.Store.Attr(f.chunk.Inode)
+		if tail := f.Replica(3, f.chunk.ID).GetLength(); attr.Size != 300 || tail != 300 {
+			t.Errorf("the file has %d bytes and the tail %d, want the head's 300", attr.Size, tail)
+		}
+	})
+}
+
+func TestAbandonedChunks(t *testing.T) {
+	run(t, func(t *testing.T, f fixture) {
+		const unknown, written proto.ChunkID = 100, 101
+		if f.Abandoned(unknown) {
+			t.Error("abandoned although no session has expired")
+		}
+		f.SuspectAllFiles()
+		f.AddWriter(written, chaintest.LiveSession+1)
+		if !f.Abandoned(unknown) || !f.Abandoned(written) {
+			t.Error("not abandoned although no writer is alive")
+		}
+		if f.AddWriter(written, chaintest.LiveSession); f.Abandoned(written) {
+			t.Error("abandoned although a writer is alive")
+		}
+	})
+}
+
+func TestBackoffsDoubleUpToAMinute(t *testing.T) {
+	var b chain.Backoffs
+	now := time.Unix(1e9, 0)
+	for _, seconds := range []time.Duration{1, 2, 4, 8, 16, 32, 60, 60} {
+		b.Record(1, false, now)
+		if now = now.Add(seconds * time.Second); b.Due(1, now.Add(-1)) || !b.Due(1, now) {
+			t.Errorf("the delay is not %d s", seconds)
+		}
+	}
+	if b.Record(1, true, now); !b.Due(1, now) {
+		t.Error("delayed after a success")
+	}
+}

@@ -1,0 +1,40 @@
+// Package chaintest gives tests a chain.Manager on a nodetest.Cluster.
+package chaintest
+
+import (
+	"context"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/chain"
+	"github.com/distrifs/distrifs/meta/internal/nodetest"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// LiveSession is the only session that is alive.
+const LiveSession proto.SessionID = 1
+
+type sessions struct{}
+
+func (sessions) IsLive(id proto.SessionID) bool { return id == LiveSession }
+func (sessions) GraceOver() bool                { return true }
+
+// noGarbage has no space to reclaim.
+type noGarbage struct{}
+
+func (noGarbage) AfterReclaim(_ context.Context, try func() error) error { return try() }
+func (noGarbage) Deleted() uint64                                        { return 0 }
+
+// New returns a running Manager that observes the cluster's store.
+func New(c *nodetest.Cluster) *chain.Manager {
+	m := chain.New(chain.Config{
+		Store: c.Store, Tasks: c.Tasks, Nodes: c.Nodes, Commands: c.Commands, Locks: c.Locks, Log: c.Log, Now: time.Now,
+		Sessions: sessions{}, Reclaimer: noGarbage{}, LengthRecovered: func(proto.InodeID, uint64) {},
+		DeadAfter: nodetest.DeadAfter, RetryEvery: time.Second,
+	})
+	c.Store.Observe(func(_ *state.State, command state.Command, before []state.Chunk, r *state.Result) {
+		m.Applied(command, before, r)
+	})
+	c.Tasks.Go(m.Run)
+	return m
+}

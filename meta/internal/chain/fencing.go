@@ -1,0 +1,179 @@
+package chain
+
+import (
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Lease recovery. The client of an expired session may be dead in the middle of a write, or merely
+// slow. Every chunk that it may have been writing is fenced: its late writes are then refused, and
+// the replicas agree on its unacknowledged bytes. The chunk's location is hidden until the first
+// attempt ends.
+//
+// If a session of an earlier term expires without resuming, its files are unknown. Every file is
+// then fenced once, when it is open for writing. That is enough: late writes do harm only where
+// another client writes, and replicas that differ report it themselves (unclean, broken).
+
+const (
+	maxFenceQueue  = 1 << 20 // chunks
+	parallelFences = 8
+)
+
+// fenceQueue holds the chunks whose locations are restricted.
+type fenceQueue struct {
+	wake chan struct{}
+
+	mu        sync.Mutex
+	queued    map[proto.ChunkID]bool     // true: an attempt has failed
+	resyncing map[proto.ChunkID]struct{} // between the two steps of a resync
+	fenced    map[proto.InodeID]struct{} // files queued since SuspectAllFiles; nil before that
+}
+
+func (q *fenceQueue) init() {
+	q.wake, q.queued, q.resyncing = make(chan struct{}, 1), map[proto.ChunkID]bool{}, map[proto.ChunkID]struct{}{}
+}
+
+// restrictions reports whether a chunk's location is hidden, and whether fencing it has failed.
+func (q *fenceQueue) restrictions(id proto.ChunkID) (hidden, unfenced bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	_, resyncing := q.resyncing[id]
+	failed, queued := q.queued[id]
+	return resyncing || queued && !failed, failed
+}
+
+// hide hides a chunk's location until show is called. The caller holds the chunk's lock.
+func (q *fenceQueue) hide(id proto.ChunkID) (show func()) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.resyncing[id] = struct{}{}
+	return func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		delete(q.resyncing, id)
+	}
+}
+
+func (q *fenceQueue) add(chunks []proto.ChunkID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, id := range chunks {
+		if len(q.queued) < maxFenceQueue {
+			q.queued[id] = false
+		}
+	}
+	task.Notify(q.wake)
+}
+
+func (q *fenceQueue) list() []proto.ChunkID {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return slices.Sorted(maps.Keys(q.queued))
+}
+
+// finish records the outcome of an attempt.
+func (q *fenceQueue) finish(id proto.ChunkID, failed bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.queued[id] = failed; !failed {
+		delete(q.queued, id)
+	}
+}
+
+func (q *fenceQueue) suspectsAll() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.fenced != nil
+}
+
+// takeSuspect returns true once for each file after SuspectAllFiles.
+func (q *fenceQueue) takeSuspect(ino proto.InodeID) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if _, done := q.fenced[ino]; done || q.fenced == nil {
+		return false
+	}
+	if len(q.fenced) >= maxFenceQueue {
+		clear(q.fenced) // fencing twice does no harm
+	}
+	q.fenced[ino] = struct{}{}
+	return true
+}
+
+// FenceFile queues the chunks of a file that an expired session may have been writing.
+func (m *Manager) FenceFile(ino proto.InodeID) {
+	var chunks []proto.ChunkID
+	m.cfg.Store.Read(func(st *state.State) {
+		st.FileChunks(ino, 0, math.MaxInt, func(c state.Chunk) bool {
+			if c.Committed && !c.Shared() {
+				chunks = append(chunks, c.ID)
+			}
+			return len(chunks) < maxFenceQueue
+		})
+	})
+	if len(chunks) > 0 {
+		m.fencing.add(chunks)
+	}
+}
+
+// SuspectAllFiles records that an expired session may have been writing any file.
+func (m *Manager) SuspectAllFiles() {
+	m.fencing.mu.Lock()
+	defer m.fencing.mu.Unlock()
+	m.fencing.fenced = map[proto.InodeID]struct{}{}
+}
+
+// FenceIfSuspect fences a file once after SuspectAllFiles. Call it when a client has the file open
+// for writing, before the client learns any location.
+func (m *Manager) FenceIfSuspect(ino proto.InodeID) {
+	if m.fencing.takeSuspect(ino) {
+		m.FenceFile(ino)
+	}
+}
+
+// AllFenced reports whether no chunk is waiting to be fenced.
+func (m *Manager) AllFenced() bool {
+	m.fencing.mu.Lock()
+	defer m.fencing.mu.Unlock()
+	return len(m.fencing.queued) == 0
+}
+
+// Run fences the queued chunks until ctx ends.
+func (m *Manager) Run(ctx context.Context) {
+	task.Every(ctx, m.cfg.RetryEvery, m.fencing.wake, func() {
+		var group errgroup.Group
+		group.SetLimit(parallelFences)
+		for _, id := range m.fencing.list() {
+			group.Go(func() error {
+				m.fenceQueued(ctx, id)
+				return nil
+			})
+		}
+		_ = group.Wait() // outcomes are recorded in the queue
+	})
+}
+
+func (m *Manager) fenceQueued(ctx context.Context, id proto.ChunkID) {
+	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
+	defer cancel()
+	unlock, err := m.cfg.Locks.Lock(ctx, id)
+	if err != nil {
+		return
+	}
+	defer unlock()
+	if c, live := m.cfg.Store.Chunk(id); live {
+		if err = m.Fence(ctx, c); err != nil {
+			m.cfg.Log.Info("cannot fence the chunk of an expired session yet", "chunk", id, "error", err)
+		}
+	}
+	m.fencing.finish(id, err != nil)
+}

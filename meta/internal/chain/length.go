@@ -1,0 +1,84 @@
+package chain
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync"
+
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// RecoverLength logs the length of a file under construction whose writer is gone. It fences the
+// last chunk and takes the length that the connected good replicas have in common, even if fencing
+// failed. It returns false and no error if the length is unknown until a chunkserver returns.
+func (m *Manager) RecoverLength(ctx context.Context, ino proto.InodeID) (known bool, err error) {
+	c, growing := m.lastChunk(ino)
+	if !growing {
+		return true, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
+	defer cancel()
+	unlock, err := m.cfg.Locks.Lock(ctx, c.ID)
+	if err != nil {
+		return false, proto.Unavailable
+	}
+	defer unlock()
+	if c, growing = m.lastChunk(ino); !growing { // another request has recovered it
+		return true, nil
+	}
+	fenceErr := m.Fence(ctx, c)
+	if c, growing = m.lastChunk(ino); !growing {
+		return true, nil
+	}
+	commit := &state.Commit{Header: state.Header{Now: store.Time(m.cfg.Now())}, Inode: ino}
+	length, answered := m.commonLength(ctx, c)
+	switch h := m.Health(c); {
+	case answered:
+		commit.Size = c.Index*m.chunkSize + length
+	case m.isLost(h):
+		if slices.ContainsFunc(h.Members, func(x registry.Member) bool { return !x.Connected }) {
+			return false, nil
+		}
+		m.cfg.Log.Error("the last chunk of a file has no replica left: keeping the last committed length",
+			"inode", uint64(ino), "chunk", c.ID)
+	case fenceErr != nil:
+		return false, fenceErr
+	default:
+		return false, proto.E(proto.Unavailable, "recover length of", wire.InodeName(ino),
+			"no chunkserver with its last chunk answers")
+	}
+	attr := m.cfg.Store.Attr(ino)
+	m.cfg.LengthRecovered(ino, attr.Change+1)
+	if commit.Mtime = attr.Mtime; commit.Size > attr.Size {
+		commit.Mtime = commit.Now
+	}
+	_, err = m.cfg.Store.Propose(commit)
+	return err == nil, err
+}
+
+// lastChunk returns the chunk that a file ends in, if the file is under construction.
+func (m *Manager) lastChunk(ino proto.InodeID) (c state.Chunk, growing bool) {
+	m.cfg.Store.Read(func(st *state.State) { c, growing = st.Growing(ino) })
+	return c, growing
+}
+
+// commonLength returns the length of the shortest good replica that answers.
+func (m *Manager) commonLength(ctx context.Context, c state.Chunk) (shortest uint64, answered bool) {
+	var mu sync.Mutex
+	shortest = math.MaxUint64
+	m.cfg.Commands.Each(m.Health(c).Sources(), "length query", c, func(node proto.NodeID) error {
+		length, err := m.replicaLength(ctx, node, c)
+		if err == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			shortest, answered = min(shortest, length), true
+		}
+		return err
+	})
+	return shortest, answered
+}

@@ -1,0 +1,92 @@
+package chain
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/meta/internal/health"
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Patch is block-level repair for a chunk whose replicas are all corrupt. The chunk survives if
+// each block is intact somewhere, even in a dropped replica of an older version. The members try in
+// turn to fetch blocks that match their own checksums; ordinary repair then copies the result.
+// Nothing is logged, because contents and version stay. The caller holds the chunk's lock.
+func (m *Manager) Patch(ctx context.Context, c state.Chunk, members []proto.NodeID) {
+	holders := m.cfg.Nodes.StraysOf(c.ID)
+	patched := false
+	for _, node := range members {
+		if err := m.cfg.Commands.Patch(ctx, node, c, holders); err != nil {
+			m.cfg.Log.Warn("block-level repair failed", "chunk", c.ID, "version", c.Version, "node", node, "error", err)
+			continue
+		}
+		m.cfg.Nodes.Acquit(c, node)
+		m.cfg.Log.Warn("all replicas were corrupt in different blocks: rebuilt one from the others",
+			"chunk", c.ID, "version", m.cfg.Nodes.Holds(node, c).Version, "node", node)
+		patched = true
+		break
+	}
+	m.patches.Record(c.ID, patched, m.cfg.Now())
+	task.Notify(m.cfg.RepairWake)
+}
+
+// PatchDue reports whether Patch should be tried now. It is retried after a failure, because a
+// chunkserver may return with the missing blocks.
+func (m *Manager) PatchDue(id proto.ChunkID) bool { return m.patches.Due(id, m.cfg.Now()) }
+
+// isLost reports whether a chunk is hopeless and Patch cannot save it either.
+func (m *Manager) isLost(h health.Chain) bool {
+	return h.Hopeless() && (!h.Chunk.Committed || len(h.Patchable()) == 0 || m.patches.failed(h.Chunk.ID))
+}
+
+var retryPolicy = backoff.Policy{Min: time.Second, Max: time.Minute}
+
+// maxBackoffs bounds a Backoffs table. Further chunks are retried without delay.
+const maxBackoffs = 1 << 16
+
+// Backoffs delays the next attempt for chunks on which background work has failed. The zero value
+// is ready for use.
+type Backoffs struct {
+	mu     sync.Mutex
+	chunks map[proto.ChunkID]attempts
+}
+
+type attempts struct {
+	last     time.Time
+	failures int
+}
+
+// Due reports whether a chunk may be tried now.
+func (b *Backoffs) Due(id proto.ChunkID, now time.Time) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	a, failed := b.chunks[id]
+	return !failed || now.Sub(a.last) >= retryPolicy.Delay(a.failures-1)
+}
+
+// Record notes the outcome of an attempt.
+func (b *Backoffs) Record(id proto.ChunkID, succeeded bool, now time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	maps.DeleteFunc(b.chunks, func(_ proto.ChunkID, a attempts) bool { return now.Sub(a.last) > 2*retryPolicy.Max })
+	failures := b.chunks[id].failures
+	delete(b.chunks, id)
+	if b.chunks == nil {
+		b.chunks = map[proto.ChunkID]attempts{}
+	}
+	if !succeeded && len(b.chunks) < maxBackoffs {
+		b.chunks[id] = attempts{now, failures + 1}
+	}
+}
+
+func (b *Backoffs) failed(id proto.ChunkID) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	_, failed := b.chunks[id]
+	return failed
+}

@@ -1,0 +1,141 @@
+package chain
+
+import (
+	"context"
+	"slices"
+
+	"github.com/distrifs/distrifs/meta/internal/command"
+	"github.com/distrifs/distrifs/meta/internal/health"
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Members of a chain agree on every acknowledged byte. They may differ in other bytes after a write
+// failed in mid-chain, or its client or a chunkserver died. A resync makes them identical at a
+// version that no client writes at yet:
+//
+//  1. The source adopts the version. It then refuses older ones, so its contents are final.
+//  2. The others refuse older versions too, fetch the blocks whose checksums differ from the
+//     source's, and adopt the version.
+//
+// The chunk's location is hidden in between. Otherwise a client could read an unacknowledged byte
+// from the source that vanishes if the source dies.
+//
+// Every function in this file needs the chunk's lock.
+
+// Resync brings nodes to the chunk's version and makes them identical to each other and to the
+// members that have it already. It returns the nodes that failed; if the source failed, the others
+// were not tried. The caller holds the chunk's lock.
+func (m *Manager) Resync(ctx context.Context, c state.Chunk, nodes []proto.NodeID) (failed []proto.NodeID) {
+	return m.resync(ctx, c, nodes, false)
+}
+
+// resync is Resync that creates empty replicas of an unwritten chunk if there are none.
+func (m *Manager) resync(ctx context.Context, c state.Chunk, nodes []proto.NodeID, unwritten bool) (failed []proto.NodeID) {
+	if len(nodes) == 0 {
+		return nil
+	}
+	source := m.Health(c).ResyncSource(nodes)
+	if source.Node == 0 || source.Holds.Version == 0 && !unwritten {
+		return nodes // a disconnected member may have the data
+	}
+	source = m.sourceThatFits(ctx, c, source, nodes)
+	from := []proto.NodeID{source.Node}
+	if !source.Good(c.Version) {
+		defer m.fencing.hide(c.ID)()
+		opts := command.VersionOptions{Create: source.Holds.Version == 0 && !c.Committed, Authoritative: source.Holds.Unclean}
+		if failed = m.cfg.Commands.SetVersions(ctx, from, "set version", c, opts); len(failed) > 0 {
+			return failed
+		}
+	}
+	return m.cfg.Commands.Copy(ctx, health.Without(nodes, source.Node), c, from, 0)
+}
+
+// resyncLagging resyncs the lagging members at the logged version. If no good member is connected
+// and a disconnected one may hold that version with other contents, it raises the version first,
+// so that this member is not taken for identical when it returns.
+func (m *Manager) resyncLagging(ctx context.Context, c state.Chunk) (state.Chunk, error) {
+	h := m.Health(c)
+	lagging := h.Lagging()
+	if len(lagging) == 0 {
+		return c, nil
+	}
+	serving, unknown := false, false
+	for i, s := range h.Status {
+		connected := h.Members[i].Connected
+		serving = serving || s == health.Good && connected
+		unknown = unknown || s == health.Pending || s != health.Lost && !connected
+	}
+	if unknown && !serving {
+		return m.raise(ctx, c, lagging, "a member is unreachable")
+	}
+	m.Resync(ctx, c, lagging)
+	return m.reload(c)
+}
+
+// CatchUp brings the members to the logged version. If all of them may lack acknowledged bytes, it
+// raises the version and resyncs them from the last resort. The caller holds the chunk's lock.
+func (m *Manager) CatchUp(ctx context.Context, c state.Chunk) (err error) {
+	if h := m.Health(c); h.MayLoseWrites(c.Chain) {
+		_, err = m.raise(ctx, c, h.Select(func(x registry.Member) bool { return health.Eligible(x, c) }), "power loss")
+	} else {
+		_, err = m.resyncLagging(ctx, c)
+	}
+	return err
+}
+
+// Fence raises a chunk's version and resyncs its replicas. Afterwards no earlier writer can write,
+// and the replicas agree on every byte. The caller holds the chunk's lock.
+func (m *Manager) Fence(ctx context.Context, c state.Chunk) error {
+	c, err := m.resyncLagging(ctx, c)
+	if err == nil {
+		_, err = m.replace(ctx, c, failure{})
+	}
+	return err
+}
+
+// raise resyncs nodes at the next version without changing the chain.
+func (m *Manager) raise(ctx context.Context, c state.Chunk, nodes []proto.NodeID, why Reason) (state.Chunk, error) {
+	if err := m.adoptVersion(ctx, c, nodes); err != nil {
+		return c, err
+	}
+	c, err := m.Set(c, c.Chain, why)
+	if err != nil {
+		return c, err
+	}
+	m.Resync(ctx, c, nodes)
+	return m.reload(c)
+}
+
+// adoptVersion makes it safe to raise the version. A replica two versions behind is not trusted, so
+// those with every acknowledged byte must not be left there by a series of crashes. Unless a
+// survivor is good, all eligible members adopt the logged version. They are unclean at it, because
+// they have not been compared. It fails with Unavailable if no survivor ends up with the version.
+func (m *Manager) adoptVersion(ctx context.Context, c state.Chunk, survivors []proto.NodeID) error {
+	var older []proto.NodeID
+	adopted := false
+	for _, member := range m.cfg.Nodes.Members(c) {
+		survives := slices.Contains(survivors, member.Node)
+		switch {
+		case survives && member.Good(c.Version):
+			return nil
+		case !health.Eligible(member, c):
+		case member.Holds.Version == c.Version:
+			adopted = adopted || survives
+		default:
+			older = append(older, member.Node)
+		}
+	}
+	if len(older) == 0 {
+		return nil
+	}
+	failed := m.cfg.Commands.SetVersions(ctx, older, "adopt version", c, command.VersionOptions{Unclean: true})
+	for _, node := range health.Without(older, failed...) {
+		adopted = adopted || slices.Contains(survivors, node)
+	}
+	if !adopted {
+		return proto.E(proto.Unavailable, "raise version of", command.Subject(c), "no chunkserver confirmed the current version; try again")
+	}
+	return nil
+}

@@ -1,0 +1,118 @@
+package chain
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/distrifs/distrifs/meta/internal/command"
+	"github.com/distrifs/distrifs/meta/internal/health"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Unshare replaces the reflinked chunk at an index of a file by a copy that can be written:
+//
+//  1. It logs the copy as an assigned chunk on the holders of the original.
+//  2. Each holder copies its own replica, or another one's if its own is corrupt.
+//  3. Members that fail are replaced as in any chain.
+//  4. It logs that the copy takes the index. The original is freed with its last reference.
+//
+// Readers see the same bytes before and after step 4. A crash before it leaves an assigned chunk
+// that the next writer continues with or the reaper drops.
+//
+// The caller has claimed the file's lease. release is called when the work ends, which may be after
+// ctx has ended and Unshare has returned Unavailable.
+func (m *Manager) Unshare(ctx context.Context, by state.Cred, ino proto.InodeID, index uint64, shared proto.ChunkID, release func()) error {
+	busy := unavailable("the chunk is being copied; try again")
+	unlock, err := m.cfg.Locks.Lock(ctx, shared)
+	if err != nil {
+		release()
+		return busy
+	}
+	return m.detach(ctx, busy, func(ctx context.Context) error {
+		defer release()
+		defer unlock()
+		try := func() error { return m.copyOnWrite(ctx, by, ino, index, shared) }
+		if err := try(); proto.KindOf(err) != proto.NoSpace {
+			return err
+		}
+		return m.cfg.Reclaimer.AfterReclaim(ctx, try)
+	})
+}
+
+func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.InodeID, index uint64, id proto.ChunkID) error {
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.Commands.CopyTimeout)
+	defer cancel()
+	var shared state.Chunk
+	m.cfg.Store.Read(func(st *state.State) {
+		st.FileChunks(ino, index, 1, func(c state.Chunk) bool {
+			shared = c
+			return false
+		})
+	})
+	if shared.ID != id || !shared.Shared() {
+		return nil // another writer has done it, or the file was truncated
+	}
+	sources := m.Health(shared).Sources()
+	if len(sources) < m.minReplicas {
+		return proto.E(proto.TooFewReplicas, "", command.Subject(shared), "too few replicas are available to copy it")
+	}
+	result, err := m.cfg.Store.Propose(&state.AssignChunks{
+		Header: state.Header{Cred: by, Now: store.Time(m.cfg.Now())}, Inode: ino, First: index, Chains: [][]proto.NodeID{m.placeClone(sources)},
+	})
+	if err != nil {
+		return err
+	}
+	clone := result.Chunks[0]
+	unlock, err := m.cfg.Locks.Lock(ctx, clone.ID)
+	if err != nil {
+		return proto.Unavailable
+	}
+	defer unlock()
+	if clone, err = m.fillClone(ctx, clone, shared, sources); err != nil {
+		return err
+	}
+	if _, err = m.cfg.Store.Propose(&state.TakeClone{Clone: clone.ID}); proto.KindOf(err) == proto.NotFound {
+		return proto.E(proto.Unavailable, "", command.Subject(clone), "the file changed during the copy; try again")
+	}
+	if err == nil {
+		m.cfg.Log.Info("shared chunk cloned", "chunk", shared.ID, "clone", clone.ID, "chain", clone.Chain, "inode", ino, "index", index)
+	}
+	return err
+}
+
+// placeClone places a clone on the holders of the original, which can copy locally. Other
+// chunkservers stand in for holders that are full or leaving.
+func (m *Manager) placeClone(sources []proto.NodeID) []proto.NodeID {
+	keep := health.Filter(sources, m.cfg.Nodes.Roomy)
+	if len(keep) == len(sources) {
+		return sources
+	}
+	others, err := m.cfg.Nodes.Extend(keep, len(sources)-len(keep), m.minReplicas-len(keep))
+	if err != nil {
+		return sources
+	}
+	return append(keep, others...)
+}
+
+// fillClone is steps 2 and 3 of Unshare.
+func (m *Manager) fillClone(ctx context.Context, clone, shared state.Chunk, sources []proto.NodeID) (state.Chunk, error) {
+	var noSpace atomic.Int32
+	failed := m.cfg.Commands.Each(clone.Chain, "clone", clone, func(node proto.NodeID) error {
+		err := m.cfg.Commands.Clone(ctx, node, clone, shared, sources)
+		if proto.KindOf(err) == proto.NoSpace {
+			noSpace.Add(1)
+		}
+		return err
+	})
+	switch full := int(noSpace.Load()) == len(failed); {
+	case len(failed) == 0:
+		return clone, nil
+	case len(failed) < len(clone.Chain):
+		return m.replace(ctx, clone, failure{suspects: failed, full: full})
+	case full:
+		return clone, proto.E(proto.NoSpace, "", command.Subject(clone), "no chunkserver of the shared chunk has space for a copy")
+	}
+	return clone, proto.E(proto.Unavailable, "", command.Subject(clone), "no chunkserver could copy the shared chunk; try again")
+}

@@ -1,0 +1,151 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Sender sends commands for one term of leadership. All fields are required and never change.
+type Sender struct {
+	Nodes       *registry.Registry
+	Cluster     state.Config
+	Log         *slog.Logger
+	Timeout     time.Duration // for a command that moves no data
+	CopyTimeout time.Duration // for one that may read or write a whole chunk
+}
+
+// Subject names a chunk in errors.
+func Subject(c state.Chunk) string { return fmt.Sprintf("chunk %v version %d", c.ID, c.Version) }
+
+// Each runs send for all nodes in parallel. It logs the failures and returns the failed nodes.
+func (s *Sender) Each(nodes []proto.NodeID, what string, c state.Chunk, send func(proto.NodeID) error) (failed []proto.NodeID) {
+	errs := make([]error, len(nodes))
+	var group sync.WaitGroup
+	for i, node := range nodes {
+		group.Go(func() { errs[i] = send(node) })
+	}
+	group.Wait()
+	for i, err := range errs {
+		if err != nil {
+			failed = append(failed, nodes[i])
+			s.Log.Warn(what+" failed", "chunk", c.ID, "version", c.Version, "node", nodes[i], "error", err)
+		}
+	}
+	return failed
+}
+
+func (s *Sender) send(ctx context.Context, timeout time.Duration, node proto.NodeID, chunk proto.ChunkID, command *pb.NodeCommand) (*pb.ReplicaState, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	command.Epoch = uint64(s.Cluster.Epoch)
+	return s.Nodes.Order(ctx, node, chunk, command)
+}
+
+// VersionOptions modify SetVersion.
+type VersionOptions struct {
+	Create        bool // create an empty replica if there is none
+	Authoritative bool // accept an unclean replica as it is; otherwise that is an error
+	Unclean       bool // mark the replica unclean: it may differ from others of this version
+	Verify        bool // first compare every block with its checksum
+}
+
+// SetVersion has a replica adopt the chunk's version and refuse older ones. It returns the
+// replica's state, so for a replica that has the version already it is a query.
+func (s *Sender) SetVersion(ctx context.Context, node proto.NodeID, c state.Chunk, opts VersionOptions) (*pb.ReplicaState, error) {
+	timeout := s.Timeout
+	if opts.Verify {
+		timeout = s.CopyTimeout
+	}
+	return s.send(ctx, timeout, node, c.ID, &pb.NodeCommand{Command: &pb.NodeCommand_SetVersion{SetVersion: &pb.SetVersion{
+		Chunk: uint64(c.ID), Version: uint64(c.Version),
+		Create: opts.Create, Stands: opts.Authoritative, Unclean: opts.Unclean, Verify: opts.Verify,
+	}}})
+}
+
+// SetVersions is SetVersion for several nodes in parallel. It returns those that failed.
+func (s *Sender) SetVersions(ctx context.Context, nodes []proto.NodeID, what string, c state.Chunk, opts VersionOptions) (failed []proto.NodeID) {
+	return s.Each(nodes, what, c, func(node proto.NodeID) error {
+		_, err := s.SetVersion(ctx, node, c, opts)
+		return err
+	})
+}
+
+// Copy has the targets fetch whatever differs from the sources, which hold the chunk's version.
+// rate limits each copy in bytes per second; 0 is unlimited. It returns the targets that failed.
+func (s *Sender) Copy(ctx context.Context, targets []proto.NodeID, c state.Chunk, sources []proto.NodeID, rate uint64) (failed []proto.NodeID) {
+	return s.Each(targets, "copy", c, func(node proto.NodeID) error {
+		return s.copy(ctx, node, sources, &pb.CopyChunk{
+			Chunk: uint64(c.ID), Version: uint64(c.Version), Rate: rate, Afresh: s.Nodes.Holds(node, c).Accused,
+		})
+	})
+}
+
+// Precopy is Copy to targets outside the chain while writes continue. The result mixes several
+// moments, so it is stored under the previous version, which the next chain does not trust.
+func (s *Sender) Precopy(ctx context.Context, targets []proto.NodeID, c state.Chunk, sources []proto.NodeID, rate uint64) (failed []proto.NodeID) {
+	return s.Each(targets, "pre-copy", c, func(node proto.NodeID) error {
+		return s.copy(ctx, node, sources, &pb.CopyChunk{
+			Chunk: uint64(c.ID), Version: uint64(c.Version) - 1, Rate: rate, Afresh: s.Nodes.Holds(node, c).Accused,
+			OfChunk: uint64(c.ID), OfVersion: uint64(c.Version),
+		})
+	})
+}
+
+// Clone has a node create its replica of clone from the original, which the sources hold.
+func (s *Sender) Clone(ctx context.Context, node proto.NodeID, clone, original state.Chunk, sources []proto.NodeID) error {
+	return s.copy(ctx, node, sources, &pb.CopyChunk{
+		Chunk: uint64(clone.ID), Version: uint64(clone.Version),
+		OfChunk: uint64(original.ID), OfVersion: uint64(original.Version),
+	})
+}
+
+func (s *Sender) copy(ctx context.Context, node proto.NodeID, sources []proto.NodeID, command *pb.CopyChunk) error {
+	for _, source := range sources {
+		command.Sources = append(command.Sources, s.replica(source))
+	}
+	timeout := s.CopyTimeout
+	if command.Rate > 0 {
+		timeout += time.Duration(s.Cluster.ChunkSize/command.Rate) * 2 * time.Second
+	}
+	_, err := s.send(ctx, timeout, node, proto.ChunkID(command.Chunk), &pb.NodeCommand{Command: &pb.NodeCommand_Copy{Copy: command}})
+	return err
+}
+
+func (s *Sender) replica(node proto.NodeID) *pb.Replica {
+	return &pb.Replica{Node: uint32(node), Address: s.Nodes.Address(node)}
+}
+
+// Patch has a node replace the corrupt blocks of its replica with blocks of the live holders that
+// match its own checksums.
+func (s *Sender) Patch(ctx context.Context, node proto.NodeID, c state.Chunk, holders []registry.Stray) error {
+	command := &pb.MendChunk{Chunk: uint64(c.ID), Version: uint64(s.Nodes.Holds(node, c).Version)}
+	for _, h := range holders {
+		if h.Alive {
+			command.Holders = append(command.Holders, &pb.MendChunk_Holder{Replica: s.replica(h.Node), Version: uint64(h.Replica.Version)})
+		}
+	}
+	_, err := s.send(ctx, s.CopyTimeout, node, c.ID, &pb.NodeCommand{Command: &pb.NodeCommand_Mend{Mend: command}})
+	return err
+}
+
+// Delete has a node remove its replica of a live chunk, unless that is newer than version.
+func (s *Sender) Delete(ctx context.Context, node proto.NodeID, chunk proto.ChunkID, version proto.Version, reason string) error {
+	_, err := s.send(ctx, s.Timeout, node, chunk, &pb.NodeCommand{Command: &pb.NodeCommand_Delete{
+		Delete: &pb.DeleteChunk{Chunk: uint64(chunk), Version: uint64(version), Reason: reason},
+	}})
+	return err
+}
+
+// DeleteFreed has a node remove replicas of freed chunks. Every release accepts an empty batch.
+func (s *Sender) DeleteFreed(ctx context.Context, node proto.NodeID, batch *pb.DeleteFreed) error {
+	_, err := s.send(ctx, s.Timeout, node, 0, &pb.NodeCommand{Command: &pb.NodeCommand_DeleteFreed{DeleteFreed: batch}})
+	return err
+}

@@ -1,0 +1,140 @@
+package datanode
+
+import (
+	"context"
+	"net"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/distrifs/distrifs/meta/internal/nodetest"
+	"github.com/distrifs/distrifs/meta/internal/store/storetest"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// permissive stands for a confirmed directory and accepts every feature level.
+type permissive struct {
+	Freshness
+	Levels
+}
+
+func (permissive) CheckChunkserver(context.Context, *pb.RegisterDataNodeRequest) error { return nil }
+func (permissive) MustReconcile(*pb.RegisterDataNodeRequest) bool                      { return false }
+func (permissive) EpochToStore(*pb.RegisterDataNodeRequest) uint64                     { return 1 }
+func (permissive) Check(string, string, *pb.LevelRange) error                          { return nil }
+func (permissive) SetNode(proto.NodeID, *pb.LevelRange)                                {}
+
+// newService returns a Service for which every dial fails with dialErr.
+func newService(c *nodetest.Cluster, dialErr error) *Service {
+	return New(Config{
+		Store: c.Store, Tasks: c.Tasks, Nodes: c.Nodes, Commands: c.Commands, Freshness: permissive{}, Levels: permissive{},
+		Log: c.Log, Now: time.Now, DeadAfter: nodetest.DeadAfter,
+		Dial: func(context.Context, string) (net.Conn, error) { return nil, dialErr },
+	})
+}
+
+func request(instance uuid.UUID, address string) *pb.RegisterDataNodeRequest {
+	return &pb.RegisterDataNodeRequest{Instance: instance.String(), Incarnation: uint64(proto.Incarnation(0).Next(1)), Address: address}
+}
+
+func TestRegisterGivesAnInstanceOneID(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, 1)
+		s, req, before := newService(c, nil), request(uuid.New(), "127.0.0.9:9421"), c.Store.Applied()
+		for range 2 {
+			if reply, err := s.Register(t.Context(), req); err != nil || reply.Node != 2 || c.Store.Applied() != before+1 {
+				t.Errorf("%v, %v after %d records", reply, err, c.Store.Applied()-before)
+			}
+		}
+	})
+}
+
+func TestRefusedRegistrationsAreListedForAWhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, 1)
+		s := newService(c, syscall.ECONNREFUSED)
+		running, _ := s.nodeByID(1)
+		foreign := request(uuid.New(), "127.0.0.8:9421")
+		foreign.Cluster = uuid.NewString()
+		clone := request(running.Instance, "127.0.0.9:9421")
+		for req, want := range map[*pb.RegisterDataNodeRequest]proto.Kind{
+			request(uuid.New(), ""):              proto.Malformed,
+			request(uuid.New(), running.Address): proto.Invalid,
+			foreign:                              proto.WrongCluster,
+			clone:                                proto.InUse,
+		} {
+			if _, err := s.Register(t.Context(), req); proto.KindOf(err) != want {
+				t.Errorf("%v: %v, want %v", req, err, want)
+			}
+		}
+		c.Kill(1)
+		if _, err := s.Register(t.Context(), clone); proto.KindOf(err) != proto.InUse {
+			t.Errorf("the clone, once the original is down: %v", err)
+		}
+		listed := len(s.Rejected())
+		if time.Sleep(rejectionTTL + 1); listed != 4 || len(s.Rejected()) != 0 {
+			t.Errorf("%d listed, later %v", listed, s.Rejected())
+		}
+	})
+}
+
+func TestProbeTrustsOnlyRefusedConnections(t *testing.T) {
+	for dialErr, wantDead := range map[error]bool{syscall.ECONNREFUSED: true, context.DeadlineExceeded: false} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newService(nodetest.New(t, 0), dialErr)
+			req := request(uuid.New(), "127.0.0.9:9421")
+			if _, err := s.Register(t.Context(), req); err != nil {
+				t.Fatal(err)
+			}
+			if s.probe(t.Context(), 1, req.Incarnation); s.cfg.Nodes.PresumedDead(1) != wantDead {
+				t.Errorf("%v: dead is %v", dialErr, !wantDead)
+			}
+		})
+	}
+}
+
+func TestSafeModeEndsWithReportsOrTime(t *testing.T) {
+	for _, reported := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			c := nodetest.New(t, 2)
+			file := storetest.AddFile(t, c.Store, "f", 1, 2)
+			id := file.Chunks[0].ID
+			storetest.Apply(t, c.Store, &state.Commit{Inode: file.Inode, Size: 1, Chunks: []proto.ChunkID{id}})
+			mode := NewSafeMode(c.Store, c.Nodes, c.Log, time.Now, time.Minute)
+			if time.Sleep(59 * time.Second); !mode.Active() {
+				t.Error("over without a report")
+			}
+			if reported {
+				c.Put(1, id, &pb.ReplicaState{Version: 1})
+			} else {
+				time.Sleep(time.Second)
+			}
+			if mode.Active() {
+				t.Errorf("reported: %v; still active", reported)
+			}
+		})
+	}
+}
+
+func TestDescendsFrom(t *testing.T) {
+	const step, logged = 1 << 20, 5<<20 | 7
+	for name, c := range map[string]struct {
+		starts []uint64
+		want   bool
+	}{
+		"not stated":           {nil, true},
+		"later starts":         {[]uint64{6 * step, 7 * step}, true},
+		"lost reply":           {[]uint64{4 * step, logged, 6 * step, 7 * step}, true},
+		"copy":                 {[]uint64{5 * step, 6 * step, 7 * step}, false},
+		"copy, shortened list": {[]uint64{2 * step, 7 * step}, false},
+	} {
+		if got := descendsFrom(&pb.RegisterDataNodeRequest{Incarnation: 7 * step, Starts: c.starts}, logged); got != c.want {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}

@@ -1,0 +1,17 @@
+// Package datanode is the master's service for chunkservers. It admits them, feeds their heartbeats
+// and block reports to the registry, and declares them dead. It also derives two signals from their
+// reports: SafeMode and Capacity. Everything here lives for one term of leadership.
+//
+// # Invariants
+//
+//   - A chunkserver is admitted only if it belongs to this cluster, or is new and empty.
+//   - One process at a time serves an instance. A copy of a running chunkserver's directories is
+//     never admitted, and an older copy only after it has marked its replicas as suspect.
+//   - An incarnation is logged before it is admitted.
+//
+// # Locks and blocking
+//
+// Capacity's mutex comes before the registry's; the others are leaves. Register waits for the log
+// and for commands to rival processes. Heartbeat lasts as long as its stream or the term. A block
+// report holds the store's read lock in short pieces.
+package datanode

@@ -1,0 +1,90 @@
+package datanode
+
+import (
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
+)
+
+// safePermille is the share of committed chunks that must have a confirmed replica.
+const safePermille = 999
+
+// SafeMode suspends copying and deletion at the start of a term, so that replicas that have not
+// been reported yet are not taken for lost. Once over, it does not return.
+type SafeMode struct {
+	store   *store.Store
+	nodes   *registry.Registry
+	log     *slog.Logger
+	now     func() time.Time
+	started time.Time
+	limit   time.Duration
+	over    atomic.Bool
+}
+
+// NewSafeMode begins a safe mode that lasts for at most limit.
+func NewSafeMode(s *store.Store, nodes *registry.Registry, log *slog.Logger, now func() time.Time, limit time.Duration) *SafeMode {
+	return &SafeMode{store: s, nodes: nodes, log: log, now: now, started: now(), limit: limit}
+}
+
+// Active reports whether safe mode lasts. It must not be called inside Store.Read.
+func (s *SafeMode) Active() bool {
+	if s.over.Load() {
+		return false
+	}
+	var stats state.Stats
+	s.store.Read(func(st *state.State) { stats = st.Stats() })
+	committed, confirmed, waited := stats.Chunks-stats.Assigned, s.nodes.Held(), s.now().Sub(s.started)
+	if confirmed*1000 < committed*safePermille && waited < s.limit {
+		return true
+	}
+	if !s.over.Swap(true) {
+		s.log.Info("safe mode is over", "chunks", committed, "confirmed", confirmed, "after", waited)
+	}
+	return false
+}
+
+// Capacity measures the free space of the cluster and tells watchers when it runs out or returns.
+// That is only a hint: clients stop buffering writes, but refuse none because of it.
+type Capacity struct {
+	nodes   *registry.Registry
+	cluster state.Config
+
+	mu      sync.Mutex
+	full    bool
+	changed chan struct{} // closed when full changes
+}
+
+// NewCapacity returns a Capacity that is not full until Update says so.
+func NewCapacity(nodes *registry.Registry, cluster state.Config) *Capacity {
+	return &Capacity{nodes: nodes, cluster: cluster, changed: make(chan struct{})}
+}
+
+// Measure returns how much file data the cluster can place.
+func (c *Capacity) Measure() registry.Capacity {
+	return c.nodes.Capacity(int(c.cluster.Replicas), int(c.cluster.MinReplicas))
+}
+
+// Update is Measure that also notifies watchers.
+func (c *Capacity) Update() registry.Capacity {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := c.Measure() // under the lock, so that an older result cannot replace a newer one
+	if full := !now.Degraded && (now.FreeBytes == 0 || now.FreeChunks == 0); full != c.full {
+		close(c.changed)
+		c.full, c.changed = full, make(chan struct{})
+	}
+	return now
+}
+
+// Watch reports whether space or inodes have run out, and returns a channel that is closed when
+// that changes.
+func (c *Capacity) Watch() (full bool, changed <-chan struct{}) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.full, c.changed
+}

@@ -1,0 +1,19 @@
+// Package gc frees what nothing refers to any more. The Reaper removes orphaned inodes and unused
+// chunk assignments from the log. The Collector deletes the replicas of freed chunks and surplus
+// replicas of live ones. Both keep only soft state and live for one term of leadership: whatever
+// they forget is found again by a scan or a block report.
+//
+// # Invariants
+//
+//   - A replica is deleted only if this log has freed its chunk, or if it is outside a chain with
+//     all its good replicas and is not newer than that chain.
+//   - Nothing is deleted in safe mode. Replicas of freed chunks also stay until the master's
+//     directory is confirmed to be the newest.
+//   - An orphan is reaped only when no client has it open, holds a lease on it, owes one, or may
+//     reclaim it, and only after every session of earlier terms has resumed or ended.
+//
+// # Locks and blocking
+//
+// The deletion queue's mutex is a leaf, taken inside Apply. Deleting a surplus replica holds the
+// chunk's lock. Methods that take a context block; the others do not.
+package gc

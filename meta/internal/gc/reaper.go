@@ -1,0 +1,176 @@
+package gc
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+const (
+	reapEvery  = time.Second
+	reapBatch  = 512     // inodes per command
+	maxOrphans = 1 << 16 // examined per round
+	maxDrops   = 1 << 12 // chunks dropped per round
+	maxUnused  = 1 << 20 // uncommitted chunks whose grace period is tracked
+
+	revokeTimeout = time.Minute
+)
+
+// Opens is Sessions for the Reaper.
+type Opens interface {
+	Sessions
+	// Doom returns the orphans that are still not open, and refuses further opens of them.
+	Doom([]proto.InodeID) []proto.InodeID
+}
+
+// Leases takes leases away from clients.
+type Leases interface {
+	// RecallOrphans recalls the leases on orphans and returns those that have none. Until the next
+	// call, only clients that have them open get new leases.
+	RecallOrphans([]proto.InodeID) (unleased []proto.InodeID)
+	// Revoke waits until no client has a lease on the inode, and grants none until release.
+	Revoke(ctx context.Context, op string, ino proto.InodeID) (release func(), err error)
+}
+
+// Tombstones tells which work expired sessions may still reclaim. It is called inside Store.Read.
+type Tombstones interface {
+	// Retains covers the chunks of an inode. old says that their writer is unknown to this term.
+	Retains(ino proto.InodeID, old bool) bool
+	RetainsReserved(*state.State, proto.InodeID) bool
+}
+
+// Reaper frees the unlinked inodes that no client has open, and the uncommitted chunks of files
+// that no client has open. All fields are required.
+type Reaper struct {
+	Store      *store.Store
+	Nodes      *registry.Registry
+	Sessions   Opens
+	Leases     Leases
+	Tombstones Tombstones
+	HasWriter  func(proto.ChunkID) bool // whether this term knows a writer of an uncommitted chunk
+	Log        *slog.Logger
+	Now        func() time.Time
+	Grace      time.Duration // how long an unused uncommitted chunk is kept
+}
+
+// Run reaps until ctx ends. Opens are soft state, so it starts only when all sessions of earlier
+// terms have restored theirs or ended.
+func (r *Reaper) Run(ctx context.Context) {
+	var orphans map[proto.InodeID]bool
+	var unused map[proto.ChunkID]time.Time
+	var lastDrop time.Time
+	task.Every(ctx, reapEvery, nil, func() {
+		now := r.Now()
+		if !r.Sessions.GraceOver() {
+			return
+		}
+		orphans = r.reapRound(orphans)
+		if now.Sub(lastDrop) >= r.Grace/4 { // less often, because it scans every chunk
+			lastDrop, unused = now, r.dropRound(ctx, unused)
+		}
+	})
+}
+
+// reapRound frees the orphans that the previous round saw too, and returns the rest. Waiting one
+// round lets an open arrive that follows a lookup. Leases are checked before opens, because a client
+// reports its delegated opens before it releases a lease.
+func (r *Reaper) reapRound(previous map[proto.InodeID]bool) map[proto.InodeID]bool {
+	var orphans []proto.InodeID
+	r.Store.Read(func(st *state.State) {
+		st.EachOrphan(func(ino proto.InodeID) bool {
+			if !r.Sessions.IsOpen(ino) && !r.Tombstones.RetainsReserved(st, ino) {
+				orphans = append(orphans, ino)
+			}
+			return len(orphans) < maxOrphans
+		})
+	})
+	seen := make(map[proto.InodeID]bool, len(orphans))
+	for _, ino := range orphans {
+		seen[ino] = true
+	}
+	var due []proto.InodeID
+	for _, ino := range r.Leases.RecallOrphans(orphans) {
+		if previous[ino] {
+			due = append(due, ino)
+			delete(seen, ino)
+		}
+	}
+	for batch := range slices.Chunk(r.Sessions.Doom(due), reapBatch) {
+		if _, err := r.Store.Propose(&state.Reap{Inodes: batch}); err != nil {
+			r.Log.Warn("cannot free orphaned inodes", "error", err)
+			break
+		}
+	}
+	return seen
+}
+
+// dropRound drops the uncommitted chunks whose grace period is over, and returns since when the
+// others have been unused.
+func (r *Reaper) dropRound(ctx context.Context, since map[proto.ChunkID]time.Time) map[proto.ChunkID]time.Time {
+	due, unused := graceOver(r.unusedChunks(ctx), since, r.Now(), r.Grace)
+	for _, c := range due {
+		if err := r.drop(ctx, c); err != nil && proto.KindOf(err) != proto.Stale {
+			r.Log.Warn("cannot drop an unused chunk", "chunk", c.ID, "error", err)
+		}
+	}
+	return unused
+}
+
+// drop revokes the file's leases first, because a holder may have cached the chunk's location.
+func (r *Reaper) drop(ctx context.Context, c state.Chunk) error {
+	ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
+	defer cancel()
+	release, err := r.Leases.Revoke(ctx, "drop a chunk of", c.Inode)
+	if err != nil {
+		return err
+	}
+	defer release()
+	_, err = r.Store.Propose(&state.DropAssigned{Inode: c.Inode, Chunks: []proto.ChunkID{c.ID}})
+	return err
+}
+
+// graceOver splits chunks into at most maxDrops that are due, and the others.
+func graceOver(chunks []state.Chunk, since map[proto.ChunkID]time.Time, now time.Time, grace time.Duration) (due []state.Chunk, unused map[proto.ChunkID]time.Time) {
+	unused = map[proto.ChunkID]time.Time{}
+	for _, c := range chunks {
+		first, known := since[c.ID]
+		if !known {
+			first = now
+		}
+		if now.Sub(first) >= grace && len(due) < maxDrops {
+			due = append(due, c)
+		} else {
+			unused[c.ID] = first
+		}
+	}
+	return due, unused
+}
+
+func (r *Reaper) unusedChunks(ctx context.Context) (chunks []state.Chunk) {
+	var uncommitted uint64
+	r.Store.Read(func(st *state.State) { uncommitted = st.Stats().Assigned })
+	if uncommitted == 0 {
+		return nil
+	}
+	r.Store.EachChunk(ctx, func(_ *state.State, c state.Chunk) bool {
+		if !c.Committed && !r.Sessions.IsOpen(c.Inode) && !r.retainsChunk(c) {
+			chunks = append(chunks, c)
+		}
+		return len(chunks) < maxUnused
+	})
+	return chunks
+}
+
+// retainsChunk reports whether an uncommitted chunk is kept for an expired session. Decommissioning
+// does not wait for a client that may never return.
+func (r *Reaper) retainsChunk(c state.Chunk) bool {
+	return r.Tombstones.Retains(c.Inode, !r.HasWriter(c.ID)) &&
+		!slices.ContainsFunc(r.Nodes.Members(c), func(m registry.Member) bool { return m.Leaving && !m.Holds.Slow })
+}

@@ -1,0 +1,127 @@
+package gc
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/health"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// The space of deleted data returns lazily: the reaper frees the orphan, the collector sends
+// commands, the chunkserver unlinks at a limited rate, and a heartbeat reports the result. Before
+// the master answers NoSpace it therefore drains all these stages and tries again. With nothing to
+// drain, that takes one round trip to the chunkservers.
+
+const (
+	// releaseGrace is the time allowed for the release of a file that was just closed and unlinked.
+	releaseGrace = 200 * time.Millisecond
+	// orphanWait bounds the wait for the reaper, which an unresponsive lease holder can stall.
+	orphanWait = 5 * reapEvery
+	orphanPoll = 20 * time.Millisecond
+	// flushFor is when a flush starts no further round: writers can use what is free by then.
+	flushFor = time.Second
+)
+
+// WithReclaim runs try, and then AfterReclaim if it fails with NoSpace.
+func (g *Collector) WithReclaim(ctx context.Context, try func() error) error {
+	if err := try(); proto.KindOf(err) != proto.NoSpace {
+		return err
+	}
+	return g.AfterReclaim(ctx, try)
+}
+
+// AfterReclaim reclaims space and then runs try. While space is still being freed it returns
+// Unavailable instead of NoSpace, so that the client retries.
+func (g *Collector) AfterReclaim(ctx context.Context, try func() error) error {
+	drained := g.awaitOrphans(ctx)
+	f := g.queue.requestFlush()
+	select {
+	case <-f.done:
+		drained = drained && f.complete
+	case <-ctx.Done():
+		drained = false
+	case <-g.cfg.Done:
+		drained = false
+	}
+	g.cfg.UpdateCapacity()
+	err := try()
+	if proto.KindOf(err) == proto.NoSpace && !drained {
+		return proto.E(proto.Unavailable, "", "", "the space of deleted files is still being freed; try again")
+	}
+	return err
+}
+
+// awaitOrphans waits for the reaper to free the files that have been unlinked and closed. It
+// returns false if the reaper has work and is not running yet after a restart.
+func (g *Collector) awaitOrphans(ctx context.Context) bool {
+	orphans := g.orphansWithData()
+	for began := time.Now(); len(orphans) > 0 && time.Since(began) < orphanWait; {
+		if !g.cfg.Sessions.GraceOver() {
+			return false
+		}
+		select {
+		case <-time.After(orphanPoll):
+		case <-ctx.Done():
+			return false
+		}
+		released := time.Since(began) >= releaseGrace
+		g.cfg.Store.Read(func(st *state.State) {
+			orphans = slices.DeleteFunc(orphans, func(ino proto.InodeID) bool {
+				attr, kind := st.Attr(ino)
+				return kind != proto.OK || attr.Nlink > 0 || released && g.cfg.Sessions.IsOpen(ino)
+			})
+		})
+	}
+	return true
+}
+
+// orphansWithData lists up to store.ScanBatch orphans that occupy space on chunkservers.
+func (g *Collector) orphansWithData() (orphans []proto.InodeID) {
+	g.cfg.Store.Read(func(st *state.State) {
+		maxChunks := int(st.Config().LastChunk())
+		st.EachOrphan(func(ino proto.InodeID) bool {
+			if st.Reserved(ino) {
+				return true
+			}
+			st.FileChunks(ino, 0, maxChunks, func(c state.Chunk) bool {
+				written := c.Committed || c.Version != health.FirstVersion || g.cfg.Nodes.Good(c) > 0
+				if written {
+					orphans = append(orphans, ino)
+				}
+				return !written
+			})
+			return len(orphans) < store.ScanBatch
+		})
+	})
+	return orphans
+}
+
+// flush empties the queues of the connected chunkservers and has them report their free space. It
+// returns false if work remains.
+func (g *Collector) flush(ctx context.Context) (complete bool) {
+	for began := time.Now(); ; {
+		g.deleteRound(ctx)
+		var unlinking atomic.Bool
+		var group sync.WaitGroup
+		for _, node := range g.cfg.Nodes.Reclaimers() {
+			group.Go(func() {
+				if proto.KindOf(g.cfg.Commands.DeleteFreed(ctx, node, &pb.DeleteFreed{Reclaim: true})) == proto.Busy {
+					unlinking.Store(true)
+				}
+			})
+		}
+		group.Wait()
+		// The replies may have named further replicas of freed chunks.
+		queued := slices.ContainsFunc(g.queue.nodes(), g.cfg.Nodes.Connected)
+		if !queued || g.cfg.InSafeMode() || ctx.Err() != nil || time.Since(began) >= flushFor {
+			return !queued && !unlinking.Load()
+		}
+	}
+}

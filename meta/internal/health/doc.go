@@ -1,0 +1,20 @@
+// Package health decides which replicas of a chunk can be trusted and what the chunk needs. It
+// consists of pure functions of the logged chunk and the registry's view of its chain: it has no
+// state, takes no lock and never blocks.
+//
+// Trust follows from the version. A member of the logged chain is
+//
+//   - Good if it has confirmed a sound replica of the current version.
+//   - Lagging if it has every acknowledged byte but may differ in others: it is at the previous
+//     version, or its process died during a write. It is resynced and never counted as lost.
+//     Package chain ensures that such a member is at most one version behind.
+//   - Pending if nothing is known yet: it disconnected too recently to be given up, or has not
+//     reported since it registered.
+//   - Lost if it is dead or holds anything else. A replica on a failed disk is lost too, provided
+//     that a good one exists elsewhere.
+//
+// If all members are lost, the last resort is the first replica in chain order that has the current
+// version, or else the previous one, and is not corrupt. After a power loss on all members, that
+// makes the head authoritative. The age of the next version tells clients that acknowledged bytes
+// may be missing.
+package health

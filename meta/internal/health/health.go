@@ -1,0 +1,233 @@
+package health
+
+import (
+	"slices"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+const (
+	// FirstVersion is the version of a newly assigned chunk.
+	FirstVersion proto.Version = 1
+	// MaxReplicas is the longest chain: the registry has one presence bit per member.
+	MaxReplicas = 8
+)
+
+// Status is how far a member of a chain can be trusted.
+type Status uint8
+
+// The package documentation defines the statuses.
+const (
+	Good Status = iota
+	Lagging
+	Pending
+	Lost
+)
+
+// Chain is the condition of a chunk's chain at one moment.
+type Chain struct {
+	Chunk   state.Chunk
+	Members []registry.Member // in chain order
+	Status  []Status          // of each member
+}
+
+// Assess classifies the members of a chunk's chain. A member is lost after giveUp of silence.
+func Assess(c state.Chunk, members []registry.Member, giveUp time.Duration) Chain {
+	status := make([]Status, len(members))
+	healthy := false // there is a good replica on a working disk
+	for i, m := range members {
+		switch {
+		case m.Good(c.Version):
+			status[i] = Good
+			healthy = healthy || !m.Holds.Failing
+		case m.Alive && UpToDate(m.Holds, c) && m.Holds.Whole() && (m.Known || !m.Holds.Unclean):
+			status[i] = Lagging
+		case m.Silence < giveUp && !(m.Connected && m.Known):
+			status[i] = Pending
+		default:
+			status[i] = Lost
+		}
+	}
+	// No write should wait for a failed disk, but the last good replica is never given up.
+	for i := range members {
+		if healthy && status[i] == Good && members[i].Holds.Failing {
+			status[i] = Lost
+		}
+	}
+	return Chain{c, members, status}
+}
+
+// UpToDate reports whether a replica has the chunk's version or the previous one.
+func UpToDate(held registry.Replica, c state.Chunk) bool {
+	return held.Version != 0 && (held.Version == c.Version || held.Version.Precedes(c.Version))
+}
+
+// Eligible reports whether a member is connected and its replica could become authoritative.
+func Eligible(m registry.Member, c state.Chunk) bool {
+	return m.Connected && UpToDate(m.Holds, c) && !m.Holds.Corrupt
+}
+
+// Select lists the members that satisfy a condition, in chain order.
+func (h Chain) Select(want func(registry.Member) bool) (nodes []proto.NodeID) {
+	for _, m := range h.Members {
+		if want(m) {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	return nodes
+}
+
+// Sources lists the connected members with a good replica.
+func (h Chain) Sources() []proto.NodeID {
+	return h.Select(func(m registry.Member) bool { return m.Connected && m.Good(h.Chunk.Version) })
+}
+
+// Lagging lists the connected members that need a resync.
+func (h Chain) Lagging() (nodes []proto.NodeID) {
+	for i, m := range h.Members {
+		if h.Status[i] == Lagging && m.Connected {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	return nodes
+}
+
+// Patchable lists the members whose replicas are intact except for some corrupt blocks.
+func (h Chain) Patchable() []proto.NodeID {
+	return h.Select(func(m registry.Member) bool {
+		held := m.Holds
+		return m.Connected && UpToDate(held, h.Chunk) && !held.Sound() && !held.Unclean && !held.Failing
+	})
+}
+
+// MayLoseWrites reports whether a chain of these nodes may lack bytes that were acknowledged but
+// not synced: all their replicas were being written when their machines stopped.
+func (h Chain) MayLoseWrites(nodes []proto.NodeID) bool {
+	gaps := false
+	for _, m := range h.Members {
+		if !slices.Contains(nodes, m.Node) || !UpToDate(m.Holds, h.Chunk) {
+			continue
+		}
+		if m.Holds.Whole() {
+			return false
+		}
+		gaps = true
+	}
+	return gaps
+}
+
+func (h Chain) allLost() bool {
+	return !slices.ContainsFunc(h.Status, func(s Status) bool { return s != Lost })
+}
+
+// lastResort returns the position of the last resort, or -1 if there is none or a better replica
+// may still appear.
+func (h Chain) lastResort() int {
+	if !h.allLost() {
+		return -1
+	}
+	previous := -1
+	for i, m := range h.Members {
+		switch {
+		case !m.Alive || m.Holds.Corrupt:
+		case m.Holds.Version == h.Chunk.Version:
+			return i
+		case previous < 0 && UpToDate(m.Holds, h.Chunk):
+			previous = i
+		}
+	}
+	return previous
+}
+
+// Hopeless reports whether no member has the chunk's data or can still turn out to have it.
+func (h Chain) Hopeless() bool { return h.allLost() && h.lastResort() < 0 }
+
+// Recoverable reports whether a replica that is not good becomes good with a resync.
+func (h Chain) Recoverable() bool {
+	return slices.Contains(h.Status, Lagging) || h.lastResort() >= 0
+}
+
+// Readable says for each member whether clients may use it. A newly assigned chunk has no
+// replicas yet: its first write creates them.
+func (h Chain) Readable() []bool {
+	c, ok := &h.Chunk, make([]bool, len(h.Members))
+	for i, m := range h.Members {
+		fresh := !c.Committed && c.Version == FirstVersion && m.Alive && m.Holds.Version == 0
+		ok[i] = h.Status[i] == Good || fresh
+	}
+	if i := h.lastResort(); i >= 0 && h.Members[i].Holds.Version == c.Version {
+		ok[i] = true
+	}
+	return ok
+}
+
+// usable says for each member whether the next chain can start from it. A member without a replica
+// qualifies only while the chunk is unwritten.
+func (h Chain) usable(unwritten bool) []bool {
+	ok := h.Readable()
+	for i, m := range h.Members {
+		ok[i] = ok[i] && (unwritten || m.Holds.Version != 0)
+	}
+	if i := h.lastResort(); i >= 0 {
+		ok[i] = true
+	}
+	return ok
+}
+
+// Survivors lists the usable, connected members that are not suspects. accuser is the member that
+// blamed its successor in the previous failure, or 0. If it does so again, it is dropped instead of
+// the successor: one faulty member must not evict the healthy ones in turn.
+func (h Chain) Survivors(unwritten bool, suspects []proto.NodeID, accuser proto.NodeID) (nodes []proto.NodeID) {
+	usable := h.usable(unwritten)
+	for i, m := range h.Members {
+		suspect := slices.Contains(suspects, m.Node)
+		if suspect && i > 0 && h.Chunk.Chain[i-1] == accuser {
+			suspect = false
+		}
+		if m.Node == accuser && i+1 < len(h.Members) && slices.Contains(suspects, h.Members[i+1].Node) {
+			suspect = true
+		}
+		if usable[i] && m.Connected && !suspect {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	return nodes
+}
+
+// Refillable lists the connected members that have lost their replica and could take a new copy.
+func (h Chain) Refillable(unwritten bool, suspects []proto.NodeID) (nodes []proto.NodeID) {
+	usable := h.usable(unwritten)
+	for i, m := range h.Members {
+		if h.Status[i] == Lost && !usable[i] && m.Connected && m.Known && !slices.Contains(suspects, m.Node) {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	return nodes
+}
+
+// ResyncSource chooses the member that the others are resynced from: one that already has the
+// version, or else the most trusted of nodes. Among equals it avoids slow disks, because all others
+// wait for the source. It returns the zero Member if none of nodes is connected.
+func (h Chain) ResyncSource(nodes []proto.NodeID) registry.Member {
+	c := h.Chunk
+	given := func(m registry.Member) bool { return m.Connected && slices.Contains(nodes, m.Node) }
+	for _, fits := range []func(registry.Member) bool{
+		func(m registry.Member) bool { return m.Connected && m.Good(c.Version) },
+		func(m registry.Member) bool { return given(m) && UpToDate(m.Holds, c) && m.Holds.Sound() },
+		func(m registry.Member) bool { return given(m) && UpToDate(m.Holds, c) && m.Holds.Whole() },
+		func(m registry.Member) bool { return given(m) && m.Holds.Version == c.Version },
+		func(m registry.Member) bool { return given(m) && UpToDate(m.Holds, c) },
+		given,
+	} {
+		if i := slices.IndexFunc(h.Members, func(m registry.Member) bool { return fits(m) && !m.Holds.Slow }); i >= 0 {
+			return h.Members[i]
+		}
+		if i := slices.IndexFunc(h.Members, fits); i >= 0 {
+			return h.Members[i]
+		}
+	}
+	return registry.Member{}
+}

@@ -1,0 +1,30 @@
+// Package repair keeps every committed chunk at its number of good replicas, and moves replicas
+// that are in the wrong place. A Scheduler lives for one term of leadership; what operators have
+// requested is in the log, so the next term resumes it.
+//
+// A scan of all chunks queues those that can be helped, the ones with the fewest good replicas
+// first and moves last. A job on one chunk is one of these:
+//
+//   - A resync of lagging members, or block-level repair if all replicas are corrupt. These run in
+//     safe mode too, because the chunk is unusable until then.
+//   - A resync at the next version, if a write failed in mid-chain and its writer did not react.
+//   - A copy. The next version is logged with the new members, the sources are resynced at it, and
+//     the new members copy from them. Meanwhile readers use the sources and writers wait. A failed
+//     copy leaves a member without a replica, which the next scan finds.
+//   - A move: a copy, after which the old members leave the chain. Package gc deletes their
+//     replicas.
+//
+// # Invariants
+//
+//   - A chunkserver takes part in at most Config.Streams copies, each at its share of Config.Rate.
+//   - A move never lowers the number of good replicas. Rebalancing, relocation and trimming never
+//     cost a chunk a host that it needs.
+//   - A sole source is verified before other members are dropped for it.
+//   - A replica newer than the log is never overwritten.
+//
+// # Locks and blocking
+//
+// A job holds its chunk's lock, except for a pre-copy. The scheduler skips a locked chunk rather
+// than wait. The queue's mutex is a leaf, taken inside Store.Read and the registry's lock. Only Run
+// blocks.
+package repair

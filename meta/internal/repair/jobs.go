@@ -1,0 +1,247 @@
+package repair
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/distrifs/distrifs/meta/internal/chain"
+	"github.com/distrifs/distrifs/meta/internal/health"
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// job is work on one chunk. The zero job means that there is none.
+type job struct {
+	run      func(ctx context.Context) (copies int)
+	nodes    []proto.NodeID // each gives one of its streams
+	unlocked bool           // it runs without the chunk's lock
+	blocked  bool           // there is work, but its chunkservers are busy
+}
+
+// dispatch starts jobs from the queue while chunkservers have free streams.
+func (s *Scheduler) dispatch(ctx context.Context, jobs *sync.WaitGroup) {
+	_, waiting, active := s.queue.snapshot()
+	blocked := 0
+	for _, it := range waiting {
+		if active == maxJobs || blocked == maxBlocked || ctx.Err() != nil {
+			return
+		}
+		switch j := s.start(ctx, it, jobs); {
+		case j.run != nil:
+			active, blocked = active+1, 0
+		case j.blocked:
+			blocked++
+		default:
+			s.queue.skip(it)
+		}
+	}
+}
+
+// start plans a job under the chunk's lock and runs it in the background.
+func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j job) {
+	unlock, ok := s.cfg.Locks.TryLock(it.chunk)
+	if !ok {
+		return job{}
+	}
+	switch c, live := s.cfg.Store.Chunk(it.chunk); {
+	case !live || !c.Committed && !it.leaving:
+	case it.isMove():
+		j = s.moveJob(c, it)
+	default:
+		j = s.repairJob(c, it)
+	}
+	if j.run == nil || j.unlocked {
+		unlock()
+	}
+	if j.run == nil {
+		return j
+	}
+	s.queue.begin(it, j.nodes)
+	began := s.cfg.Now()
+	jobs.Go(func() {
+		copies := j.run(ctx)
+		if !j.unlocked {
+			unlock()
+		}
+		s.queue.end(it, j.nodes, copies, began, s.cfg.Now())
+	})
+	return j
+}
+
+// inPlace is a job that adds no member. A later scan retries it after a failure.
+func (s *Scheduler) inPlace(c state.Chunk, what string, run func(context.Context, state.Chunk) error) job {
+	return job{run: func(ctx context.Context) int {
+		if err := run(ctx, c); err != nil {
+			s.cfg.Log.Info(what+" failed; it will be retried", "chunk", c.ID, "version", c.Version, "error", err)
+		}
+		return 0
+	}}
+}
+
+func (s *Scheduler) repairJob(c state.Chunk, it item) job {
+	p := s.Plan(c)
+	switch {
+	case len(p.Resync) > 0:
+		return s.inPlace(c, "resync of lagging replicas", s.cfg.Chains.CatchUp)
+	case len(p.Patch) > 0:
+		return job{run: func(ctx context.Context) int { s.cfg.Chains.Patch(ctx, c, p.Patch); return 0 }}
+	case !p.Needed() || s.cfg.InSafeMode():
+		return job{}
+	case p.Fence:
+		return s.inPlace(c, "resync after a broken write", s.cfg.Chains.Fence)
+	}
+	targets := s.place(c, it, p.Keep, p.Refill, len(p.Refill)+p.Add)
+	sources := s.queue.byLoad(p.Sources)
+	if len(targets) == 0 || s.queue.isBusy(sources[0]) {
+		return job{blocked: true}
+	}
+	if j, ok := s.precopyJob(c, it, sources, targets); ok {
+		return j
+	}
+	return job{nodes: slices.Concat(sources[:1], targets), run: func(ctx context.Context) int {
+		targets := s.withoutNewer(c, targets)
+		members := slices.Concat(p.Keep, targets)
+		if len(targets) == 0 || len(members) < s.minReplicas || !s.cfg.Chains.VerifySoleSource(ctx, c, sources) {
+			return 0
+		}
+		_, copies := s.extend(ctx, c, it, members, sources, targets, chain.Repair)
+		return copies
+	}}
+}
+
+func (s *Scheduler) moveJob(c state.Chunk, it item) job {
+	if it.materialize && !c.Committed {
+		return s.inPlace(c, "move of an uncommitted chunk", s.materialize)
+	}
+	topology, p := s.cfg.Nodes.Topology(), s.planLeaving(c, it.from)
+	if it.relocate {
+		p = s.planRelocation(topology, c, it.bytes)
+	}
+	if !p.Needed() || s.cfg.InSafeMode() {
+		return job{}
+	}
+	targets := s.place(c, it, p.Keep, p.Refill, p.Add)
+	sources := s.queue.byLoad(slices.Concat(p.Keep, p.Leaving))
+	if p.Add > 0 && (len(targets) == 0 || s.queue.isBusy(sources[0])) {
+		return job{blocked: true}
+	}
+	if !s.permitsMove(topology, it, p, targets) {
+		return job{}
+	}
+	nodes := slices.Concat(sources[:1], targets)
+	if j, ok := s.precopyJob(c, it, sources, targets); ok { // only relocations are ever hot
+		// It counts as a failure until the move is done, so that a bad target is tried rarely.
+		s.relocations.Record(c.ID, false, s.cfg.Now())
+		j.nodes = nodes
+		return j
+	}
+	return job{nodes: nodes, run: func(ctx context.Context) int {
+		copies := s.move(ctx, c, it, p, targets)
+		if it.relocate {
+			s.relocations.Record(c.ID, copies == len(targets), s.cfg.Now())
+		}
+		return copies
+	}}
+}
+
+// materialize waits for the file's lease first. Its holder commits what it has written, which may
+// otherwise have been lost in a power failure of all members.
+func (s *Scheduler) materialize(ctx context.Context, c state.Chunk) error {
+	if unleased := s.cfg.Recall([]proto.InodeID{c.Inode}); len(unleased) == 0 {
+		return nil
+	}
+	return s.cfg.Chains.Materialize(ctx, c)
+}
+
+// precopyJob is the first pass for a hot chunk. It covers the targets that hold nothing and are
+// outside the chain, where the previous version would make them look merely lagging.
+func (s *Scheduler) precopyJob(c state.Chunk, it item, sources, targets []proto.NodeID) (j job, ok bool) {
+	if !it.hot || c.Version <= health.FirstVersion {
+		return job{}, false
+	}
+	empty := health.Filter(health.Without(targets, c.Chain...), func(node proto.NodeID) bool {
+		return s.cfg.Nodes.Holds(node, c).Version == 0
+	})
+	return job{nodes: slices.Concat(sources[:1], empty), unlocked: true, run: func(ctx context.Context) int {
+		failed := s.cfg.Commands.Precopy(ctx, empty, c, sources, s.copyRate(false))
+		s.cfg.Log.Debug("chunk pre-copied", "chunk", c.ID, "version", c.Version, "to", empty, "failed", failed)
+		task.Notify(s.cfg.Wake)
+		return 0
+	}}, len(empty) > 0
+}
+
+// move adds the targets to the chain and then drops the leaving members. Those with slow disks are
+// not waited for: they lag one version behind until they leave.
+func (s *Scheduler) move(ctx context.Context, c state.Chunk, it item, p health.MovePlan, targets []proto.NodeID) (copies int) {
+	if len(targets) > 0 {
+		joining := s.withoutNewer(c, targets)
+		members := slices.Concat(health.Filter(c.Chain, func(node proto.NodeID) bool {
+			return slices.Contains(p.Keep, node) || slices.Contains(p.Leaving, node)
+		}), joining)
+		if len(joining) == 0 || len(members) > health.MaxReplicas {
+			return 0
+		}
+		if c, copies = s.extend(ctx, c, it, members, s.queue.byLoad(p.Sources()), joining, chain.Move); copies < len(targets) {
+			return copies
+		}
+	}
+	stay := slices.Concat(p.Keep, targets)
+	if len(stay) < s.replicas {
+		return copies // the old members leave once there are enough new ones
+	}
+	if next, ok := s.setChain(c, stay, chain.Move); ok {
+		s.cfg.Chains.Resync(ctx, next, stay)
+	}
+	return copies
+}
+
+// extend logs members as the next chain, resyncs the sources and copies from them to the targets.
+func (s *Scheduler) extend(ctx context.Context, c state.Chunk, it item, members, sources, targets []proto.NodeID, why chain.Reason) (next state.Chunk, copies int) {
+	next, ok := s.setChain(c, members, why)
+	if !ok || len(s.cfg.Chains.Resync(ctx, next, sources)) > 0 {
+		return next, 0
+	}
+	failed := s.cfg.Commands.Copy(ctx, targets, next, sources, s.copyRate(it.hot))
+	s.cfg.Log.Debug("chunk copied", "chunk", c.ID, "version", next.Version, "chain", next.Chain, "to", targets, "failed", failed)
+	return next, len(targets) - len(failed)
+}
+
+func (s *Scheduler) setChain(c state.Chunk, members []proto.NodeID, why chain.Reason) (state.Chunk, bool) {
+	next, err := s.cfg.Chains.Set(c, members, why)
+	if err != nil {
+		s.cfg.Log.Warn(string(why)+" failed", "error", err)
+	}
+	return next, err == nil
+}
+
+// copyRate is one stream's share of the rate, or all of it if writers are waiting.
+func (s *Scheduler) copyRate(writersWait bool) uint64 {
+	if s.cfg.Rate == 0 || writersWait {
+		return s.cfg.Rate
+	}
+	return max(1, s.cfg.Rate/uint64(s.cfg.Streams))
+}
+
+// place chooses the targets of a copy, preferring members without a replica.
+func (s *Scheduler) place(c state.Chunk, it item, keep, refill []proto.NodeID, want int) []proto.NodeID {
+	return s.cfg.Nodes.PlaceCopies(registry.Copies{
+		Chunk: c.ID, Bytes: it.bytes, Want: want, Keep: keep, Prefer: refill, Busy: s.queue.isBusy, CanWait: it.leaving,
+		Allowed: func(node proto.NodeID) bool {
+			return slices.Contains(refill, node) || !slices.Contains(c.Chain, node) && (it.from == 0 || slices.Contains(it.to, node))
+		},
+	})
+}
+
+// withoutNewer drops the targets whose replica is newer than the log: it may hold later writes.
+func (s *Scheduler) withoutNewer(c state.Chunk, targets []proto.NodeID) []proto.NodeID {
+	return health.Filter(targets, func(node proto.NodeID) bool {
+		held := s.cfg.Nodes.Holds(node, c).Version
+		if held > c.Version {
+			s.cfg.Log.Error("not overwriting a replica that is newer than the log", "chunk", c.ID, "version", c.Version, "node", node, "has", held)
+		}
+		return held <= c.Version
+	})
+}

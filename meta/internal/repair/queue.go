@@ -1,0 +1,199 @@
+package repair
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// item is a chunk that needs repair or a move.
+type item struct {
+	chunk proto.ChunkID
+	good  int    // replicas
+	bytes uint64 // in the chunk
+	hot   bool   // it is being written, so writers wait for the copy
+
+	leaving     bool           // some members must give it up
+	materialize bool           // it is leaving, uncommitted, and not all members have a replica
+	relocate    bool           // it is misplaced or has surplus members
+	from        proto.NodeID   // if not 0, rebalancing moves a replica from this chunkserver
+	to          []proto.NodeID // to one of these
+}
+
+func (it item) isMove() bool { return it.leaving || it.relocate || it.from != 0 }
+
+// backlog counts all the work that a scan found, queued or not.
+type backlog struct {
+	chunks, moves, bytes uint64
+	toMove               map[proto.NodeID]uint64 // chunks that have to leave each chunkserver
+}
+
+func (b *backlog) add(it item) {
+	b.chunks++
+	b.bytes += it.bytes
+	if it.isMove() {
+		b.moves++
+	}
+}
+
+// queue tracks the waiting chunks, the running jobs and the load on each chunkserver.
+type queue struct {
+	streams  int           // per chunkserver
+	finished chan struct{} // signaled when a job ends
+
+	mu       sync.Mutex
+	waiting  []item  // the most urgent first
+	backlog  backlog // of the last scan, less what has left the queue
+	active   map[proto.ChunkID]item
+	load     map[proto.NodeID]int // streams in use
+	meter    meter
+	repaired uint64 // chunks copied in this term
+}
+
+func newQueue(streams int) *queue {
+	return &queue{
+		streams: streams, finished: make(chan struct{}, 1),
+		active: map[proto.ChunkID]item{}, load: map[proto.NodeID]int{},
+	}
+}
+
+func (q *queue) replace(waiting []item, total backlog) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.waiting, q.backlog = waiting, total
+}
+
+func (q *queue) snapshot() (repaired uint64, waiting []item, active int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.repaired, slices.Clone(q.waiting), len(q.active)
+}
+
+func (q *queue) isActive(id proto.ChunkID) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	_, active := q.active[id]
+	return active
+}
+
+func (q *queue) toMove(node proto.NodeID) (chunks uint64, known bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	chunks, known = q.backlog.toMove[node]
+	return chunks, known
+}
+
+func (q *queue) isBusy(node proto.NodeID) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.load[node] >= q.streams
+}
+
+// byLoad returns the nodes with the least loaded first.
+func (q *queue) byLoad(nodes []proto.NodeID) []proto.NodeID {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return slices.SortedStableFunc(slices.Values(nodes), func(a, b proto.NodeID) int { return q.load[a] - q.load[b] })
+}
+
+// begin dequeues a chunk and takes a stream of each node until end.
+func (q *queue) begin(it item, nodes []proto.NodeID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.removeLocked(it)
+	q.active[it.chunk] = it
+	for _, node := range nodes {
+		q.load[node]++
+	}
+}
+
+// skip dequeues a chunk that has no job.
+func (q *queue) skip(it item) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.removeLocked(it)
+}
+
+func (q *queue) removeLocked(it item) {
+	q.waiting = slices.DeleteFunc(q.waiting, func(other item) bool { return other.chunk == it.chunk })
+	b := &q.backlog
+	b.chunks -= min(b.chunks, 1)
+	b.bytes -= min(b.bytes, it.bytes)
+	if it.isMove() {
+		b.moves -= min(b.moves, 1)
+	}
+}
+
+func (q *queue) end(it item, nodes []proto.NodeID, copies int, began, now time.Time) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	delete(q.active, it.chunk)
+	for _, node := range nodes {
+		if q.load[node]--; q.load[node] == 0 {
+			delete(q.load, node)
+		}
+	}
+	if copies > 0 {
+		q.meter.add(sample{began, now, it.bytes * uint64(copies)})
+		q.repaired++
+	}
+	task.Notify(q.finished)
+}
+
+func (q *queue) status(now time.Time, limit uint64) *pb.RepairStatus {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	st := &pb.RepairStatus{
+		Waiting: q.backlog.chunks, Moving: q.backlog.moves, Active: uint64(len(q.active)), Repaired: q.repaired,
+		BytesLeft: q.backlog.bytes, BytesPerSecond: q.meter.rate(now), Limit: limit, Streams: uint64(q.streams),
+	}
+	for _, it := range q.active {
+		st.BytesLeft += it.bytes
+	}
+	if st.BytesPerSecond > 0 && st.BytesLeft > 0 {
+		st.SecondsLeft = max(1, st.BytesLeft/st.BytesPerSecond)
+	}
+	return st
+}
+
+// meterWindow selects the jobs that a rate covers, by their end. A longer job counts in full.
+const meterWindow = 10 * time.Second
+
+// meter estimates throughput from finished jobs. The zero value is ready for use.
+type meter struct {
+	ring [64]sample
+	next int
+	last sample
+}
+
+type sample struct {
+	began, ended time.Time
+	bytes        uint64
+}
+
+func (m *meter) add(s sample) {
+	m.ring[m.next], m.last = s, s
+	m.next = (m.next + 1) % len(m.ring)
+}
+
+// rate returns bytes per second, or 0 if no job has ended recently.
+func (m *meter) rate(now time.Time) uint64 {
+	if now.Sub(m.last.ended) > meterWindow+2*m.last.ended.Sub(m.last.began) {
+		return 0
+	}
+	var sum uint64
+	first := m.last.began
+	for _, s := range m.ring {
+		if m.last.ended.Sub(s.ended) < meterWindow {
+			sum += s.bytes
+			if s.began.Before(first) {
+				first = s.began
+			}
+		}
+	}
+	return uint64(float64(sum) / max(1, m.last.ended.Sub(first).Seconds()))
+}
