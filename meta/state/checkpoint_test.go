@@ -260,8 +260,8 @@ func TestCircleInACheckpointIsRefused(t *testing.T) {
 	f.mutDirectory(top.Slot()).nlink--
 	f.mutDirectory(b.Slot()).nlink++
 	_, err := Load(bytes.NewReader(checkpointOf(t, f.State)))
-	if proto.KindOf(err) != proto.Damaged || !strings.Contains(err.Error(), "circle") {
-		t.Errorf("directories in a circle: %v", err)
+	if proto.KindOf(err) != proto.Damaged || !strings.Contains(err.Error(), "cycle") {
+		t.Errorf("a directory cycle: %v", err)
 	}
 }
 

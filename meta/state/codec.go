@@ -491,9 +491,9 @@ func Decode(op Op, payload []byte) (Command, error) {
 	case c == nil:
 		return nil, proto.E(proto.Malformed, "decode", "command", "unknown operation code")
 	case t.bad:
-		return nil, proto.E(proto.Malformed, "decode", "command", "a field is cut short or out of range")
+		return nil, proto.E(proto.Malformed, "decode", "command", "a field is truncated or out of range")
 	case len(t.rest) > 0:
-		return nil, proto.E(proto.Malformed, "decode", "command", "bytes left over")
+		return nil, proto.E(proto.Malformed, "decode", "command", "trailing bytes")
 	}
 	return c, nil
 }

@@ -127,7 +127,7 @@ func (l *loader) read(b []byte) bool {
 	case nil:
 		return true
 	case io.EOF, io.ErrUnexpectedEOF:
-		l.check(false, "it ends too early")
+		l.check(false, "unexpected end of file")
 	default:
 		l.err = &proto.Error{Kind: proto.KindOf(err), Op: "load", Subject: "checkpoint", Err: err}
 	}
@@ -139,7 +139,7 @@ func (l *loader) header() {
 	if !l.read(head) {
 		return
 	}
-	l.check(string(head[:8]) == checkpointMagic, "it does not begin like a checkpoint")
+	l.check(string(head[:8]) == checkpointMagic, "invalid magic number")
 	l.check(crc32.Checksum(head[:20], castagnoli) == binary.LittleEndian.Uint32(head[20:]), "wrong checksum")
 	l.format = binary.LittleEndian.Uint32(head[8:])
 	if l.err == nil && (l.format == 0 || l.format > checkpointFormat) {
@@ -179,10 +179,10 @@ func (l *loader) end() {
 		return
 	}
 	l.check(l.section == sectionEnd, "unknown section")
-	l.check(l.u64() == l.digest.Sum64() && len(l.rest) == 0 && !l.bad, "wrong hash of the whole")
+	l.check(l.u64() == l.digest.Sum64() && len(l.rest) == 0 && !l.bad, "content hash mismatch")
 	if l.err == nil {
 		if _, err := l.r.ReadByte(); err != io.EOF {
-			l.check(false, "bytes behind the end")
+			l.check(false, "trailing bytes after the end marker")
 		}
 	}
 }
@@ -264,12 +264,12 @@ func (l *loader) loadMove() {
 		ends = c.Until.Sec > 0
 	}
 	if c.Move == started {
-		l.check(order > l.last && !ends && c.Node != 0 && uint32(c.Node) < l.nodes.length, "a start out of order or range")
+		l.check(order > l.last && !ends && c.Node != 0 && uint32(c.Node) < l.nodes.length, "a chunkserver incarnation out of order or range")
 		if !l.bad && l.err == nil {
 			l.nodes.mut(uint32(c.Node)).incarnation = uint64(c.Until.Sec)
 		}
 	} else {
-		l.check(order > l.last && ends && l.operate(c).Kind == proto.OK, "a move out of order or range")
+		l.check(order > l.last && ends && l.operate(c).Kind == proto.OK, "a chunkserver operation out of order or range")
 	}
 	l.last = order
 }
@@ -288,7 +288,7 @@ func (l *loader) loadEpoch() {
 func (l *loader) loadGrowing() {
 	slot := l.u32()
 	ok := slot > l.last && slot < l.inodes.length && l.inodes.get(slot).kind() == typeFile && l.mayGrow(slot)
-	l.check(ok, "a growing file out of order or range, or without an end")
+	l.check(ok, "a file under construction out of order or range, or without a last chunk")
 	if l.last = slot; l.err == nil {
 		l.setGrowing(slot, true)
 	}
@@ -309,7 +309,7 @@ func (l *loader) loadFreeInode() {
 	slot := l.u32()
 	ok := slot != 0 && slot < l.inodes.length && l.inodes.get(slot).mode == 0 &&
 		l.inodes.get(slot).generation != retired && l.names[slot] == 0
-	l.check(ok, "a free inode is not free")
+	l.check(ok, "the inode free list contains an inode in use")
 	if l.err == nil {
 		l.names[slot] = 1
 		l.inodes.appendFree(slot, l.last)

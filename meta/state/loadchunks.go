@@ -14,7 +14,7 @@ type chunkRecord struct {
 
 func (l *loader) decodeChunk(r *chunkRecord) {
 	r.form, r.generation = l.u8(), l.u32()
-	l.check(r.form <= formCommitted || r.form <= formReference && l.format > 1, "unknown form of a chunk")
+	l.check(r.form <= formCommitted || r.form <= formReference && l.format > 1, "unknown chunk record type")
 	l.countSlot("too many chunks")
 	if r.form == formFree {
 		return
@@ -44,7 +44,7 @@ func (l *loader) checkPlace(file uint32, index uint64) {
 	if l.bad || !l.liveInode(file) {
 		return
 	}
-	l.check(l.inodes.get(file).kind() == typeFile, "a chunk of what can have none")
+	l.check(l.inodes.get(file).kind() == typeFile, "a chunk of an inode that is not a regular file")
 	l.check(index <= l.config.LastChunk(), "index of a chunk out of range")
 }
 
@@ -133,7 +133,7 @@ func (l *loader) countReferences() {
 	}
 	for slot := uint32(1); slot < l.chunks.length; slot++ {
 		c := l.chunks.get(slot)
-		l.check(!c.shared() || c.references() > 0, "a shared chunk that stands nowhere")
+		l.check(!c.shared() || c.references() > 0, "a shared chunk without references")
 	}
 }
 
@@ -141,7 +141,7 @@ func (l *loader) loadFreeChunk() {
 	slot := l.u32()
 	ok := slot != 0 && slot < l.chunks.length && !l.chunks.get(slot).live() &&
 		l.chunks.get(slot).generation != retired && !l.freeChunks[slot]
-	l.check(ok, "a free chunk is not free")
+	l.check(ok, "the chunk free list contains a chunk in use")
 	if l.err == nil {
 		l.freeChunks[slot] = true
 		l.chunks.appendFree(slot, l.last)

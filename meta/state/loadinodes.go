@@ -15,7 +15,7 @@ type inodeRecord struct {
 
 func (l *loader) decodeInode(r *inodeRecord) {
 	r.form, r.generation = l.u8(), l.u32()
-	l.check(r.form <= formInodeFar, "unknown form of an inode")
+	l.check(r.form <= formInodeFar, "unknown inode record type")
 	l.countSlot("too many inodes")
 	if r.form == formFree {
 		return
@@ -35,11 +35,11 @@ func (l *loader) times(form uint8, mtime, btime stamp) times {
 	switch form {
 	case formInodeTimes:
 		atime, ctime := l.stamp(), l.stamp()
-		l.check(atime != btime || ctime != mtime, "times written in the wrong form")
+		l.check(atime != btime || ctime != mtime, "non-canonical timestamp encoding")
 		w.atime, w.ctime = atime.time(), ctime.time()
 	case formInodeFar:
 		w = times{atime: l.time(), mtime: l.time(), ctime: l.time(), btime: l.time()}
-		l.check(mtime == 0 && btime == 0 && w.far(), "times written in the wrong form")
+		l.check(mtime == 0 && btime == 0 && w.far(), "non-canonical timestamp encoding")
 	}
 	return w
 }
@@ -47,7 +47,7 @@ func (l *loader) times(form uint8, mtime, btime stamp) times {
 // checkContent checks what depends on the type.
 func (l *loader) checkContent(r *inodeRecord, kind uint32) {
 	isDevice := kind == typeChar || kind == typeBlock
-	l.check(r.rdev == 0 || isDevice, "a device number without a device")
+	l.check(r.rdev == 0 || isDevice, "a device number on an inode that is not a device")
 	switch kind {
 	case typeDir:
 		l.check(r.size == 0 && (r.nlink == 0 || r.nlink >= 2) && r.nlink <= maxDirLinks, "a directory out of range")
@@ -62,7 +62,7 @@ func (l *loader) checkContent(r *inodeRecord, kind uint32) {
 	default:
 		l.check(false, "unknown type of an inode")
 	}
-	l.check(r.nlink <= MaxLinks || r.nlink == unnamed && kind == typeFile, "too many names")
+	l.check(r.nlink <= MaxLinks || r.nlink == unnamed && kind == typeFile, "link count out of range")
 }
 
 func (l *loader) putInode(r *inodeRecord) string {

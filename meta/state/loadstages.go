@@ -23,7 +23,7 @@ func (l *loader) each(section uint8, load func()) {
 			continue
 		}
 		load()
-		l.check(!l.bad, "a record is cut short or out of range")
+		l.check(!l.bad, "a record is truncated or out of range")
 	}
 }
 
@@ -86,7 +86,7 @@ func decodeBlock[R any](l *loader, b *batch[R], decode func(*R)) {
 		}
 		b.records = b.records[:n+1]
 		decode(&b.records[n])
-		l.check(!l.bad, "a record is cut short or out of range")
+		l.check(!l.bad, "a record is truncated or out of range")
 	}
 	b.block, l.buffer = l.buffer, b.block
 }

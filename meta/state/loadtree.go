@@ -52,8 +52,8 @@ func (l *loader) checkChildren(entries []entryRecord) {
 		for i := range some {
 			if r := &some[i]; r.child != 0 {
 				l.check(r.mode != 0, noSuchInode)
-				l.check(!r.isDir() || l.names[r.child] == 1, "a directory with two names")
-				l.check(r.isDir() || l.names[r.child] <= l.nlink(r.child), "an inode with more names than it should have")
+				l.check(!r.isDir() || l.names[r.child] == 1, "a directory with two parent entries")
+				l.check(r.isDir() || l.names[r.child] <= l.nlink(r.child), "an inode with more entries than its link count")
 			}
 		}
 	}
@@ -66,7 +66,7 @@ func (l *loader) checkTwins(base uint64, name []byte) {
 		d.twins = d.twins[:0]
 	}
 	for rest := d.twins; len(rest) > 0; rest = rest[1+rest[0]:] {
-		l.check(!bytes.Equal(rest[1:1+rest[0]], name), "a name twice in a directory")
+		l.check(!bytes.Equal(rest[1:1+rest[0]], name), "duplicate name in a directory")
 	}
 	d.twins = append(append(d.twins, uint8(len(name))), name...)
 }
@@ -89,14 +89,14 @@ func (l *loader) loadDirectory() {
 		return
 	}
 	ok := l.inodes.get(slot).isDir() && l.nlink(slot) > 0 && count > 0
-	l.check(ok, "entries in what can have none")
+	l.check(ok, "entries in an inode that cannot have any")
 	l.dir = dirGroup{slot: slot, left: count, twins: l.dir.twins[:0]}
 }
 
 // afterEntries checks that names and directories fit together: every inode has as many
 // names as its nlink says, and every directory that has one hangs below the root.
 func (l *loader) afterEntries() {
-	l.check(l.dir.left == 0, "a directory is cut short")
+	l.check(l.dir.left == 0, "a directory is truncated")
 	if l.err != nil || l.config == (Config{}) {
 		return
 	}
@@ -124,15 +124,15 @@ func (l *loader) checkNames(slot uint32, n *inode) {
 	case slot == proto.RootInode.Slot():
 		return
 	case nlink == 0:
-		l.check(l.names[slot] == 0, "a name of an orphan")
+		l.check(l.names[slot] == 0, "an entry for an unlinked inode")
 		if n.isDir() {
 			l.mutDirectory(slot).parent = slot
 		}
 		l.addOrphan(slot)
 	case n.isDir():
-		l.check(l.names[slot] == 1, "a directory without a name")
+		l.check(l.names[slot] == 1, "a directory without a parent entry")
 	default:
-		l.check(l.names[slot] == nlink, "an inode with fewer names than it should have")
+		l.check(l.names[slot] == nlink, "an inode with fewer entries than its link count")
 	}
 }
 
@@ -146,11 +146,11 @@ func (l *loader) checkTree(subdirs []uint32) {
 		if !l.inodes.get(slot).isDir() || l.nlink(slot) == 0 {
 			continue
 		}
-		l.check(l.nlink(slot) == 2+subdirs[slot], "link count of a directory")
+		l.check(l.nlink(slot) == 2+subdirs[slot], "wrong link count of a directory")
 		path = path[:0]
 		for at := slot; !good[at]; at = l.directory(at).parent {
 			if len(path) > int(l.dirs.length) {
-				l.check(false, "directories in a circle")
+				l.check(false, "a directory cycle")
 				return
 			}
 			path = append(path, at)
@@ -192,5 +192,5 @@ func (l *loader) loadSlot() {
 }
 
 func (l *loader) afterSessions() {
-	l.check(l.answers.left == 0, "a session is cut short")
+	l.check(l.answers.left == 0, "a session is truncated")
 }

@@ -186,7 +186,7 @@ func (d *damage) Error() string { return fmt.Sprintf("offset %d: %s", d.offset, 
 func newCheckpointReader(src io.ReaderAt, size int64, index uint64) (*checkpointReader, error) {
 	b := make([]byte, checkpointHeader)
 	if size < checkpointHeader {
-		return nil, &damage{0, "the file is shorter than a checkpoint's header"}
+		return nil, &damage{0, "the file is shorter than a checkpoint header"}
 	}
 	if n, err := src.ReadAt(b, 0); n < len(b) {
 		return nil, err
@@ -202,13 +202,13 @@ func newCheckpointReader(src io.ReaderAt, size int64, index uint64) (*checkpoint
 	version := binary.LittleEndian.Uint32(b[8:])
 	switch {
 	case string(b[:8]) != checkpointMagic || binary.LittleEndian.Uint32(b[60:]) != crc32.Checksum(b[:60], castagnoli):
-		return nil, &damage{0, "this is no header of a checkpoint"}
+		return nil, &damage{0, "invalid checkpoint header"}
 	case version > checkpointVersion:
 		return nil, newerFormat(version, checkpointVersion)
 	case version == 0 || r.index != index:
-		return nil, &damage{0, "the header does not agree with the file's name"}
+		return nil, &damage{0, "the header does not match the file name"}
 	case r.length < 0 || r.length > size || checkpointSize(r.length) != size:
-		return nil, &damage{size, "the file does not end where its header says"}
+		return nil, &damage{size, "the file size does not match its header"}
 	}
 	return r, nil
 }
@@ -241,7 +241,7 @@ func (r *checkpointReader) fill() error {
 	}
 	content := b[piecePrefix:]
 	if binary.LittleEndian.Uint32(b) != pieceSum(r.number, content) {
-		return &damage{r.off, fmt.Sprintf("piece %d does not match its checksum", r.number)}
+		return &damage{r.off, fmt.Sprintf("block %d does not match its checksum", r.number)}
 	}
 	r.number++
 	r.off += int64(len(b))
@@ -256,7 +256,7 @@ func (r *checkpointReader) finish() error {
 		return r.err
 	}
 	if rest := int64(len(r.ready)) + r.left; rest > 0 {
-		return proto.E(proto.Damaged, "", "", fmt.Sprintf("the last %d bytes of its content were not understood", rest))
+		return proto.E(proto.Damaged, "", "", fmt.Sprintf("the last %d bytes could not be decoded", rest))
 	}
 	return nil
 }

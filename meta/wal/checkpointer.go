@@ -58,7 +58,7 @@ func (g *Group) checkpointAll() {
 		failed = time.Time{}
 		if err != nil {
 			failed = time.Now()
-			g.opts.Logger.Error("no checkpoint could be taken; the log grows until one can", "folder", g.opts.Dir, "error", err)
+			g.opts.Logger.Error("checkpoint failed; the log keeps growing until one succeeds", "dir", g.opts.Dir, "error", err)
 		}
 		g.mu.Lock()
 		g.status.CheckpointError = err

@@ -39,7 +39,7 @@ func (w waitingFS) retry(call func() error) error {
 			return err
 		}
 		if first {
-			w.group.opts.Logger.Warn("the log waits for a file descriptor or for memory; raise the limits", "error", err)
+			w.group.opts.Logger.Warn("the log is waiting for a file descriptor or memory; raise the process limits", "error", err)
 		}
 		if !w.group.pause(descriptorRetry) {
 			return err

@@ -114,7 +114,7 @@ func (g *Group) Propose(ctx context.Context, op uint8, data []byte) (any, error)
 	case o := <-p.done:
 		return o.result, o.err
 	case <-ctx.Done():
-		return nil, &proto.Error{Kind: proto.KindOf(ctx.Err()), Op: "propose", Detail: "gave up waiting for the log; the command may be carried out yet", Err: ctx.Err()}
+		return nil, &proto.Error{Kind: proto.KindOf(ctx.Err()), Op: "propose", Detail: "stopped waiting for the log; the command may still be applied", Err: ctx.Err()}
 	}
 }
 
@@ -132,9 +132,9 @@ func (g *Group) Hurry() { g.queue.hurry() }
 func (g *Group) propose(ctx context.Context, p *proposal) error {
 	switch {
 	case p.op == 0:
-		return proto.E(proto.Invalid, "propose", "", "op code 0 is no command")
+		return proto.E(proto.Invalid, "propose", "", "op code 0 is reserved")
 	case len(p.data) > MaxData:
-		return proto.E(proto.TooLarge, "propose", fmt.Sprintf("op %d", p.op), fmt.Sprintf("%d bytes, and a record holds %d", len(p.data), MaxData))
+		return proto.E(proto.TooLarge, "propose", fmt.Sprintf("op %d", p.op), fmt.Sprintf("%d bytes exceed the record limit of %d", len(p.data), MaxData))
 	}
 	prioritizer, ok := g.machine.(Prioritizer)
 	p.essential = p.then != nil || ok && prioritizer.Essential(p.op)
@@ -247,8 +247,8 @@ func (g *Group) appendAll() {
 // fail ends the service for good. What is durable is still applied and answered.
 func (g *Group) fail(cause error, batch []*proposal) {
 	err := &proto.Error{Kind: proto.Unavailable, Op: "append to log", Subject: g.log.path,
-		Detail: "nothing more is logged after a failure; check the disk and start again", Err: cause}
-	g.opts.Logger.Error("the log has failed", "file", g.log.path, "error", cause, "remedy", "check the disk and start again")
+		Detail: "the log accepts no writes after a failure; check the disk and restart the master", Err: cause}
+	g.opts.Logger.Error("the log has failed", "file", g.log.path, "error", cause, "remedy", "check the disk and restart the master")
 	g.mu.Lock()
 	g.status.Failure = err
 	g.mu.Unlock()

@@ -45,7 +45,7 @@ func (o *Options) setDefaults() error {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	if o.Dir == "" || o.SegmentSize < 4<<10 || o.SegmentSize > maxSegment || o.QueueBytes < 0 || o.CheckpointBytes < 0 {
-		return proto.E(proto.Invalid, "open log", o.Dir, "a folder is required, and sizes within their bounds")
+		return proto.E(proto.Invalid, "open log", o.Dir, "the directory is missing or a size is out of range")
 	}
 	return nil
 }

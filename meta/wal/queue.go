@@ -58,7 +58,7 @@ func newQueue(bytes int64) *queue {
 // put waits for room. After an error the proposal is not in the queue.
 func (q *queue) put(ctx context.Context, p *proposal) error {
 	if err := q.room.Acquire(ctx, p.cost()); err != nil {
-		return &proto.Error{Kind: proto.KindOf(err), Op: "propose", Detail: "gave up waiting for room in the queue; nothing was logged", Err: err}
+		return &proto.Error{Kind: proto.KindOf(err), Op: "propose", Detail: "stopped waiting for space in the queue; nothing was logged", Err: err}
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()

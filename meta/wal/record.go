@@ -59,11 +59,11 @@ type badRecord string
 func (e badRecord) Error() string { return string(e) }
 
 const (
-	errNoRecord badRecord = "bytes that belong to no record"
-	errLength   badRecord = "record with an impossible length"
+	errNoRecord badRecord = "data outside any record"
+	errLength   badRecord = "record with an invalid length"
 	errShort    badRecord = "record cut off by the end of the file"
 	errSum      badRecord = "record that does not match its checksum"
-	errFields   badRecord = "record with an impossible index or term"
+	errFields   badRecord = "record with an invalid index or term"
 	errSequence badRecord = "record out of sequence"
 )
 

@@ -48,7 +48,7 @@ func (r *recovery) run() error {
 		}
 		took[i] = time.Since(began)
 	}
-	r.opts.Logger.Info("recovered", "folder", r.opts.Dir, "checkpoint", r.newest.index, "last", r.last, "replayed_bytes", r.replayed,
+	r.opts.Logger.Info("recovered", "dir", r.opts.Dir, "checkpoint", r.newest.index, "last", r.last, "replayed_bytes", r.replayed,
 		"restored_after", took[0], "replayed_after", took[1], "settled_after", took[2])
 	return nil
 }
@@ -141,8 +141,8 @@ func (r *recovery) withoutLog() error {
 		return r.refusal(bad.name, bad.offset, bad.what+", and there is no log")
 	}
 	if r.newest.index > 0 {
-		r.opts.Logger.Warn("there is no log: starting from the checkpoint alone, without any later change",
-			"folder", r.opts.Dir, "checkpoint", r.newest.index)
+		r.opts.Logger.Warn("there is no log: starting from the checkpoint alone; any later changes are lost",
+			"dir", r.opts.Dir, "checkpoint", r.newest.index)
 	}
 	return nil
 }
@@ -170,9 +170,9 @@ func (r *recovery) replaySegment(first uint64, newest bool) error {
 	// Nothing is written behind a batch before that batch is durable: what was
 	// durable, or has a successor, cannot be a torn tail (G8).
 	if !newest || s.last+1 <= max(r.newest.index, s.later) {
-		return r.refusal(name, s.end, fmt.Sprintf("%v, where record %d should be", s.bad, s.last+1))
+		return r.refusal(name, s.end, fmt.Sprintf("%v in place of record %d", s.bad, s.last+1))
 	}
-	r.opts.Logger.Warn("cutting off the torn tail of the log, which was never acknowledged",
+	r.opts.Logger.Warn("truncating the torn tail of the log, which was never acknowledged",
 		"file", r.path(name), "offset", s.end, "found", s.bad, "last_record", s.last)
 	return nil
 }
@@ -202,7 +202,7 @@ func (r *recovery) settle() error {
 	}
 	for _, bad := range r.damaged {
 		name := r.path(bad.name)
-		r.opts.Logger.Warn("passing over a damaged checkpoint and keeping it for inspection",
+		r.opts.Logger.Warn("skipping a damaged checkpoint and keeping it for inspection",
 			"file", name, "offset", bad.offset, "found", bad.what, "kept_as", name+".damaged", "used", r.newest.index)
 		if err := fsys.Rename(name, name+".damaged"); err != nil {
 			return err
@@ -270,7 +270,7 @@ func (r *recovery) prepareTail(f disk.File, end, target int64) (prepared int64, 
 			return prepared, nil
 		case disk.IsFull(err):
 			return 0, &proto.Error{Kind: proto.NoSpace, Op: "continue log", Subject: r.log.path,
-				Detail: "free some space on the master's disk and start again", Err: err}
+				Detail: "free space on the master's disk and restart the master", Err: err}
 		case err != nil:
 			return 0, err
 		}
@@ -312,9 +312,9 @@ func (r *recovery) missing(first, needed uint64) error {
 
 // refusal says where the folder is not what was written, and what to do.
 func (r *recovery) refusal(name string, offset int64, what string) *proto.Error {
-	remedy := "restore the file from a copy of the folder"
+	remedy := "restore the file from a backup of the directory"
 	if r.newest.index > 0 {
-		remedy += fmt.Sprintf(", or copy the folder and, in the copy, move all master-*.log files elsewhere to go on from %s without any later change", checkpointName(r.newest.index))
+		remedy += fmt.Sprintf(", or copy the directory and move all master-*.log files out of the copy to start from %s, losing all later changes", checkpointName(r.newest.index))
 	}
 	return proto.E(proto.Damaged, "recover", fmt.Sprintf("%s offset %d", r.path(name), offset), what+"; "+remedy)
 }

@@ -203,7 +203,7 @@ func TestLogThatEndsBeforeTheCheckpoint(t *testing.T) {
 			must(t, m.Remove("/meta/"+name))
 		}
 	}
-	refused(t, tiny(m), proto.Damaged, "the log ends after record", checkpointName(40), "offset", "move all master-*.log files elsewhere")
+	refused(t, tiny(m), proto.Damaged, "the log ends after record", checkpointName(40), "offset", "move all master-*.log files out of the copy")
 }
 
 // A log may be cut anywhere, or end in zeros anywhere: what is left of it counts.
@@ -307,7 +307,7 @@ func TestDamageThatACheckpointProves(t *testing.T) {
 	ends := recordEnds(t, data)
 	data[ends[3]+20] ^= 1
 	write(t, m, segmentName(1), data)
-	refused(t, tiny(m), proto.Damaged, fmt.Sprintf("%s offset %d", segmentName(1), ends[3]), "where record 5 should be", "go on from "+checkpointName(5))
+	refused(t, tiny(m), proto.Damaged, fmt.Sprintf("%s offset %d", segmentName(1), ends[3]), "in place of record 5", "start from "+checkpointName(5))
 	must(t, m.Remove("/meta/"+segmentName(1))) // as the error says
 	equal(t, recovered(t, tiny(m)), numbered(0, 5))
 }
@@ -343,7 +343,7 @@ func TestNewerFormatIsRefused(t *testing.T) {
 	binary.LittleEndian.PutUint32(data[8:], segmentVersion+1)
 	binary.LittleEndian.PutUint32(data[28:], crc32.Checksum(data[:28], castagnoli))
 	write(t, m, segmentName(1), data)
-	refused(t, tiny(m), proto.NewerFormat, segmentName(1), "format version 2", "start the program that wrote it")
+	refused(t, tiny(m), proto.NewerFormat, segmentName(1), "format version 2", "use the release that wrote it")
 
 	m = withCheckpoints(t)
 	data = read(t, m, checkpointName(40))

@@ -148,10 +148,10 @@ func (g *Group) noteRoom(err error) (full bool) {
 	}
 	var why error
 	if full {
-		why = &proto.Error{Kind: proto.NoSpace, Op: "append to log", Subject: g.log.path, Detail: "nothing is changed until there is room on the master's disk", Err: err}
-		g.opts.Logger.Error("the disk of the log is full: changes are refused until there is room", "file", g.log.path, "error", err)
+		why = &proto.Error{Kind: proto.NoSpace, Op: "append to log", Subject: g.log.path, Detail: "changes are refused until the master's disk has free space", Err: err}
+		g.opts.Logger.Error("the log's disk is full: changes are refused until space is freed", "file", g.log.path, "error", err)
 	} else if err == nil {
-		g.opts.Logger.Info("the disk of the log has room again", "file", g.log.path)
+		g.opts.Logger.Info("the log's disk has free space again", "file", g.log.path)
 	}
 	g.mu.Lock()
 	g.status.Full = why

@@ -68,18 +68,18 @@ func checkSegmentHeader(b []byte, first uint64) *proto.Error {
 	switch {
 	case len(b) < segmentHeader || string(b[:8]) != segmentMagic ||
 		binary.LittleEndian.Uint32(b[28:]) != crc32.Checksum(b[:28], castagnoli):
-		return proto.E(proto.Damaged, "", "", "this is no header of a log segment")
+		return proto.E(proto.Damaged, "", "", "invalid log segment header")
 	case binary.LittleEndian.Uint32(b[8:]) > segmentVersion:
 		return newerFormat(binary.LittleEndian.Uint32(b[8:]), segmentVersion)
 	case binary.LittleEndian.Uint32(b[8:]) == 0 || binary.LittleEndian.Uint64(b[16:]) != first:
-		return proto.E(proto.Damaged, "", "", "the header does not agree with the file's name")
+		return proto.E(proto.Damaged, "", "", "the header does not match the file name")
 	}
 	return nil
 }
 
 func newerFormat(version, known uint32) *proto.Error {
 	return proto.E(proto.NewerFormat, "", "", fmt.Sprintf(
-		"format version %d, and this program knows up to %d; start the program that wrote it, or a later one", version, known))
+		"format version %d, but this release supports up to %d; use the release that wrote it, or a later one", version, known))
 }
 
 // createSegment makes a segment with prepared bytes of zeros behind the header.
