@@ -1,10 +1,15 @@
 package session
 
 import (
+	"context"
+	"errors"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -32,5 +37,109 @@ func TestReplacedStreamCannotReportDelegatedOpens(t *testing.T) {
 	s.Remove(one, 0, 0)
 	if len(s.opens) != 0 {
 		t.Errorf("after the end of the session %v are open", s.opens)
+	}
+}
+
+func mustOpen(t *testing.T, table *Table) *Session {
+	t.Helper()
+	s, err := table.Open("test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// mutation begins a call in slot 1.
+func mutation(ctx context.Context, table *Table, s *Session, sequence uint64) (*Call, error) {
+	call, err := table.Begin(&pb.Caller{Session: uint64(s.ID), Slot: 1, Sequence: sequence}, "test", "")
+	if err == nil {
+		err = call.TakeSlot(ctx)
+	}
+	return &call, err
+}
+
+func TestGraceLastsUntilEverySessionHasResumedOrFinished(t *testing.T) {
+	st := storetest.New(t)
+	first := NewTable(st, NewClock(time.Now))
+	a, b := mustOpen(t, first), mustOpen(t, first)
+
+	table := NewTable(st, NewClock(time.Now))
+	if _, err := mutation(t.Context(), table, a, 1); proto.KindOf(err) != proto.SessionExpired {
+		t.Errorf("call of an absent session: %v", err)
+	}
+	a, b = table.Find(a.ID), table.Find(b.ID)
+	table.RestoreOpens(a, &pb.Hello{Open: []*pb.OpenCount{{Inode: 7, Count: 1}}})
+	table.Attach(a)
+	if absent := table.Absent(); len(absent) != 1 || absent[0] != b || !table.HasWritable(a, 7) {
+		t.Errorf("absent: %v; restored open is writable: %v", absent, table.HasWritable(a, 7))
+	}
+	table.Remove(b, 0, 0)
+	table.Attach(b) // too late: it must not count as resumed as well
+	if table.GraceOver() || table.IsOpenOnlyBy(a, 7) || !table.IsEnding(b.ID) {
+		t.Error("the grace period ended before the session's end was logged")
+	}
+	table.Finish(b)
+	if !table.GraceOver() || !table.IsOpenOnlyBy(a, 7) {
+		t.Error("the grace period did not end")
+	}
+}
+
+func TestRetransmissionWaitsForItsSlotAndCountsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := NewTable(storetest.New(t), NewClock(time.Now))
+		s := mustOpen(t, table)
+		run := func(sequence uint64, fn func(*Call)) error {
+			call, err := mutation(t.Context(), table, s, sequence)
+			if err == nil {
+				fn(call)
+				call.FreeSlot()
+			}
+			return err
+		}
+		open := func(c *Call) { table.AddOpen(c, 7, false, false) }
+		retried := make(chan error, 1)
+		err := run(2, func(c *Call) {
+			go func() { retried <- run(2, open) }()
+			synctest.Wait()
+			if len(retried) > 0 {
+				t.Error("the retransmission ran alongside the original")
+			}
+			open(c)
+		})
+		err = errors.Join(err, <-retried, run(3, func(c *Call) { table.Release(c, []*pb.OpenCount{{Inode: 7, Count: 1}}) }))
+		if err != nil || table.IsOpen(7) {
+			t.Errorf("after one release: open %v, error %v", table.IsOpen(7), err)
+		}
+		if err := run(2, open); proto.KindOf(err) != proto.Interrupted {
+			t.Errorf("an overtaken sequence: %v", err)
+		}
+	})
+}
+
+func TestKeepAlivePreventsAPendingRemoval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := NewTable(storetest.New(t), NewClock(time.Now))
+		s := mustOpen(t, table)
+		time.Sleep(time.Second)
+		if len(table.Idle(time.Second)) != 1 || !table.KeepAlive(s) || table.Remove(s, time.Second, 0) {
+			t.Error("a session was removed although its keepalive was answered")
+		}
+		time.Sleep(time.Second)
+		table.Find(s.ID) // a call does not renew leases
+		if !table.Remove(s, 0, time.Second) || table.KeepAlive(s) {
+			t.Error("a session outlived its leases")
+		}
+	})
+}
+
+func TestDoomedOrphanCannotBeOpened(t *testing.T) {
+	table := NewTable(storetest.New(t), NewClock(time.Now))
+	call := &Call{Session: mustOpen(t, table)}
+	table.AddOpen(call, 7, false, true)
+	if doomed := table.Doom([]proto.InodeID{7, 8}); !slices.Equal(doomed, []proto.InodeID{8}) {
+		t.Errorf("doomed %v", doomed)
+	}
+	if open, doomed := table.AddOpen(call, 7, false, true), table.AddOpen(call, 8, false, true); open != proto.OK || doomed != proto.Stale {
+		t.Errorf("opening an open orphan: %v; a doomed one: %v", open, doomed)
 	}
 }

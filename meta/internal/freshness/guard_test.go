@@ -1,0 +1,102 @@
+package freshness
+
+import (
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/store/storetest"
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const wait = time.Second
+
+// cluster is a store with three chunkservers, on which tests begin terms.
+type cluster struct {
+	t     *testing.T
+	store *store.Store
+	cfg   Config
+}
+
+func withCluster(t *testing.T, test func(c *cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{t, storetest.New(t), Config{FS: disk.NewMem(), Dir: "/", Logger: slog.New(slog.DiscardHandler), Wait: wait}}
+		storetest.AddNodes(t, c.store, 3)
+		test(c)
+	})
+}
+
+func (c *cluster) begin() *Guard {
+	tasks := task.NewGroup()
+	c.t.Cleanup(tasks.Stop)
+	g, err := Begin(c.store, tasks, c.cfg)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return g
+}
+
+func (c *cluster) registration(node uint32, seen *pb.LogPosition) *pb.RegisterDataNodeRequest {
+	return &pb.RegisterDataNodeRequest{Cluster: c.store.Config().Cluster.String(), Node: node, Epoch: seen.Epoch, Position: seen}
+}
+
+func TestOnlyAMajorityConfirms(t *testing.T) {
+	withCluster(t, func(c *cluster) {
+		seen := c.begin().Position()
+		g, began := c.begin(), time.Now()
+		first := c.registration(1, seen)
+		if err := g.CheckChunkserver(c.t.Context(), first); err != nil || time.Since(began) != wait {
+			t.Errorf("registration took %v: %v", time.Since(began), err)
+		}
+		if g.IsConfirmed() || g.EpochToStore(first) != seen.Epoch {
+			t.Error("one of three chunkservers confirmed the directory")
+		}
+		if err := g.CheckChunkserver(c.t.Context(), c.registration(2, seen)); err != nil || !g.IsConfirmed() {
+			t.Errorf("two of three did not confirm it: %v", err)
+		}
+	})
+}
+
+func TestNewerPositionMakesTheDirectoryStaleUntilAccepted(t *testing.T) {
+	withCluster(t, func(c *cluster) {
+		seen := c.begin().Position()
+		seen.Index++ // the index that the next epoch's first record will reuse
+		g := c.begin()
+		if err := g.CheckChunkserver(c.t.Context(), c.registration(1, seen)); proto.KindOf(err) != proto.Unavailable || g.StaleReason() == "" {
+			t.Fatalf("a newer position was accepted: %v", err)
+		}
+
+		c.cfg.AcceptStale = proto.Epoch(g.Position().Epoch)
+		g = c.begin()
+		if !g.IsConfirmed() || !g.AcceptedStale() || !g.MustReconcile(c.registration(1, seen)) {
+			t.Error("an accepted directory must be confirmed and reconcile old chunkservers")
+		}
+		if err := g.CheckClient(&pb.Hello{Epoch: seen.Epoch}); proto.KindOf(err) != proto.WrongCluster {
+			t.Errorf("a client of the lost directory: %v", err)
+		}
+		if current := g.Position(); c.begin().MustReconcile(c.registration(1, current)) {
+			t.Error("the option accepted the directory a second time")
+		}
+	})
+}
+
+func TestClientsHearOnlyOfTheirOwnChanges(t *testing.T) {
+	withCluster(t, func(c *cluster) {
+		g, levels := c.begin(), proto.SupportedLevels().Wire()
+		own, _ := g.Subscribe(1, levels)
+		other, _ := g.Subscribe(2, levels)
+		all, _ := g.Subscribe(AllChanges, levels)
+		old, _ := g.Subscribe(1, nil)
+		g.Applied(&state.SetAttr{Header: state.Header{Origin: state.Origin{Session: 1}}}, &state.Result{})
+		time.Sleep(time.Second)
+		if len(own) != 1 || len(all) != 1 || len(other) != 0 || old != nil {
+			t.Errorf("own %d, chunkserver %d, other %d, level 1 client %v", len(own), len(all), len(other), old)
+		}
+	})
+}
