@@ -1,0 +1,187 @@
+package metacache
+
+import (
+	"context"
+	"time"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	maxRefusals      = 20 // of an exclusive lease, by a master whose lease table is full
+	maxShareAttempts = 4  // for a shared lease that is recalled before it arrives
+)
+
+var refusalDelay = backoff.Policy{Min: 10 * time.Millisecond, Max: 10 * time.Millisecond}
+
+// acquisition is a request for an exclusive lease that is in flight.
+type acquisition struct {
+	pinned *lease // pinned on arrival, so that each grant serves at least one write
+}
+
+// Pin waits for the exclusive lease on an inode and holds off its recall until release is called.
+// Set mapped for a write that a recall itself waits for, such as the write-back of mapped pages.
+// If held is false the master grants no lease, and the write must be committed at once.
+func (c *Cache) Pin(ctx context.Context, ino proto.InodeID, mapped bool) (release func(), held bool, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if release := c.tryPin(ino, mapped); release != nil {
+		return release, true, nil
+	}
+	var limited context.Context
+	var cancel context.CancelFunc
+	c.unlocked(func() { limited, cancel = context.WithTimeout(ctx, c.cfg.AcquireTimeout) })
+	defer cancel()
+	defer c.wakeOn(limited)()
+	retry := refusalDelay.Start()
+	for refusals := 0; limited.Err() == nil; {
+		if release := c.tryPin(ino, mapped); release != nil {
+			return release, true, nil
+		}
+		switch l := c.held[ino]; {
+		case l != nil && l.blocksWriter(mapped):
+			c.awaitRecall(limited, l)
+		case l != nil && l.exclusive() || c.session.resuming || c.acquiring[ino] != nil:
+			c.changed.Wait() // for a keepalive, the Welcome or the other request
+		default:
+			pinned, refused, err := c.acquireExclusive(limited, ino)
+			switch {
+			case err != nil:
+				return nil, false, err
+			case pinned != nil:
+				return c.unpinner(pinned), true, nil
+			case refused:
+				if refusals++; refusals > maxRefusals {
+					return func() {}, false, nil
+				}
+				c.unlocked(func() { _ = retry.Wait(limited) }) // the loop checks the context
+			}
+		}
+	}
+	if ctx.Err() != nil {
+		return nil, false, wire.Interrupted(ctx, "acquire lease")
+	}
+	return nil, false, proto.E(proto.Timeout, "acquire lease", wire.InodeName(ino),
+		"gave up after io-timeout; another client has not returned the lease, or the master is not responding")
+}
+
+// tryPin is Pin without waiting. It returns nil if it would have to wait.
+func (c *Cache) tryPin(ino proto.InodeID, mapped bool) (release func()) {
+	if !c.Enabled() {
+		return func() {}
+	}
+	l := c.held[ino]
+	if l == nil || !l.exclusive() || l.blocksWriter(mapped) || !c.valid(l, boottime.Now()) {
+		return nil
+	}
+	c.lru.MoveToFront(l.elem)
+	l.pins++
+	return c.unpinner(l)
+}
+
+func (c *Cache) unpinner(l *lease) func() {
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.unpin(l)
+	}
+}
+
+func (c *Cache) unpin(l *lease) {
+	if l.pins--; l.pins == 0 {
+		c.changed.Broadcast()
+	}
+}
+
+// blocksWriter reports whether a writer must wait for a recall. All do, except those that the
+// recall itself waits for.
+func (l *lease) blocksWriter(mapped bool) bool {
+	return l.recall != nil && !(mapped && l.exclusive() && !l.recall.sealed && !l.recall.lost)
+}
+
+func (c *Cache) awaitRecall(ctx context.Context, l *lease) {
+	r := l.recall
+	r.blockedWriters++
+	c.changed.Broadcast()
+	for l.recall == r && ctx.Err() == nil {
+		c.changed.Wait()
+	}
+	r.blockedWriters--
+}
+
+// acquireExclusive sends one request. The lease is nil if it was refused, or was recalled before it
+// arrived.
+func (c *Cache) acquireExclusive(ctx context.Context, ino proto.InodeID) (pinned *lease, refused bool, err error) {
+	a, began := &acquisition{}, c.clock
+	c.acquiring[ino] = a
+	c.changed.Broadcast() // a recall of the shared lease must not wait for this writer
+	var reply *pb.AcquireReply
+	c.unlocked(func() {
+		if reply, err = c.cfg.Master.Acquire(ctx, ino, exclusive); err == nil {
+			c.cfg.Files.Refresh(wire.Attr(reply.Attr)) // before any writer relies on the lease
+			c.acquired(began, reply)
+		}
+	})
+	delete(c.acquiring, ino)
+	c.changed.Broadcast()
+	if err != nil {
+		if a.pinned != nil { // another reply brought the lease
+			c.unpin(a.pinned)
+		}
+		return nil, false, err
+	}
+	return a.pinned, len(reply.GetGrants().GetExclusive()) == 0 || c.uncacheable.Has(ino), nil
+}
+
+// acquired caches the reply to Acquire. c.mu is not held.
+func (c *Cache) acquired(began uint64, reply *pb.AcquireReply) {
+	attr := wire.Attr(reply.Attr)
+	c.Admit(Ticket(began), reply.Grants).PutAttr(&attr)
+	c.cfg.Files.Refresh(attr)
+}
+
+// AcquireShared is PageGeneration, but queues for a shared lease if none is held. An ordinary read
+// gets no lease while a writer is waiting.
+func (c *Cache) AcquireShared(ctx context.Context, ino proto.InodeID) (fstypes.LeaseGeneration, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for range maxShareAttempts {
+		if !c.Enabled() || c.held[ino] != nil || c.uncacheable.Has(ino) {
+			break
+		}
+		if granted, err := c.acquireShared(ctx, ino); !granted {
+			return 0, err
+		}
+	}
+	return c.pageGeneration(ino), nil
+}
+
+// acquireShared sends one request. It returns early when another reply brings a lease, because its
+// own request may be queued after a recall of that lease, which waits for the caller.
+func (c *Cache) acquireShared(ctx context.Context, ino proto.InodeID) (bool, error) {
+	var reply *pb.AcquireReply
+	var failure error
+	var cancel context.CancelFunc
+	began, done := c.clock, false
+	c.unlocked(func() { ctx, cancel = context.WithCancel(ctx) })
+	defer cancel()
+	go func() {
+		got, err := c.cfg.Master.Acquire(ctx, ino, shared)
+		if err == nil {
+			c.acquired(began, got)
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		reply, failure, done = got, err, true
+		c.changed.Broadcast()
+	}()
+	for !done && c.held[ino] == nil {
+		c.changed.Wait()
+	}
+	return c.held[ino] != nil || reply.GetGrants() != nil, failure
+}

@@ -1,0 +1,346 @@
+package metacache
+
+import (
+	"container/list"
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/kernelcache"
+	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/internal/expiring"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	defaultMaxLeases = 1 << 16
+	maxEntries       = 1 << 18 // cached in all directories together
+	evictShare       = 16      // an eviction frees this fraction of a limit
+
+	contendedTime = time.Second
+	volatileTime  = 5 * time.Second
+	maxHints      = 1 << 10 // members of the contended and volatile sets
+
+	shared    = pb.LeaseMode_LEASE_SHARED
+	exclusive = pb.LeaseMode_LEASE_EXCLUSIVE
+	noLease   = pb.LeaseMode_LEASE_NONE
+)
+
+// Master is the cache's access to the master.
+type Master interface {
+	// Acquire requests a lease, and waits until other clients have returned conflicting ones.
+	Acquire(ctx context.Context, ino proto.InodeID, mode pb.LeaseMode) (*pb.AcquireReply, error)
+	// HandLocks transfers delegated locks, unless their session has ended.
+	HandLocks(ctx context.Context, session proto.SessionID, ino proto.InodeID, locks []*pb.Lock) error
+	// Reserve requests inodes, which then count as open.
+	Reserve(ctx context.Context, req *pb.ReserveRequest) (*pb.ReserveReply, error)
+	// Closed releases a reserved inode that will not be used.
+	Closed(ino proto.InodeID)
+	// SendReturned signals that TakeReturned has work. It is called with the cache's mutex held.
+	SendReturned()
+}
+
+// Files is the owner of file data, which leases cover too.
+type Files interface {
+	// Refresh passes on the attributes that came with an acquired lease.
+	Refresh(attr fstypes.Attr)
+	// WriteBack writes and commits a file's dirty data, retrying until that is done or has failed
+	// for good.
+	WriteBack(ino proto.InodeID)
+	// Relocate invalidates a file's chunk locations, which other clients may now change.
+	Relocate(ino proto.InodeID)
+	// InUse reports whether a file or directory is open.
+	InUse(ino proto.InodeID) bool
+	// Deleted reports that a file is gone. It is called with the cache's mutex held.
+	Deleted(ino proto.InodeID)
+}
+
+// Queue is the metadata write-back queue. Only Drain is called without the cache's mutex.
+type Queue interface {
+	// HasRoom reports whether an operation may be appended.
+	HasRoom() bool
+	// MasterFull reports whether the master has no memory for more metadata.
+	MasterFull() bool
+	Append(op *pb.ChangeBehind) writeback.Mark
+	// Expire empties the queue. It returns the operations and the sequence number before the first.
+	Expire() (ops []*pb.ChangeBehind, lastDurable uint64)
+	// Drain waits until all operations appended so far are durable or lost.
+	Drain(ctx context.Context) error
+}
+
+// Config holds the settings and collaborators of a Cache.
+type Config struct {
+	Leases    bool // use leases if the master grants them
+	WriteBack bool // apply mutations locally where possible
+	MaxLeases int  // 0 selects the default
+
+	// AcquireTimeout bounds the wait in Pin.
+	AcquireTimeout time.Duration
+	// DoubtTime is how long an inode stays uncacheable while a request that concerns it may still
+	// be in flight. It must exceed the duration of one attempt.
+	DoubtTime time.Duration
+
+	Master Master
+	Files  Files
+	Queue  Queue
+	Locks  Locks
+	Now    func() time.Time // the master's wall clock
+	Go     func(func())     // starts a background task
+}
+
+// Cache is the table of leases and what is cached under them. It is safe for concurrent use.
+type Cache struct {
+	cfg     Config
+	ctx     context.Context // of background work
+	kernel  *kernelcache.Tracker
+	watch   sync.Once           // starts watchExpiry
+	slots   *semaphore.Weighted // bounds the recalls in progress
+	enabled atomic.Bool
+
+	mu      sync.Mutex
+	changed sync.Cond // a pin, an acquisition, a recall, the pool or the validity has changed
+	session validity
+	clock   uint64 // advances with each new lease and each mutation; orders them against requests
+
+	held      map[proto.InodeID]*lease
+	lru       list.List // of *lease, most recently used first
+	evicting  int       // leases whose eviction is in progress
+	acquiring map[proto.InodeID]*acquisition
+	returned  []*pb.Returned // to be sent
+	dirs      dirIndex
+	pool      pool
+
+	// A mutation went unanswered, or the lease was evicted while grants may be in flight.
+	uncacheable expiring.Set[proto.InodeID]
+	// Another client recalled the exclusive lease, so it is not requested speculatively.
+	contended expiring.Set[proto.InodeID]
+	// Another client changed the directory, so the kernel may not cache its entries. Further
+	// recalls then have no entries to invalidate.
+	volatile expiring.Set[proto.InodeID]
+}
+
+// lease is one lease with what is cached under it. There are many, so rare parts are pointers.
+type lease struct {
+	ino        proto.InodeID
+	elem       *list.Element
+	grants     *pb.Grants // of the last reply that granted it
+	generation uint64     // Cache.clock when it was first granted
+	since      uint64     // replies to requests that began before this clock are not cached
+	recall     *recall    // in progress, or nil
+
+	mode       pb.LeaseMode
+	pins       int32  // writers in progress
+	mutations  int32  // in flight to the master
+	downgrades uint32 // from exclusive to shared
+	resets     uint32 // how often dir was dropped
+
+	removed     bool // from Cache.held
+	hasAttr     bool
+	partial     bool // a directory's attr is valid except for size, links, times and change counter
+	locks       lockState
+	handingOver bool      // a HandLocks call is in flight
+	absent      xattrMask // extended attributes known not to exist
+	kernel      kernelState
+
+	attr   fstypes.Attr
+	xattrs xattrs          // all that exist, if knowsXattrs
+	first  *chunkmap.First // of a file that has not been opened since
+	target *string         // of a symlink
+	dir    *directory
+}
+
+// New returns an empty cache. Its background work stops when ctx ends.
+func New(ctx context.Context, cfg Config) *Cache {
+	if cfg.MaxLeases == 0 {
+		cfg.MaxLeases = defaultMaxLeases
+	}
+	c := &Cache{
+		cfg: cfg, ctx: ctx,
+		kernel:      kernelcache.New(ctx),
+		slots:       semaphore.NewWeighted(parallelRecalls),
+		held:        map[proto.InodeID]*lease{},
+		acquiring:   map[proto.InodeID]*acquisition{},
+		dirs:        dirIndex{unlinking: map[Key]int{}, parents: map[proto.InodeID]proto.InodeID{}},
+		uncacheable: expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
+		contended:   expiring.Set[proto.InodeID]{TTL: contendedTime, Limit: maxHints},
+		volatile:    expiring.Set[proto.InodeID]{TTL: volatileTime, Limit: maxHints},
+	}
+	c.changed.L = &c.mu
+	return c
+}
+
+// Enabled reports whether leases are in use. If not, nothing is cached here.
+func (c *Cache) Enabled() bool { return c.enabled.Load() }
+
+// Lease returns the valid lease on an inode, or nil.
+func (c *Cache) Lease(ino proto.InodeID) fstypes.Lease {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if l := c.usable(ino); l != nil {
+		return l
+	}
+	return nil
+}
+
+// StableGeneration identifies the valid lease on an inode, unless it is being recalled.
+func (c *Cache) StableGeneration(ino proto.InodeID) (generation uint64, held bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if l := c.usable(ino); l != nil && l.recall == nil {
+		return l.generation, true
+	}
+	return 0, false
+}
+
+// HoldsExclusive reports whether an inode is leased exclusively, validly or not.
+func (c *Cache) HoldsExclusive(ino proto.InodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l := c.held[ino]
+	return l != nil && l.exclusive()
+}
+
+// wakeOn makes waiters on c.changed notice the end of ctx.
+func (c *Cache) wakeOn(ctx context.Context) (stop func() bool) {
+	return context.AfterFunc(ctx, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.changed.Broadcast()
+	})
+}
+
+// All unexported methods below, and in the other files, need c.mu unless they lock it themselves.
+
+// unlocked runs a blocking call without c.mu.
+func (c *Cache) unlocked(call func()) {
+	c.mu.Unlock()
+	defer c.mu.Lock()
+	call()
+}
+
+func (l *lease) exclusive() bool { return l.mode == exclusive }
+
+// lost reports whether the master forgot the lease during a recall that is still in progress.
+func (l *lease) lost() bool { return l.recall != nil && l.recall.lost }
+
+// ending reports whether the lease is being given up entirely.
+func (l *lease) ending() bool { return l.recall != nil && (l.recall.lost || l.recall.keep == noLease) }
+
+// valid reports whether what a lease covers may be used at a boottime.
+func (c *Cache) valid(l *lease, now time.Time) bool {
+	return now.Before(c.session.validUntil) && !l.lost() && (!c.session.resuming || l.exclusive())
+}
+
+// usable returns the valid lease on an inode, or nil, and marks it as used.
+func (c *Cache) usable(ino proto.InodeID) *lease {
+	l := c.held[ino]
+	if l == nil || !c.valid(l, boottime.Now()) {
+		return nil
+	}
+	c.lru.MoveToFront(l.elem)
+	return l
+}
+
+// quiet reports whether neither a recall nor a mutation at the master concerns a lease.
+func (c *Cache) quiet(l *lease) bool {
+	return l.recall == nil && l.mutations == 0 && !c.uncacheable.Has(l.ino)
+}
+
+// tick advances the clock.
+func (c *Cache) tick() uint64 {
+	c.clock++
+	return c.clock
+}
+
+// insert adds a lease without a mode.
+func (c *Cache) insert(ino proto.InodeID, since uint64) *lease {
+	l := &lease{ino: ino, since: since, generation: c.tick()}
+	l.elem = c.lru.PushFront(l)
+	c.held[ino] = l
+	return l
+}
+
+// admit takes the grants of a reply to a request that began at the given clock.
+func (c *Cache) admit(began uint64, g *pb.Grants) {
+	if g == nil || !c.Enabled() || began < c.session.oldest {
+		return
+	}
+	for _, ino := range g.Shared {
+		c.grant(began, proto.InodeID(ino), shared, g)
+	}
+	// A Hello in flight does not claim these, so its Welcome may end them under a writer.
+	if !c.session.resuming {
+		for _, ino := range g.Exclusive {
+			c.grant(began, proto.InodeID(ino), exclusive, g)
+		}
+	}
+	c.evict()
+	c.changed.Broadcast()
+}
+
+func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.Grants) {
+	if c.session.recalls.voids(ino, g.Recalls) || c.uncacheable.Has(ino) {
+		return
+	}
+	l := c.held[ino]
+	if l == nil {
+		l = c.insert(ino, began)
+	}
+	if l.recall != nil {
+		return
+	}
+	l.mode, l.grants = max(l.mode, mode), g
+	if a := c.acquiring[ino]; a != nil && a.pinned == nil && l.exclusive() {
+		a.pinned = l
+		l.pins++
+	}
+}
+
+// invalidate drops everything that is cached under a lease.
+func (c *Cache) invalidate(l *lease) {
+	l.hasAttr, l.partial, l.target, l.absent, l.xattrs = false, false, nil, 0, nil
+	c.dropEntries(l)
+	l.since = c.tick()
+}
+
+func (c *Cache) remove(l *lease) {
+	c.invalidate(l)
+	c.lru.Remove(l.elem)
+	delete(c.held, l.ino)
+	l.removed = true
+}
+
+// evict returns the least recently used leases when there are too many leases or entries.
+func (c *Cache) evict() {
+	limit := c.cfg.MaxLeases
+	if len(c.held)-c.evicting <= limit && c.dirs.entries <= maxEntries {
+		return
+	}
+	leaving := 0
+	tooManyLeases := func() bool { return len(c.held)-leaving > limit-limit/evictShare }
+	for e := c.lru.Back(); e != nil && (tooManyLeases() || c.dirs.entries > maxEntries-maxEntries/evictShare); {
+		l := e.Value.(*lease)
+		e = e.Prev()
+		switch {
+		case l.recall != nil:
+			leaving++
+		case l.pins > 0 || !tooManyLeases() && l.dir == nil:
+		case l.exclusive() || l.kernel.any:
+			l.recall = &recall{eviction: true}
+			c.evicting++
+			leaving++
+			c.dropEntries(l)
+			c.cfg.Go(func() { c.process(l) })
+		default:
+			c.remove(l)
+			c.release(0, noLease, l.ino)
+		}
+	}
+}

@@ -1,0 +1,93 @@
+package metacache
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// putPage delivers a page of directory 1 with one subdirectory, whose inode is its cookie.
+func (f *fixture) putPage(cookie, change uint64, end bool) {
+	e := fstypes.DirEntry{Name: fmt.Sprint(cookie + 10), Inode: proto.InodeID(cookie + 10), Type: posix.TypeDir, Cookie: cookie + 10}
+	f.give(shared, dir(1)).PutPage(1, cookie, &pb.ReadDirReply{Change: change, End: end}, []fstypes.DirEntry{e})
+}
+
+func TestOnlyAnUnbrokenListingProvesAbsence(t *testing.T) {
+	for _, test := range []struct {
+		cookie, change uint64 // of the second page
+		complete       bool
+	}{{10, 1, true}, {10, 2, false}, {20, 1, false}} {
+		run(t, func(f *fixture) {
+			f.putPage(0, 1, false)
+			f.putPage(test.cookie, test.change, true)
+			found, known := f.Lookup(Key{1, "other"})
+			page, listed := f.List(root, 1, false)
+			if known != test.complete || found.Absent != test.complete || listed != test.complete || listed && len(page.Entries) != 2 {
+				t.Errorf("%+v: absence known %v, listing %v", test, known, page.Entries)
+			}
+		})
+	}
+}
+
+func TestAPageThatOverflowsTheDirectoryProvesNothing(t *testing.T) {
+	run(t, func(f *fixture) {
+		reply := f.give(shared, dir(1))
+		for i := range maxDirEntries {
+			reply.PutEntry(Key{1, fmt.Sprint("absent", i)}, 0, 1)
+		}
+		f.putPage(0, 1, true)
+		if found, _ := f.Lookup(Key{1, "10"}); found.Absent {
+			t.Error("a listed entry is reported absent")
+		}
+	})
+}
+
+func TestEntriesMayArriveInAnyOrder(t *testing.T) {
+	run(t, func(f *fixture) {
+		key := Key{1, "a"}
+		f.give(shared, file(7))
+		reply := f.give(shared, dir(1))
+		reply.PutEntry(key, 7, 5)
+		reply.PutEntry(key, 0, 4)
+		if found, _ := f.Lookup(key); found.Attr.Inode != 7 {
+			t.Errorf("found %+v", found)
+		}
+		done := f.Unlinking(key)
+		if _, ok := f.Lookup(key); ok {
+			t.Error("an entry is served while it is being removed")
+		}
+		done()
+		if _, ok := f.Lookup(key); !ok {
+			t.Error("the entry is not served afterwards")
+		}
+	})
+}
+
+func TestAMutationOutdatesTheListing(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.putPage(0, 1, true)
+		before := f.Dir(1)
+		m := f.BeginEntryMutation(Key{1, "new"})
+		_, during := f.List(root, 1, false)
+		m.End(nil, nil)
+		_, afterwards := f.List(root, 1, false)
+		if after := f.Dir(1); !before.ListingCurrent || during || afterwards || !after.Listed || after.Version == before.Version {
+			t.Errorf("before %+v, after %+v; served during %v, afterwards %v", before, after, during, afterwards)
+		}
+	})
+}
+
+func TestListingsAreForgotten(t *testing.T) {
+	run(t, func(f *fixture) {
+		if f.putPage(0, 1, true); f.Dir(10).Parent != 1 {
+			t.Error("the subdirectory's parent is unknown")
+		}
+		if f.recall(noLease, 1); len(f.dirs.parents) > 0 || f.dirs.entries > 0 {
+			t.Errorf("left over: %+v", f.dirs)
+		}
+	})
+}

@@ -1,0 +1,258 @@
+package metacache
+
+import (
+	"math"
+	"time"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/kernelcache"
+	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/proto"
+)
+
+const (
+	// UnleasedTTL is how long the kernel may cache attributes and entries when leases are off.
+	UnleasedTTL = time.Second
+	// MaxAttrTTL is the longest timeout that the kernel gets for attributes.
+	MaxAttrTTL = 10 * time.Second
+
+	unleasedGeneration fstypes.LeaseGeneration = math.MaxUint64
+
+	expiryPoll = 50 * time.Millisecond // bounds how long a resume from suspend goes unnoticed
+)
+
+// kernelState is what the kernel may cache under a lease.
+type kernelState struct {
+	any     bool // attributes, entries or pages
+	attrs   bool
+	written bool // it has written to the file since, and so distrusts size and times by itself
+}
+
+// AttachKernel sets the caches to invalidate before a lease ends.
+func (c *Cache) AttachKernel(caches fstypes.Caches) {
+	c.kernel.Attach(caches)
+	c.watch.Do(func() { go c.watchExpiry() })
+}
+
+// watchExpiry empties the kernel's caches when the leases run out. Timeouts cannot do that: pages
+// have none, and those of attributes and entries start late and stop during a suspend.
+func (c *Cache) watchExpiry() {
+	var handled time.Time
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-timer.C:
+		case <-c.ctx.Done():
+			return
+		}
+		c.mu.Lock()
+		pause, until := expiryPoll, c.session.validUntil
+		if left := until.Sub(boottime.Now()); left > 0 {
+			pause = min(pause, left)
+		} else if !until.Equal(handled) {
+			handled = until
+			c.discardKernel(everyLease)
+		}
+		c.mu.Unlock()
+		timer.Reset(pause)
+	}
+}
+
+// discardKernel starts to invalidate what the kernel caches under the selected leases.
+func (c *Cache) discardKernel(selected func(*lease) bool) {
+	var inodes []proto.InodeID
+	for ino, l := range c.held {
+		if l.kernel.any && selected(l) {
+			inodes = append(inodes, ino)
+		}
+	}
+	c.kernel.Discard(inodes)
+}
+
+// revokeKernel invalidates what the kernel caches under a recalled lease, releasing c.mu meanwhile.
+// The caller calls resume once the lease is gone.
+func (c *Cache) revokeKernel(l *lease) (resume func()) {
+	if l.dir != nil {
+		c.volatile.Add(l.ino)
+	}
+	l.kernel.attrs = false
+	writesBlocked := make(chan struct{})
+	go func() {
+		revoked := c.kernel.Revoke(l.ino, writesBlocked)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		resume = revoked
+		c.changed.Broadcast()
+	}()
+	for resume == nil && l.recall.blockedWriters == 0 && c.acquiring[l.ino] == nil {
+		c.changed.Wait()
+	}
+	close(writesBlocked)
+	for resume == nil {
+		c.changed.Wait()
+	}
+	return resume
+}
+
+// kernelTime returns how long the kernel may cache anything; 0 or less if it may not.
+func (c *Cache) kernelTime() time.Duration {
+	if c.session.resuming {
+		return 0
+	}
+	return min(c.session.validUntil.Sub(boottime.Now()), MaxAttrTTL)
+}
+
+// AttrTTL returns how long the kernel may cache attributes that the client returned, and records
+// that it does. It is 0 if they are outdated or their lease has ended.
+func (c *Cache) AttrTTL(attr *fstypes.Attr) time.Duration {
+	if !c.Enabled() {
+		return UnleasedTTL
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if ttl := c.kernelTime(); ttl > 0 && exposeAttr(attr) {
+		return ttl
+	}
+	return 0
+}
+
+// exposeAttr records that the kernel caches attributes, if it may. The cache's mutex is held.
+func exposeAttr(attr *fstypes.Attr) bool {
+	l := leaseOf(attr)
+	if l == nil || l.ending() || l.hasAttr && l.attr.Change > attr.Change {
+		return false
+	}
+	l.kernel = kernelState{any: true, attrs: true}
+	return true
+}
+
+// exposeDir returns the lease under which the kernel may cache entries of a directory, or nil.
+func (c *Cache) exposeDir(dir proto.InodeID) (l *lease, ttl time.Duration) {
+	l, ttl = c.held[dir], c.kernelTime()
+	if l == nil || ttl <= 0 || l.ending() || c.volatile.Has(dir) {
+		return nil, 0
+	}
+	l.kernel.any = true
+	return l, ttl
+}
+
+// EntryTTL is AttrTTL for a directory entry. Inode 0 is a negative entry.
+func (c *Cache) EntryTTL(key Key, ino proto.InodeID) time.Duration {
+	if !c.Enabled() {
+		return UnleasedTTL
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l, ttl := c.exposeDir(key.Dir)
+	if l == nil || !c.resolvesTo(l, key.Name, ino) {
+		return 0
+	}
+	c.kernel.AddEntry(key.Dir, key.Name)
+	return min(ttl, kernelcache.EntryTTL)
+}
+
+// PageTTL is EntryTTL and AttrTTL, in one step, for entries that were listed at a version of the
+// directory. The timeouts apply to the entries for which it sets Kept.
+func (c *Cache) PageTTL(dir proto.InodeID, version fstypes.DirVersion, entries []fstypes.DirEntry) (entryTTL, attrTTL time.Duration) {
+	if !c.Enabled() {
+		for i := range entries {
+			entries[i].Kept = entries[i].Attr != nil
+		}
+		return UnleasedTTL, UnleasedTTL
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l, ttl := c.exposeDir(dir)
+	unchanged := l != nil && version != fstypes.DirVersion{} && version == l.version()
+	for i := range entries {
+		e := &entries[i]
+		e.Kept = l != nil && e.Attr != nil && (unchanged || c.resolvesTo(l, e.Name, e.Inode)) && exposeAttr(e.Attr)
+	}
+	if l != nil {
+		c.kernel.AddPage(dir, entries)
+	}
+	return min(ttl, kernelcache.EntryTTL), ttl
+}
+
+// EntriesApplied records that the kernel's timeouts of entries may have started as late as now.
+func (c *Cache) EntriesApplied(dir proto.InodeID, names []string) {
+	for _, name := range names {
+		c.kernel.AddEntry(dir, name)
+	}
+}
+
+// EntriesMoved precedes the reply to a rename at the master. The kernel will cache each name for as
+// long as it would have cached the other. If no recall would invalidate that, EntriesMoved waits
+// until the entries have timed out.
+func (c *Cache) EntriesMoved(from, to Key) {
+	var wait time.Duration
+	c.mu.Lock()
+	if left := max(c.kernel.Remaining(from.Dir, from.Name), c.kernel.Remaining(to.Dir, to.Name)); left > 0 {
+		for _, key := range []Key{from, to} {
+			if !c.exposeMoved(key) {
+				wait = left
+			}
+		}
+	}
+	c.mu.Unlock()
+	time.Sleep(wait)
+}
+
+// exposeMoved records that the kernel may cache a renamed entry, unless it is too late for that.
+func (c *Cache) exposeMoved(key Key) bool {
+	l := c.held[key.Dir]
+	if l == nil || l.ending() || !c.valid(l, boottime.Now()) {
+		return false
+	}
+	l.kernel.any = true
+	c.kernel.AddEntry(key.Dir, key.Name)
+	return true
+}
+
+// PageGeneration returns the lease under which the kernel may cache pages of a file now.
+func (c *Cache) PageGeneration(ino proto.InodeID) fstypes.LeaseGeneration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.pageGeneration(ino)
+}
+
+func (c *Cache) pageGeneration(ino proto.InodeID) fstypes.LeaseGeneration {
+	if !c.Enabled() {
+		return unleasedGeneration
+	}
+	l := c.usable(ino)
+	if l == nil {
+		return 0
+	}
+	l.kernel.any = true
+	return fstypes.LeaseGeneration(l.generation)
+}
+
+// KeepsPages reports whether the kernel may keep pages of a file that it has just read.
+func (c *Cache) KeepsPages(ino proto.InodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	generation := c.pageGeneration(ino)
+	return generation == unleasedGeneration || generation != 0 && !c.held[ino].ending()
+}
+
+// InvalidateKernelAttrs follows a change of size or times that the kernel did not ask for.
+func (c *Cache) InvalidateKernelAttrs(ino proto.InodeID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if l := c.held[ino]; l != nil && l.kernel.attrs && !l.kernel.written {
+		l.kernel.attrs = false
+		c.kernel.DropAttrs(ino)
+	}
+}
+
+// KernelWrote precedes the reply to a write. Linux then distrusts the file's size and times until
+// it asks again (fuse_write_update_attr), so a commit need not invalidate them.
+func (c *Cache) KernelWrote(ino proto.InodeID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if l := c.held[ino]; l != nil {
+		l.kernel.written = true
+	}
+}

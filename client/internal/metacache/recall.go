@@ -1,0 +1,214 @@
+package metacache
+
+import (
+	"slices"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	parallelRecalls  = 64
+	maxLoggedRecalls = 1 << 14
+	maxReturnedBatch = 1024 // evicted inodes in one message
+)
+
+// recall is a recall or an eviction in progress. Reads are served from the cache until it ends, and
+// so are writes of the pages that it makes the kernel write back. Other writers wait for it while
+// they hold page locks, so the invalidation of the kernel's pages must not wait for them.
+type recall struct {
+	number         uint64 // the master's; 0 for an eviction
+	keep           pb.LeaseMode
+	eviction       bool
+	sealed         bool // it has begun to flush, and would miss later writes
+	lost           bool // the master no longer knows the lease, so no answer is due
+	blockedWriters int
+}
+
+// Recall starts to process a recall from the master.
+func (c *Cache) Recall(r *pb.Recall) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var done, unreserved []proto.InodeID
+	var unlinked []*lease
+	for _, id := range r.Inodes {
+		ino := proto.InodeID(id)
+		c.session.recalls.add(ino, r.Number)
+		switch l := c.held[ino]; {
+		case l == nil || l.lost() || l.mode <= r.Keep && l.recall == nil:
+			if c.pool.remove(ino) {
+				unreserved = append(unreserved, ino)
+			}
+			done = append(done, ino)
+		case l.recall != nil: // repeated, perhaps asking for more
+			l.recall.number, l.recall.keep = r.Number, min(l.recall.keep, r.Keep)
+		case r.Unnamed:
+			l.recall = &recall{number: r.Number, keep: r.Keep}
+			unlinked = append(unlinked, l)
+		default:
+			if l.exclusive() {
+				c.contended.Add(ino)
+			}
+			l.recall = &recall{number: r.Number, keep: r.Keep}
+			c.cfg.Go(func() { c.process(l) })
+		}
+	}
+	if len(done) > 0 {
+		c.release(r.Number, r.Keep, done...)
+	}
+	c.unreserve(unreserved)
+	if len(unlinked) > 0 {
+		c.cfg.Go(func() { c.processUnlinked(unlinked) })
+	}
+	c.changed.Broadcast()
+}
+
+// process gives up a lease, or downgrades it, and answers its recall. c.mu is not held.
+func (c *Cache) process(l *lease) {
+	if c.slots.Acquire(c.ctx, 1) != nil {
+		return
+	}
+	defer c.slots.Release(1)
+	resumeKernel := func() {}
+	defer func() { resumeKernel() }()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r := l.recall
+	for {
+		keep := r.keep
+		if keep == noLease {
+			resumeKernel = c.revokeKernel(l)
+		}
+		c.awaitUnpinned(l)
+		if l.exclusive() && !r.lost {
+			r.sealed = true
+			c.unlocked(func() {
+				c.cfg.Files.WriteBack(l.ino)
+				_ = c.cfg.Queue.Drain(c.ctx) // fails only when the client closes
+			})
+			for !r.lost && c.handOverLocks(c.ctx, l) != nil && c.ctx.Err() == nil {
+			}
+		}
+		if r.keep == keep || c.ctx.Err() != nil { // otherwise the master has asked for more
+			break
+		}
+	}
+	if l.ending() {
+		c.unlocked(func() { c.cfg.Files.Relocate(l.ino) })
+		c.remove(l)
+	} else {
+		l.mode = r.keep
+		l.downgrades++
+		if l.dir != nil {
+			l.dir.pending = nil
+		}
+	}
+	l.recall = nil
+	if r.eviction {
+		c.evicting--
+	}
+	if !r.lost {
+		c.release(r.number, r.keep, l.ino)
+	}
+	c.changed.Broadcast()
+}
+
+// processUnlinked is process for many inodes that have no name at the master. Unless such an inode
+// is open, it has no dirty data and nobody can reach it in the kernel, so only the queue must be
+// drained. A reserved inode may have been given a name locally by now. c.mu is not held.
+func (c *Cache) processUnlinked(leases []*lease) {
+	leases = slices.DeleteFunc(leases, func(l *lease) bool {
+		inUse := c.cfg.Files.InUse(l.ino)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if inUse = inUse || l.locks != locksAtMaster || l.hasAttr && l.attr.Nlink > 0; inUse {
+			c.cfg.Go(func() { c.process(l) })
+		}
+		return inUse
+	})
+	_ = c.cfg.Queue.Drain(c.ctx) // fails only when the client closes
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	byRecall := map[uint64][]proto.InodeID{}
+	for _, l := range leases {
+		c.awaitUnpinned(l)
+		if l.hasAttr && l.attr.Nlink == 0 {
+			c.cfg.Files.Deleted(l.ino)
+		}
+		c.remove(l)
+		if !l.recall.lost {
+			byRecall[l.recall.number] = append(byRecall[l.recall.number], l.ino)
+		}
+		l.recall = nil
+	}
+	for number, inodes := range byRecall {
+		c.release(number, noLease, inodes...)
+	}
+	c.changed.Broadcast()
+}
+
+func (c *Cache) awaitUnpinned(l *lease) {
+	for l.pins > 0 {
+		c.changed.Wait()
+	}
+}
+
+// release queues the answer to a recall. Number 0 is an eviction: the master did not ask, so a
+// grant that it sent before this message may still arrive, and must be ignored.
+func (c *Cache) release(number uint64, keep pb.LeaseMode, inodes ...proto.InodeID) {
+	var r *pb.Returned
+	if n := len(c.returned); n > 0 {
+		r = c.returned[n-1]
+	}
+	if r == nil || number != 0 || r.Number != 0 || r.Keep != keep || len(r.Inodes) >= maxReturnedBatch {
+		r = &pb.Returned{Number: number, Keep: keep}
+		c.returned = append(c.returned, r)
+	}
+	for _, ino := range inodes {
+		r.Inodes = append(r.Inodes, uint64(ino))
+		if number == 0 {
+			c.uncacheable.Add(ino)
+		}
+	}
+	c.cfg.Master.SendReturned()
+}
+
+// TakeReturned removes and returns the messages that give leases back.
+func (c *Cache) TakeReturned() []*pb.Returned {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	list := c.returned
+	c.returned = nil
+	return list
+}
+
+// recallLog remembers recent recalls, so that a grant which one has overtaken is ignored.
+type recallLog struct {
+	last  map[proto.InodeID]uint64
+	queue []loggedRecall // oldest first
+	floor uint64         // the highest number that was forgotten
+}
+
+type loggedRecall struct {
+	ino    proto.InodeID
+	number uint64
+}
+
+func (r *recallLog) add(ino proto.InodeID, number uint64) {
+	if r.last == nil {
+		r.last = map[proto.InodeID]uint64{}
+	}
+	r.last[ino] = max(r.last[ino], number)
+	if r.queue = append(r.queue, loggedRecall{ino, number}); len(r.queue) > maxLoggedRecalls {
+		oldest := r.queue[0]
+		r.queue, r.floor = r.queue[1:], max(r.floor, oldest.number)
+		if r.last[oldest.ino] == oldest.number {
+			delete(r.last, oldest.ino)
+		}
+	}
+}
+
+// voids reports whether an inode may have been recalled after the master had sent so many recalls.
+func (r *recallLog) voids(ino proto.InodeID, recalls uint64) bool {
+	return recalls < r.floor || recalls < r.last[ino]
+}

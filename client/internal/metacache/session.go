@@ -1,0 +1,153 @@
+package metacache
+
+import (
+	"time"
+
+	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// validity is the cache's view of the session that holds its leases.
+//
+// Leases are valid for a while after the last answered keepalive was sent (L8). Past that, nothing
+// is served and the kernel's caches are emptied. If the session continues, so do its leases: nobody
+// could act against them while they were not returned. A new session or a restarted master knows
+// none of them, except the exclusive ones that a resuming Hello claims.
+type validity struct {
+	id         proto.SessionID
+	epoch      uint64        // of the master
+	leaseTime  time.Duration // 0 if the master grants no leases
+	validUntil time.Time     // boottime
+
+	resuming bool                   // a Hello is in flight
+	resumes  uint64                 // Hellos so far
+	claimed  map[proto.InodeID]bool // by that Hello
+
+	oldest  uint64 // replies to requests that began before this clock grant nothing
+	recalls recallLog
+}
+
+// Suspend prepares a Hello that resumes the session, and returns the exclusive leases to claim.
+// Shared leases are invalid until the Welcome: a restarted master admits writers as soon as it has
+// heard from every client.
+func (c *Cache) Suspend() (claims []uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := &c.session
+	s.resuming, s.claimed = true, map[proto.InodeID]bool{}
+	s.resumes++
+	c.returned = nil // the master repeats its recalls
+	claim := func(ino proto.InodeID) {
+		claims, s.claimed[ino] = append(claims, uint64(ino)), true
+	}
+	for ino, l := range c.held {
+		if l.exclusive() && !l.lost() {
+			claim(ino)
+		}
+	}
+	c.pool.each(claim)
+	c.discardKernel(func(l *lease) bool { return !l.exclusive() })
+	return claims
+}
+
+// AwaitInvalidation delays a Hello until the kernel's caches are invalidated, because the Hello lets a
+// restarted master admit writers. After one lease time the master does so anyway.
+func (c *Cache) AwaitInvalidation() {
+	c.mu.Lock()
+	timeout := c.session.leaseTime
+	c.mu.Unlock()
+	c.kernel.Wait(timeout)
+}
+
+// Established takes the Welcome for a Hello that was sent at the given boottime.
+func (c *Cache) Established(w *pb.Welcome, sent time.Time, resumed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := &c.session
+	s.leaseTime = time.Duration(w.LeaseMs) * time.Millisecond
+	c.enabled.Store(c.cfg.Leases && s.leaseTime > 0)
+	switch {
+	case !resumed:
+		c.pool.clear()
+		c.lose(everyLease)
+	case w.Epoch != s.epoch:
+		c.lose(func(l *lease) bool { return !l.exclusive() || !s.claimed[l.ino] })
+	}
+	s.id, s.epoch, s.resuming, s.claimed = proto.SessionID(w.Session), w.Epoch, false, nil
+	c.renew(sent)
+}
+
+// Expire ends the session's leases. In the same step it empties the queue, so that the operations
+// that it returns match the change counters.
+func (c *Cache) Expire() session.Pending {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	pending := session.Pending{Changes: map[proto.InodeID]uint64{}}
+	pending.Ops, pending.Durable = c.cfg.Queue.Expire()
+	for ino, l := range c.held {
+		if l.exclusive() && l.hasAttr {
+			pending.Changes[ino] = l.attr.Change
+		}
+	}
+	c.lose(everyLease)
+	c.session.validUntil, c.returned = time.Time{}, nil
+	c.pool.clear()
+	c.changed.Broadcast()
+	return pending
+}
+
+// DiscardExclusive invalidates everything that queued operations may have changed. It calls abort, which
+// must empty the queue, atomically with that. If abort returns false, nothing happens.
+func (c *Cache) DiscardExclusive(abort func() bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !abort() {
+		return
+	}
+	c.discardKernel((*lease).exclusive)
+	for _, l := range c.held {
+		if l.exclusive() {
+			c.invalidate(l)
+		}
+	}
+}
+
+func everyLease(*lease) bool { return true }
+
+// lose ends the leases that a new master or session does not know, and voids grants in flight.
+func (c *Cache) lose(lost func(*lease) bool) {
+	c.discardKernel(lost)
+	for _, l := range c.held {
+		if !lost(l) {
+			if l.locks == locksDelegated { // the Hello carried them
+				l.locks = locksAtMaster
+			}
+			continue
+		}
+		l.locks = locksAtMaster
+		if l.recall != nil {
+			l.recall.lost = true // the recall removes it
+		} else {
+			c.remove(l)
+		}
+	}
+	c.session.oldest, c.session.recalls = c.tick(), recallLog{}
+}
+
+// Renewed extends the leases after the answer to a keepalive that was sent at the given boottime.
+func (c *Cache) Renewed(sent time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.renew(sent)
+}
+
+func (c *Cache) renew(sent time.Time) {
+	// The client's lease ends early, to leave time for invalidating the kernel's caches.
+	s := &c.session
+	if end := sent.Add(s.leaseTime - s.leaseTime/8); end.After(s.validUntil) {
+		s.validUntil = end
+	}
+	c.kernel.Trim()
+	c.changed.Broadcast()
+}
