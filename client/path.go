@@ -14,13 +14,12 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// WalkFunc is called by Walk for every file, a directory before its entries. An
-// error of SkipDir leaves the entries of a directory out, or those behind a file
-// in its directory; any other ends the walk. err tells that a directory could not
-// be listed.
+// WalkFunc is called by [Client.Walk] for every file, and for a directory before its entries. If
+// the directory cannot be listed, it is called a second time with that error. Returning [SkipDir]
+// skips a directory's entries, or the rest of a file's directory; any other error ends the walk.
 type WalkFunc func(path string, attr Attr, err error) error
 
-// SkipDir is what a WalkFunc answers to leave entries out.
+// SkipDir is returned by a [WalkFunc] to skip entries.
 var SkipDir = fs.SkipDir
 
 // Open opens a file for reading.
@@ -28,14 +27,16 @@ func (c *Client) Open(ctx context.Context, name string) (*File, error) {
 	return c.OpenFile(ctx, name, unix.O_RDONLY, 0)
 }
 
-// Create makes or truncates a file and opens it for reading and writing, mode 0666 less the umask.
+// Create creates or truncates a file and opens it for reading and writing. A new file has mode 0666
+// before the umask.
 func (c *Client) Create(ctx context.Context, name string) (*File, error) {
 	return c.OpenFile(ctx, name, unix.O_RDWR|unix.O_CREAT|unix.O_TRUNC, 0o666)
 }
 
-// OpenFile opens a file with flags of open(2); mode is for O_CREAT.
+// OpenFile opens a file with the flags of open(2), such as os.O_RDWR. A file that O_CREAT creates
+// gets mode, before the umask. Directories cannot be opened: use [Client.List].
 func (c *Client) OpenFile(ctx context.Context, name string, flags int, mode uint32) (*File, error) {
-	at, err := c.resolve(ctx, name, flags&createNew != createNew && flags&unix.O_NOFOLLOW == 0)
+	at, err := c.resolve(ctx, name, openMode(flags))
 	if err != nil {
 		return nil, pathError("open", name, err)
 	}
@@ -44,7 +45,15 @@ func (c *Client) OpenFile(ctx context.Context, name string, flags int, mode uint
 
 const createNew = unix.O_CREAT | unix.O_EXCL
 
-func (c *Client) openResolved(ctx context.Context, name string, at place, flags int, mode uint32) (f *File, err error) {
+// openMode says whether open(2) follows a symlink in the last component.
+func openMode(flags int) pathMode {
+	if flags&createNew == createNew || flags&unix.O_NOFOLLOW != 0 {
+		return noFollow
+	}
+	return followLast
+}
+
+func (c *Client) openResolved(ctx context.Context, name string, at resolved, flags int, mode uint32) (f *File, err error) {
 	switch {
 	case name == "" || !at.exists && flags&unix.O_CREAT == 0:
 		err = proto.NotFound
@@ -69,23 +78,23 @@ func (c *Client) openResolved(ctx context.Context, name string, at place, flags 
 	return f, pathError("open", name, err)
 }
 
-// Stat follows symlinks.
+// Stat returns the attributes of a file, following symlinks. The empty path is the root.
 func (c *Client) Stat(ctx context.Context, name string) (Attr, error) {
-	at, err := c.find(ctx, "stat", name, true)
-	return at.attr, err
+	at, err := c.find(ctx, name, followLast)
+	return at.attr, pathError("stat", name, err)
 }
 
-// Lstat does not follow a symlink at the end of the path, unless a slash follows it.
+// Lstat is Stat, but describes a symlink at the end of the path unless a slash follows it.
 func (c *Client) Lstat(ctx context.Context, name string) (Attr, error) {
-	at, err := c.find(ctx, "stat", name, strings.HasSuffix(name, "/"))
-	return at.attr, err
+	at, err := c.find(ctx, name, followIfSlash(name))
+	return at.attr, pathError("stat", name, err)
 }
 
-// List returns all entries of a directory with their attributes, by name.
+// List returns all entries of a directory with their attributes, sorted by name.
 func (c *Client) List(ctx context.Context, name string) ([]DirEntry, error) {
-	at, err := c.find(ctx, "list", name, true)
+	at, err := c.find(ctx, name, followLast)
 	if err != nil {
-		return nil, err
+		return nil, pathError("list", name, err)
 	}
 	if !at.attr.IsDir() {
 		return nil, proto.E(proto.NotDir, "list", name, "")
@@ -102,7 +111,7 @@ func (c *Client) listInode(ctx context.Context, ino proto.InodeID) ([]DirEntry, 
 		if err != nil {
 			return nil, err
 		}
-		if entries, err = c.appendWhole(ctx, entries, ino, page.Entries); err != nil {
+		if entries, err = c.appendWithAttrs(ctx, entries, ino, page.Entries); err != nil {
 			return nil, err
 		}
 		if page.End || len(page.Entries) == 0 {
@@ -114,8 +123,9 @@ func (c *Client) listInode(ctx context.Context, ino proto.InodeID) ([]DirEntry, 
 	return entries, nil
 }
 
-// appendWhole takes entries over with their attributes, whoever has them; but for those that are gone meanwhile.
-func (c *Client) appendWhole(ctx context.Context, to []DirEntry, dir proto.InodeID, page []DirEntry) ([]DirEntry, error) {
+// appendWithAttrs appends entries after fetching their missing attributes. It drops entries that
+// were deleted in the meantime.
+func (c *Client) appendWithAttrs(ctx context.Context, to []DirEntry, dir proto.InodeID, page []DirEntry) ([]DirEntry, error) {
 	if err := c.AttrsOf(ctx, dir, page); err != nil {
 		return nil, err
 	}
@@ -135,18 +145,18 @@ func (c *Client) appendWhole(ctx context.Context, to []DirEntry, dir proto.Inode
 	return to, nil
 }
 
-// MkdirAll makes a directory and its missing parents.
+// MkdirAll creates a directory and its missing parents.
 func (c *Client) MkdirAll(ctx context.Context, name string, mode uint32) error {
 	if name == "" {
 		return pathError("mkdir", name, proto.NotFound)
 	}
 	trimmed := strings.TrimRight(name, "/")
-	at, err := c.resolve(ctx, trimmed, false)
+	at, err := c.resolve(ctx, trimmed, noFollow)
 	if parent, _ := path.Split(trimmed); proto.KindOf(err) == proto.NotFound && parent != "" {
 		if err := c.MkdirAll(ctx, parent, mode); err != nil {
 			return err
 		}
-		at, err = c.resolve(ctx, trimmed, false)
+		at, err = c.resolve(ctx, trimmed, noFollow)
 	}
 	switch {
 	case err != nil || at.attr.IsDir():
@@ -157,7 +167,7 @@ func (c *Client) MkdirAll(ctx context.Context, name string, mode uint32) error {
 	default:
 		_, err = c.Mkdir(ctx, c.creator(), at.parent, at.name, mode)
 		if proto.KindOf(err) == proto.Exists {
-			return c.MkdirAll(ctx, name, mode) // somebody else was faster
+			return c.MkdirAll(ctx, name, mode) // lost a race with another creator
 		}
 	}
 	return pathError("mkdir", name, err)
@@ -168,14 +178,14 @@ func (c *Client) Remove(ctx context.Context, name string) error {
 	if name == "" {
 		return pathError("remove", name, proto.NotFound)
 	}
-	at, err := c.find(ctx, "remove", name, false)
-	if err != nil {
-		return err
+	at, err := c.find(ctx, name, noFollow)
+	if err == nil {
+		err = c.removeAt(ctx, at)
 	}
-	return pathError("remove", name, c.removeAt(ctx, at))
+	return pathError("remove", name, err)
 }
 
-func (c *Client) removeAt(ctx context.Context, at place) error {
+func (c *Client) removeAt(ctx context.Context, at resolved) error {
 	switch {
 	case at.parent == 0:
 		return proto.Busy
@@ -185,7 +195,7 @@ func (c *Client) removeAt(ctx context.Context, at place) error {
 	return c.Unlink(ctx, c.cred, at.parent, at.name)
 }
 
-// RemoveAll removes a path and all below it; what is not there is no error, nor is the empty path.
+// RemoveAll removes a path and everything below it. A missing or empty path is not an error.
 // It removes nothing if the path ends in "." or ".." (Invalid) or is the root (Busy).
 func (c *Client) RemoveAll(ctx context.Context, name string) error {
 	switch last := path.Base(name); {
@@ -196,7 +206,7 @@ func (c *Client) RemoveAll(ctx context.Context, name string) error {
 	case last == "/":
 		return proto.E(proto.Busy, "remove", name, "the root cannot be removed: name what is in it")
 	}
-	at, err := c.resolve(ctx, name, false)
+	at, err := c.resolve(ctx, name, noFollow)
 	if proto.KindOf(err) == proto.NotFound || err == nil && !at.exists {
 		return nil
 	}
@@ -206,7 +216,7 @@ func (c *Client) RemoveAll(ctx context.Context, name string) error {
 	return pathError("remove", name, err)
 }
 
-func (c *Client) removeTree(ctx context.Context, at place) error {
+func (c *Client) removeTree(ctx context.Context, at resolved) error {
 	if ctx.Err() != nil {
 		return wire.Interrupted(ctx, "remove")
 	}
@@ -219,27 +229,27 @@ func (c *Client) removeTree(ctx context.Context, at place) error {
 			return err
 		}
 		for _, entry := range entries {
-			below := place{parent: at.attr.Inode, name: entry.Name, attr: Attr{Inode: entry.Inode, Mode: entry.Type}, exists: true}
+			below := resolved{parent: at.attr.Inode, name: entry.Name, attr: Attr{Inode: entry.Inode, Mode: entry.Type}, exists: true}
 			if err := c.removeTree(ctx, below); err != nil && proto.KindOf(err) != proto.NotFound {
 				return err
 			}
 		}
 		err = c.removeAt(ctx, at)
 		if proto.KindOf(err) == proto.NotEmpty && len(entries) > 0 {
-			continue // somebody else made more
+			continue // entries were added concurrently
 		}
 		return err
 	}
 	return c.removeAt(ctx, at)
 }
 
-// RenamePath moves a file or directory, replacing what has the new name.
+// RenamePath moves a file or directory, replacing the destination, as rename(2) does.
 func (c *Client) RenamePath(ctx context.Context, from, to string) error {
-	src, err := c.find(ctx, "rename", from, false)
+	src, err := c.find(ctx, from, noFollow)
 	if err != nil {
-		return err
+		return pathError("rename", from, err)
 	}
-	dst, err := c.resolve(ctx, to, false)
+	dst, err := c.resolve(ctx, to, noFollow)
 	switch {
 	case err != nil:
 	case from == "" || to == "":
@@ -256,11 +266,11 @@ func (c *Client) RenamePath(ctx context.Context, from, to string) error {
 	return pathError("rename", from+" to "+to, err)
 }
 
-// Walk visits a file tree in order of names without following symlinks.
+// Walk visits a file tree in lexical order without following symlinks.
 func (c *Client) Walk(ctx context.Context, name string, fn WalkFunc) error {
-	at, err := c.find(ctx, "walk", name, strings.HasSuffix(name, "/"))
+	at, err := c.find(ctx, name, followIfSlash(name))
 	if err != nil {
-		return err
+		return pathError("walk", name, err)
 	}
 	if err := c.walk(ctx, name, at.attr, fn); !errors.Is(err, SkipDir) {
 		return err

@@ -1,8 +1,10 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"io/fs"
 	"path"
 	"slices"
 	"strings"
@@ -10,12 +12,12 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// maxSymlinks is how many symlinks one path may lead through, as in Linux.
+// maxSymlinks is the number of symlinks that one path may pass through, as in Linux.
 const maxSymlinks = 40
 
 func clean(name string) string { return path.Clean("/" + name) }
 
-// components splits a path; empty ones are left out.
+// components splits a path into its non-empty components.
 func components(name string) []string {
 	return slices.DeleteFunc(strings.Split(name, "/"), func(s string) bool { return s == "" })
 }
@@ -28,92 +30,136 @@ func joinPath(dir, name string) string {
 	return path.Join(dir, name)
 }
 
-// place is where a path leads. Parent is 0 when the path ends in a directory
-// by way of "/", "." or "..".
-type place struct {
-	parent proto.InodeID
-	name   string
-	attr   Attr
+// resolved is the directory entry that a path leads to.
+type resolved struct {
+	parent proto.InodeID // 0 if the path ends in "." or "..", or is the root
+	name   string        // the last component; empty for the root
+	attr   Attr          // valid if exists
 	exists bool
-	slash  bool // the path ends in one, so only a directory may be there
+	slash  bool // the path ends in a slash, so it can only name a directory
 }
 
-// resolve follows a path from the root of the client. The last component need
-// not exist; if it is a symlink, it is followed on request. ".." goes to the
-// parent of the directory reached, not of the text.
-func (c *Client) resolve(ctx context.Context, name string, follow bool) (place, error) {
-	parts := components(name)
-	dirs := []proto.InodeID{c.root}
-	links, slash := 0, strings.HasSuffix(name, "/")
+// slashAfterFile reports whether a slash follows something other than a directory.
+func (r *resolved) slashAfterFile() bool { return r.slash && r.exists && !r.attr.IsDir() }
+
+// pathMode says how the last component of a path is treated.
+type pathMode int
+
+const (
+	noFollow    pathMode = 0
+	followLast  pathMode = 1 // follow a symlink
+	refuseSlash pathMode = 2 // fail with IsDir if a slash follows, as O_CREAT does
+)
+
+// followIfSlash is the mode of lstat(2): a trailing slash asks for what a symlink points to.
+func followIfSlash(name string) pathMode {
+	if strings.HasSuffix(name, "/") {
+		return followLast
+	}
+	return noFollow
+}
+
+// walkPath follows a path from the client's root as Linux does: ".." leads to the parent of the
+// directory reached, not to the previous component. The last component need not exist.
+func (c *Client) walkPath(ctx context.Context, name string, mode pathMode) (resolved, error) {
+	parts, dirs := components(name), []proto.InodeID{c.Root()}
+	at, links := resolved{slash: strings.HasSuffix(name, "/")}, 0
 	for len(parts) > 0 {
-		part, dir := parts[0], dirs[len(dirs)-1]
-		parts = parts[1:]
-		if part == "." {
-			continue
-		}
-		if part == ".." {
-			dirs = dirs[:max(len(dirs)-1, 1)]
+		at.name, parts = parts[0], parts[1:]
+		dir, last := dirs[len(dirs)-1], len(parts) == 0
+		if at.name == "." || at.name == ".." {
+			if err := c.checkSearch(ctx, dir); err != nil {
+				return resolved{}, err
+			}
+			if at.name == ".." {
+				dirs = dirs[:max(len(dirs)-1, 1)]
+			}
 			continue
 		}
 		lookup := c.Find
-		if len(parts) == 0 {
+		if last {
+			if at.slash && mode&refuseSlash != 0 {
+				return resolved{}, cmp.Or(c.checkSearch(ctx, dir), error(proto.IsDir))
+			}
 			lookup = c.Lookup
 		}
-		attr, err := lookup(ctx, c.cred, dir, part)
-		if proto.KindOf(err) == proto.NotFound && len(parts) == 0 {
-			return place{parent: dir, name: part, slash: slash}, nil
-		}
-		if err != nil {
-			return place{}, err
-		}
-		if attr.IsSymlink() && (follow || len(parts) > 0) {
+		attr, err := lookup(ctx, c.cred, dir, at.name)
+		switch {
+		case last && proto.KindOf(err) == proto.NotFound:
+			at.parent = dir
+			return at, nil
+		case err != nil:
+			return resolved{}, err
+		case attr.IsSymlink() && (!last || mode&followLast != 0):
 			if links++; links > maxSymlinks {
-				return place{}, proto.Loop
+				return resolved{}, proto.Loop
 			}
 			target, err := c.ReadLink(ctx, attr.Inode)
 			if err != nil {
-				return place{}, err
+				return resolved{}, err
 			}
 			if strings.HasPrefix(target, "/") {
 				dirs = dirs[:1]
 			}
-			slash = slash || len(parts) == 0 && strings.HasSuffix(target, "/")
+			at = resolved{slash: at.slash || last && strings.HasSuffix(target, "/")}
 			parts = append(components(target), parts...)
-			continue
+		case last:
+			at.parent, at.attr, at.exists = dir, attr, true
+			return at, nil
+		case !attr.IsDir():
+			return resolved{}, proto.NotDir
+		default:
+			dirs = append(dirs, attr.Inode)
 		}
-		if !attr.IsDir() && (slash || len(parts) > 0) {
-			return place{}, proto.NotDir
-		}
-		if len(parts) == 0 {
-			return place{parent: dir, name: part, attr: attr, exists: true, slash: slash}, nil
-		}
-		dirs = append(dirs, attr.Inode)
 	}
 	attr, err := c.GetAttr(ctx, dirs[len(dirs)-1])
-	return place{attr: attr, exists: err == nil}, err
+	return resolved{name: at.name, attr: attr, exists: err == nil}, err
 }
 
-// find is resolve for what must exist.
-func (c *Client) find(ctx context.Context, op, name string, follow bool) (place, error) {
-	at, err := c.resolve(ctx, name, follow)
+// checkSearch checks search permission for a component that needs no lookup. It looks up "..",
+// which exists in every directory and is never cached.
+func (c *Client) checkSearch(ctx context.Context, dir proto.InodeID) error {
+	if c.cred.UID == 0 {
+		return nil
+	}
+	if _, err := c.Find(ctx, c.cred, dir, ".."); proto.KindOf(err) != proto.NotFound {
+		return err
+	}
+	return nil
+}
+
+// resolve is walkPath for calls that refuse a slash after anything but a directory.
+func (c *Client) resolve(ctx context.Context, name string, mode pathMode) (resolved, error) {
+	at, err := c.walkPath(ctx, name, mode)
+	if at.slashAfterFile() {
+		return resolved{}, proto.NotDir
+	}
+	return at, err
+}
+
+// find is resolve for a path that must exist.
+func (c *Client) find(ctx context.Context, name string, mode pathMode) (resolved, error) {
+	at, err := c.resolve(ctx, name, mode)
 	if err == nil && !at.exists {
 		err = proto.NotFound
 	}
-	return at, pathError(op, name, err)
+	return at, err
 }
 
-// pathError says which path a call was about. What an application expects
-// (NotFound and the like) needs no more words.
+// pathError restates an error in terms of a path. Ordinary results such as NotFound drop their
+// cause, which names inodes; cluster failures and use after Close keep it.
 func pathError(op, name string, err error) error {
 	if err == nil {
 		return nil
 	}
 	wrapped := &proto.Error{Kind: proto.KindOf(err), Op: op, Subject: name}
-	var e *proto.Error
-	if wrapped.Kind <= proto.Stale && errors.As(err, &e) {
-		wrapped.Detail = e.Detail
-	} else if wrapped.Kind > proto.Stale {
+	if wrapped.Kind > proto.Stale {
 		wrapped.Err = err
+	} else if e, ok := errors.AsType[*proto.Error](err); ok {
+		wrapped.Detail = e.Detail
+	}
+	if wrapped.Err == nil && errors.Is(err, fs.ErrClosed) {
+		wrapped.Err = fs.ErrClosed
 	}
 	return wrapped
 }

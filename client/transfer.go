@@ -17,7 +17,7 @@ import (
 
 const defaultParallel = 4
 
-// TransferOptions of Upload, Download and Copy.
+// TransferOptions configure [Client.Upload], [Client.Download] and [Client.Copy].
 //
 // All three write in place, as cp does. A new file gets the permission bits of the source less the
 // umask, and no set-id bits. A copy that fails or is killed leaves a prefix of the source. Copying a
@@ -140,7 +140,7 @@ func errSameFile(name string) error {
 
 // openDestination creates or truncates a file, unless it is the source of the copy.
 func (c *Client) openDestination(ctx context.Context, name string, mode uint32, source fileid.ID) (*File, error) {
-	at, err := c.resolve(ctx, name, true)
+	at, err := c.resolve(ctx, name, followLast)
 	switch {
 	case err != nil:
 		return nil, pathError("open", name, err)

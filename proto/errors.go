@@ -3,6 +3,7 @@ package proto
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"strings"
 	"syscall"
 
@@ -38,10 +39,25 @@ func (e *Error) Error() string {
 // Unwrap gives the cause to errors.Is and errors.As.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Is makes errors.Is(err, kind) true for an error of that kind.
-func (e *Error) Is(target error) bool {
-	k, ok := target.(Kind)
-	return ok && k == e.Kind
+// Is makes errors.Is match the error's kind, and everything that the kind matches.
+func (e *Error) Is(target error) bool { return target == error(e.Kind) || e.Kind.Is(target) }
+
+// Is makes errors.Is match the kind's errno, and the standard errors that mean the same: those
+// that the errno matches (fs.ErrNotExist, fs.ErrExist, fs.ErrPermission, errors.ErrUnsupported),
+// fs.ErrInvalid, and the errors of a context.
+func (k Kind) Is(target error) bool {
+	switch target {
+	case fs.ErrInvalid:
+		return k == Invalid
+	case context.Canceled:
+		return k == Interrupted
+	case context.DeadlineExceeded:
+		return k == Timeout
+	}
+	if errno, ok := target.(syscall.Errno); ok {
+		return errno == k.Errno()
+	}
+	return k.Errno().Is(target)
 }
 
 // Error makes a bare Kind usable as an error, where there is nothing to add.

@@ -4,13 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"slices"
 	"syscall"
 	"testing"
 
+	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-
-	"github.com/google/uuid"
 )
 
 func TestEveryKindIsInTheTable(t *testing.T) {
@@ -83,5 +84,29 @@ func TestChunkUUID(t *testing.T) {
 	}
 	if _, ok := (ClusterID{}).ChunkOf(u); ok {
 		t.Error("a chunk of another cluster was accepted")
+	}
+}
+
+func TestKindsMatchStandardErrors(t *testing.T) {
+	for target, kinds := range map[error][]Kind{
+		fs.ErrNotExist:           {NotFound},
+		fs.ErrExist:              {Exists, NotEmpty},
+		fs.ErrPermission:         {Access, NotPermitted},
+		fs.ErrInvalid:            {Invalid},
+		fs.ErrClosed:             nil,
+		errors.ErrUnsupported:    {NotSupported},
+		context.Canceled:         {Interrupted},
+		context.DeadlineExceeded: {Timeout},
+		syscall.ENOSPC:           {NoSpace},
+		syscall.ELOOP:            {Loop},
+		Unavailable:              {Unavailable}, // although many kinds share its errno
+	} {
+		for k := NotFound; k < kindCount; k++ {
+			for _, err := range []error{k, E(k, "op", "", ""), FromStatus(ToStatus(k))} {
+				if got := errors.Is(fmt.Errorf("wrapped: %w", err), target); got != slices.Contains(kinds, k) {
+					t.Errorf("errors.Is(%#v, %v) = %v", err, target, got)
+				}
+			}
+		}
 	}
 }

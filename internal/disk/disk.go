@@ -7,7 +7,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"syscall"
+
+	"github.com/distrifs/distrifs/proto"
 )
 
 // FS is a filesystem. Every method may be called from any goroutine.
@@ -138,3 +141,17 @@ func ignoreAbsent(err error) error {
 	}
 	return err
 }
+
+func inUse(name, pid string) error {
+	holder := "process " + pid
+	if _, err := strconv.Atoi(pid); err != nil {
+		holder = "another process"
+	}
+	return proto.E(proto.InUse, "lock", name, "held by "+holder+"; stop it or use another folder")
+}
+
+// Modes of what servers create: it holds every user's names and data.
+const (
+	PrivateFile fs.FileMode = 0o600
+	PrivateDir  fs.FileMode = 0o700
+)

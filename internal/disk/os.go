@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/distrifs/distrifs/proto"
 	"golang.org/x/sys/unix"
 )
 
@@ -111,14 +110,6 @@ func lockFile(f *os.File) error {
 		return nil // the pid only improves an error message
 	}
 	return err
-}
-
-func inUse(name, pid string) error {
-	holder := "process " + pid
-	if _, err := strconv.Atoi(pid); err != nil {
-		holder = "another process"
-	}
-	return proto.E(proto.InUse, "lock", name, "held by "+holder+"; stop it or use another folder")
 }
 
 // Opened is a file that was opened by other means.

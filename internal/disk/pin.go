@@ -146,3 +146,19 @@ func (p *pinnedFS) Usage(dir string) (total, free uint64, err error) {
 	st, err := p.statfs(dir)
 	return st.Blocks * uint64(st.Bsize), st.Bavail * uint64(st.Bsize), err
 }
+
+// MakePrivate removes the permissions of group and others from a name in a pinned directory. It
+// does nothing on a simulated FS, which has no other users.
+func MakePrivate(fsys FS, name string) error {
+	p, ok := fsys.(*pinnedFS)
+	if !ok {
+		return nil
+	}
+	return p.at("chmod", name, func(_ int, relative string) error {
+		info, err := p.root.Stat(relative)
+		if err != nil || info.Mode()&0o077 == 0 {
+			return err
+		}
+		return p.root.Chmod(relative, info.Mode()&^0o077)
+	})
+}
