@@ -49,7 +49,7 @@ func TestBorrow(t *testing.T) {
 	if err := r.Read(got, 123); err != nil || !bytes.Equal(got, content[123:10_123]) {
 		t.Errorf("a borrowed file: %v, or wrong bytes", err)
 	}
-	if _, err := r.file.WriteAt([]byte{1}, 0); !errors.Is(err, unix.EBADF) {
+	if _, err := r.file.(io.WriterAt).WriteAt([]byte{1}, 0); !errors.Is(err, unix.EBADF) {
 		t.Errorf("a borrowed file was written to: %v", err)
 	}
 	if _, err := Borrow(address, someChunk, 8); proto.KindOf(err) != proto.WrongVersion {
