@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -27,7 +28,7 @@ func newService(c *nodetest.Cluster) *Service {
 	chains := chaintest.New(c)
 	return New(Config{
 		Store: c.Store, Nodes: c.Nodes, Locks: c.Locks, Chains: chains, Collector: collector{}, Log: c.Log, Now: time.Now,
-		Repair:     repair.New(repair.Config{Store: c.Store, Nodes: c.Nodes, Chains: chains, Now: time.Now}),
+		Repair:     repair.New(repair.Config{Store: c.Store, Nodes: c.Nodes, Chains: chains, Now: time.Now, InSafeMode: func() bool { return true }}),
 		InSafeMode: func() bool { return false }, IsOpen: func(proto.InodeID) bool { return false },
 		Recall: func(inodes []proto.InodeID) []proto.InodeID { return inodes },
 	})
@@ -80,6 +81,26 @@ func TestOperate(t *testing.T) {
 		reply, err := s.Operate(t.Context(), &pb.OperateRequest{Node: 1, Move: pb.Move_MOVE_MAINTENANCE, On: true, Seconds: 60})
 		if err != nil || reply.Chunks != 2 || reply.OnlyThere != 1 {
 			t.Errorf("maintenance: %v, %v", reply, err)
+		}
+	})
+}
+
+// The end of a term interrupts scans. Their counts must not suggest that a chunkserver is empty.
+func TestInterruptedScansDoNotDeclareAChunkserverEmpty(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, 4)
+		c.AddChunk(1, 1, 2, 3)
+		s := newService(c)
+		c.Nodes.Operate(state.NodeInfo{ID: 1, Decommissioned: true})
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		s.cfg.Repair.Scan(ended)
+		if node := s.Status(ended).Nodes[0]; node.ToMove == 0 {
+			t.Errorf("status: %v", node)
+		}
+		reply, err := s.Operate(ended, &pb.OperateRequest{Node: 1, Move: pb.Move_MOVE_DECOMMISSION, On: true})
+		if proto.KindOf(err) != proto.Unavailable {
+			t.Errorf("decommission: %v, %v", reply, err)
 		}
 	})
 }

@@ -32,8 +32,8 @@ type fsck struct {
 }
 
 // Fsck checks the namespace against the chunk table, and the table against the reported replicas.
-// It sends the findings in the order of a tree walk, and then a summary. It works on a snapshot that
-// is reloaded like a checkpoint, which checks every reference while the master keeps serving.
+// It sends the findings in the order of a tree walk, and then a summary. It works on a snapshot
+// that is reloaded like a checkpoint, which checks every reference while the master keeps serving.
 // Garbage that is being collected is not a finding.
 //
 // With repair it deletes the surplus replicas of fully replicated chunks. For any other finding it

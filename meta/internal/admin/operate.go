@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -51,7 +52,11 @@ func (s *Service) Operate(ctx context.Context, req *pb.OperateRequest) (*pb.Oper
 	}
 	s.cfg.Log.Info("operator request", "move", operationNames[req.Move], "on", req.On, "node", node)
 	task.Notify(s.cfg.RepairWake)
-	return s.chunksOn(ctx, node, maintenance), nil
+	reply := s.chunksOn(ctx, node, maintenance)
+	if ctx.Err() != nil { // the counts are partial; the request can be repeated
+		return nil, wire.Stopping(operationNames[req.Move])
+	}
+	return reply, nil
 }
 
 // chunksOn counts the chunks that have the node in their chain. For maintenance it also counts the

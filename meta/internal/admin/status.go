@@ -90,6 +90,9 @@ func (s *Service) Status(term context.Context) *pb.StatusReply {
 		var known bool
 		if n.ToMove, known = s.cfg.Repair.ToMove(proto.NodeID(n.Node)); n.Decommissioned && !known {
 			n.ToMove = s.chunksOn(term, proto.NodeID(n.Node), false).Chunks
+			if term.Err() != nil { // a partial count must not say that it can be removed
+				n.ToMove = max(n.ToMove, 1)
+			}
 		}
 	}
 	return reply

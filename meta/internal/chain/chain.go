@@ -36,6 +36,8 @@ type Sessions interface {
 type Reclaimer interface {
 	// AfterReclaim frees what it can and then runs try.
 	AfterReclaim(ctx context.Context, try func() error) error
+	// WithReclaim runs try, and then AfterReclaim if it fails with NoSpace.
+	WithReclaim(ctx context.Context, try func() error) error
 	// Deleted counts the replicas that chunkservers have been told to delete.
 	Deleted() uint64
 }

@@ -5,8 +5,8 @@
 // # Invariants
 //
 //   - A version is logged before any chunkserver hears of it.
-//   - Only the holder of the chunk's lock raises a version, by compare-and-set, and never to a chain
-//     of fewer than min-replicas members.
+//   - Only the holder of the chunk's lock raises a version, by compare-and-set, and never to a
+//     chain of fewer than min-replicas members.
 //   - A location names the whole logged chain, so no write is acknowledged by only a part of it.
 //   - Readable members are identical. Members at the previous version have every acknowledged byte
 //     but serve no reads or writes.

@@ -16,6 +16,9 @@ import (
 // RecoverLength logs the length of a file under construction whose writer is gone. It fences the
 // last chunk and takes the length that the connected good replicas have in common, even if fencing
 // failed. It returns false and no error if the length is unknown until a chunkserver returns.
+//
+// Such a writer syncs its appends without telling the master. It relies on that only if its lease
+// is still valid when the sync ends, so every synced byte is on all replicas before they are asked.
 func (m *Manager) RecoverLength(ctx context.Context, ino proto.InodeID) (known bool, err error) {
 	c, growing := m.lastChunk(ino)
 	if !growing {

@@ -33,11 +33,7 @@ func (m *Manager) Unshare(ctx context.Context, by state.Cred, ino proto.InodeID,
 	return m.detach(ctx, busy, func(ctx context.Context) error {
 		defer release()
 		defer unlock()
-		try := func() error { return m.copyOnWrite(ctx, by, ino, index, shared) }
-		if err := try(); proto.KindOf(err) != proto.NoSpace {
-			return err
-		}
-		return m.cfg.Reclaimer.AfterReclaim(ctx, try)
+		return m.cfg.Reclaimer.WithReclaim(ctx, func() error { return m.copyOnWrite(ctx, by, ino, index, shared) })
 	})
 }
 

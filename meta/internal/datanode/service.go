@@ -25,7 +25,7 @@ import (
 
 // Freshness compares the history that chunkservers know with this master's log.
 type Freshness interface {
-	// CheckChunkserver waits until the master may serve, and refuses a chunkserver of another history.
+	// CheckChunkserver waits until the master may serve, and refuses a diverging history.
 	CheckChunkserver(context.Context, *pb.RegisterDataNodeRequest) error
 	// MustReconcile reports whether the chunkserver must quarantine replicas before it registers.
 	MustReconcile(*pb.RegisterDataNodeRequest) bool

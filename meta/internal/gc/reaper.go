@@ -79,8 +79,8 @@ func (r *Reaper) Run(ctx context.Context) {
 }
 
 // reapRound frees the orphans that the previous round saw too, and returns the rest. Waiting one
-// round lets an open arrive that follows a lookup. Leases are checked before opens, because a client
-// reports its delegated opens before it releases a lease.
+// round lets an open arrive that follows a lookup. Leases are checked before opens, because a
+// client reports its delegated opens before it releases a lease.
 func (r *Reaper) reapRound(previous map[proto.InodeID]bool) map[proto.InodeID]bool {
 	var orphans []proto.InodeID
 	r.Store.Read(func(st *state.State) {

@@ -117,7 +117,7 @@ func (c *Cluster) beat(node proto.NodeID, fill func(*server, *pb.HeartbeatReques
 	c.Store.Read(func(st *state.State) { c.Nodes.Heartbeat(s.stream, req, st) })
 }
 
-// Intercept has fn see each command first. It may sleep, and fails the command unless it returns OK.
+// Intercept has fn see each command first. It may sleep, and any result but OK fails it.
 func (c *Cluster) Intercept(fn func(proto.NodeID, *pb.NodeCommand) proto.Kind) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -111,7 +111,9 @@ func (s *Scheduler) Scan(ctx context.Context) {
 		items = append(items, it)
 		total.add(it)
 	}
-	s.queue.replace(items, total)
+	if ctx.Err() == nil { // a partial scan would show a decommissioned chunkserver as empty
+		s.queue.replace(items, total)
+	}
 }
 
 // Status describes the progress of repair.

@@ -23,6 +23,7 @@ func (sessions) GraceOver() bool                { return true }
 type noGarbage struct{}
 
 func (noGarbage) AfterReclaim(_ context.Context, try func() error) error { return try() }
+func (noGarbage) WithReclaim(_ context.Context, try func() error) error  { return try() }
 func (noGarbage) Deleted() uint64                                        { return 0 }
 
 // New returns a running Manager that observes the cluster's store.
