@@ -14,6 +14,6 @@
 //   - A fresh chunk is handed to one writer only.
 //   - The cache is bounded; the least recently used file is evicted first.
 //
-// The Map's mutex is a leaf. Methods that take a context or a Recovery block on the master; the
+// The Map's mutex is a leaf. Methods that take a context or a budget block on the master; the
 // others never block.
 package chunkmap

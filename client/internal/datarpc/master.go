@@ -1,0 +1,147 @@
+package datarpc
+
+import (
+	"context"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/atime"
+	"github.com/distrifs/distrifs/client/internal/commit"
+	"github.com/distrifs/distrifs/client/internal/metacache"
+	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Master makes the RPCs. All fields are required.
+type Master struct {
+	Sessions *session.Manager
+	Cache    *metacache.Cache
+	Atimes   *atime.Tracker
+	Cred     fstypes.Cred // for calls that have no caller of their own
+}
+
+// GetChunkLocation implements chunkmap.Master.
+func (m *Master) GetChunkLocation(ctx context.Context, req *pb.GetChunkLocationRequest) (*pb.ChunkLocations, error) {
+	return session.Call(ctx, m.Sessions, m.Cred, "locate chunk of", name(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
+		req.Caller = who
+		return m.Sessions.Master().GetChunkLocation(ctx, req)
+	})
+}
+
+// AssignChunk implements chunkmap.Master.
+func (m *Master) AssignChunk(ctx context.Context, req *pb.AssignChunkRequest) (*pb.ChunkLocations, error) {
+	return session.Call(ctx, m.Sessions, m.Cred, "assign chunk of", name(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
+		req.Caller = who
+		return m.Sessions.Master().AssignChunk(ctx, req)
+	})
+}
+
+// ReportChainFailure implements chunkmap.Master.
+func (m *Master) ReportChainFailure(ctx context.Context, req *pb.ReportChainFailureRequest) (*pb.ChunkLocation, error) {
+	return session.Call(ctx, m.Sessions, fstypes.Cred{}, "report chain failure of", proto.ChunkID(req.Chunk).String(), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocation, error) {
+		req.Caller = who
+		return m.Sessions.Master().ReportChainFailure(ctx, req)
+	})
+}
+
+// ReportCorrupt tells the master about a damaged replica.
+func (m *Master) ReportCorrupt(ctx context.Context, req *pb.ReportCorruptRequest) error {
+	_, err := session.Call(ctx, m.Sessions, m.Cred, "report corrupt", "chunk "+proto.ChunkID(req.Chunk).String(), func(ctx context.Context, who *pb.Caller) (*pb.ReportCorruptReply, error) {
+		req.Caller = who
+		return m.Sessions.Master().ReportCorrupt(ctx, req)
+	})
+	return err
+}
+
+// GetAttr implements openfile.Master.
+func (m *Master) GetAttr(ctx context.Context, ino proto.InodeID) (fstypes.Attr, error) {
+	began := m.Cache.Begin()
+	reply, err := session.Call(ctx, m.Sessions, m.Cred, "getattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+		return m.Sessions.Master().GetAttr(ctx, &pb.GetAttrRequest{Caller: who, Inode: uint64(ino)})
+	})
+	if err != nil {
+		return fstypes.Attr{}, err
+	}
+	attr := wire.Attr(reply.Attr)
+	m.Cache.Admit(began, reply.Grants).PutAttr(&attr)
+	return attr, nil
+}
+
+// SetAttr implements openfile.Master.
+func (m *Master) SetAttr(ctx context.Context, cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAttr) (fstypes.Attr, proto.FeatureLevel, error) {
+	if set.Atime != nil {
+		if err := m.Atimes.Forget(ctx, ino); err != nil {
+			return fstypes.Attr{}, 0, err
+		}
+	}
+	mutation := m.Cache.BeginAttrMutation(ino)
+	reply, _, err := session.Mutate(ctx, m.Sessions, cred, "setattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+		return m.Sessions.Master().SetAttr(ctx, &pb.SetAttrRequest{
+			Caller: who, Inode: uint64(ino),
+			Mode: set.Mode, Uid: set.UID, Gid: set.GID, Size: set.Size,
+			Atime: wire.TimeSet(set.Atime), Mtime: wire.TimeSet(set.Mtime),
+			DropSetIds: set.DropSetIDs, DropCapability: set.DropCapability,
+		})
+	})
+	attr, err := finish(mutation, reply, err)
+	return attr, proto.FeatureLevel(reply.GetClientLevel()), err
+}
+
+// Commit implements openfile.Master.
+func (m *Master) Commit(ctx context.Context, ino proto.InodeID, req *commit.Request, valid func() error) (fstypes.Attr, error) {
+	mutation := m.Cache.BeginMutation(ino)
+	reply, _, err := session.Mutate(session.ForCommit(ctx), m.Sessions, req.Writer, "commit", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+		if err := valid(); err != nil {
+			return nil, err
+		}
+		return m.Sessions.Master().Commit(ctx, &pb.CommitRequest{
+			Caller: who, Inode: uint64(ino), Size: req.Size, Chunks: req.Chunks, Mtime: wire.Time(req.Mtime),
+		})
+	})
+	if proto.KindOf(err) == proto.SessionExpired {
+		// No attempt can be applied any more, so the inode need not become uncacheable. That would
+		// cost the repeated commit its lease.
+		mutation.End(nil, nil)
+		return fstypes.Attr{}, err
+	}
+	return finish(mutation, reply, err)
+}
+
+// Fallocate implements openfile.Master.
+func (m *Master) Fallocate(ctx context.Context, cred fstypes.Cred, req *pb.FallocateRequest) (fstypes.Attr, error) {
+	mutation := m.Cache.BeginMutation(proto.InodeID(req.Inode))
+	reply, _, err := session.Mutate(ctx, m.Sessions, cred, "fallocate", name(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+		req.Caller = who
+		return m.Sessions.Master().Fallocate(ctx, req)
+	})
+	return finish(mutation, reply, err)
+}
+
+// CopyRange implements openfile.Master.
+func (m *Master) CopyRange(ctx context.Context, cred fstypes.Cred, req *pb.CopyRangeRequest) (from, to fstypes.Attr, err error) {
+	mutation := m.Cache.BeginMutation(proto.InodeID(req.From), proto.InodeID(req.To))
+	reply, _, err := session.Mutate(ctx, m.Sessions, cred, "copy to", name(req.To), func(ctx context.Context, who *pb.Caller) (*pb.CopyRangeReply, error) {
+		req.Caller = who
+		return m.Sessions.Master().CopyRange(ctx, req)
+	})
+	if mutation.End(reply.GetGrants(), err); err != nil {
+		return from, to, err
+	}
+	from, to = wire.Attr(reply.From), wire.Attr(reply.To)
+	mutation.PutAttr(&from)
+	mutation.PutAttr(&to)
+	return from, to, nil
+}
+
+// finish ends a mutation and caches the attributes in its reply.
+func finish(mutation *metacache.Mutation, reply *pb.AttrReply, err error) (fstypes.Attr, error) {
+	if mutation.End(reply.GetGrants(), err); err != nil {
+		return fstypes.Attr{}, err
+	}
+	attr := wire.Attr(reply.Attr)
+	mutation.PutAttr(&attr)
+	return attr, nil
+}
+
+func name(ino uint64) string { return wire.InodeName(proto.InodeID(ino)) }

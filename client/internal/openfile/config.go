@@ -1,0 +1,123 @@
+package openfile
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/commit"
+	"github.com/distrifs/distrifs/client/internal/filelock"
+	"github.com/distrifs/distrifs/client/internal/readahead"
+	"github.com/distrifs/distrifs/client/internal/replica"
+	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/pipeline"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Config holds the settings and dependencies of a Table.
+type Config struct {
+	ReadAhead   int64 // bytes per handle; less than a piece turns it off
+	ReadBuffer  int64 // bytes of all prefetched data
+	WriteBuffer int64 // bytes of all dirty data
+	IOTimeout   time.Duration
+	AttrTTL     time.Duration // how long attributes are trusted without leases
+	KeepSetIDs  bool          // the caller clears set-ID bits on write itself
+
+	Cluster  Cluster
+	Session  Session
+	Master   Master
+	Cache    Cache
+	Queue    Queue
+	Locks    Locks
+	Chains   Chains
+	Chunks   *chunkmap.Map
+	Replicas *replica.Reader
+
+	Accessed func(fstypes.Attr)  // records a read for the access time
+	Released func(proto.InodeID) // an inode's last holder has left; must not block
+
+	Background context.Context // of work that no caller waits for
+	Go         func(func())    // starts such work
+	Logger     *slog.Logger
+}
+
+// Cluster holds the constants of the cluster, which are known before any file is opened.
+type Cluster interface {
+	ChunkSize() int64
+	ChunkUUID(proto.ChunkID) uuid.UUID
+}
+
+// Session is the client's session at the master; see session.Manager.
+type Session interface {
+	Peek(confirmed bool) *session.Session
+	Await(ctx context.Context, confirmed bool) (*session.Session, error)
+	Closed(proto.InodeID)
+	ClusterFull() bool
+	Now() time.Time
+}
+
+// Queue is the metadata write-back queue; see writeback.Queue.
+type Queue interface {
+	AwaitReceived(context.Context, proto.InodeID, writeback.Mark) error
+	Sync(context.Context) error
+	Drain(context.Context) error
+	Expedite()
+	ClosedNew(unchanged bool)
+}
+
+// Locks are the client's file locks; see filelock.Table.
+type Locks interface {
+	Has(proto.InodeID, filelock.Owner) bool
+	HasAny(proto.InodeID) bool
+	Lost(proto.InodeID) map[filelock.Owner]*filelock.Held
+}
+
+// Master makes the RPCs about a file's size and data. Each passes the reply through the metadata
+// cache and returns the master's attributes, without dirty data.
+type Master interface {
+	GetAttr(ctx context.Context, ino proto.InodeID) (fstypes.Attr, error)
+	// SetAttr also returns the lowest feature level among the cluster's clients.
+	SetAttr(ctx context.Context, cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAttr) (fstypes.Attr, proto.FeatureLevel, error)
+	// Commit calls valid before each attempt, and gives up with its error.
+	Commit(ctx context.Context, ino proto.InodeID, req *commit.Request, valid func() error) (fstypes.Attr, error)
+	Fallocate(ctx context.Context, cred fstypes.Cred, req *pb.FallocateRequest) (fstypes.Attr, error)
+	CopyRange(ctx context.Context, cred fstypes.Cred, req *pb.CopyRangeRequest) (from, to fstypes.Attr, err error)
+}
+
+// Cache is the metadata cache with its leases. Only Pin blocks.
+type Cache interface {
+	readahead.Cache
+
+	// Enabled reports whether leases are in use.
+	Enabled() bool
+	// Pin acquires the exclusive lease and delays its recall until release is called. If the master
+	// grants none, held is false and writes must be committed at once. With duringRecall it does
+	// not wait for a recall that is itself waiting for the caller.
+	Pin(ctx context.Context, ino proto.InodeID, duringRecall bool) (release func(), held bool, err error)
+	// Lease returns the valid lease on an inode, or nil.
+	Lease(proto.InodeID) fstypes.Lease
+	// PageGeneration identifies the lease under which the kernel may cache a file's pages.
+	PageGeneration(proto.InodeID) fstypes.LeaseGeneration
+	// Attr returns attributes that are cached under a valid lease.
+	Attr(proto.InodeID) (fstypes.Attr, bool)
+	// Mtime returns the cached modification time, even if the lease has run out.
+	Mtime(proto.InodeID) (time.Time, bool)
+	// OwnedSize returns the committed size of a file that no other client can change.
+	OwnedSize(proto.InodeID) (uint64, bool)
+	// Commit applies a commit locally and queues it, if its outcome is certain.
+	Commit(proto.InodeID, *commit.Request) (fstypes.Attr, writeback.Mark, bool)
+	// InvalidateKernelAttrs follows a change of size or times that the kernel did not request.
+	InvalidateKernelAttrs(proto.InodeID)
+}
+
+// Chains is the write side of pipeline.Client.
+type Chains interface {
+	StartWrite(w *pipeline.WriteRequest, done func(error))
+	Sync(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []pipeline.Hop) error
+}

@@ -1,0 +1,47 @@
+// Package openfile holds the state of a client's open files, and moves their data: it buffers
+// writes, streams them to chains of chunkservers, commits them at the master, and serves reads.
+//
+// # Terms
+//
+//   - Inode: the state that all open files of one inode share. Handle: one open file.
+//   - Piece: an aligned range of 1 MiB, the most that one frame carries.
+//   - Extent: a contiguous range of dirty bytes within a piece. It grows while writes extend it, is
+//     then sealed and sent, and is kept until its whole chain has acknowledged it.
+//   - Stream: the queue of an inode's extents for one chunk.
+//   - Commit: the mutation that makes acknowledged data part of the file; see package commit.
+//
+// # Invariants
+//
+//   - Every byte that a write accepted is in an extent, or on every replica of its chain, or else
+//     an error is pending on every open handle of the inode.
+//   - The extents of a chunk reach its chain in the order in which they were sealed, also after the
+//     chain was replaced.
+//   - No frame is sent to a reflinked chunk.
+//   - A commit names only data and chunks that whole chains have acknowledged.
+//   - A committed chunk with unsynced writes has a stream or is in the unsynced table. A sync never
+//     succeeds for data that a power loss of the whole chain may have taken; the age of the chunk's
+//     version reveals that.
+//   - The size of a file is the greater of the master's and the end of its dirty data. Nothing is
+//     read beyond it.
+//   - With leases, data is dirty only under an exclusive one.
+//   - A modification takes effect only in the session in which its lease and locks were checked.
+//   - Dirty data never exceeds Config.WriteBuffer. A pooled buffer belongs to one extent.
+//
+// # Lock order
+//
+//	a pin of the inode's lease  no token is held while waiting for a lease
+//	Inode.writing               one modification; of two inodes, the lower ID first
+//	Inode.committing            one commit, sync, or change of size or time
+//	Table.mu                    which inodes are open
+//	Inode.mu                    all other state of an inode, its streams and its handles
+//	the locks of the packages in Config
+//
+// The two tokens are held across RPCs; the mutexes never are. Streams share Inode.mu because size,
+// commit and session recovery each need one consistent view of attributes and dirty data.
+//
+// # Blocking
+//
+// Methods that take a context may wait for servers, for at most the I/O timeout without progress.
+// A write blocks only while the write buffer or the cluster is full, or for the lease. A stream has
+// a goroutine while it has work that the caller cannot do without waiting.
+package openfile

@@ -1,0 +1,324 @@
+package openfile
+
+import (
+	"context"
+	"time"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/commit"
+	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// flushFully is flush, and waits until the master has received the file's queued mutations. For a
+// sync it waits until the whole queue is durable, because they depend on earlier ones.
+func (i *Inode) flushFully(ctx context.Context, why commit.Reason) error {
+	if err := i.flush(ctx, why); err != nil {
+		return err
+	}
+	i.mu.Lock()
+	last, created := i.lastQueued, i.createdAt
+	i.mu.Unlock()
+	if created != (writeback.Mark{}) {
+		i.Queue.ClosedNew(last == created)
+	}
+	if why != commit.Flush {
+		return i.Queue.Sync(ctx)
+	}
+	return i.Queue.AwaitReceived(ctx, i.id, last)
+}
+
+// flush waits until all earlier writes are on their whole chains, syncs the chains unless the reason
+// is Flush, and commits. It returns only errors that may pass; the handles report write errors.
+func (i *Inode) flush(ctx context.Context, why commit.Reason) error {
+	i.mu.Lock()
+	needed := i.isDirty() || why != commit.Flush && i.isUnsynced()
+	if needed {
+		// A file that is synced is better written and synced with one frame.
+		i.table.singleWrites.Store(i.writes == 1 && why == commit.Flush)
+	}
+	if needed && why == commit.Sync {
+		i.commitEarly()
+	}
+	if i.mu.Unlock(); !needed {
+		return nil
+	}
+	return i.writeOut(ctx, why)
+}
+
+// isDirty reports whether there is something to write or commit. i.mu is held.
+func (i *Inode) isDirty() bool {
+	return i.mtimeDirty || i.ackedEnd > 0 || i.growth.Marked || i.anyStream((*stream).isDirty)
+}
+
+// isUnsynced reports whether some data may not be on stable storage. i.mu is held.
+func (i *Inode) isUnsynced() bool {
+	return !i.durable || i.table.unsynced.Has(i.id) || i.anyStream((*stream).isUnsynced)
+}
+
+func (i *Inode) anyStream(is func(*stream) bool) bool {
+	for _, st := range i.streams {
+		if is(st) {
+			return true
+		}
+	}
+	return false
+}
+
+func (i *Inode) writeOut(ctx context.Context, why commit.Reason) error {
+	sync := why != commit.Flush
+	if err := i.drain(ctx, sync); err != nil {
+		return err
+	}
+	if err := i.committing.acquire(ctx, "flush"); err != nil {
+		return err
+	}
+	defer i.committing.release()
+	if sync {
+		if err := i.syncChunks(ctx); err != nil {
+			return err
+		}
+	}
+	return i.commit(ctx, why)
+}
+
+// Drain waits until all earlier writes are acknowledged or have failed. It commits nothing.
+func (h *Handle) Drain(ctx context.Context) error { return h.ino.drain(ctx, false) }
+
+func (i *Inode) drain(ctx context.Context, sync bool) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	last := i.sealAll(sync, true)
+	return i.wait(ctx, "flush", func() bool {
+		return !i.anyStream(func(st *stream) bool { return !st.isPast(last) })
+	})
+}
+
+// plan is a commit.Plan with the state that it was made from.
+type plan struct {
+	commit.Plan
+	streams  []*stream // of Plan.Indexes
+	content  uint64
+	discards uint64 // the plan is void if there are more
+}
+
+// plan decides on the next commit. i.mu is held.
+func (i *Inode) plan(why commit.Reason) *plan {
+	s := commit.State{
+		ChunkSize: i.chunkSize, End: i.end, AckedEnd: i.ackedEnd, Growth: i.growth.Growth,
+		Writer: i.writer, Mtime: i.mtime, MtimeDirty: i.mtimeDirty, KnownMtime: i.knownMtime(),
+	}
+	s.Lease.Generation, _ = i.Cache.StableGeneration(i.id)
+	s.Lease.Size, s.Lease.Exclusive = i.Cache.OwnedSize(i.id)
+	for _, st := range i.streams {
+		if st.isDirty() {
+			s.Chunks = append(s.Chunks, commit.Chunk{
+				Index: st.index, ID: st.loc.Chunk, Acked: st.uncommitted, Committed: st.loc.Committed, Stale: st.stale,
+			})
+		}
+	}
+	p := &plan{Plan: commit.Decide(&s, why), content: i.content, discards: i.discards}
+	for _, index := range p.Indexes {
+		p.streams = append(p.streams, i.streams[index])
+	}
+	i.growth.Syncs = p.Syncs
+	return p
+}
+
+// knownMtime returns the time as committed so far, or as set since. i.mu is held.
+func (i *Inode) knownMtime() time.Time {
+	if mtime, ok := i.Cache.Mtime(i.id); ok {
+		return mtime
+	}
+	if i.attrAt.IsZero() {
+		return time.Now()
+	}
+	return i.attr.Mtime
+}
+
+// commitEarly queues the time of an overwrite before a sync waits for its data. i.mu is held, and
+// released meanwhile.
+func (i *Inode) commitEarly() {
+	for _, st := range i.streams {
+		if st.isDirty() && !st.working {
+			st.takeCachedChunk()
+		}
+	}
+	p := i.plan(commit.BeforeSync)
+	if p.Action != commit.SendEarly || !i.committing.try() {
+		return
+	}
+	defer i.committing.release()
+	i.unlocked(func() {
+		if attr, mark, ok := i.Cache.Commit(i.id, &p.Request); ok {
+			i.applied(p, attr, mark)
+			i.Queue.Expedite()
+		}
+	})
+}
+
+// commit tells the master about acknowledged data. It returns only interruptions; failures go to
+// the handles. The committing token is held.
+func (i *Inode) commit(ctx context.Context, why commit.Reason) error {
+	// The shortcuts for syncs hold only for the state before the first request.
+	for ; ; why = commit.Flush {
+		i.mu.Lock()
+		p := i.plan(why)
+		switch p.Action {
+		case commit.Recoverable:
+			for _, st := range p.streams {
+				i.growth.recoverable = max(i.growth.recoverable, st.syncedSeq)
+			}
+		case commit.Clean:
+			i.markCommitted(p, nil)
+			i.trimEnd()
+		}
+		if i.mu.Unlock(); p.Action != commit.Send {
+			return nil
+		}
+		if attr, mark, ok := i.Cache.Commit(i.id, &p.Request); ok {
+			i.applied(p, attr, mark)
+			return nil
+		}
+		if again, err := i.commitRemotely(ctx, p); !again {
+			return err
+		}
+	}
+}
+
+// commitRemotely sends a plan by RPC, and reports whether another must follow.
+func (i *Inode) commitRemotely(ctx context.Context, p *plan) (again bool, interrupted error) {
+	p.Growing = false // the RPC cannot carry it
+	i.mu.Lock()
+	if !p.Mtime.Equal(i.attr.Mtime) {
+		i.sentMtime = p.Mtime.UnixNano()
+	}
+	i.mu.Unlock()
+	attr, err := i.sendCommit(ctx, p)
+	switch kind := proto.KindOf(err); {
+	case kind == proto.SessionExpired: // a commit may be repeated if recovery keeps its data
+		return true, nil
+	case i.checkPlan(p) != nil: // the handles have been told
+		return false, nil
+	case err == nil:
+		i.applied(p, attr, writeback.Mark{})
+		return !p.Final, nil
+	case kind == proto.NotFound && i.dropFreedChunks(ctx, p):
+		return true, nil
+	case ctx.Err() != nil:
+		return false, wire.Interrupted(ctx, "commit")
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.fail(err); !wire.Transient(err) { // what the master refused for good is not sent again
+		i.markCommitted(p, err)
+	}
+	return false, nil
+}
+
+func (i *Inode) sendCommit(ctx context.Context, p *plan) (fstypes.Attr, error) {
+	return i.Master.Commit(ctx, i.id, &p.Request, func() error { return i.checkPlan(p) })
+}
+
+// checkPlan fails if the plan's data was discarded after its session expired.
+func (i *Inode) checkPlan(p *plan) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if p.discards != i.discards {
+		return proto.E(proto.IO, "commit", i.name(), "the session ended before the data was committed")
+	}
+	return nil
+}
+
+// applied takes in the result of a successful commit.
+func (i *Inode) applied(p *plan, attr fstypes.Attr, mark writeback.Mark) {
+	i.mu.Lock()
+	if p.Action == commit.SendEarly {
+		i.markTimeCommitted(p, false)
+	} else {
+		i.markCommitted(p, nil)
+	}
+	i.absorbOwn(attr, mark)
+	i.trimEnd()
+	i.mu.Unlock()
+	i.Cache.InvalidateKernelAttrs(i.id)
+}
+
+// markCommitted records that a plan's data needs no further commit: the master has it, or has
+// refused it with err. i.mu is held.
+func (i *Inode) markCommitted(p *plan, err error) {
+	for _, st := range p.streams {
+		if st.uncommitted = false; err == nil {
+			st.loc.Committed = true
+			i.Chunks.Put(i.id, st.index, st.loc)
+		}
+		st.prune()
+	}
+	if !p.Final {
+		return
+	}
+	i.markTimeCommitted(p, p.Growing && err == nil)
+	if i.ackedEnd == int64(p.Size) {
+		i.ackedEnd = 0
+	}
+	if err != nil {
+		i.recountEnd()
+	}
+}
+
+// markTimeCommitted needs i.mu.
+func (i *Inode) markTimeCommitted(p *plan, growing bool) {
+	i.growth.Marked = growing
+	i.mtimeDirty = i.mtimeDirty && i.content != p.content
+}
+
+// trimEnd forgets the local end of the file once the master's size covers it. i.mu is held.
+func (i *Inode) trimEnd() {
+	if i.end <= int64(i.attr.Size) {
+		i.end = 0
+	}
+}
+
+// dropFreedChunks handles a commit that named a chunk which the file no longer has, and reports
+// whether it found one, so that the rest can be committed. If the file has changed and now ends
+// before the chunk, another client truncated it after the write, which is no error. Otherwise the
+// data is lost.
+func (i *Inode) dropFreedChunks(ctx context.Context, p *plan) (found bool) {
+	attr, err := i.Master.GetAttr(ctx, i.id)
+	if err != nil {
+		return false
+	}
+	i.Chunks.Invalidate(i.id, 0, chunkmap.End)
+	for k, st := range p.streams {
+		loc, err := i.Chunks.Locate(ctx, i.id, st.index)
+		if err != nil {
+			return false
+		}
+		if uint64(loc.Chunk) == p.Chunks[k] {
+			continue
+		}
+		found = true
+		i.mu.Lock()
+		st.invalidate()
+		st.uncommitted = false
+		if int64(attr.Size) > st.base() || attr.Change == st.ackedChange {
+			i.fail(proto.E(proto.IO, "commit", st.subject(), "the chunk was removed from the file after it was written"))
+		}
+		i.mu.Unlock()
+	}
+	if !found {
+		return false
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.ackedEnd = 0
+	for _, st := range i.streams {
+		if st.uncommitted {
+			i.ackedEnd = max(i.ackedEnd, st.ackedEnd)
+		}
+	}
+	i.recountEnd()
+	return true
+}

@@ -1,0 +1,211 @@
+package openfile
+
+import (
+	"cmp"
+	"context"
+	"io/fs"
+	"sync/atomic"
+	"syscall"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/commit"
+	"github.com/distrifs/distrifs/client/internal/readahead"
+	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/internal/hostflags"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Handle is one open file. It is safe for concurrent use.
+type Handle struct {
+	ino    *Inode
+	cred   fstypes.Cred
+	flags  uint32            // of open(2)
+	ahead  *readahead.Stream // nil: none
+	closed atomic.Bool
+
+	// Guarded by the inode's mutex.
+	reported uint64 // Inode.failures that this handle has reported, or that preceded it
+	closeErr error  // a write error that FlushFor reported; kept for the next sync
+	closedBy uint64 // the process that got closeErr
+	locks    lockState
+}
+
+// Open returns a handle that takes over the caller's Acquire. unchanged says that the file is as
+// this client last saw it, so what was cached of its data is still valid.
+func (i *Inode) Open(cred fstypes.Cred, flags uint32, attr fstypes.Attr, unchanged bool) *Handle {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	h := &Handle{ino: i, cred: cred, flags: flags, reported: i.failures, ahead: i.table.prefetched.NewStream(i, i.ReadAhead)}
+	i.handles[h] = struct{}{}
+	i.revalidate(attr, unchanged)
+	return h
+}
+
+// OpenNew is Open for a file that this client has just created. first is the chunk that was
+// assigned with it, if any. mark is the creation's place in the write-back queue, if it is there.
+func (i *Inode) OpenNew(cred fstypes.Cred, flags uint32, attr fstypes.Attr, first chunkmap.Location, mark writeback.Mark) *Handle {
+	i.Chunks.SetChange(i.id, attr.Change)
+	h := i.Open(cred, flags, attr, false)
+	if first.Chunk != 0 {
+		i.Chunks.Put(i.id, 0, first)
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.durable = true // there is no data
+	if mark != (writeback.Mark{}) {
+		i.lastQueued, i.createdAt = mark, mark
+	}
+	return h
+}
+
+// revalidate needs i.mu.
+func (i *Inode) revalidate(attr fstypes.Attr, unchanged bool) {
+	if i.absorb(attr, unchanged); !unchanged {
+		i.content++
+		i.durable = false
+	}
+}
+
+// Inode returns the inode number.
+func (h *Handle) Inode() proto.InodeID { return h.ino.id }
+
+// Cred returns the identity that opened the file.
+func (h *Handle) Cred() fstypes.Cred { return h.cred }
+
+// Flags returns the flags of open(2).
+func (h *Handle) Flags() uint32 { return h.flags }
+
+// Attr returns the attributes as last known, with dirty data.
+func (h *Handle) Attr() fstypes.Attr {
+	h.ino.mu.Lock()
+	defer h.ino.mu.Unlock()
+	return h.ino.overlay(h.ino.attr)
+}
+
+// Size returns the current size, which another client may have changed.
+func (h *Handle) Size(ctx context.Context) (int64, error) {
+	err := h.ino.refresh(ctx)
+	size, _ := h.ino.stat()
+	return size, err
+}
+
+// writer returns the identity by which the master decides whether a write clears set-ID bits. Root
+// clears none.
+func (h *Handle) writer() fstypes.Cred {
+	if h.ino.KeepSetIDs {
+		return fstypes.Cred{}
+	}
+	return h.cred
+}
+
+func (h *Handle) accessed() {
+	if h.flags&hostflags.NoAtime == 0 {
+		h.ino.Accessed(h.Attr())
+	}
+}
+
+// CheckOpen fails if the handle is closed.
+func (h *Handle) CheckOpen(op string) error {
+	if h.closed.Load() {
+		return &proto.Error{Kind: proto.BadHandle, Op: op, Subject: h.ino.name(), Err: fs.ErrClosed}
+	}
+	return nil
+}
+
+// CheckWritable fails unless the handle is open for writing.
+func (h *Handle) CheckWritable(op string) error {
+	return h.check(op, syscall.O_RDONLY, "the file is not open for writing")
+}
+
+func (h *Handle) checkReadable(op string) error {
+	return h.check(op, syscall.O_WRONLY, "the file is not open for reading")
+}
+
+func (h *Handle) check(op string, forbidden uint32, detail string) error {
+	if err := h.CheckOpen(op); err != nil || h.flags&syscall.O_ACCMODE != forbidden {
+		return err
+	}
+	return proto.E(proto.BadHandle, op, h.ino.name(), detail)
+}
+
+// Flush waits until all earlier writes are on their whole chains and the master has received their
+// commit. It reports a pending write error.
+func (h *Handle) Flush(ctx context.Context) error { return h.finish(ctx, commit.Flush) }
+
+// Sync is Flush, and puts data and metadata on stable storage.
+func (h *Handle) Sync(ctx context.Context) error { return h.finish(ctx, commit.Sync) }
+
+// SyncData is Sync, except for the modification time.
+func (h *Handle) SyncData(ctx context.Context) error { return h.finish(ctx, commit.DataSync) }
+
+// SyncAs syncs as O_SYNC or O_DSYNC in flags require after a write.
+func (h *Handle) SyncAs(ctx context.Context, flags uint32) error {
+	switch {
+	case flags&syscall.O_SYNC == syscall.O_SYNC: // includes O_DSYNC on Linux
+		return h.Sync(ctx)
+	case flags&syscall.O_DSYNC != 0:
+		return h.SyncData(ctx)
+	}
+	return nil
+}
+
+func (h *Handle) finish(ctx context.Context, why commit.Reason) error {
+	interrupted := h.ino.flushFully(ctx, why)
+	h.ino.mu.Lock()
+	defer h.ino.mu.Unlock()
+	err := h.takeError()
+	if err == nil && why != commit.Flush {
+		err, h.closeErr = h.closeErr, nil
+	}
+	return cmp.Or(err, interrupted)
+}
+
+// FlushFor is Flush for a close(2) by one of several processes that share the handle. An error is
+// also reported to the other processes and by the next sync, so that a forked child that closes its
+// descriptor does not take the error away from the writer.
+func (h *Handle) FlushFor(ctx context.Context, process uint64) error {
+	interrupted := h.ino.flushFully(ctx, commit.Flush)
+	h.ino.mu.Lock()
+	defer h.ino.mu.Unlock()
+	if err := h.takeError(); err != nil {
+		h.closeErr, h.closedBy = err, process
+		return err
+	}
+	if h.closeErr != nil && h.closedBy != process {
+		return h.closeErr
+	}
+	return interrupted
+}
+
+// takeError returns a write error or a lost lock that the handle has not reported yet. The inode's
+// mutex is held.
+func (h *Handle) takeError() error {
+	if len(h.locks.unreported) > 0 {
+		return h.reportLostLock()
+	}
+	if h.reported == h.ino.failures {
+		return nil
+	}
+	h.reported = h.ino.failures
+	return h.ino.failure
+}
+
+// Close flushes the file and releases it, even if the flush fails.
+func (h *Handle) Close() error {
+	if h.closed.Swap(true) {
+		return h.CheckOpen("close")
+	}
+	i := h.ino
+	err := h.Flush(context.Background())
+	if h.ahead != nil {
+		h.ahead.Close()
+	}
+	i.mu.Lock()
+	delete(i.handles, h)
+	h.unfence()
+	i.mu.Unlock()
+	i.Release()
+	i.table.unsynced.Trim(i.Background)
+	return err
+}

@@ -1,0 +1,349 @@
+package openfile
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/readahead"
+	"github.com/distrifs/distrifs/client/internal/replica"
+	"github.com/distrifs/distrifs/client/internal/retry"
+	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/proto"
+)
+
+const (
+	readParallel = 8 // frames of one large read
+	maxRereads   = 8 // of a range that other clients keep changing
+
+	// Each retry of a read asks the master. So that a deep queue does not flood it, every
+	// promptRetries waiting reads of a file add crowdDelay to the pause.
+	promptRetries = 64
+	crowdDelay    = 500 * time.Millisecond
+	maxCrowdDelay = 5 * time.Second
+)
+
+// Read fills p from off. At the end of the file it returns io.EOF with the bytes before it.
+func (h *Handle) Read(ctx context.Context, p []byte, off int64) (int, error) {
+	if err := h.checkReadable("read"); err != nil {
+		return 0, err
+	}
+	n, err := h.ino.read(ctx, h.ahead, p, off)
+	if err == nil || err == io.EOF {
+		h.accessed()
+	}
+	return n, err
+}
+
+// ReadDirect is Read without read-ahead or an access time, for a caller that reads ahead itself.
+func (h *Handle) ReadDirect(ctx context.Context, p []byte, off int64) (int, error) {
+	return h.ino.read(ctx, nil, p, off)
+}
+
+// read is Read, through ahead unless that is nil.
+//
+// A hole or the end of a replica reads as zeros, but a concurrent truncation looks the same, and
+// the file never held those zeros. So a read that met either is repeated if the file changed
+// meanwhile. The same goes for a block of zeros, which may be a freed tail.
+func (i *Inode) read(ctx context.Context, ahead *readahead.Stream, p []byte, off int64) (n int, err error) {
+	if off < 0 {
+		return 0, proto.E(proto.Invalid, "read", i.name(), "negative offset")
+	}
+	for rereads := 0; ; rereads++ {
+		holes, cuts := i.holes.Load(), i.cuts.Load()
+		var content uint64
+		if n, content, err = i.readOnce(ctx, ahead, p, off); err != nil {
+			return 0, err
+		}
+		metHole := i.holes.Load() != holes
+		if !metHole && !hasZeroBlock(p[:n], off) || rereads == maxRereads {
+			break
+		}
+		if err := i.refresh(ctx); err != nil {
+			return 0, err
+		}
+		i.mu.Lock()
+		same := i.content == content
+		i.mu.Unlock()
+		if same || !metHole && i.cuts.Load() == cuts {
+			break
+		}
+	}
+	if n < len(p) {
+		return n, io.EOF
+	}
+	return n, nil
+}
+
+// hasZeroBlock reports whether p's part of some block of the file is all zeros.
+func hasZeroBlock(p []byte, off int64) bool {
+	for n := int(tailBlock - off%tailBlock); len(p) > 0; p, n = p[n:], tailBlock {
+		if n = min(n, len(p)); p[0] == 0 && bytes.Equal(p[:n-1], p[1:n]) {
+			return true
+		}
+	}
+	return false
+}
+
+// readOnce reads up to the end of the file, and returns the content version that it started from.
+func (i *Inode) readOnce(ctx context.Context, ahead *readahead.Stream, p []byte, off int64) (n int, content uint64, err error) {
+	if err := i.refresh(ctx); err != nil {
+		return 0, 0, err
+	}
+	i.mu.Lock()
+	size, content, prefetched, err := i.size(), i.content, i.prefetched, i.lost
+	i.mu.Unlock()
+	p = p[:min(int64(len(p)), max(size-off, 0))]
+	switch {
+	case err != nil || len(p) == 0:
+	case prefetched != nil && i.readPrefetched(ctx, prefetched, p, off, content):
+	case ahead != nil && !i.Replicas.IsLocal(i.id, uint64(off/i.chunkSize)):
+		err = ahead.Read(ctx, p, off, size, content)
+	default:
+		err = i.Load(ctx, p, off)
+	}
+	return len(p), content, err
+}
+
+// Load implements readahead.Source. It sees dirty data.
+func (i *Inode) Load(ctx context.Context, p []byte, off int64) error {
+	if done, err := i.readDirty(ctx, p, off); done || err != nil {
+		return err
+	}
+	if i.frameSize(off, len(p)) == len(p) {
+		return i.readFrame(ctx, p, off)
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(readParallel)
+	for len(p) > 0 {
+		frame, at := p[:i.frameSize(off, len(p))], off
+		group.Go(func() error { return i.readFrame(ctx, frame, at) })
+		p, off = p[len(frame):], off+int64(len(frame))
+	}
+	return group.Wait()
+}
+
+// frameSize returns how many of n bytes at off one frame reads.
+func (i *Inode) frameSize(off int64, n int) int {
+	if n <= pieceSize && off/i.chunkSize == (off+int64(n)-1)/i.chunkSize {
+		return n
+	}
+	return int(min(int64(n), pieceEnd(off)-off))
+}
+
+// readDirty serves a read from an extent that holds all of it. Otherwise it waits until the dirty
+// data in the range is on the replicas or has failed.
+func (i *Inode) readDirty(ctx context.Context, p []byte, off int64) (done bool, err error) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	n := int64(len(p))
+	for index := off / i.chunkSize; len(i.streams) > 0 && index <= (off+n-1)/i.chunkSize; index++ {
+		st, at := i.streams[uint64(index)], off-index*i.chunkSize // at may be outside the chunk
+		e := st.newest(at, n)
+		if e == nil {
+			continue
+		}
+		if e.covers(at, n) {
+			e.read(p, at)
+			return true, nil
+		}
+		if e == st.filling {
+			st.seal()
+		}
+		if err := i.wait(ctx, "read", func() bool { return st.isPast(e.seq) }); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
+}
+
+// newest returns the last extent that overlaps a range of the chunk, or nil. st may be nil.
+func (st *stream) newest(off, n int64) *extent {
+	if st == nil {
+		return nil
+	}
+	if st.filling != nil && st.filling.overlaps(off, n) {
+		return st.filling
+	}
+	for k := len(st.queue) - 1; k >= 0; k-- {
+		if st.queue[k].overlaps(off, n) {
+			return st.queue[k]
+		}
+	}
+	return nil
+}
+
+// isPast reports whether the extents up to seq are acknowledged or have failed.
+func (st *stream) isPast(seq uint64) bool { return len(st.queue) == 0 || st.queue[0].seq > seq }
+
+// locate returns where to read a chunk. An uncommitted chunk is a hole unless this client wrote it.
+func (i *Inode) locate(ctx context.Context, index uint64) (chunkmap.Location, error) {
+	var own chunkmap.Location
+	i.mu.Lock()
+	if st := i.streams[index]; st != nil && !st.stale && (st.created || st.loc.Committed) {
+		own = st.loc
+	}
+	i.mu.Unlock()
+	if own.Chunk != 0 {
+		if loc, ok := i.Chunks.Get(i.id, index); ok && loc.Chunk == own.Chunk && loc.Version > own.Version {
+			return loc, nil
+		}
+		return own, nil
+	}
+	loc, err := i.Chunks.Locate(ctx, i.id, index)
+	if err != nil || !loc.Committed {
+		return chunkmap.Location{}, err
+	}
+	return loc, nil
+}
+
+// readFrame fills p, which lies within one chunk, from a good replica. It retries with fresh
+// locations until the I/O timeout, unless all replicas are corrupt twice.
+func (i *Inode) readFrame(ctx context.Context, p []byte, off int64) error {
+	index, at := uint64(off/i.chunkSize), off%i.chunkSize
+	budget := retry.Start(ctx, i.IOTimeout)
+	defer budget.End()
+	var last error
+	for corruptRounds, committing := 0, false; ; {
+		loc, err := i.locate(budget.Context(), index)
+		if err != nil {
+			return i.locateError(index, err, last)
+		}
+		if loc.Chunk == 0 {
+			clear(p)
+			i.holes.Add(1)
+			return nil
+		}
+		result, err := i.Replicas.Read(budget.Context(), replica.Chunk{Inode: i.id, Index: index, Location: loc}, p, at)
+		if err == nil {
+			if result.Short {
+				i.holes.Add(1)
+			}
+			if half := i.chunkSize / 2; result.Local && at < half && half <= at+int64(len(p)) {
+				i.prepareLocal(index + 1)
+			}
+			return nil
+		}
+		if last = err; result.Corrupt {
+			corruptRounds++
+		}
+		if ctx.Err() != nil {
+			return wire.Interrupted(ctx, "read")
+		}
+		subject := fmt.Sprintf("%s chunk %v", i.name(), loc.Chunk)
+		if corruptRounds > 1 {
+			return &proto.Error{Kind: proto.IO, Op: "read", Subject: subject, Detail: "no good replica is left", Err: last}
+		}
+		if !loc.Committed && !committing { // the master repairs only committed chunks
+			committing = true
+			i.Go(func() { i.table.WriteBack(i.id) })
+		}
+		i.Chunks.Drop(i.id, index, loc)
+		if i.pauseRead(budget) != nil {
+			return budget.Exhausted("read", subject, last)
+		}
+		if _, err := i.Chunks.Refresh(budget.Context(), i.id, index); err != nil {
+			return i.locateError(index, err, last)
+		}
+	}
+}
+
+func (i *Inode) pauseRead(budget *retry.Budget) error {
+	crowding := time.Duration(i.retrying.Add(1) / promptRetries)
+	defer i.retrying.Add(-1)
+	if err := budget.Pause(); err != nil || crowding == 0 {
+		return err
+	}
+	return retry.Sleep(budget.Context(), min(crowding*crowdDelay, maxCrowdDelay, i.IOTimeout/4))
+}
+
+// locateError adds the error of the previous attempt, if there was one, to that of the master.
+func (i *Inode) locateError(index uint64, err, last error) error {
+	if last == nil {
+		return err
+	}
+	return &proto.Error{Kind: proto.KindOf(err), Op: "read", Subject: fmt.Sprintf("%s chunk index %d", i.name(), index), Err: errors.Join(err, last)}
+}
+
+// prepareLocal sets up short-circuit reads of a chunk when a reader is halfway through the one
+// before. Otherwise read-ahead would fetch much of it over the network.
+func (i *Inode) prepareLocal(index uint64) {
+	if size, _ := i.stat(); size <= int64(index)*i.chunkSize || i.Replicas.IsLocal(i.id, index) {
+		return
+	}
+	i.Go(func() {
+		if loc, err := i.Chunks.Locate(i.Background, i.id, index); err == nil && loc.Committed {
+			i.Replicas.Prepare(replica.Chunk{Inode: i.id, Index: index, Location: loc})
+		}
+	})
+}
+
+// Listed records the order of a directory's files, from a page of its listing after cookie.
+func (t *Table) Listed(dir proto.InodeID, cookie uint64, entries []fstypes.DirEntry) {
+	if t.cfg.Cache.Enabled() {
+		t.predictor.Listed(dir, cookie, entries)
+	}
+}
+
+// PrefetchAfter fetches the small files that will probably be opened after this one.
+func (t *Table) PrefetchAfter(opened proto.InodeID) {
+	var files []*readahead.File
+	var chunks []chunkmap.Location
+	for _, c := range t.predictor.Opened(opened) {
+		loc := c.First
+		if loc.Chunk == 0 {
+			loc, _ = t.cfg.Chunks.Get(c.Inode, 0)
+		}
+		if !loc.Committed || len(loc.Chain) == 0 || loc.Incomplete() {
+			continue
+		}
+		// Whoever creates the inode's state takes the file along, so none may exist yet.
+		t.mu.RLock()
+		if t.inodes[c.Inode] == nil {
+			if f := t.prefetched.Add(c); f != nil {
+				files, chunks = append(files, f), append(chunks, loc)
+			}
+		}
+		t.mu.RUnlock()
+	}
+	if len(files) == 0 {
+		return
+	}
+	t.cfg.Go(func() {
+		into := make([][]byte, len(files))
+		for k, f := range files {
+			into[k] = f.Data()
+		}
+		t.cfg.Replicas.ReadBatch(t.cfg.Background, chunks, into, func(k int, ok bool) { files[k].Fetched(ok) })
+	})
+}
+
+// readPrefetched serves a read from data that was fetched before the open, unless the file has
+// changed since.
+func (i *Inode) readPrefetched(ctx context.Context, f *readahead.File, p []byte, off int64, content uint64) (ok bool) {
+	more := false
+	if content == 0 {
+		ok, more = f.Read(ctx, p, off)
+	}
+	if !more {
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		i.dropPrefetched()
+	}
+	return ok
+}
+
+// dropPrefetched needs i.mu.
+func (i *Inode) dropPrefetched() {
+	if i.prefetched != nil {
+		i.prefetched.Release()
+		i.prefetched = nil
+	}
+}

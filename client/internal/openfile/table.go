@@ -1,0 +1,322 @@
+package openfile
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/commit"
+	"github.com/distrifs/distrifs/client/internal/readahead"
+	"github.com/distrifs/distrifs/client/internal/retry"
+	"github.com/distrifs/distrifs/client/internal/unsynced"
+	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/internal/budget"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// A program may write to a file for days without syncing or closing it. Uncommitted data is lost if
+// this client dies, so it is committed periodically.
+const (
+	commitInterval = 2500 * time.Millisecond
+	commitParallel = 16
+	commitTimeout  = 30 * time.Second // at most half the I/O timeout; then the next round retries
+)
+
+// Table holds the open files and directories of a client. It is safe for concurrent use.
+type Table struct {
+	cfg        Config
+	dirty      *budget.Pool
+	prefetched *readahead.Table
+	predictor  *readahead.Predictor
+	unsynced   *unsynced.Table
+
+	// singleWrites says that the last file flushed was written with one call and not synced.
+	singleWrites atomic.Bool
+	closing      atomic.Bool
+
+	mu     sync.RWMutex
+	inodes map[proto.InodeID]*Inode
+	dirs   map[proto.InodeID]int // open count
+}
+
+// New returns an empty Table. The caller must run CommitPeriodically.
+func New(cfg Config) *Table {
+	t := &Table{
+		cfg: cfg, dirty: budget.New(cfg.WriteBuffer),
+		prefetched: readahead.NewTable(cfg.ReadBuffer, cfg.Go), predictor: readahead.NewPredictor(cfg.Cache),
+		inodes: map[proto.InodeID]*Inode{}, dirs: map[proto.InodeID]int{},
+	}
+	t.unsynced = unsynced.New(maxUnsynced, t.syncReleased, cfg.Logger)
+	return t
+}
+
+// Buffered returns the bytes of memory that dirty and prefetched data occupy.
+func (t *Table) Buffered() (dirty, prefetched int64) { return t.dirty.Used(), t.prefetched.Used() }
+
+// Acquire finds or creates the state of an inode. The caller must Release it.
+func (t *Table) Acquire(id proto.InodeID) *Inode {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	i := t.inodes[id]
+	if i == nil {
+		i = newInode(t, id)
+		t.inodes[id] = i
+	}
+	i.refs++
+	return i
+}
+
+// Release ends an Acquire. The last one drops the state, including data that could not be written
+// and has been reported, and closes the inode at the master.
+func (i *Inode) Release() {
+	t := i.table
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if i.refs--; i.refs > 0 {
+		return
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.growth.Marked {
+		return // the periodic commit tells the master the size, and then releases the inode
+	}
+	i.discardDirty()
+	i.dropPrefetched()
+	delete(t.inodes, i.id)
+	t.cfg.Replicas.Forget(i.id)
+	if t.dirs[i.id] == 0 {
+		t.cfg.Session.Closed(i.id)
+	}
+	t.cfg.Released(i.id)
+}
+
+// find returns the state of an inode without holding it, or nil.
+func (t *Table) find(id proto.InodeID) *Inode {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.inodes[id]
+}
+
+// update calls fn with the inode's mutex held, if the inode has state.
+func (t *Table) update(id proto.InodeID, fn func(*Inode)) {
+	if i := t.find(id); i != nil {
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		fn(i)
+	}
+}
+
+// acquireAll acquires the inodes that want selects. It is called with their mutex held.
+func (t *Table) acquireAll(want func(*Inode) bool) (held []*Inode) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, i := range t.inodes {
+		i.mu.Lock()
+		if want(i) {
+			i.refs++
+			held = append(held, i)
+		}
+		i.mu.Unlock()
+	}
+	return held
+}
+
+// HasHandles reports whether a file is open, rather than only in use by some call.
+func (t *Table) HasHandles(id proto.InodeID) (open bool) {
+	t.update(id, func(i *Inode) { open = len(i.handles) > 0 })
+	return open
+}
+
+// InUse reports whether an inode has state or is an open directory.
+func (t *Table) InUse(id proto.InodeID) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.inodes[id] != nil || t.dirs[id] > 0
+}
+
+// OpenDir counts an open of a directory, before the session does.
+func (t *Table) OpenDir(id proto.InodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.dirs[id]++
+}
+
+// CloseDir ends an OpenDir. The last one closes the directory at the master.
+func (t *Table) CloseDir(id proto.InodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.dirs[id]--; t.dirs[id] == 0 {
+		delete(t.dirs, id)
+		t.cfg.Session.Closed(id)
+	}
+}
+
+// Dirs lists the open directories.
+func (t *Table) Dirs() []proto.InodeID {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return slices.Collect(maps.Keys(t.dirs))
+}
+
+// Merge takes in attributes from the master and returns them with this client's dirty data added.
+// If a commit has overtaken them, it returns the newer ones.
+func (t *Table) Merge(attr fstypes.Attr) fstypes.Attr {
+	t.update(attr.Inode, func(i *Inode) {
+		i.absorb(attr, false)
+		attr = i.overlay(i.attr)
+	})
+	return attr
+}
+
+// Refresh is Merge for a caller that needs no result.
+func (t *Table) Refresh(attr fstypes.Attr) { t.Merge(attr) }
+
+// MergeAll is Merge for many attributes, in place.
+func (t *Table) MergeAll(attrs iter.Seq[*fstypes.Attr]) {
+	var open []*fstypes.Attr
+	t.mu.RLock()
+	if len(t.inodes) > 0 {
+		for attr := range attrs {
+			if t.inodes[attr.Inode] != nil {
+				open = append(open, attr)
+			}
+		}
+	}
+	t.mu.RUnlock()
+	for _, attr := range open {
+		*attr = t.Merge(*attr)
+	}
+}
+
+// MergeOwn is Merge for the result of this client's own mutation. mark is its place in the
+// write-back queue, or zero if the master has applied it.
+func (t *Table) MergeOwn(attr fstypes.Attr, mark writeback.Mark) fstypes.Attr {
+	i := t.find(attr.Inode)
+	if i == nil {
+		t.cfg.Chunks.ObserveOwn(attr.Inode, attr.Change)
+		return attr
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.absorbOwn(attr, mark)
+	return i.overlay(i.attr)
+}
+
+// MergeCached is Merge for attributes from the metadata cache.
+func (t *Table) MergeCached(attr fstypes.Attr) fstypes.Attr {
+	t.update(attr.Inode, func(i *Inode) {
+		sameLease := i.lease == fstypes.LeaseOf(&attr) // between two leases others may have written
+		if i.attrAt.IsZero() || i.attr.Change < attr.Change || !sameLease {
+			i.absorb(attr, sameLease)
+		}
+		if i.attr.Change > attr.Change {
+			attr = i.attr
+		}
+		attr = i.overlay(attr)
+	})
+	return attr
+}
+
+// WriteBack writes and commits a file's dirty data, retrying until that is done or has failed for
+// good. Failures are reported through the file's handles.
+func (t *Table) WriteBack(id proto.InodeID) {
+	t.mu.Lock()
+	i := t.inodes[id]
+	if i != nil {
+		i.refs++
+	}
+	t.mu.Unlock()
+	if i == nil {
+		return
+	}
+	defer i.Release()
+	for delays := retry.Backoff(); ; {
+		err := i.flush(t.cfg.Background, commit.Flush)
+		i.mu.Lock()
+		done := i.lost != nil || !i.isDirty()
+		i.mu.Unlock()
+		if done || delays.Wait(t.cfg.Background) != nil {
+			return
+		}
+		t.cfg.Logger.Warn("write-back for another client is incomplete; retrying", "inode", uint64(id), "error", err)
+	}
+}
+
+// Relocate invalidates the locations of a file's chunks, which other clients may now change.
+func (t *Table) Relocate(id proto.InodeID) {
+	t.cfg.Chunks.Invalidate(id, 0, chunkmap.End)
+	t.update(id, (*Inode).doubtStreams)
+}
+
+// Deleted reports that a file is gone, so that its chunks need no sync. It takes only a leaf lock.
+func (t *Table) Deleted(id proto.InodeID) { t.unsynced.Truncate(id, 0) }
+
+// Sync puts everything written through this client on stable storage, in open and closed files. It
+// continues after a failure and returns the first, which the file's handles report too.
+func (t *Table) Sync(ctx context.Context) (failed error) {
+	for _, i := range t.acquireAll(func(i *Inode) bool { return len(i.handles)+len(i.streams) > 0 }) {
+		failures := i.failureCount()
+		failed = cmp.Or(failed, i.flush(ctx, commit.Sync), i.failureSince(failures))
+		i.Release()
+	}
+	if err := t.cfg.Queue.Sync(ctx); err != nil {
+		return cmp.Or(failed, err)
+	}
+	return cmp.Or(failed, t.unsynced.SyncAll(ctx))
+}
+
+// CloseAll closes the handles that the application left open, and returns the first error. Later
+// syncs of closed files wait only briefly for a cluster that is down.
+func (t *Table) CloseAll() (failed error) {
+	t.closing.Store(true)
+	var open []*Handle
+	t.acquireAll(func(i *Inode) bool {
+		open = slices.AppendSeq(open, maps.Keys(i.handles))
+		return false
+	})
+	for _, h := range open {
+		if err := h.Close(); proto.KindOf(err) != proto.BadHandle {
+			failed = cmp.Or(failed, err)
+		}
+	}
+	return failed
+}
+
+// CommitPeriodically commits the files that have been dirty for a whole interval, until the
+// background context ends.
+func (t *Table) CommitPeriodically() {
+	for retry.Sleep(t.cfg.Background, commitInterval) == nil {
+		t.commitDue()
+	}
+}
+
+func (t *Table) commitDue() {
+	due := t.acquireAll(func(i *Inode) bool {
+		before := i.wasDirty
+		i.wasDirty = i.lost == nil && i.isDirty()
+		return before && i.wasDirty || i.refs == 0
+	})
+	if len(due) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(t.cfg.Background, min(commitTimeout, t.cfg.IOTimeout/2))
+	defer cancel()
+	var group errgroup.Group
+	group.SetLimit(commitParallel)
+	for _, i := range due {
+		group.Go(func() error {
+			defer i.Release()
+			return i.writeOut(ctx, commit.Flush)
+		})
+	}
+	_ = group.Wait() // only timeouts, and nobody is waiting
+}

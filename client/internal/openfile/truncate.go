@@ -1,0 +1,228 @@
+package openfile
+
+import (
+	"cmp"
+	"context"
+	"math"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/commit"
+	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/proto"
+)
+
+const (
+	minFreedTail = 256 << 10 // less is not worth a round trip
+	tailBlock    = 4096      // only whole blocks are freed, so that readers can spot them
+)
+
+// Truncate sets the size, and whatever else set asks for. It fails if the handle lost a lock.
+func (h *Handle) Truncate(ctx context.Context, cred fstypes.Cred, set fstypes.SetAttr) (fstypes.Attr, error) {
+	if err := h.CheckOpen("truncate"); err != nil {
+		return fstypes.Attr{}, err
+	}
+	return h.ino.truncate(ctx, h, cred, set)
+}
+
+// Truncate is Handle.Truncate for a call by path.
+func (i *Inode) Truncate(ctx context.Context, cred fstypes.Cred, set fstypes.SetAttr) (fstypes.Attr, error) {
+	return i.truncate(ctx, nil, cred, set)
+}
+
+// SetMtime runs set, which sets the modification time, while no commit can overwrite it. The time
+// of earlier writes no longer applies afterwards.
+func (i *Inode) SetMtime(ctx context.Context, set func() error) error {
+	if err := i.committing.acquire(ctx, "setattr"); err != nil {
+		return err
+	}
+	defer i.committing.release()
+	err := set()
+	if err == nil {
+		i.forgetMtime()
+	}
+	return err
+}
+
+func (i *Inode) forgetMtime() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.mtimeDirty = false
+	i.growth.Chunk = 0 // recovering the size would set another time
+}
+
+func (i *Inode) truncate(ctx context.Context, h *Handle, cred fstypes.Cred, set fstypes.SetAttr) (attr fstypes.Attr, err error) {
+	err = i.modify(ctx, h, false, func(ctx context.Context) error {
+		attr, err = i.tryTruncate(ctx, cred, set)
+		return err
+	})
+	return attr, err
+}
+
+// tryTruncate commits all earlier writes first, even those beyond the new end, because the master
+// may refuse the truncation.
+func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.SetAttr) (attr fstypes.Attr, err error) {
+	if *set.Size > math.MaxInt64 {
+		return attr, proto.E(proto.FileTooBig, "truncate", i.name(), tooBig)
+	}
+	size, leased := int64(*set.Size), false
+	if size > 0 {
+		var release func()
+		if release, leased, err = i.Cache.Pin(ctx, i.id, false); err != nil {
+			return attr, err
+		}
+		defer release()
+	}
+	if err := i.lockWriting(ctx, "truncate"); err != nil {
+		return attr, err
+	}
+	defer i.writing.release()
+	if err = i.flushExisting(ctx); err == nil && size > 0 {
+		err = i.extendTo(ctx, size)
+	}
+	if err == nil {
+		err = i.committing.acquire(ctx, "truncate")
+	}
+	if err != nil {
+		return attr, err
+	}
+	old, _ := i.stat()
+	level, err := i.setAttr(ctx, cred, set)
+	if err == nil {
+		attr = i.truncated(size)
+	}
+	i.committing.release()
+	// Clients of level 1 do not recheck a read that met zeros, and could return them as data.
+	if err == nil && leased && level >= proto.FeatureLevel2 {
+		i.freeTail(ctx, size, old)
+	}
+	return attr, err
+}
+
+// setAttr changes the size at the master. The committing token is held.
+func (i *Inode) setAttr(ctx context.Context, cred fstypes.Cred, set fstypes.SetAttr) (proto.FeatureLevel, error) {
+	attr, level, err := i.Master.SetAttr(ctx, cred, i.id, set)
+	if err != nil {
+		return 0, err
+	}
+	if set.Mtime != nil {
+		i.forgetMtime()
+	}
+	i.table.MergeOwn(attr, writeback.Mark{})
+	return level, nil
+}
+
+// flushExisting is flush, unless the file no longer exists.
+func (i *Inode) flushExisting(ctx context.Context) error {
+	if _, lost := i.stat(); lost != nil {
+		return lost
+	}
+	return i.flush(ctx, commit.Flush)
+}
+
+// extendTo zeroes the old tail before the file grows to size. The zeros are synced, as the size
+// will be, so that truncated data cannot reappear after a power loss. The writing token is held.
+func (i *Inode) extendTo(ctx context.Context, size int64) error {
+	if err := i.refresh(ctx); err != nil {
+		return err
+	}
+	failures := i.failureCount()
+	old, _ := i.stat()
+	if size <= old {
+		return nil
+	}
+	if err := i.zeroGap(ctx, old, size, true); err != nil {
+		return err
+	}
+	return cmp.Or(i.drain(ctx, false), i.failureSince(failures))
+}
+
+// truncated updates the local state to a new size, and returns the attributes.
+func (i *Inode) truncated(size int64) fstypes.Attr {
+	freed := i.chunkCount(size) // the first index that is gone
+	i.Chunks.Invalidate(i.id, freed, chunkmap.End)
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	durable := i.durable // freed chunks need no sync
+	i.invalidateStreams(freed, chunkmap.End)
+	i.table.unsynced.Truncate(i.id, freed)
+	i.durable, i.end, i.ackedEnd, i.growth = durable, 0, 0, growth{}
+	i.content++
+	return i.overlay(i.attr)
+}
+
+// invalidateStreams invalidates those at first <= index < end. i.mu is held.
+func (i *Inode) invalidateStreams(first, end uint64) {
+	for index, st := range i.streams {
+		if first <= index && index < end {
+			st.invalidate()
+		}
+	}
+}
+
+// freeTail punches the rest of the last chunk out of its replicas, after a truncation from old to
+// size bytes; the master frees only whole chunks. The caller holds the writing token and has pinned
+// the exclusive lease, so nobody has extended the file since. A failure loses no data.
+func (i *Inode) freeTail(ctx context.Context, size, old int64) {
+	at := size % i.chunkSize
+	from := (at + tailBlock - 1) / tailBlock * tailBlock
+	to := min(old-size+at, i.chunkSize) / tailBlock * tailBlock
+	if to-from < minFreedTail {
+		return
+	}
+	loc, err := i.lastChunk(ctx, size)
+	if err != nil || !loc.Committed || loc.Shared || loc.Incomplete() || session.Check(ctx) != nil {
+		return
+	}
+	i.cuts.Add(1)
+	if i.submitZeros(ctx, uint64(size/i.chunkSize), &extent{off: from, n: to - from, optional: true}) == nil {
+		_ = i.drain(ctx, false) // if interrupted, the extent stays ordered before later writes
+	}
+}
+
+// Empty truncates the file to zero without waiting for earlier writes.
+func (i *Inode) Empty(ctx context.Context, cred fstypes.Cred) error {
+	if err := i.lockWriting(ctx, "truncate"); err != nil {
+		return err
+	}
+	defer i.writing.release()
+	return i.overtake(ctx, "truncate", func() error {
+		_, err := i.setAttr(ctx, cred, fstypes.SetAttr{Size: new(uint64)})
+		return err
+	})
+}
+
+// OpenTruncating is Empty where open does the truncation, as the master does for O_TRUNC.
+func (i *Inode) OpenTruncating(ctx context.Context, open func() error) error {
+	if err := i.writing.acquire(ctx, "open"); err != nil {
+		return err
+	}
+	defer i.writing.release()
+	return i.overtake(ctx, "open", open)
+}
+
+// overtake runs a truncation to zero and discards the writes before it. Meanwhile nothing is
+// committed and no chunk is requested: one that was assigned after the truncation would belong to
+// the emptied file and receive the old data. The writing token is held.
+func (i *Inode) overtake(ctx context.Context, op string, truncate func() error) error {
+	if err := i.committing.acquire(ctx, op); err != nil {
+		return err
+	}
+	defer i.committing.release()
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.emptying = true
+	err := i.wait(ctx, op, func() bool { return i.assigning == 0 })
+	if err == nil {
+		i.unlocked(func() { err = truncate() })
+	}
+	if err == nil {
+		i.discardDirty()
+		i.durable = true
+		i.unlocked(func() { i.truncated(0) })
+	}
+	i.emptying = false
+	i.broadcast()
+	return err
+}

@@ -1,0 +1,12 @@
+// Package unsynced remembers chunks that are written and committed but not yet on stable storage,
+// and that no open file will sync.
+//
+// Closing a file puts its data on all replicas, but not on their disks. A later sync of the file or
+// of the whole filesystem must cover those chunks. The table keeps the version at which each was
+// written, because only that reveals whether its chunkservers have lost power since.
+//
+// A chunk leaves the table only when it was synced, freed, or its failure was reported or kept for
+// the next SyncAll. The table is bounded by Trim.
+//
+// The mutex is a leaf. Methods that take a context block on chunkservers.
+package unsynced
