@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"path"
+	"strings"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/posix"
@@ -38,7 +39,7 @@ func inDirFS[T any](d dirFS, op, name string, fn func(string) (T, error)) (resul
 	if d.dir == "" || !fs.ValidPath(name) {
 		return result, &fs.PathError{Op: op, Path: name, Err: fs.ErrInvalid}
 	}
-	result, err = fn(d.dir + "/" + name)
+	result, err = fn(strings.TrimSuffix(d.dir, "/") + "/" + name)
 	if e, ok := errors.AsType[*fs.PathError](err); ok {
 		e.Path = name
 	}

@@ -133,10 +133,7 @@ func (o OS) ReadFile(name string) ([]byte, error) {
 	defer f.Close() // nothing was written
 	size := uint64(0)
 	if f.file != nil {
-		size = f.file.Attr().Size
-	}
-	if size >= math.MaxInt32<<8 { // half a terabyte: far larger sizes would make the allocation panic
-		return nil, osError("read", name, proto.FileTooBig)
+		size = min(f.file.Attr().Size, 1<<30) // a larger buffer grows as it is filled
 	}
 	data := make([]byte, 0, size+1) // the extra byte finds the end in the same read
 	for {
