@@ -18,7 +18,10 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/distrifs/distrifs/client/internal/atime"
+	"github.com/distrifs/distrifs/client/internal/dirprefetch"
 	"github.com/distrifs/distrifs/client/internal/filelock"
+	"github.com/distrifs/distrifs/client/internal/metacache"
+	"github.com/distrifs/distrifs/client/internal/readahead"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
@@ -40,7 +43,7 @@ const (
 	DefaultWriteBuffer = 64 << 20
 
 	// cacheTTL bounds the age of cached attributes and entries when leases are off.
-	cacheTTL = time.Second
+	cacheTTL = metacache.UnleasedTTL
 
 	minBuffer  = 4 * pieceSize // so that no file waits for itself
 	maxMessage = 16 << 20      // bytes of a message of the control plane
@@ -79,6 +82,7 @@ type Options struct {
 	DialOptions []grpc.DialOption                                                                   // control plane; added to the defaults
 
 	processUmask bool // Cred is the default, see creator
+	maxLeases    int  // for tests; 0 selects the default
 }
 
 // dataPlane is what the client needs of pipeline.Client.
@@ -106,9 +110,10 @@ type Client struct {
 	hedges    *hedges
 	shortcuts *shortcuts
 	ahead     *filesAhead
-	pages     pagesAhead
+	predictor *readahead.Predictor
+	prefetch  *dirprefetch.Prefetcher
 	atimes    *atime.Tracker
-	leases    *leases
+	cache     *metacache.Cache
 	queue     *writeback.Queue
 	unsynced  *unsyncedChunks
 	cluster   proto.ClusterID
@@ -118,7 +123,6 @@ type Client struct {
 	writeBudget *budget.Pool        // bytes of WriteBuffer
 	readBudget  *semaphore.Weighted // bytes of ReadBuffer
 	reports     chan struct{}       // one for each report of a corrupt replica under way
-	recalls     chan struct{}       // one for each recall that is carried out
 
 	background context.Context // of work that no call waits for; ends with Close
 	stop       context.CancelFunc
@@ -238,8 +242,6 @@ func newClient(opts Options, conn *grpc.ClientConn) *Client {
 		writeBudget: budget.New(opts.WriteBuffer),
 		readBudget:  semaphore.NewWeighted(opts.ReadBuffer),
 		reports:     make(chan struct{}, maxReports),
-		recalls:     make(chan struct{}, maxCarriedOut),
-		leases:      newLeases(!opts.NoLeases),
 		inodes:      map[proto.InodeID]*inode{},
 		dirs:        map[proto.InodeID]int{},
 	}
@@ -250,23 +252,26 @@ func newClient(opts Options, conn *grpc.ClientConn) *Client {
 	})
 	c.atimes = atime.New(c.sessions.Now)
 	c.atimes.SetMode(opts.Atime)
-	c.locker = filelock.New(filelock.Config{
-		Table: c.locks, Sessions: c.sessions, Delegator: delegator{c}, Background: c.background, Go: c.workers.Go,
+	c.cache = metacache.New(c.background, metacache.Config{
+		Leases: !opts.NoLeases, WriteBack: opts.NamesBehind, MaxLeases: opts.maxLeases,
+		AcquireTimeout: opts.IOTimeout, DoubtTime: session.AttemptTimeout + 5*time.Second,
+		Master: leaseMaster{c.sessions}, Files: openFiles{c}, Queue: c.queue, Locks: c.locks,
+		Now: c.sessions.Now, Go: c.workers.Go,
 	})
-	c.leases.send, c.leases.now, c.leases.queue = c.sessions.SendReturned, c.sessions.Now, c.queue
-	if opts.NamesBehind {
-		c.leases.reserve = func(r *pb.ReserveRequest) { c.workers.Go(func() { c.reserve(r) }) }
-	}
-	c.leases.carryOut = func(h *lease) { c.workers.Go(func() { c.carryOut(h) }) }
-	c.leases.unreserve = func(inodes []proto.InodeID) { c.workers.Go(func() { c.unreserve(inodes) }) }
-	c.leases.letGo = func(list []*lease) { c.workers.Go(func() { c.letGo(list) }) }
+	c.prefetch = dirprefetch.New(c.cache, dirSource{c}, func(task func(context.Context)) {
+		c.workers.Go(func() { task(c.background) })
+	})
+	c.predictor = readahead.NewPredictor(c.cache)
+	c.locker = filelock.New(filelock.Config{
+		Table: c.locks, Sessions: c.sessions, Delegator: c.cache, Background: c.background, Go: c.workers.Go,
+	})
 	return c
 }
 
 // start opens the session and finds the root.
 func (c *Client) start(ctx context.Context, master string) error {
-	c.workers.Go(func() { c.sessions.Run(c.background, session.Handler{Leases: c.leases, Locks: c.locks}) })
-	c.workers.Go(func() { c.queue.Run(c.background, c.sessions, c.leases, openFiles{c}) })
+	c.workers.Go(func() { c.sessions.Run(c.background, session.Handler{Leases: c.cache, Locks: c.locks}) })
+	c.workers.Go(func() { c.queue.Run(c.background, c.sessions, c.cache, openFiles{c}) })
 	c.workers.Go(c.recoverLoop)
 	c.workers.Go(c.releaseLoop)
 	c.workers.Go(c.commitOpen)
@@ -312,6 +317,7 @@ func (c *Client) Close() error {
 		return proto.E(proto.BadHandle, "close client", "", "it is closed already")
 	}
 	failed := cmp.Or(c.closeFiles(), c.Sync(context.Background()))
+	c.opts.Logger.Debug("directory prefetch", "counters", c.prefetch.Stats())
 	c.reportLastReads()
 	c.sessions.Goodbye()
 	if err := c.end(); failed == nil {
@@ -361,29 +367,3 @@ func (c *Client) Cluster() proto.ClusterID { return c.cluster }
 
 // ChunkSize of the cluster in bytes.
 func (c *Client) ChunkSize() int64 { return c.chunkSize }
-
-// CacheTTL is how long names may be cached by the caller (the kernel), and what it
-// learned from attributes: at most 1 s; 0 under leases.
-func (c *Client) CacheTTL() time.Duration {
-	if c.leases.enabled() {
-		return 0
-	}
-	return cacheTTL
-}
-
-// AttrTTL is how long attributes that were answered may be cached by the caller: under a
-// lease, until they are to be dropped, at most as long as the lease is valid.
-func (c *Client) AttrTTL(attr *Attr) time.Duration {
-	if c.leases.enabled() {
-		return c.leases.ttl(attr)
-	}
-	return cacheTTL
-}
-
-// KeepsPages tells whether the caller may keep bytes of a file that it just read.
-func (c *Client) KeepsPages(ino proto.InodeID) bool {
-	return !c.leases.enabled() || c.leases.keeps(ino)
-}
-
-// SetCaches names who is told when something that was answered is to be forgotten.
-func (c *Client) SetCaches(caches Caches) { c.leases.setCaches(c.background, caches) }

@@ -109,7 +109,7 @@ func (i *inode) commitBehind(p *proposal) (done bool) {
 // took takes in what a commit that was answered here has made of the file.
 func (i *inode) took(attr Attr, at writeback.Mark) {
 	i.c.changedHere(attr, at)
-	i.c.leases.outdated(i.id)
+	i.c.cache.InvalidateKernelAttrs(i.id)
 	i.settle()
 }
 
@@ -306,7 +306,7 @@ func (i *inode) propose() (p proposal, ok bool) {
 
 // knownMtime is the time of what was committed so far, or that was set since; i.mu is held.
 func (i *inode) knownMtime() time.Time {
-	if mtime, known := i.c.leases.mtimeOf(i.id); known {
+	if mtime, known := i.c.cache.Mtime(i.id); known {
 		return mtime
 	}
 	if i.attrAt.IsZero() {
@@ -341,13 +341,13 @@ func (i *inode) commit(ctx context.Context, sync bool) error {
 			i.sentMtime = p.mtime.UnixNano()
 		}
 		i.mu.Unlock()
-		own := i.c.leases.changing(i.id)
+		own := i.c.cache.BeginMutation(i.id)
 		reply, err := i.sendCommit(ctx, p)
 		if proto.KindOf(err) == proto.SessionExpired { // a commit may be repeated if recovery keeps its data
-			own.ended(nil, nil)
+			own.End(nil, nil)
 			continue
 		}
-		own.ended(reply.GetGrants(), err)
+		own.End(reply.GetGrants(), err)
 		if i.isVoid(&p) { // which the file has been told
 			return nil
 		}
@@ -363,8 +363,8 @@ func (i *inode) commit(ctx context.Context, sync bool) error {
 		if err != nil {
 			return nil
 		}
-		i.c.learnedOwn(own, reply.Grants, reply.Attr)
-		i.c.leases.outdated(i.id)
+		i.c.learnedOwn(own, reply.Attr)
+		i.c.cache.InvalidateKernelAttrs(i.id)
 		if i.settle(); p.last {
 			return nil
 		}

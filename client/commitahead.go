@@ -1,10 +1,6 @@
 package client
 
-import (
-	"time"
-
-	"github.com/distrifs/distrifs/proto"
-)
+import ()
 
 // Commits ahead. A sync of what was written within the file has nothing to tell the master but the
 // time. That does not wait until the chains have the bytes: both go to stable storage at once.
@@ -74,27 +70,6 @@ func (i *inode) lacksTimeAlone(p *proposal) bool {
 			return false
 		}
 	}
-	size, sure := i.c.leases.ownSize(i.id)
+	size, sure := i.c.cache.OwnedSize(i.id)
 	return p.last && sure && p.size <= size
-}
-
-// ownSize is the size of a file that nobody else can change. A master that was started again may grant no leases any more.
-func (l *leases) ownSize(ino proto.InodeID) (size uint64, sure bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	h := l.owned(ino)
-	if h == nil || l.suspended || !l.enabled() {
-		return 0, false
-	}
-	return h.attr.Size, true
-}
-
-// mtimeOf is the time of a file as this client would tell it.
-func (l *leases) mtimeOf(ino proto.InodeID) (mtime time.Time, known bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if h := l.held[ino]; h != nil && h.hasAttr {
-		return h.attr.Mtime, true
-	}
-	return time.Time{}, false
 }

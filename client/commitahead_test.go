@@ -55,14 +55,13 @@ func syncedFile(t *testing.T, size int) (*clienttest.Cluster, *File, *behindMast
 	t.Helper()
 	cluster := clienttest.New(t, clienttest.Options{LeaseTime: testLease})
 	m := &behindMaster{told: make(chan *pb.ChangesBehind, 100), answers: make(chan uint64, 100)}
-	c := connect(t, cluster, checked, m.intercept)
+	c := connect(t, cluster, checked, m.intercept, func(o *Options) { o.NamesBehind = true })
 	f := create(t, c, "/f")
 	mustWrite(t, f, noise(1, size), 0)
 	must(t, f.Sync(t.Context()))
-	c.leases.mu.Lock()
-	defer c.leases.mu.Unlock()
-	c.leases.reserve = func(*pb.ReserveRequest) {}
-	c.leases.held[f.Inode()].attr.Plain = true
+	for len(m.told) > 0 {
+		<-m.told
+	}
 	return cluster, f, m
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
@@ -59,15 +60,15 @@ func (c *Client) openHeld(ctx context.Context, cred Cred, i *inode, flags uint32
 		}
 		defer resume()
 	}
-	var own *ownChange
+	var own *metacache.Mutation
 	if truncate {
-		own = c.leases.changing(i.id)
+		own = c.cache.BeginMutation(i.id)
 	}
-	began := c.leases.begin()
+	began := c.cache.Begin()
 	asked := c.locations.asking()
 	reply, err := c.sendOpen(ctx, cred, i.id, flags)
 	if own != nil {
-		own.ended(reply.GetGrants(), err)
+		own.End(reply.GetGrants(), err)
 	}
 	if err != nil {
 		return nil, err
@@ -79,10 +80,9 @@ func (c *Client) openHeld(ctx context.Context, cred Cred, i *inode, flags uint32
 		}
 	}
 	if own != nil {
-		own.attr(reply.Grants, &attr)
+		own.PutAttr(&attr)
 	} else {
-		c.leases.admit(began, reply.Grants)
-		c.leases.noteAttr(began, reply.Grants, &attr)
+		c.cache.Admit(began, reply.Grants).PutAttr(&attr)
 	}
 	same := c.sawFile(&attr, asked)
 	f := i.attach(cred, flags, attr, same && !truncate)
@@ -112,20 +112,21 @@ func (c *Client) sendOpen(ctx context.Context, cred Cred, ino proto.InodeID, fla
 // CreateInode makes a regular file and opens it, or opens the file of that name
 // unless flags have O_EXCL. Mode holds permission bits.
 func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeID, name string, mode, flags uint32) (*File, error) {
-	if f := c.createHere(ctx, cred, parent, name, mode, flags); f != nil {
+	key := metacache.Key{Dir: parent, Name: name}
+	if f := c.createHere(ctx, cred, key, mode, flags); f != nil {
 		return f, nil
 	}
 	ticket := c.sessions.Ticket()
-	own := c.leases.changing(append(c.leases.known(parent, name), parent)...)
+	own := c.cache.BeginEntryMutation(key)
 	reply, on, err := c.sendCreate(ctx, cred, parent, name, mode, flags)
-	own.ended(reply.GetGrants(), err)
+	own.End(reply.GetGrants(), err)
 	if err != nil {
 		c.sessions.OpenFailed(err)
 		return nil, err
 	}
 	attr := wire.Attr(reply.Attr)
-	own.attr(reply.Grants, &attr)
-	own.name(reply.Grants, parent, name, attr.Inode, reply.ParentChange)
+	own.PutAttr(&attr)
+	own.PutEntry(key, attr.Inode, reply.ParentChange)
 	i := c.acquire(attr.Inode)
 	c.sessions.Opened(on, attr.Inode, ticket)
 	same := false
@@ -138,7 +139,7 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 	f := i.attach(cred, flags, attr, same && !truncate)
 	if reply.Created {
 		i.begins()
-		c.wantDir(ctx, parent)
+		c.prefetch.AfterCreate(ctx, parent)
 	}
 	if reply.Created && reply.Chunk.GetChunk() != 0 {
 		c.locations.put(i.id, 0, locationOf(reply.Chunk))
@@ -155,7 +156,7 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 // O_TMPFILE does. It goes when it is closed, unless Link has given it a name by then.
 func (c *Client) CreateUnnamed(ctx context.Context, cred Cred, parent proto.InodeID, mode, flags uint32) (*File, error) {
 	ticket := c.sessions.Ticket()
-	began := c.leases.begin()
+	began := c.cache.Begin()
 	reply, on, err := session.Mutate(ctx, c.sessions, cred, "create", "a file without a name in "+wire.InodeName(parent), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
 		return c.master.CreateUnnamed(ctx, &pb.CreateUnnamedRequest{Caller: who, Parent: uint64(parent), Mode: mode, Flags: flags})
 	})
@@ -163,9 +164,8 @@ func (c *Client) CreateUnnamed(ctx context.Context, cred Cred, parent proto.Inod
 		c.sessions.OpenFailed(err)
 		return nil, err
 	}
-	c.leases.admit(began, reply.Grants)
 	attr := wire.Attr(reply.Attr)
-	c.leases.noteAttr(began, reply.Grants, &attr)
+	c.cache.Admit(began, reply.Grants).PutAttr(&attr)
 	i := c.acquire(attr.Inode)
 	c.sessions.Opened(on, attr.Inode, ticket)
 	c.locations.begin(attr.Inode, attr.Change)

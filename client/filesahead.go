@@ -4,7 +4,6 @@ import (
 	"container/list"
 	"context"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -28,90 +27,9 @@ import (
 // A file is fetched so only once under a lease, and not after it was opened: the kernel has its pages then.
 
 const (
-	aheadLargest = 64 << 10              // bytes of a file that is fetched
-	aheadRow     = 5                     // 2^5 files are fetched ahead at most
-	aheadSkips   = 2                     // files that may be left out in a row,
-	aheadBetween = 64                    // and opens of other files between two of it
-	aheadStrays  = 3                     // files opened in another order, before names are sorted
-	aheadTable   = 8 << 20               // bytes of files that nobody has opened yet
-	aheadWait    = 50 * time.Millisecond // for one that is under way; then it is read as usual
+	aheadTable = 8 << 20               // bytes of files that nobody has opened yet
+	aheadWait  = 50 * time.Millisecond // for one that is under way; then it is read as usual
 )
-
-// row is what a lease on a file remembers of its place among others. Guarded by leases.mu.
-type row struct {
-	dir     proto.InodeID // where it was listed
-	next    proto.InodeID // the file behind it there, or by name; 0: not known
-	when    uint32        // leases.opened when
-	opened  uint8         // so many files were opened in that order up to one before it, aheadRow at most
-	fetched uint8         // files behind it that were fetched
-	over    bool          // it was fetched, or opened
-}
-
-// pageEnd is where a page of a listing ended. Guarded by leases.mu.
-type pageEnd struct {
-	cookie uint64        // of its last entry
-	file   proto.InodeID // the last one, in it or before
-}
-
-// noteOrder remembers in which order files were listed, in the page of a directory behind from;
-// l.mu is held.
-func (l *leases) noteOrder(dir *lease, from uint64, entries []DirEntry) {
-	var last *lease
-	if end := dir.dir().pageEnd; from != 0 && from == end.cookie {
-		last = l.held[end.file]
-	}
-	for i := range entries {
-		if attr := entries[i].Attr; attr == nil || !attr.IsRegular() {
-			continue
-		}
-		if h := l.held[entries[i].Inode]; h != nil {
-			if last != nil {
-				last.row.next = h.ino
-			}
-			h.row.dir, last = dir.ino, h
-		}
-	}
-	if n := len(entries); n > 0 && last != nil {
-		dir.dir().pageEnd = pageEnd{entries[n-1].Cookie, last.ino}
-	}
-}
-
-// strays notes that a file was opened that nothing had led to, and tells whether its directory is
-// to be put into the order of names; l.mu is held.
-func (l *leases) strays(h *lease) bool {
-	dir := l.held[h.row.dir]
-	if dir == nil || dir.names == nil || !dir.names.complete || len(dir.names.byName) > maxAlong { // everybody waits for the sorting
-		return false
-	}
-	dir.names.strays++
-	return dir.names.strays == aheadStrays
-}
-
-// sortNames puts the files of a directory into the order of their names.
-func (l *leases) sortNames(dir proto.InodeID) {
-	type file struct {
-		name string
-		ino  proto.InodeID
-	}
-	var files []file
-	l.mu.Lock()
-	if h := l.held[dir]; h != nil && h.names != nil {
-		for name, known := range h.names.byName {
-			if at := l.held[known.ino]; at != nil && at.row.dir == dir {
-				files = append(files, file{name, known.ino})
-			}
-		}
-	}
-	l.mu.Unlock()
-	slices.SortFunc(files, func(a, b file) int { return strings.Compare(a.name, b.name) })
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for k := 1; k < len(files); k++ {
-		if at := l.held[files[k-1].ino]; at != nil {
-			at.row.next = files[k].ino
-		}
-	}
-}
 
 // aheadFile is a file whose bytes are there before it is opened, or on their way.
 type aheadFile struct {
@@ -126,55 +44,6 @@ type aheadFile struct {
 	failed bool          // or has not; written before
 
 	fetched, dropped bool // the memory is free when both are; filesAhead.mu
-}
-
-// opens notes that a file is opened, and lists which ones to fetch now. unsorted: a directory whose
-// names are to be sorted; 0: none.
-func (l *leases) opens(ino proto.InodeID) (wanted []*aheadFile, unsorted proto.InodeID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	h := l.usable(ino)
-	if h == nil {
-		return nil, 0
-	}
-	h.row.over = true
-	l.opened++
-	if l.opened-h.row.when > aheadBetween {
-		h.row.opened, h.row.fetched = 0, 0
-	}
-	window := 1 << h.row.opened
-	switch {
-	case h.row.opened == 0 && l.strays(h):
-		unsorted = h.row.dir
-	case h.row.opened > 0 && int(h.row.fetched) <= window/2:
-		wanted = l.following(h, window)
-	}
-	for at, skips := l.held[h.row.next], 0; at != nil && skips <= aheadSkips; at, skips = l.held[at.row.next], skips+1 {
-		at.row.opened, at.row.when = max(at.row.opened, min(h.row.opened+1, aheadRow)), l.opened
-		at.row.fetched = max(at.row.fetched, uint8(max(0, int(h.row.fetched)-1-skips)))
-	}
-	return wanted, unsorted
-}
-
-// following lists what is to be fetched of the window of files behind one; l.mu is held.
-func (l *leases) following(h *lease, window int) (wanted []*aheadFile) {
-	at := l.held[h.row.next]
-	for k := 0; k < window && at != nil; k++ {
-		if k >= int(h.row.fetched) {
-			h.row.fetched++
-			if l.fetchable(at) {
-				at.row.over = true
-				wanted = append(wanted, &aheadFile{ino: at.ino, tenure: at.granted, size: int64(at.attr.Size), loc: at.place(), ready: make(chan struct{})})
-			}
-		}
-		at = l.held[at.row.next]
-	}
-	return wanted
-}
-
-func (l *leases) fetchable(h *lease) bool {
-	return !h.row.over && h.hasAttr && h.attr.IsRegular() && 0 < h.attr.Size && h.attr.Size <= aheadLargest &&
-		h.recall == nil && l.validFor(h) && !l.distrusted.has(h.ino)
 }
 
 // filesAhead is the table of what nobody has opened yet. Its mu is a leaf.
@@ -259,12 +128,9 @@ func (t *filesAhead) free(f *aheadFile) {
 
 // readFilesAhead is called when a file is opened: it has others fetched, if that pays.
 func (c *Client) readFilesAhead(ino proto.InodeID) {
-	wanted, unsorted := c.leases.opens(ino)
-	if unsorted != 0 {
-		c.workers.Go(func() { c.leases.sortNames(unsorted) })
-	}
 	var files []*aheadFile
-	for _, f := range wanted {
+	for _, next := range c.predictor.Opened(ino) {
+		f := &aheadFile{ino: next.Inode, tenure: next.Generation, size: next.Size, loc: localLocation(next.First), ready: make(chan struct{})}
 		if f.loc.chunk == 0 {
 			f.loc, _ = c.locations.get(f.ino, 0)
 		}
@@ -314,7 +180,7 @@ func (c *Client) takeFetched(ino proto.InodeID) *aheadFile {
 	if f == nil {
 		return nil
 	}
-	if tenure, held := c.leases.tenure(ino); held && tenure == f.tenure {
+	if tenure, held := c.cache.StableGeneration(ino); held && tenure == f.tenure {
 		return f
 	}
 	c.ahead.done(f)

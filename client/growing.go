@@ -27,7 +27,7 @@ const growingAfter = 2
 // begin notes that a stream writes to a fresh chunk; i.mu is held.
 func (g *growth) begin(st *stream) {
 	g.chunk = st.index + 1
-	g.since, _ = st.ino.c.leases.tenure(st.ino.id)
+	g.since, _ = st.ino.c.cache.StableGeneration(st.ino.id)
 }
 
 // beginGap is called before replicas become longer than the file: the master is told first where it ends. The
@@ -50,7 +50,7 @@ func (i *inode) beginGap(ctx context.Context) error {
 // i.mu is held.
 func (i *inode) endsIn(p *proposal, size uint64) bool {
 	chunk := i.growth.chunk
-	if now, held := i.c.leases.tenure(i.id); !held || now != i.growth.since {
+	if now, held := i.c.cache.StableGeneration(i.id); !held || now != i.growth.since {
 		return false
 	}
 	for _, st := range p.streams {
@@ -82,7 +82,7 @@ func (i *inode) endIsKnown() bool {
 		return false
 	}
 	p, _ := i.propose()
-	size, sure := i.c.leases.ownSize(i.id)
+	size, sure := i.c.cache.OwnedSize(i.id)
 	if !sure || !i.endsIn(&p, size) || !i.endsIn(&p, max(size, p.size)) {
 		return false
 	}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/budget"
@@ -65,9 +66,9 @@ type inode struct {
 	emptying  bool   // a truncation overtakes what was written: none is begun
 
 	files  map[*File]struct{}
-	attr   Attr      // as the master answered last
-	attrAt time.Time // when; zero: never
-	lease  *lease    // the last one under which attr was up to date
+	attr   Attr          // as the master answered last
+	attrAt time.Time     // when; zero: never
+	lease  fstypes.Lease // the last one under which attr was up to date
 
 	end        int64      // where unwritten and uncommitted bytes end; 0: there are none
 	ackedEnd   int64      // the same of those that are on their whole chains
@@ -194,8 +195,8 @@ func (i *inode) size() int64 { return max(int64(i.attr.Size), i.end) }
 // absorb takes in attributes from the master unless newer ones are there; own
 // tells that a change of this client made them. i.mu is held.
 func (i *inode) absorb(attr Attr, own bool) {
-	if leaseIn(&attr) != nil {
-		i.lease = leaseIn(&attr)
+	if fstypes.LeaseOf(&attr) != nil {
+		i.lease = fstypes.LeaseOf(&attr)
 	}
 	if attr.Change < i.attr.Change && !i.attrAt.IsZero() {
 		return
@@ -276,8 +277,8 @@ func (i *inode) accessed() {
 // refresh asks the master for the attributes unless a lease covers them or, without
 // leases, they are younger than cacheTTL.
 func (i *inode) refresh(ctx context.Context) error {
-	leased := i.c.leases.enabled()
-	h := i.c.leases.current(i.id)
+	leased := i.c.cache.Enabled()
+	h := i.c.cache.Lease(i.id)
 	i.mu.Lock()
 	covered := h != nil && h == i.lease // a new lease is in the table before its attributes are here
 	fresh := !i.attrAt.IsZero() && (covered || !leased && time.Since(i.attrAt) < cacheTTL)

@@ -25,6 +25,8 @@ func leasing(t *testing.T) *clienttest.Cluster {
 
 func checked(o *Options) { o.PermissionsChecked = true }
 
+func maxLeases(n int) func(*Options) { return func(o *Options) { o.maxLeases = n } }
+
 // costs runs fn and wants these calls, and no others of those that leases save.
 func costs(t *testing.T, cluster *clienttest.Cluster, what string, fn func(), want map[string]int) {
 	t.Helper()
@@ -202,15 +204,16 @@ func TestLeasesEndWithTheirValidity(t *testing.T) {
 		_, err := c.GetAttr(t.Context(), f.Inode())
 		must(t, err)
 	}
+	lease := c.cache.Lease(f.Inode())
 	cluster.Mute(true)
 	eventually(t, "the lease is not valid any more", func() bool {
 		attr := Attr{Inode: f.Inode(), Change: math.MaxUint64}
-		fstypes.SetLease(&attr, c.leases.held[f.Inode()])
+		fstypes.SetLease(&attr, lease)
 		return c.AttrTTL(&attr) == 0
 	})
 	costs(t, cluster, "stat without validity", stat, map[string]int{"GetAttr": 1})
 	cluster.Mute(false)
-	eventually(t, "the lease is valid again", func() bool { return c.leases.covers(f.Inode()) })
+	eventually(t, "the lease is valid again", func() bool { return c.cache.Lease(f.Inode()) != nil })
 	costs(t, cluster, "stat with validity", stat, nil)
 }
 
@@ -230,73 +233,6 @@ func TestUnwrittenDataOutlivesARestartOfTheMaster(t *testing.T) {
 	must(t, create(t, a, "/absent").Close())
 	_, err = b.Stat(t.Context(), "/absent") // nothing was kept from before the restart
 	must(t, err)
-}
-
-// G3, L8: a writer does not rely on a lease that comes while a Hello is under way, which the
-// answer to the Hello may end: a master that was started anew is answered first by what a
-// call got from it, or the last one's answer comes late.
-func TestNoExclusiveLeaseWhileAHelloIsUnderWay(t *testing.T) {
-	const ino = 7
-	for _, epoch := range []uint64{1, 2} {
-		l := newLeases(true)
-		l.Established(&pb.Welcome{Epoch: 1, LeaseMs: 10_000}, time.Now(), false)
-		began := l.begin()
-		a := &acquisition{}
-		l.acquiring[ino] = a
-		l.Suspend()
-		l.admit(began, &pb.Grants{Exclusive: []uint64{ino}})
-		l.Established(&pb.Welcome{Epoch: epoch, LeaseMs: 10_000}, time.Now(), true)
-		if a.got != nil && l.held[ino] != a.got {
-			t.Errorf("epoch %d: a writer was given a lease that is lost", epoch)
-		}
-		if l.admit(l.begin(), &pb.Grants{Exclusive: []uint64{ino}}); a.got == nil || l.held[ino] != a.got {
-			t.Errorf("epoch %d: nor was it given the next one", epoch)
-		}
-	}
-}
-
-func TestARecallOvertakesAGrant(t *testing.T) {
-	l := newLeases(true)
-	l.Established(&pb.Welcome{Epoch: 1, LeaseMs: 10_000}, time.Now(), false)
-	began := l.begin()
-	l.Recall(&pb.Recall{Number: 1, Inodes: []uint64{7}})
-	if got := l.TakeReturned(); len(got) != 1 || got[0].Number != 1 {
-		t.Errorf("answered %v", got)
-	}
-	old := &pb.Grants{Recalls: 0, Shared: []uint64{7, 8}}
-	l.admit(began, old)
-	if l.covers(7) || !l.covers(8) {
-		t.Error("a grant from before a recall counts, or one of another inode does not")
-	}
-	l.admit(began, &pb.Grants{Recalls: 1, Shared: []uint64{7}})
-	if !l.covers(7) {
-		t.Error("a grant from after the recall does not count")
-	}
-}
-
-func TestAnAnswerFromBeforeAnOwnChangeIsNotCached(t *testing.T) {
-	l := newLeases(true)
-	l.Established(&pb.Welcome{Epoch: 1, LeaseMs: 10_000}, time.Now(), false)
-	g := &pb.Grants{Shared: []uint64{7}}
-	early := l.begin()
-	l.admit(early, g)
-	own := l.changing(7)
-	own.ended(nil, nil)
-	l.noteAttr(early, g, &Attr{Inode: 7, Nlink: 1, Change: 3})
-	if _, ok := l.attr(7); ok {
-		t.Error("attributes of a call that began before the change are cached")
-	}
-	late := l.begin()
-	l.admit(late, g)
-	l.noteAttr(late, g, &Attr{Inode: 7, Nlink: 1, Change: 4})
-	if attr, ok := l.attr(7); !ok || attr.Change != 4 {
-		t.Error("later attributes are not cached")
-	}
-	l.changing(7).ended(nil, proto.Timeout)
-	l.admit(l.begin(), g)
-	if _, ok := l.attr(7); ok {
-		t.Error("attributes are cached though it is not known what a change did")
-	}
 }
 
 // slowCaches is a kernel that holds on to pages until released.
@@ -387,20 +323,25 @@ func TestAWriteAfterATruncationByAnotherClient(t *testing.T) {
 
 func TestLeasesAreBounded(t *testing.T) {
 	cluster := leasing(t)
-	c := connect(t, cluster, checked)
-	c.leases.limit = 64
-	var last *File
+	const limit = 64
+	c := connect(t, cluster, checked, maxLeases(limit))
+	inodes := []proto.InodeID{c.root}
 	for i := range 300 { // each under an exclusive lease
-		last = create(t, c, fmt.Sprintf("/file-%d", i))
+		last := create(t, c, fmt.Sprintf("/file-%d", i))
+		inodes = append(inodes, last.Inode())
 		mustWrite(t, last, []byte("data"), 0)
 		if i%3 > 0 {
 			must(t, last.Close())
 		}
 	}
 	eventually(t, "leases are given back", func() bool {
-		c.leases.mu.Lock()
-		defer c.leases.mu.Unlock()
-		return len(c.leases.held) <= c.leases.limit
+		held := 0
+		for _, ino := range inodes {
+			if c.cache.Lease(ino) != nil {
+				held++
+			}
+		}
+		return held <= limit
 	})
 	other := connect(t, cluster, checked)
 	for i := range 300 {
@@ -419,7 +360,7 @@ func TestTheKernelForgetsWhatACommitChanges(t *testing.T) {
 	dropped := make(droppedAttrs, 10)
 	c.SetCaches(dropped)
 	commit := func(kernelWrote bool) (forgets bool) {
-		attr, _ := c.leases.attr(f.Inode())
+		attr, _ := c.cache.Attr(f.Inode())
 		if c.AttrTTL(&attr) == 0 {
 			t.Fatal("the kernel is told nothing")
 		}
@@ -428,7 +369,7 @@ func TestTheKernelForgetsWhatACommitChanges(t *testing.T) {
 			c.Written(f.Inode())
 		}
 		must(t, f.Flush(t.Context()))
-		c.leases.AwaitInvalidation()
+		c.cache.AwaitInvalidation()
 		select {
 		case <-dropped:
 			return true
@@ -452,7 +393,7 @@ func TestOldAttributesAreNotKept(t *testing.T) {
 	c := connect(t, leasing(t), checked)
 	f := create(t, c, "/f")
 	defer f.Close()
-	old, _ := c.leases.attr(f.Inode())
+	old, _ := c.cache.Attr(f.Inode())
 	if c.AttrTTL(&old) == 0 {
 		t.Fatal("no lease")
 	}

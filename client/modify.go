@@ -31,7 +31,7 @@ func (i *inode) modify(ctx context.Context, f *File, mapped bool, attempt func(c
 func (i *inode) admit(ctx context.Context, f *File, mapped bool) (*session.Session, error) {
 	c := i.c
 	// A valid lease proves that the session, and so its locks, still exist.
-	confirm := !c.leases.enabled() && c.locks.HasAny(i.id)
+	confirm := !c.cache.Enabled() && c.locks.HasAny(i.id)
 	s := c.sessions.Peek(confirm)
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 
 // refuseNameless is told of the file that a change by name has come upon.
 func (c *Client) refuseNameless(op string, attr *Attr) error {
-	if attr.Nlink > 0 || !attr.IsRegular() || c.leases.enabled() {
+	if attr.Nlink > 0 || !attr.IsRegular() || c.cache.Enabled() {
 		return nil
 	}
 	if i := c.lookupOpen(attr.Inode); i != nil && i.isOpen() {

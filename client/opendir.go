@@ -19,7 +19,7 @@ func (c *Client) OpenDir(ctx context.Context, ino proto.InodeID) error {
 	if _, ok := c.openDelegated(ino, (*Attr).IsDir); ok {
 		return nil
 	}
-	began := c.leases.begin()
+	began := c.cache.Begin()
 	reply, err := c.sendOpen(ctx, Cred{}, ino, unix.O_RDONLY)
 	if err != nil {
 		c.CloseDir(ino)

@@ -133,44 +133,13 @@ func TestOpenDirectories(t *testing.T) {
 // Who gives leases back of its own accord says what is open.
 func TestOpenHereOutlivesItsLease(t *testing.T) {
 	cluster := leasing(t)
-	a := connect(t, cluster, checked)
+	a := connect(t, cluster, checked, maxLeases(16))
 	content := noise(6, 10_000)
 	f := openedHere(t, cluster, a, "/f", content)
-	a.leases.limit = 16
 	for i := range 40 {
 		must(t, create(t, a, fmt.Sprint("/", i)).Close())
 	}
 	eventually(t, "the lease is given back", func() bool { return cluster.Lease(f.Inode()) == pb.LeaseMode_LEASE_NONE })
 	must(t, a.Remove(t.Context(), "/f"))
 	staysUntilClosed(t, cluster, f, content)
-}
-
-// Only who surely may is not sent to the master.
-func TestMayOpenHere(t *testing.T) {
-	owner, member, other := Cred{UID: 7, GID: 1}, Cred{UID: 8, GID: 2, Groups: []uint32{3, 4}}, Cred{UID: 9, GID: 9}
-	for _, test := range []struct {
-		mode  uint32
-		plain bool
-		flags uint32
-		may   []Cred
-	}{
-		{0o400, true, 0, []Cred{root, owner}},
-		{0o040, true, 0, []Cred{root, member}},
-		{0o004, true, 0, []Cred{root, other}},
-		{0o444, false, 0, []Cred{root, owner}},
-		{0o000, true, 0, []Cred{root}},
-		{0o000, true, fmodeExec, nil},
-		{0o010, true, fmodeExec, []Cred{root, member}},
-	} {
-		attr := &Attr{Mode: unix.S_IFREG | test.mode, UID: 7, GID: 4, Plain: test.plain}
-		for _, cred := range []Cred{root, owner, member, other} {
-			want := false
-			for _, may := range test.may {
-				want = want || may.UID == cred.UID
-			}
-			if got := mayRead(cred, attr, test.flags); got != want {
-				t.Errorf("mode %o, plain %v, flags %x: user %d may is %v", test.mode, test.plain, test.flags, cred.UID, got)
-			}
-		}
-	}
 }

@@ -41,3 +41,14 @@ func (c *Client) Fsck(ctx context.Context, repair bool, found func(*pb.FsckFindi
 		found(finding)
 	}
 }
+
+// StatFS tells the space of the cluster.
+func (c *Client) StatFS(ctx context.Context) (FSStat, error) {
+	reply, err := session.Call(ctx, c.sessions, c.cred, "statfs", "", func(ctx context.Context, who *pb.Caller) (*pb.StatFSReply, error) {
+		return c.master.StatFS(ctx, &pb.StatFSRequest{Caller: who})
+	})
+	if err != nil {
+		return FSStat{}, err
+	}
+	return FSStat{TotalBytes: reply.TotalBytes, FreeBytes: reply.FreeBytes, Inodes: reply.Inodes, FreeInodes: reply.FreeInodes}, nil
+}

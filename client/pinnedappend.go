@@ -14,7 +14,7 @@ func (f *File) PinLease(ctx context.Context) (release func(), err error) {
 		return nil, err
 	}
 	err = f.ino.modify(ctx, f, false, func(ctx context.Context) (err error) {
-		release, _, err = f.ino.c.exclusive(ctx, f.ino.id, false)
+		release, _, err = f.ino.c.cache.Pin(ctx, f.ino.id, false)
 		return err
 	})
 	return release, err

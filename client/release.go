@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/distrifs/distrifs/client/internal/atime"
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -45,13 +46,13 @@ func (c *Client) reportLastReads() {
 // release sends one batch, and reports whether another should follow at once.
 func (c *Client) release(ctx context.Context) (more bool) {
 	c.atimes.Report(ctx, session.ReleaseBatch, func(reads []*pb.Access) bool {
-		began := c.leases.begin()
+		began := c.cache.Begin()
 		released, err := c.sessions.Release(ctx, reads)
 		more = err != nil || released == session.ReleaseBatch || len(reads) == session.ReleaseBatch
 		if err != nil || released+len(reads) == 0 {
 			return false
 		}
-		c.leases.accessed(began, c.atimes.Mode(), reads)
+		c.cache.Accessed(began, reads, func(attr *Attr, at time.Time) { atime.Apply(c.atimes.Mode(), attr, at) })
 		return true
 	})
 	return more

@@ -68,7 +68,7 @@ func beginBoth(ctx context.Context, a, b *inode) (release func(), err error) {
 		both = both[:1]
 	}
 	for _, one := range both { // leases come before tokens
-		unpin, _, err := one.c.exclusive(ctx, one.id, false)
+		unpin, _, err := one.c.cache.Pin(ctx, one.id, false)
 		if err != nil {
 			release()
 			return nil, err
@@ -115,9 +115,9 @@ func (i *inode) voidCopies(ctx context.Context) error {
 	i.mu.Lock()
 	p := proposal{mtime: attr.Mtime, writer: i.writer, expiries: i.expiries}
 	i.mu.Unlock()
-	own := i.c.leases.changing(i.id)
+	own := i.c.cache.BeginMutation(i.id)
 	reply, err := i.sendCommit(ctx, p)
-	if own.ended(reply.GetGrants(), err); err != nil {
+	if own.End(reply.GetGrants(), err); err != nil {
 		return err
 	}
 	i.outdate(0, 1<<63)
@@ -172,12 +172,12 @@ func (i *inode) sendShare(ctx context.Context, dst *File, off, dstOff, n int64) 
 	change := i.attr.Change
 	i.mu.Unlock()
 	i.unsure = true
-	own := i.c.leases.changing(i.id, to.id)
+	own := i.c.cache.BeginMutation(i.id, to.id)
 	reply, err := i.askShare(ctx, dst, &pb.CopyRangeRequest{
 		FromIndex: uint64(off / size), ToIndex: uint64(dstOff / size), Count: uint32(count),
 		Size: uint64(dstOff + n), FromChange: change,
 	})
-	own.ended(reply.GetGrants(), err)
+	own.End(reply.GetGrants(), err)
 	i.unsure = wire.Transient(err)
 	if err != nil && !i.unsure {
 		// Access: that the file is open for reading here is all that allows it.
@@ -192,10 +192,10 @@ func (i *inode) sendShare(ctx context.Context, dst *File, off, dstOff, n int64) 
 	if err != nil {
 		return 0, err
 	}
-	i.c.learnedOwn(own, reply.Grants, reply.From)
-	i.c.learnedOwn(own, reply.Grants, reply.To)
-	i.c.leases.outdated(i.id)
-	i.c.leases.outdated(to.id)
+	i.c.learnedOwn(own, reply.From)
+	i.c.learnedOwn(own, reply.To)
+	i.c.cache.InvalidateKernelAttrs(i.id)
+	i.c.cache.InvalidateKernelAttrs(to.id)
 	return n, nil
 }
 

@@ -114,7 +114,7 @@ func (c *Client) readNearby(ino proto.InodeID, index uint64, loc location, p []b
 	if c.shortcuts.borrow == nil {
 		return false, 0
 	}
-	tenure, held := c.leases.tenure(ino)
+	tenure, held := c.cache.StableGeneration(ino)
 	if !held {
 		return false, 0
 	}
@@ -152,7 +152,7 @@ func (c *Client) wasRead(ino proto.InodeID, index uint64, loc location, reads in
 	if s.borrow == nil {
 		return
 	}
-	tenure, held := c.leases.tenure(ino)
+	tenure, held := c.cache.StableGeneration(ino)
 	if !held {
 		return
 	}
@@ -345,16 +345,4 @@ func (s *shortcuts) close() {
 	if s.sweeping != nil {
 		s.sweeping.Stop()
 	}
-}
-
-// tenure names the lease that is held on an inode, and not being recalled: another one is
-// another tenure.
-func (l *leases) tenure(ino proto.InodeID) (tenure uint64, held bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	h := l.usable(ino)
-	if h == nil || h.recall != nil {
-		return 0, false
-	}
-	return h.granted, true
 }

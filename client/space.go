@@ -55,7 +55,7 @@ func (f *File) checkRange(op string, off, n int64) error {
 }
 
 func (i *inode) allocate(ctx context.Context, cred Cred, off, n int64, keepSize bool) error {
-	release, _, err := i.c.exclusive(ctx, i.id, false)
+	release, _, err := i.c.cache.Pin(ctx, i.id, false)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (i *inode) allocate(ctx context.Context, cred Cred, off, n int64, keepSize 
 // others the master takes from the file; then all of it reads as zero at once with the
 // master's answer, and nothing of it is lost if a step before fails.
 func (i *inode) punch(ctx context.Context, cred Cred, off, end int64, keepSize bool) error {
-	release, _, err := i.c.exclusive(ctx, i.id, false)
+	release, _, err := i.c.cache.Pin(ctx, i.id, false)
 	if err != nil {
 		return err
 	}
@@ -178,17 +178,17 @@ func (i *inode) fallocate(ctx context.Context, cred Cred, request *pb.FallocateR
 	}
 	defer i.committing.release()
 	request.Inode = uint64(i.id)
-	own := i.c.leases.changing(i.id)
+	own := i.c.cache.BeginMutation(i.id)
 	reply, _, err := session.Mutate(ctx, i.c.sessions, cred, "fallocate", wire.InodeName(i.id), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		request.Caller = who
 		return i.c.master.Fallocate(ctx, request)
 	})
-	own.ended(reply.GetGrants(), err)
+	own.End(reply.GetGrants(), err)
 	if err != nil {
 		return err
 	}
-	i.c.learnedOwn(own, reply.Grants, reply.Attr)
-	i.c.leases.outdated(i.id)
+	i.c.learnedOwn(own, reply.Attr)
+	i.c.cache.InvalidateKernelAttrs(i.id)
 	return nil
 }
 

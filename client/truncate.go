@@ -25,7 +25,7 @@ func (i *inode) tryTruncate(ctx context.Context, cred Cred, set SetAttr) (Attr, 
 	size := int64(*set.Size)
 	leased := false
 	if size > 0 {
-		release, held, err := i.c.exclusive(ctx, i.id, false)
+		release, held, err := i.c.cache.Pin(ctx, i.id, false)
 		if err != nil {
 			return Attr{}, err
 		}

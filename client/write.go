@@ -73,7 +73,7 @@ func (i *inode) writeBuffered(ctx context.Context, f *File, p []byte, piece *Pie
 }
 
 func (i *inode) tryWrite(ctx context.Context, f *File, p []byte, piece *Piece, place placement) (n int, err error) {
-	release, held, err := i.c.exclusive(ctx, i.id, place.mapped || place.pinned)
+	release, held, err := i.c.cache.Pin(ctx, i.id, place.mapped || place.pinned)
 	if err != nil {
 		return 0, err
 	}

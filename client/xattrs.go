@@ -2,29 +2,32 @@ package client
 
 import (
 	"context"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/acl"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // GetXattr reads an extended attribute; NoAttr if it is not there.
 func (c *Client) GetXattr(ctx context.Context, cred Cred, ino proto.InodeID, name string) ([]byte, error) {
-	switch value, there, known := c.leases.xattr(cred, ino, name, unix.R_OK); {
-	case there:
+	switch value, exists, known := c.cache.Xattr(cred, ino, name, posix.Read); {
+	case exists:
 		return value, nil
-	case known || c.leases.lacks(ino, name):
+	case known:
 		return nil, proto.NoAttr
 	}
-	began := c.leases.begin()
+	began := c.cache.Begin()
 	reply, err := session.Call(ctx, c.sessions, cred, "getxattr", wire.InodeName(ino)+" "+name, func(ctx context.Context, who *pb.Caller) (*pb.GetXattrReply, error) {
 		return c.master.GetXattr(ctx, &pb.GetXattrRequest{Caller: who, Inode: uint64(ino), Name: []byte(name)})
 	})
 	if proto.KindOf(err) == proto.NoAttr {
-		c.leases.noteLack(began, ino, name)
+		c.cache.PutAbsentXattr(began, ino, name)
 	}
 	if err != nil {
 		return nil, err
@@ -34,7 +37,7 @@ func (c *Client) GetXattr(ctx context.Context, cred Cred, ino proto.InodeID, nam
 
 // ListXattr names the extended attributes.
 func (c *Client) ListXattr(ctx context.Context, cred Cred, ino proto.InodeID) ([]string, error) {
-	if names, known := c.leases.xattrNames(cred, ino); known {
+	if names, known := c.cache.XattrNames(cred, ino); known {
 		return names, nil
 	}
 	reply, err := session.Call(ctx, c.sessions, cred, "listxattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ListXattrReply, error) {
@@ -56,42 +59,48 @@ func (c *Client) SetXattr(ctx context.Context, cred Cred, ino proto.InodeID, nam
 	if flags&^(unix.XATTR_CREATE|unix.XATTR_REPLACE) != 0 {
 		return proto.E(proto.Invalid, "setxattr", wire.InodeName(ino)+" "+name, "these flags are not supported")
 	}
-	if attr, at, done := c.setXattrHere(cred, ino, name, value, flags); done {
-		c.changedHere(attr, at)
+	if applied, done := c.cache.SetXattr(cred, ino, name, value, flags); done {
+		c.changedHere(applied.Attr, applied.Mark)
 		return nil
 	}
-	own := c.leases.changingModes(ino)
+	own := c.cache.BeginAttrMutation(ino)
 	reply, _, err := session.Mutate(ctx, c.sessions, cred, "setxattr", wire.InodeName(ino)+" "+name, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.SetXattr(ctx, &pb.SetXattrRequest{
 			Caller: who, Inode: uint64(ino), Name: []byte(name), Value: value,
 			Create: flags&unix.XATTR_CREATE != 0, Replace: flags&unix.XATTR_REPLACE != 0,
 		})
 	})
-	own.ended(reply.GetGrants(), err)
+	own.End(reply.GetGrants(), err)
 	if err != nil {
 		return err
 	}
-	attr := c.learnedOwn(own, reply.Grants, reply.Attr)
+	attr := c.learnedOwn(own, reply.Attr)
 	return c.refuseNameless("setxattr", &attr)
 }
 
 // RemoveXattr removes an extended attribute; NoAttr if it is not there.
 func (c *Client) RemoveXattr(ctx context.Context, cred Cred, ino proto.InodeID, name string) error {
-	if attr, at, done := c.removeXattrHere(cred, ino, name); done {
-		c.changedHere(attr, at)
+	if applied, done := c.cache.RemoveXattr(cred, ino, name); done {
+		c.changedHere(applied.Attr, applied.Mark)
 		return nil
 	}
-	if _, there, known := c.leases.xattr(cred, ino, name, unix.W_OK); known && !there {
+	if _, there, known := c.cache.Xattr(cred, ino, name, posix.Write); known && !there {
 		return proto.NoAttr
 	}
-	own := c.leases.changingModes(ino)
+	own := c.cache.BeginAttrMutation(ino)
 	reply, _, err := session.Mutate(ctx, c.sessions, cred, "removexattr", wire.InodeName(ino)+" "+name, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.RemoveXattr(ctx, &pb.RemoveXattrRequest{Caller: who, Inode: uint64(ino), Name: []byte(name)})
 	})
-	own.ended(reply.GetGrants(), err)
+	own.End(reply.GetGrants(), err)
 	if err != nil {
 		return err
 	}
-	attr := c.learnedOwn(own, reply.Grants, reply.Attr)
+	attr := c.learnedOwn(own, reply.Attr)
 	return c.refuseNameless("removexattr", &attr)
+}
+
+// ReadByAll reports whether an extended attribute looks the same to every user: the ACLs, which the
+// kernel reads by itself, and the security labels that ls reads. See xattr(7).
+func ReadByAll(name string) bool {
+	return acl.IsXattr(name) || strings.HasPrefix(name, "security.") && len(name) > len("security.")
 }

@@ -132,3 +132,32 @@ func TestAFutureCtimeDoesNotSpread(t *testing.T) {
 		}
 	})
 }
+
+func TestPermits(t *testing.T) {
+	owner, member, other := fstypes.Cred{UID: 7, GID: 1}, fstypes.Cred{UID: 8, GID: 2, Groups: []uint32{3, 4}}, fstypes.Cred{UID: 9, GID: 9}
+	for _, test := range []struct {
+		mode  uint32
+		plain bool
+		mask  uint32
+		may   []fstypes.Cred
+	}{
+		{0o400, true, posix.Read, []fstypes.Cred{root, owner}},
+		{0o040, true, posix.Read, []fstypes.Cred{root, member}},
+		{0o004, true, posix.Read, []fstypes.Cred{root, other}},
+		{0o444, false, posix.Read, []fstypes.Cred{root, owner}},
+		{0o000, true, posix.Read, []fstypes.Cred{root}},
+		{0o000, true, posix.Exec, nil},
+		{0o010, true, posix.Exec, []fstypes.Cred{root, member}},
+	} {
+		attr := &fstypes.Attr{Mode: posix.TypeRegular | test.mode, UID: 7, GID: 4, Plain: test.plain}
+		for _, cred := range []fstypes.Cred{root, owner, member, other} {
+			want := false
+			for _, may := range test.may {
+				want = want || may.UID == cred.UID
+			}
+			if got := Permits(cred, attr, test.mask); got != want {
+				t.Errorf("mode %o, plain %v, mask %x: user %d is permitted: %v", test.mode, test.plain, test.mask, cred.UID, got)
+			}
+		}
+	}
+}

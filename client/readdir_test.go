@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -169,61 +170,6 @@ func TestFoldersListedWithOthersAreRight(t *testing.T) {
 	wantNames(t, names(t, b, dirs[2], false), "0", "2")
 }
 
-// Above lists no folder for longer than its listing is kept.
-func TestListingsAreForgotten(t *testing.T) {
-	cluster := leasing(t)
-	c := connect(t, cluster, checked)
-	forest(t, c)
-	names(t, c, c.root, false)
-	above := func() int {
-		c.leases.mu.Lock()
-		defer c.leases.mu.Unlock()
-		return len(c.leases.above)
-	}
-	if got := above(); got != 9 {
-		t.Errorf("%d folders in a listing, want 9", got)
-	}
-	other := connect(t, cluster, checked)
-	mkdir(t, other, "/more")
-	if got := above(); got != 0 {
-		t.Errorf("%d folders in a listing that is gone", got)
-	}
-}
-
-// Who lists folders here and there is not taken for one who goes through a tree: of what was listed
-// with others in vain there is an end.
-func TestNoWalk(t *testing.T) {
-	cluster := leasing(t)
-	a := connect(t, cluster, checked)
-	upper, some := []proto.InodeID{}, []proto.InodeID{}
-	for i := range 81 {
-		if i%9 == 0 {
-			upper = append(upper, mkdir(t, a, fmt.Sprintf("/%d", i/9)))
-		}
-		dir := mkdir(t, a, fmt.Sprintf("/%d/%d", i/9, i%9))
-		for j := range 9 {
-			mkdir(t, a, fmt.Sprintf("/%d/%d/%d", i/9, i%9, j))
-		}
-		if i%9 < 2 {
-			some = append(some, dir)
-		}
-	}
-	b := connect(t, cluster, checked)
-	names(t, b, b.root, false)
-	given, anew := 0, false
-	for _, dir := range append(upper, some...) {
-		names(t, b, dir, false)
-		w := b.leases.walk
-		if w.given-w.used > walkMost {
-			t.Fatalf("%+v", w)
-		}
-		given, anew = w.given, anew || w.given < given
-	}
-	if !anew {
-		t.Error("it was not begun anew")
-	}
-}
-
 // So is one that came in several pages, unless it was changed between two of them.
 func TestALongListingIsKept(t *testing.T) {
 	cluster := leasing(t)
@@ -259,4 +205,71 @@ func TestALongListingIsKept(t *testing.T) {
 	costs(t, cluster, "the same again", func() { wantNames(t, list(nothing), want...) }, nil)
 	mkdir(t, b, "/d/own")
 	wantNames(t, list(nothing), append(want, "own")...)
+}
+
+// The names of a page that was read ahead are right when it is answered, whatever has happened since; and it is
+// asked for once.
+func TestPagesAreReadAhead(t *testing.T) {
+	const files = 30 // in pages of 10
+	for _, test := range []struct {
+		name    string
+		between func(t *testing.T, reader, other *Client)
+		calls   int // for the two pages that are left; 0: however many
+	}{
+		{"nothing happens", func(*testing.T, *Client, *Client) {}, 2},
+		{"its reader exchanges names", func(t *testing.T, reader, _ *Client) { exchange(t, reader) }, 0},
+		{"another client does", func(t *testing.T, _, other *Client) { exchange(t, other) }, 0},
+		{"its reader changes modes", func(t *testing.T, reader, _ *Client) { chmod(t, reader, "/d/15", 0o600) }, 2},
+		{"another client does", func(t *testing.T, _, other *Client) { chmod(t, other, "/d/15", 0o600) }, 2},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			cluster := leasing(t)
+			reader, other := connect(t, cluster, checked), connect(t, cluster, checked)
+			dir := mkdir(t, other, "/d")
+			for i := range files {
+				must(t, create(t, other, fmt.Sprintf("/d/%02d", i)).Close())
+			}
+			before := cluster.Counts()["ReadDir"]
+			first, err := reader.ReadDir(t.Context(), root, dir, 0, AllAttrs)
+			must(t, err)
+			eventually(t, "the next page is there", func() bool {
+				_, cached := reader.cache.Lookup(metacache.Key{Dir: dir, Name: "19"})
+				return cached
+			})
+			test.between(t, reader, other)
+
+			var seen []DirEntry
+			for page := first; !page.End; {
+				page, err = reader.ReadDir(t.Context(), root, dir, page.Entries[len(page.Entries)-1].Cookie, AllAttrs)
+				must(t, err)
+				seen = append(seen, page.Entries...)
+			}
+			if calls := cluster.Counts()["ReadDir"] - before - 1; test.calls > 0 && calls > test.calls {
+				t.Errorf("%d calls for the other pages", calls)
+			}
+			if len(seen) != files-len(first.Entries) {
+				t.Errorf("%d files were listed behind the first page", len(seen))
+			}
+			for _, e := range seen {
+				wantEntry(t, other, dir, &e)
+			}
+		})
+	}
+}
+
+// exchange gives a name of the second page the file of another one.
+func exchange(t *testing.T, c *Client) {
+	t.Helper()
+	must(t, c.RenamePath(t.Context(), "/d/15", "/d/16"))
+	must(t, create(t, c, "/d/15").Close())
+}
+
+// wantEntry looks whether a name stands for what a listing says.
+func wantEntry(t *testing.T, c *Client, dir proto.InodeID, e *DirEntry) {
+	t.Helper()
+	attr, err := c.Lookup(t.Context(), root, dir, e.Name)
+	must(t, err)
+	if e.Inode != attr.Inode || e.Attr != nil && (e.Attr.Inode != e.Inode || e.Attr.Mode != attr.Mode) {
+		t.Errorf("%s is inode %v, mode %o, and was listed as %v, %v", e.Name, attr.Inode, attr.Mode, e.Inode, e.Attr)
+	}
 }

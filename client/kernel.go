@@ -1,0 +1,72 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/kernelcache"
+	"github.com/distrifs/distrifs/client/internal/metacache"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// This file is the API for a caller with caches of its own, such as the kernel under a mount.
+
+// AnswerDelay was how long a reply was assumed to take until the kernel applied it.
+//
+// Deprecated: no such bound exists, and nothing relies on one. See KernelCaches.
+const AnswerDelay = 50 * time.Millisecond
+
+// EntrySlack is how soon after EntryTTL or Keep a reply must be known to have been applied to need
+// no call of EntriesApplied.
+const EntrySlack = kernelcache.EntrySlack
+
+// SetCaches sets the caches that the client invalidates before a lease ends.
+func (c *Client) SetCaches(caches Caches) { c.cache.AttachKernel(caches) }
+
+// CacheTTL returns how long the caller may cache metadata that no invalidation covers: 1 s without
+// leases, otherwise 0.
+func (c *Client) CacheTTL() time.Duration {
+	if c.cache.Enabled() {
+		return 0
+	}
+	return cacheTTL
+}
+
+// AttrTTL returns how long the caller may cache attributes that the client returned, unless they
+// are invalidated earlier. It is 0 if their lease has ended.
+func (c *Client) AttrTTL(attr *Attr) time.Duration { return c.cache.AttrTTL(attr) }
+
+// EntryTTL returns how long the caller may cache that a name refers to an inode, or with inode 0
+// that it is absent. It is 0 if no lease on the directory covers that.
+func (c *Client) EntryTTL(dir proto.InodeID, name string, ino proto.InodeID) time.Duration {
+	return c.cache.EntryTTL(metacache.Key{Dir: dir, Name: name}, ino)
+}
+
+// Keep is EntryTTL and AttrTTL for entries of a page that are sent in one reply. The timeouts apply
+// to the entries for which it sets Kept; the caller must look the others up.
+func (c *Client) Keep(dir proto.InodeID, page *DirPage, entries []DirEntry) (entryTTL, attrTTL time.Duration) {
+	return c.cache.PageTTL(dir, fstypes.VersionOf(page), entries)
+}
+
+// EntriesApplied reports that the timeouts of entries may have started as late as now.
+func (c *Client) EntriesApplied(dir proto.InodeID, names []string) {
+	c.cache.EntriesApplied(dir, names)
+}
+
+// Written reports, before the reply to a successful write, that the caller will distrust the file's
+// size and times until it asks again, as Linux does. A commit then does not invalidate them.
+func (c *Client) Written(ino proto.InodeID) { c.cache.KernelWrote(ino) }
+
+// KeepsPages reports whether the caller may cache data of a file that it has just read.
+func (c *Client) KeepsPages(ino proto.InodeID) bool { return c.cache.KeepsPages(ino) }
+
+// Generation returns the lease under which the caller may cache pages of the file now. The
+// KernelCaches are invalidated before that lease ends.
+func (f *File) Generation() LeaseGeneration { return f.ino.c.cache.PageGeneration(f.ino.id) }
+
+// LeasePages is File.Generation, but queues for a shared lease if none is held. An ordinary read
+// gets no lease while a writer is waiting.
+func (c *Client) LeasePages(ctx context.Context, ino proto.InodeID) (LeaseGeneration, error) {
+	return c.cache.AcquireShared(ctx, ino)
+}

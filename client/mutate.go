@@ -1,0 +1,271 @@
+package client
+
+import (
+	"context"
+
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/metacache"
+	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/hostflags"
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// This file changes metadata: locally with write-back if possible, otherwise at the master.
+
+const poolWaits = 8 // for reserved inodes, before a create goes to the master
+
+// SetAttr changes attributes and returns all of them. A change of the size is ordered with this
+// client's buffered writes.
+func (c *Client) SetAttr(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, error) {
+	attr, err := c.setAttr(ctx, cred, ino, set)
+	if err == nil {
+		err = c.refuseNameless("setattr", &attr)
+	}
+	return attr, err
+}
+
+func (c *Client) setAttr(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, error) {
+	if set.Size == nil && set.Mtime == nil {
+		return c.sendSetAttr(ctx, cred, ino, set)
+	}
+	state := c.acquire(ino)
+	defer c.giveBack(state)
+	if set.Size != nil {
+		return state.truncate(ctx, nil, cred, set)
+	}
+	if err := state.committing.acquire(ctx, "setattr"); err != nil {
+		return Attr{}, err
+	}
+	defer state.committing.release()
+	return c.sendSetAttr(ctx, cred, ino, set)
+}
+
+func (c *Client) sendSetAttr(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, error) {
+	attr, _, err := c.sendSetAttrWithLevel(ctx, cred, ino, set)
+	return attr, err
+}
+
+// sendSetAttrWithLevel also returns AttrReply.ClientLevel.
+func (c *Client) sendSetAttrWithLevel(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, proto.FeatureLevel, error) {
+	if set.Atime != nil {
+		if err := c.atimes.Forget(ctx, ino); err != nil {
+			return Attr{}, 0, err
+		}
+	}
+	if applied, ok := c.cache.SetAttr(cred, ino, set); ok {
+		if set.Mtime != nil {
+			c.forgetMtime(ino)
+		}
+		return c.changedHere(applied.Attr, applied.Mark), 0, nil
+	}
+	m := c.cache.BeginAttrMutation(ino)
+	reply, _, err := session.Mutate(ctx, c.sessions, cred, "setattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+		return c.master.SetAttr(ctx, &pb.SetAttrRequest{
+			Caller: who, Inode: uint64(ino),
+			Mode: set.Mode, Uid: set.UID, Gid: set.GID, Size: set.Size,
+			Atime: wire.TimeSet(set.Atime), Mtime: wire.TimeSet(set.Mtime),
+			DropSetIds: set.DropSetIDs, DropCapability: set.DropCapability,
+		})
+	})
+	if m.End(reply.GetGrants(), err); err != nil {
+		return Attr{}, 0, err
+	}
+	if set.Mtime != nil {
+		c.forgetMtime(ino)
+	}
+	return c.learnedOwn(m, reply.Attr), proto.FeatureLevel(reply.ClientLevel), nil
+}
+
+// tryLocally attempts a local mutation of a directory's entries. It tries again if only the
+// directory's attributes or reserved inodes were missing.
+func (c *Client) tryLocally(ctx context.Context, dir proto.InodeID, attempt func() bool) bool {
+	if !c.opts.NamesBehind {
+		return false
+	}
+	if attempt() {
+		return true
+	}
+	if c.cache.LacksAttr(dir) {
+		_, err := c.GetAttr(ctx, dir)
+		return err == nil && attempt()
+	}
+	for range poolWaits { // other callers may empty the refilled pool first
+		if !c.cache.AwaitPool(ctx, dir) {
+			return false
+		}
+		if attempt() {
+			return true
+		}
+	}
+	return false
+}
+
+// createLocally creates an inode, which counts as open until the caller closes it.
+func (c *Client) createLocally(ctx context.Context, cred Cred, key metacache.Key, n metacache.Node) (made metacache.Applied, first chunkmap.Location, ok bool) {
+	c.tryLocally(ctx, key.Dir, func() bool {
+		made, first, ok = c.cache.Create(cred, key, n)
+		return ok
+	})
+	return made, first, ok
+}
+
+// Mkdir creates a directory.
+func (c *Client) Mkdir(ctx context.Context, cred Cred, parent proto.InodeID, name string, mode uint32) (Attr, error) {
+	n := metacache.Node{Mode: posix.TypeDir | mode&posix.PermMask}
+	return c.createNode(ctx, cred, "mkdir", parent, name, n, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+		return c.master.Mkdir(ctx, &pb.MkdirRequest{Caller: who, Parent: uint64(parent), Name: []byte(name), Mode: mode})
+	})
+}
+
+// Mknod creates a regular file, FIFO, socket or device. mode includes the type bits.
+func (c *Client) Mknod(ctx context.Context, cred Cred, parent proto.InodeID, name string, mode, rdev uint32) (Attr, error) {
+	n := metacache.Node{Mode: mode & (posix.TypeMask | posix.PermMask), Rdev: rdev}
+	return c.createNode(ctx, cred, "mknod", parent, name, n, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+		return c.master.Mknod(ctx, &pb.MknodRequest{Caller: who, Parent: uint64(parent), Name: []byte(name), Mode: mode, Rdev: rdev})
+	})
+}
+
+// Symlink creates a symbolic link to target.
+func (c *Client) Symlink(ctx context.Context, cred Cred, parent proto.InodeID, name, target string) (Attr, error) {
+	n := metacache.Node{Mode: posix.TypeSymlink | posix.RWXMask, Target: target}
+	return c.createNode(ctx, cred, "symlink", parent, name, n, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+		return c.master.Symlink(ctx, &pb.SymlinkRequest{Caller: who, Parent: uint64(parent), Name: []byte(name), Target: []byte(target)})
+	})
+}
+
+// attrRPC sends a request whose reply carries attributes.
+type attrRPC func(context.Context, *pb.Caller) (*pb.AttrReply, error)
+
+func (c *Client) createNode(ctx context.Context, cred Cred, op string, parent proto.InodeID, name string, n metacache.Node, send attrRPC) (Attr, error) {
+	key := metacache.Key{Dir: parent, Name: name}
+	if made, _, ok := c.createLocally(ctx, cred, key, n); ok {
+		c.sessions.Closed(made.Attr.Inode)
+		return made.Attr, nil
+	}
+	attr, err := c.addEntry(ctx, cred, op, key, c.cache.BeginMutation(parent), send)
+	if err == nil {
+		c.prefetch.AfterCreate(ctx, parent)
+	}
+	return attr, err
+}
+
+// addEntry sends a mutation that adds an entry, and caches the result.
+func (c *Client) addEntry(ctx context.Context, cred Cred, op string, key metacache.Key, m *metacache.Mutation, send attrRPC) (Attr, error) {
+	reply, _, err := session.Mutate(ctx, c.sessions, cred, op, wire.EntryName(key.Dir, key.Name), send)
+	if m.End(reply.GetGrants(), err); err != nil {
+		return Attr{}, err
+	}
+	attr := c.learnedOwn(m, reply.Attr)
+	m.PutEntry(key, attr.Inode, reply.ParentChange)
+	if attr.IsDir() {
+		m.PutEmptyDir(&attr)
+	}
+	return attr, nil
+}
+
+// Link gives an inode another name.
+func (c *Client) Link(ctx context.Context, cred Cred, ino, parent proto.InodeID, name string) (Attr, error) {
+	key := metacache.Key{Dir: parent, Name: name}
+	var applied metacache.Applied
+	if c.tryLocally(ctx, parent, func() (ok bool) {
+		applied, ok = c.cache.Link(cred, ino, key)
+		return ok
+	}) {
+		return c.changedHere(applied.Attr, applied.Mark), nil
+	}
+	return c.addEntry(ctx, cred, "link", key, c.cache.BeginMutation(parent, ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+		return c.master.Link(ctx, &pb.LinkRequest{Caller: who, Inode: uint64(ino), Parent: uint64(parent), Name: []byte(name)})
+	})
+}
+
+// Unlink removes a name of anything but a directory.
+func (c *Client) Unlink(ctx context.Context, cred Cred, parent proto.InodeID, name string) error {
+	return c.removeEntry(ctx, cred, metacache.Key{Dir: parent, Name: name}, false)
+}
+
+// Rmdir removes an empty directory.
+func (c *Client) Rmdir(ctx context.Context, cred Cred, parent proto.InodeID, name string) error {
+	return c.removeEntry(ctx, cred, metacache.Key{Dir: parent, Name: name}, true)
+}
+
+func (c *Client) removeEntry(ctx context.Context, cred Cred, key metacache.Key, isDir bool) error {
+	attempt := func() bool { return c.cache.Remove(cred, key, isDir) }
+	if c.tryLocally(ctx, key.Dir, attempt) || c.prefetch.BeforeRemove(ctx, key.Dir) && c.tryLocally(ctx, key.Dir, attempt) {
+		c.prefetch.AfterLocalRemove(key.Dir)
+		return nil
+	}
+	op, send := "unlink", c.master.Unlink
+	if isDir {
+		op, send = "rmdir", c.master.Rmdir
+	}
+	m := c.cache.BeginEntryMutation(key)
+	defer c.cache.Unlinking(key)()
+	reply, _, err := session.Mutate(ctx, c.sessions, cred, op, wire.EntryName(key.Dir, key.Name), func(ctx context.Context, who *pb.Caller) (*pb.UnlinkReply, error) {
+		return send(ctx, &pb.UnlinkRequest{Caller: who, Parent: uint64(key.Dir), Name: []byte(key.Name)})
+	})
+	if m.End(nil, err); err != nil {
+		return err
+	}
+	m.PutEntry(key, 0, reply.ParentChange)
+	m.Touched(proto.InodeID(reply.Inode))
+	c.prefetch.AfterRemove(ctx, key.Dir)
+	return nil
+}
+
+// Rename moves an entry, and returns the one or two inodes that have a new name. Flags are those of
+// renameat2(2): RENAME_NOREPLACE or RENAME_EXCHANGE. Any other is rejected as Invalid, never
+// ignored (L14).
+func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, name string, newParent proto.InodeID, newName string, flags uint32) (moved [2]proto.InodeID, err error) {
+	from, to := metacache.Key{Dir: parent, Name: name}, metacache.Key{Dir: newParent, Name: newName}
+	subject := wire.EntryName(parent, name) + " to " + wire.EntryName(newParent, newName)
+	noReplace, exchange := flags == hostflags.RenameNoReplace, flags == hostflags.RenameExchange
+	if flags != 0 && !noReplace && !exchange {
+		return moved, proto.E(proto.Invalid, "rename", subject, "these flags are not supported")
+	}
+	if !exchange && c.tryLocally(ctx, parent, func() (ok bool) {
+		moved[0], ok = c.cache.Rename(cred, from, to, noReplace)
+		return ok
+	}) {
+		return moved, nil
+	}
+	found, ok := c.cache.Lookup(from)
+	onlyName := ok && (found.Attr.IsDir() || found.Attr.Nlink == 1)
+	m := c.cache.BeginEntryMutation(from, to)
+	defer c.cache.Unlinking(from, to)()
+	reply, _, err := session.Mutate(ctx, c.sessions, cred, "rename", subject, func(ctx context.Context, who *pb.Caller) (*pb.RenameReply, error) {
+		return c.master.Rename(ctx, &pb.RenameRequest{
+			Caller: who, Parent: uint64(parent), Name: []byte(name),
+			NewParent: uint64(newParent), NewName: []byte(newName), NoReplace: noReplace, Exchange: exchange,
+		})
+	})
+	if m.End(nil, err); err != nil {
+		return moved, err
+	}
+	if moved[0] = proto.InodeID(reply.Inode); exchange {
+		moved[1] = proto.InodeID(reply.Replaced)
+	}
+	if !onlyName && reply.Replaced == 0 { // renaming a file onto another of its names does nothing
+		reply.ParentChange, reply.NewParentChange = 0, 0
+	}
+	if from != to {
+		m.PutEntry(from, moved[1], reply.ParentChange)
+		m.PutEntry(to, moved[0], reply.NewParentChange)
+		c.cache.EntriesMoved(from, to)
+	}
+	m.Touched(moved[0])
+	m.Touched(proto.InodeID(reply.Replaced))
+	c.prefetch.AfterRemove(ctx, parent)
+	if newParent != parent {
+		c.prefetch.AfterCreate(ctx, newParent)
+	}
+	return moved, nil
+}
+
+// SyncDir is fsync(2) of a directory: it returns when all changes of its entries are durable. If
+// some were lost, it reports that once.
+func (c *Client) SyncDir(ctx context.Context, dir proto.InodeID) error {
+	return c.queue.SyncDir(ctx, dir)
+}
