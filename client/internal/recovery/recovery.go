@@ -1,0 +1,119 @@
+package recovery
+
+import (
+	"context"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/distrifs/distrifs/client/internal/filelock"
+	"github.com/distrifs/distrifs/client/internal/openfile"
+	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const parallelClaims = 16
+
+// Config holds the owners of the work to recover. All fields are required.
+type Config struct {
+	Sessions *session.Manager
+	Queue    *writeback.Queue
+	Locks    *filelock.Table
+	Files    *openfile.Table
+	Reopen   func()       // opens the open files and directories in the new session
+	Go       func(func()) // starts a goroutine that the client's Close waits for
+}
+
+// Run recovers each session that expires, until ctx ends.
+func Run(ctx context.Context, cfg Config) {
+	for e := cfg.Sessions.NextExpiry(ctx); e != nil; e = cfg.Sessions.NextExpiry(ctx) {
+		r := &recovery{Config: cfg, expiry: e, files: cfg.Files.Expire()}
+		cfg.Locks.ForgetLost() // Files.Expire has fenced their handles
+		r.run(ctx)
+	}
+}
+
+// recovery is the recovery from one expiry.
+type recovery struct {
+	Config
+	expiry *session.Expiry
+	files  *openfile.Recovery
+
+	session  *session.Session // in which the claims are made
+	attempts []uint64         // sessions that expired during the recovery
+}
+
+func (r *recovery) run(ctx context.Context) {
+	var v verdict
+	for replayed := false; !replayed; {
+		var err error
+		if r.session, err = r.Sessions.Latest(ctx); err != nil {
+			return
+		}
+		r.attempts = nil
+		for _, later := range r.Sessions.Expiries()[1:] {
+			r.attempts = append(r.attempts, uint64(later.Session))
+		}
+		if v = r.reclaim(ctx); ctx.Err() != nil {
+			return
+		}
+		replayed = r.Sessions.WhileCurrent(r.session, func() {
+			for _, op := range v.replay {
+				r.Queue.Append(op)
+			}
+		})
+	}
+	r.Queue.ReportLost(r.Files, v.lost, v.cause)
+	r.files.Refuse(v.refused)
+	r.Queue.AwaitReplay(ctx)
+	r.Sessions.Recovered(1 + len(r.attempts))
+	r.Queue.Reported(1 + len(r.attempts))
+	r.Go(func() { r.finish(ctx) })
+	r.Go(r.Reopen)
+}
+
+// reclaim claims every inode with dirty data or an operation that the master has not applied.
+func (r *recovery) reclaim(ctx context.Context) verdict {
+	e := r.expiry
+	if len(e.Ops) == 0 && len(r.files.Claims) == 0 {
+		return verdict{}
+	}
+	reply, unknown := r.Sessions.Reclaim(ctx, r.session, &pb.ReclaimRequest{Expired: uint64(e.Session)})
+	applied := max(reply.GetApplied(), e.Durable) - e.Durable
+	ops := e.Ops[min(applied, uint64(len(e.Ops))):]
+	claims := buildClaims(ops, e.Changes, r.files.Claims)
+	errs := make([]error, len(claims))
+	var group errgroup.Group
+	group.SetLimit(parallelClaims)
+	for k, claim := range claims {
+		claim.Expired, claim.Attempts = uint64(e.Session), r.attempts
+		group.Go(func() error {
+			if errs[k] = unknown; unknown == nil {
+				_, errs[k] = r.Sessions.Reclaim(ctx, r.session, claim)
+			}
+			return nil
+		})
+	}
+	_ = group.Wait() // the outcomes are in errs
+	refused := map[proto.InodeID]error{}
+	for k, err := range errs {
+		if ino := proto.InodeID(claims[k].Inode); err != nil {
+			refused[ino] = proto.E(proto.SessionExpired, "write back", wire.InodeName(ino), "the session expired before the change was committed: "+err.Error())
+		}
+	}
+	return judge(ops, refused)
+}
+
+// finish commits the reclaimed data and gives up the reclaimed leases.
+func (r *recovery) finish(ctx context.Context) {
+	hasData := func(ino proto.InodeID) bool { return r.files.Claims[ino] != nil }
+	r.Sessions.ReleaseReclaimed(r.session, slices.DeleteFunc(r.Sessions.Reclaimed(r.session), hasData)...)
+	r.files.Finish(func(ino proto.InodeID) { r.Sessions.ReleaseReclaimed(r.session, ino) })
+	for _, id := range append(r.attempts, uint64(r.expiry.Session)) {
+		// If this fails, the master frees what the session left after its reclaim time.
+		_, _ = r.Sessions.Reclaim(ctx, r.session, &pb.ReclaimRequest{Expired: id, Done: true})
+	}
+}
