@@ -21,7 +21,7 @@ func (n *fakeNode) cloneAt(address string) *fakeNode {
 }
 
 func (n *fakeNode) inService() bool {
-	nodes, id := n.c.master.nodes, proto.NodeID(n.id)
+	nodes, id := n.c.master.term.nodes, proto.NodeID(n.id)
 	return nodes.Known(id, n.incarnation) && nodes.Connected(id) && nodes.Address(id) == n.address
 }
 

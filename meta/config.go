@@ -2,29 +2,30 @@ package meta
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta/internal/health"
+	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Config of a Master. Zero values stand for the defaults, except where it says
-// otherwise.
+// Config configures a Master. Zero values select the defaults, unless noted otherwise.
 type Config struct {
 	Dir     string       // of log and checkpoints; required
 	FS      disk.FS      // default: disk.OS
 	Logger  *slog.Logger // default: discards
 	Version string       // of the software, for Status
 
-	// Properties of the cluster. They are fixed when the folder is new; later zero
-	// accepts what is stored and anything else has to agree with it.
+	// Properties of the cluster. They are fixed when it is created. Afterwards zero accepts the
+	// stored value, and anything else must match it.
 	ChunkSize   uint64 // bytes, a power of two; default 64 MiB
 	Replicas    uint32 // of each chunk, 1 to 8; default 3
 	MinReplicas uint32 // 1 to Replicas; default 2, or Replicas if less
-	// RootUID and RootGID own the root directory of a cluster that is made.
+	// RootUID and RootGID own the root directory of a new cluster.
 	RootUID, RootGID uint32
 	// InitialFeatureLevel is the level of a new cluster; default: the highest supported.
 	InitialFeatureLevel proto.FeatureLevel
@@ -41,10 +42,10 @@ type Config struct {
 	Report       time.Duration // how often they send a block report; default 30 s
 	DeadAfter    time.Duration // silence after which a chunkserver is dead; default 10 s
 	RepairDelay  time.Duration // from death to the first copy; default none
-	RepairEvery  time.Duration // between looks for chunks to repair; default 1 s
+	RepairEvery  time.Duration // between scans for chunks to repair; default 1 s
 	SafeMode     time.Duration // the longest wait for reports after a start; default 60 s
 	Quiet        time.Duration // a chunk written within is not repaired yet; default 5 s
-	Grace        time.Duration // life of an assigned chunk of a file nobody has open; default 60 s
+	Grace        time.Duration // life of an assigned chunk of a file that is not open; default 60 s
 	OrderTimeout time.Duration // for a chunkserver to set a version or delete; default 5 s
 	CopyTimeout  time.Duration // for a chunkserver to copy a chunk; default 5 min
 
@@ -57,7 +58,7 @@ type Config struct {
 	CheckpointEvery time.Duration // default: the log's
 	CheckpointBytes int64         // bytes of log; default: the log's
 
-	Now func() time.Time // default: time.Now; tests give another
+	Now func() time.Time // default: time.Now
 }
 
 func (c *Config) setDefaults() error {
@@ -105,7 +106,7 @@ func (c *Config) check() error {
 	invalid := func(what string) error { return proto.E(proto.Invalid, "start master", c.Dir, what) }
 	switch {
 	case c.Dir == "":
-		return invalid("a folder for log and checkpoints is required")
+		return invalid("a directory for the log and checkpoints is required")
 	case c.ChunkSize != 0 && (c.ChunkSize&(c.ChunkSize-1) != 0 || c.ChunkSize < proto.MinChunkSize || c.ChunkSize > proto.MaxChunkSize):
 		return invalid("the chunk size must be a power of two from 1MiB to 1GiB")
 	case !proto.SupportedLevels().Contains(c.InitialFeatureLevel):
@@ -113,7 +114,7 @@ func (c *Config) check() error {
 	case c.Replicas > health.MaxReplicas:
 		return invalid("a chunk has at most 8 replicas")
 	case c.Replicas != 0 && c.MinReplicas > c.Replicas:
-		return invalid("min-replicas must not be more than replicas")
+		return invalid("min-replicas must not exceed replicas")
 	case c.LeaseTime != 0 && c.LeaseTime < 100*time.Millisecond:
 		return invalid("the lease time must be 100ms or more, or 0 for no leases")
 	case c.ReclaimTime < 0:
@@ -121,7 +122,24 @@ func (c *Config) check() error {
 	case c.RepairStreams < 0 || c.RepairDelay < 0:
 		return invalid("repair-streams and repair-delay must not be negative")
 	case c.SessionTimeout < time.Second || c.DeadAfter < c.Heartbeat || c.Heartbeat < 10*time.Millisecond:
-		return invalid("the session time-out must be 1s or more, dead-after not less than a heartbeat")
+		return invalid("the session timeout must be at least 1s, the heartbeat at least 10ms, and dead-after at least one heartbeat")
+	}
+	return nil
+}
+
+// checkAgainst refuses cluster properties that differ from the stored ones.
+func (c *Config) checkAgainst(stored state.Config) error {
+	refuse := func(flag string, given, has any) error {
+		return proto.E(proto.Invalid, "start master", c.Dir, fmt.Sprintf(
+			"this cluster was created with --%s %v, not %v; omit the flag, or use another directory for a new cluster", flag, has, given))
+	}
+	switch {
+	case c.ChunkSize != 0 && c.ChunkSize != stored.ChunkSize:
+		return refuse("chunk-size", c.ChunkSize, stored.ChunkSize)
+	case c.Replicas != 0 && c.Replicas != stored.Replicas:
+		return refuse("replicas", c.Replicas, stored.Replicas)
+	case c.MinReplicas != 0 && c.MinReplicas != stored.MinReplicas:
+		return refuse("min-replicas", c.MinReplicas, stored.MinReplicas)
 	}
 	return nil
 }

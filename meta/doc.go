@@ -1,73 +1,96 @@
-// Package meta is the master: it serves names, attributes, chunk locations and
-// sessions to clients, and takes registrations, heartbeats and block reports of
-// chunkservers. What is true is in the log (meta/wal) and the state behind it
-// (meta/state); what is only known, in sessions and meta/registry; the rest of this
-// package connects the two with the wire and keeps every chunk at its replicas.
+// Package meta is the master. It serves the namespace, attributes, chunk locations, leases and
+// locks to clients, tracks the chunkservers, and keeps every chunk at its number of replicas.
 //
-// # Words
+// # What lasts and what does not
 //
-//   - change: a request of a client that becomes a command in the log.
-//   - slot: see proto/common.proto; a change that is repeated is answered from it.
-//   - turn: a session is told that it has the lock it waited for (meta/locks).
-//   - lease, grant, claim, debt: see meta/leases. Recalls are sent, and answered, over the
-//     sessions' streams.
-//   - behind: changes that a session has answered itself and sends in order (behind.go).
-//   - reserved: an inode that a session may make something of; until then an orphan.
-//   - frozen: sessions of an earlier start may have leases that are not known yet.
-//   - soft state: opens, locks, leases, liveness, presence of replicas, queues. Rebuilt after a start.
-//   - open here: by a client that has a lease and did not ask; see openshere.go.
-//   - orphan: an inode without a name that is open, or not reaped yet.
+// A Master holds what lasts as long as the process: the configuration, the gRPC server and the
+// store, which is the log and the state it produces. Everything else belongs to one term of
+// leadership (term.go): sessions, opens, leases, locks, the presence of replicas, work queues and
+// background loops. A term begins by logging a new epoch and is built from the store alone; clients
+// and chunkservers then restate the rest. It can be closed while the store stays open. A single
+// master has one term per process.
 //
-// # Invariants
+// rpc.go routes each call to the current term. The handlers are in service_*.go, by topic. A
+// mutation takes its slot, is admitted once conflicting leases are released, is logged, and builds
+// its reply together with the leases that it grants (request.go).
 //
-//   - Nothing is answered before it is durable (G2); nothing is ordered of a
-//     chunkserver before the version it is about is durable (L1).
-//   - The packages chain, repair, gc and datanode in meta/internal state those about chunks.
-//   - A request is carried out once: its slot is held while it is under way, and the
-//     log keeps the answer. Opens, which are not logged, are counted once likewise.
-//   - Before a request takes effect that leases of other sessions exclude, they have been
-//     given back: what reads names the inodes it reads, and waits until nobody else has
-//     them exclusive; what changes claims them, from before it is logged until its answer
-//     is made, and waits until nobody else has a lease (observe, secure). Two things
-//     change what may be cached, and recall nobody: access times, and chains.
-//   - A change behind is submitted only while its session has all that it changes exclusive;
-//     what was submitted is carried out before the session's leases go.
-//   - An orphan is reaped when nobody has it open, and nobody has, or owes, a lease on it.
-//   - What an answer says of inodes that it grants was read at one moment with the grant.
-//   - A session whose leases others wait for is ended when it has not been heard of for
-//     the lease time, counted from when its last keepalive was answered (L8); if it keeps
-//     alive but does not answer the recall, its keepalives are not answered any more.
-//   - A master that a peer has shown to be stale serves only Status (freshness.go).
+// # Packages
+//
+// A package imports only those above it. From task on they are in meta/internal. Each states its
+// own invariants.
+//
+//	wal         write-ahead log, group commit, checkpoints, recovery
+//	state       the deterministic state machine: namespace, chunks, logged sessions and chunkservers
+//	leases      the lease table, without locks or goroutines
+//	locks       the file lock table, likewise
+//	registry    liveness and free space of chunkservers, presence of replicas, placement
+//
+//	task        background goroutines that stop together
+//	wire        conversions and helpers for RPC handlers
+//	store       log and state behind one lock; the only part that outlasts a term
+//
+//	freshness   epochs, and detection of a stale master directory
+//	feature     the cluster's feature level
+//	session     sessions, request slots, opens, tombstones
+//	coherence   admission of requests, lease grants and recalls, file locks
+//	writeback   streams of metadata write-back
+//
+//	health      pure decisions about a chain
+//	chunklock   one party at a time per chunk
+//	command     commands to chunkservers
+//	chain       chain replacement, resync, fencing, copy-on-write, length recovery
+//	repair      re-replication, moves and rebalancing
+//	gc          orphaned inodes, unused chunks, replica deletion
+//	datanode    registration, heartbeats, block reports, safe mode
+//	admin       status, fsck and operator requests
+//
+// # Invariants across packages
+//
+//   - No mutation is answered before it is durable (G2). Write-back that is only reported as
+//     received stays with its client until then. No chunkserver is told of a version before that is
+//     durable (L1).
+//   - Soft state follows the log inside Apply, before any reader sees the change (term.applied).
+//   - A request runs at most once: its slot is held while it runs, and the log keeps its reply.
+//   - A request takes effect only after other sessions have released the leases that conflict with
+//     it, and a reply describes the same state as the grants that it carries.
+//   - Write-back is accepted only under exclusive leases, and is applied before they are freed.
+//   - A session's end is logged, and its chunks are queued for fencing, before its leases and locks
+//     are freed (endSession). No reply gives chunk locations to a session that has ended.
+//   - The grace period of a term lasts until every logged session has resumed or its end is logged.
+//     Meanwhile no orphan is reaped and nothing is granted that an absent session may hold.
+//   - An orphan is reaped only if no client has it open, or holds or owes a lease on it.
+//   - A chunk's version is raised only under its chunk lock, by compare-and-set (L3), and never to
+//     a chain of fewer than min-replicas (L4).
+//   - A replica is deleted only if this log has freed its chunk, or if the chain has all its good
+//     replicas without it (G10, L2).
+//   - A master that a peer has shown to be stale serves only Status.
 //   - Log and checkpoints use no format above the cluster's feature level.
-//   - The end of a session is logged before its leases and locks are freed, and the grace period
-//     after a start lasts until every logged session has resumed or ended (expiry.go).
-//   - The soft state follows the log inside Apply, before anybody can see the change.
+//   - A call runs entirely in one term, and a closed term leaves nothing that could still propose.
 //
-// # Locks, in order
+// # Lock order
 //
-//	slot.busy, chunkWork   held over proposals and orders; of chunks a shared one before its clone
-//	a claim                waited for with a slot held, never with chunkWork; held over both
-//	sharings               an end is waited for, with neither of the others' ends in between
-//	census.mu              held over a look at all chunks
-//	machine.mu             read by handlers, written by Apply; never held over anything that blocks
-//	locking.mu             the table of locks
-//	leasing.mu             the table of leases
-//	tombstones.mu          over renewals.mu
-//	writers.mu             over sessions.mu
-//	fullness.mu            over Registry.mu
-//	changesBehind.mu       held over a wait for the log
-//	behindStream.mu        a leaf
-//	sessions.mu, feed.mu   in this order; then leaves, as are
-//	Registry.mu, deletes.mu, blames.mu, chunkWork.mu, renewals.mu
-//	freshness.mu, announcer.mu, peerLevels.mu
+// A package takes only its own locks. These may be held while blocking:
 //
-// Where several are needed: machine.mu before the rest.
+//  1. the request's slot
+//  2. a reflink announcement; a request either holds one or waits for one, never both
+//  3. a lease claim
+//  4. chunk locks, that of a reflinked chunk before that of its copy
+//  5. the mutex of admin's chunk counts, across a scan
+//
+// The mutexes below are never held while waiting:
+//
+//  6. the store's lock: read by handlers, written by Apply, never taken twice
+//  7. coherence.Locks, then coherence.Leases, then session.Table, then a session.Feed
+//  8. session.Tombstones, then chain's fencing queue
+//  9. datanode.Capacity, then registry.Registry, then repair's queue
+//
+// All other mutexes are leaves, including Master.mu and the clock that 7 and 9 read.
 //
 // # What blocks
 //
-// Reads never wait for the log, but for leases that exclude them. Changes wait for its
-// sync and, with their slot held, for leases. A request that waits for a lock holds no
-// claim. ReportChainFailure waits
-// for chunkservers, for a bounded time. Handlers of streams last as long as these do,
-// and end when Close begins.
+// Reads wait for conflicting leases, and for the log only if a file's length must be recovered.
+// Mutations also wait for the log's sync, with their slot held. A request that waits for a file lock
+// holds nothing. Chain changes wait for chunkservers, for a bounded time. Stream handlers end with
+// their stream or their term. Closing a term waits for its handlers, and so for their proposals:
+// while the log's disk is full, only Master.Close ends that wait.
 package meta

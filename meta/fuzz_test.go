@@ -95,7 +95,7 @@ func newFuzzTarget(f *testing.F) *fuzzTarget {
 			Disks: []*pb.DiskStatus{{Path: "/disk", TotalBytes: fakeDisk, FreeBytes: fakeDisk}},
 		})
 		if err == nil {
-			_, err = m.nodes.Connect(proto.NodeID(node+1), 1<<20)
+			_, err = m.term.nodes.Connect(proto.NodeID(node+1), 1<<20)
 		}
 		if err != nil {
 			f.Fatal(err)

@@ -246,7 +246,7 @@ func TestMaintenanceHidesNoLoss(t *testing.T) {
 			time.Sleep(time.Second) // it is known to be dead
 		}
 		time.Sleep(30 * time.Second)
-		if good := c.master.nodes.Good(mustChunk(c, f)); good < 2 {
+		if good := c.master.term.nodes.Good(mustChunk(c, f)); good < 2 {
 			t.Errorf("%d good replicas: %s\n%s", good, show(one.locate(f)), c.take())
 		}
 	})

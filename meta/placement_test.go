@@ -62,7 +62,7 @@ func (c *cluster) wantWellPlaced(hosts int) {
 	c.t.Helper()
 	c.wantHosts(hosts)
 	c.master.store.EachChunk(c.t.Context(), func(_ *state.State, chunk state.Chunk) bool {
-		if good := c.master.nodes.Good(chunk); good != 3 {
+		if good := c.master.term.nodes.Good(chunk); good != 3 {
 			c.t.Errorf("chunk %v with chain %v has %d good replicas", chunk.ID, chunk.Chain, good)
 		}
 		return true

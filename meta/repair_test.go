@@ -128,15 +128,15 @@ func TestBuryOnlyTheDead(t *testing.T) {
 	inCluster(t, 1, Config{}, func(c *cluster) {
 		n := c.nodes[0]
 		for _, incarnation := range []uint64{n.incarnation, n.incarnation + 1} {
-			if c.master.nodes.Bury(proto.NodeID(n.id), incarnation) {
+			if c.master.term.nodes.Bury(proto.NodeID(n.id), incarnation) {
 				t.Errorf("incarnation %d was buried alive", incarnation)
 			}
 		}
 		n.kill()
-		if c.master.nodes.Bury(proto.NodeID(n.id), n.incarnation-1) {
+		if c.master.term.nodes.Bury(proto.NodeID(n.id), n.incarnation-1) {
 			t.Error("an earlier incarnation was buried")
 		}
-		if !c.master.nodes.Bury(proto.NodeID(n.id), n.incarnation) || c.status().Nodes[0].Alive {
+		if !c.master.term.nodes.Bury(proto.NodeID(n.id), n.incarnation) || c.status().Nodes[0].Alive {
 			t.Error("the dead is alive")
 		}
 		n.start()

@@ -45,7 +45,7 @@ type reporter struct {
 
 // newFleet makes chunks of three replicas in files of a hundred.
 func newFleet(b *testing.B, servers, each int) *fleet {
-	master, err := Open(Config{FS: disk.NewMem(), Dir: "/master", Replicas: 3, CheckpointEvery: -1, RepairEvery: time.Hour})
+	master, err := Open(Config{FS: disk.NewMem(), Dir: "/master", Replicas: 3, CheckpointEvery: -1, RepairEvery: time.Hour, DeadAfter: time.Hour, Quiet: time.Second})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -93,20 +93,24 @@ func (f *fleet) chain(i int) []proto.NodeID {
 	return []proto.NodeID{proto.NodeID(head + 1), proto.NodeID(second%n + 1), proto.NodeID(third%n + 1)}
 }
 
-// forget has the master know as little of its chunkservers as after a restart.
-func (f *fleet) forget() {
-	f.store.Read(func(st *state.State) {
-		f.nodes = registry.New(registry.Options{Now: time.Now, DeadAfter: time.Hour, MinRoom: 1, Recent: time.Second}, st.Nodes())
-	})
-	f.newStorage()
-	f.newMaintenance()
+// forget begins a new term, which knows no replicas, and lets its wait for chunkservers pass.
+func (f *fleet) forget(b *testing.B) {
+	b.StopTimer()
+	defer b.StartTimer()
+	f.endTerm()
+	if err := f.beginTerm(); err != nil {
+		b.Fatal(err)
+	}
+	if err := f.term.freshness.Await(b.Context()); err != nil {
+		b.Fatal(err)
+	}
 }
 
 func (f *fleet) register(s *reporter) {
 	disks := []*pb.DiskStatus{{TotalBytes: 1 << 40, FreeBytes: 1 << 39}}
 	began := cputime.Thread()
 	_, err := f.RegisterDataNode(context.Background(), &pb.RegisterDataNodeRequest{
-		Cluster: f.cluster.Cluster.String(), Node: s.node, Instance: s.instance, Incarnation: 1 << 20, Address: address(int(s.node) - 1), Disks: disks, Chunks: uint64(len(s.slots)),
+		Cluster: f.store.Config().Cluster.String(), Node: s.node, Instance: s.instance, Incarnation: 1 << 20, Address: address(int(s.node) - 1), Disks: disks, Chunks: uint64(len(s.slots)),
 	})
 	f.inMaster += cputime.Thread() - began
 	if err != nil {
@@ -218,7 +222,7 @@ func BenchmarkReports(b *testing.B) {
 	b.Run("restart", func(b *testing.B) { // of the master: all reconnect at once
 		before := heap()
 		f.measure(b, replicas, func() {
-			f.forget()
+			f.forget(b)
 			for _, s := range f.servers {
 				f.register(s)
 			}
@@ -227,7 +231,7 @@ func BenchmarkReports(b *testing.B) {
 			}
 		})
 		b.ReportMetric(float64(heap()-before)/float64(replicas), "bytes/replica")
-		if f.nodes.Held() < uint64(replicas/3) {
+		if f.term.nodes.Held() < uint64(replicas/3) {
 			b.Fatal("not every chunk was reported")
 		}
 	})
@@ -241,7 +245,7 @@ func BenchmarkReports(b *testing.B) {
 	b.Run("look", func(b *testing.B) { // at all chunks, for what has to be repaired
 		f.measure(b, replicas/3, func() {
 			began := cputime.Thread()
-			if f.repairs.Scan(b.Context()); f.repairs.Status().Waiting > 0 {
+			if f.term.repairs.Scan(b.Context()); f.term.repairs.Status().Waiting > 0 {
 				b.Fatal("chunks lack replicas")
 			}
 			f.inMaster += cputime.Thread() - began

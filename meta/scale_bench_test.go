@@ -38,11 +38,11 @@ func newLibrary(b *testing.B, fsys disk.FS, dir string, files int) (m *Master, f
 
 // newcomer opens a session that is granted leases.
 func newcomer(b *testing.B, m *Master) *session.Session {
-	one, err := m.openSession(&pb.Hello{Client: "host", Leases: true})
+	one, err := m.term.establish(&pb.Hello{Client: "host", Leases: true})
 	if err != nil {
 		b.Fatal(err)
 	}
-	m.leases.CheckGrace()
+	m.term.leases.CheckGrace()
 	return one
 }
 
@@ -110,7 +110,7 @@ func BenchmarkSessions(b *testing.B) {
 	spent = cputime.Process() - spent
 	idle := heap()
 	for i, one := range all {
-		claim := m.leases.NewClaim(&session.Call{Session: one})
+		claim := m.term.leases.NewClaim(&session.Call{Session: one})
 		for n := range each {
 			err := claim.AdmitRead(b.Context(), func(*state.State) proto.Kind {
 				claim.Cover(proto.InodeID(i*each + n + 2))
@@ -128,12 +128,12 @@ func BenchmarkSessions(b *testing.B) {
 	began := cputime.Thread()
 	for b.Loop() { // all keep alive once
 		for _, one := range all {
-			if m.leases.IgnoresRecall(one) || !m.sessions.KeepAlive(one) {
+			if m.term.leases.IgnoresRecall(one) || !m.term.sessions.KeepAlive(one) {
 				b.Fatal("a session has ended")
 			}
 		}
-		m.sessions.Idle(time.Hour)
-		m.leases.Overdue()
+		m.term.sessions.Idle(time.Hour)
+		m.term.leases.Overdue()
 		rounds++
 	}
 	b.ReportMetric(float64(spent.Microseconds())/clients, "open-cpu-us")

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/distrifs/distrifs/meta/internal/freshness"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -15,10 +16,10 @@ import (
 // Limits of the gRPC server.
 const (
 	maxMessage   = 16 << 20        // bytes received: a bucket of a block report is the largest
-	maxStreams   = 1 << 14         // calls under way on one connection
+	maxStreams   = 1 << 14         // concurrent calls on one connection
 	pingAfter    = 4 * time.Second // with pingTimeout, how long a silent connection lasts
 	pingTimeout  = 10 * time.Second
-	minPingEvery = time.Second // by clients; more often is abuse
+	minPingEvery = time.Second // clients that ping more often are disconnected
 )
 
 func newServer(m *Master) *grpc.Server {
@@ -30,8 +31,8 @@ func newServer(m *Master) *grpc.Server {
 		grpc.ConnectionTimeout(pingTimeout),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPingEvery, PermitWithoutStream: true}),
-		grpc.ChainUnaryInterceptor(unaryErrors, m.guardCall, m.withholdLocations),
-		grpc.ChainStreamInterceptor(streamErrors, m.guardStream),
+		grpc.ChainUnaryInterceptor(unaryErrors),
+		grpc.ChainStreamInterceptor(streamErrors),
 	)
 	pb.RegisterMasterServer(server, m)
 	pb.RegisterRecoveryServer(server, recoveryServer{master: m})
@@ -39,7 +40,7 @@ func newServer(m *Master) *grpc.Server {
 	return server
 }
 
-// The interceptors put the errors of handlers into their wire form.
+// The interceptors convert the errors of handlers to their wire form.
 
 func unaryErrors(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	reply, err := handle(ctx, req)
@@ -53,41 +54,67 @@ func streamErrors(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, h
 	return proto.ToStatus(handle(srv, stream))
 }
 
-// guardCall holds calls while the master is waiting and rejects them if it is stale.
-func (m *Master) guardCall(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-	switch req.(type) {
-	case *pb.StatusRequest, *pb.RegisterDataNodeRequest:
-		return handle(ctx, req)
-	}
-	err := m.freshness.Await(ctx)
-	if err == nil {
-		return handle(ctx, req)
-	}
-	// A client that this master has welcomed cannot continue with another directory: fail it now.
-	call, ok := req.(interface{ GetCaller() *pb.Caller })
-	reason := m.freshness.StaleReason()
-	if reason != "" && ok && m.sessions.IsWelcomed(proto.SessionID(call.GetCaller().GetSession())) {
-		err = proto.E(proto.WrongCluster, "", "", reason)
-	}
-	return nil, err
-}
-
-// guardStream is guardCall for each message of a stream.
-func (m *Master) guardStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
-	if info.FullMethod == pb.Master_Session_FullMethodName {
-		return handle(srv, stream)
-	}
-	return handle(srv, guardedStream{stream, m.freshness})
-}
-
-type guardedStream struct {
-	grpc.ServerStream
-	fresh *freshness.Guard
-}
-
-func (s guardedStream) RecvMsg(message any) error {
-	if err := s.ServerStream.RecvMsg(message); err != nil {
+// inTerm runs a handler in the current term, which cannot finish closing meanwhile. The checks
+// below happen inside it, not in interceptors, so that they concern the same term as the handler.
+func inTerm(m *Master, handle func(*term) error) error {
+	t, err := m.enterTerm()
+	if err != nil {
 		return err
 	}
-	return s.fresh.Await(s.Context())
+	defer t.calls.Done()
+	return handle(t)
+}
+
+// unary runs a handler once the term may serve: it waits for the verdict on the master's directory
+// and refuses the call if that is stale.
+func unary[Q, R any](ctx context.Context, m *Master, req *Q, handle func(*term, context.Context, *Q) (*R, error)) (reply *R, err error) {
+	err = inTerm(m, func(t *term) error {
+		if err := t.freshness.Await(ctx); err != nil {
+			// A client that this term has welcomed cannot continue with another directory, so
+			// retrying would be futile.
+			if reason := t.freshness.StaleReason(); reason != "" && t.sessions.IsWelcomed(sessionOf(req)) {
+				return proto.E(proto.WrongCluster, "", "", reason)
+			}
+			return err
+		}
+		if reply, err = handle(t, ctx, req); err != nil {
+			return err
+		}
+		// A request may outlive its session, and its reply may then carry the very chunk version
+		// that was meant to fence the session.
+		switch any(reply).(type) {
+		case *pb.ChunkLocation, *pb.ChunkLocations:
+			if id := sessionOf(req); id != 0 && !t.sessions.IsLive(id) {
+				reply = nil
+				return proto.E(proto.SessionExpired, "locate chunks for", wire.SessionName(id), "open a new session")
+			}
+		}
+		return nil
+	})
+	return reply, err
+}
+
+// sessionOf returns the session that a request names, or 0.
+func sessionOf(req any) proto.SessionID {
+	if call, ok := req.(interface{ GetCaller() *pb.Caller }); ok {
+		return proto.SessionID(call.GetCaller().GetSession())
+	}
+	return 0
+}
+
+// guardedStream holds or refuses each received message as unary does a call.
+type guardedStream[Q, R any] struct {
+	grpc.BidiStreamingServer[Q, R]
+	guard *freshness.Guard
+}
+
+func (s guardedStream[Q, R]) Recv() (*Q, error) {
+	message, err := s.BidiStreamingServer.Recv()
+	if err == nil {
+		err = s.guard.Await(s.Context())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return message, nil
 }

@@ -9,79 +9,114 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// The calls that change one inode.
+// attrService reads and changes the attributes of one inode.
+type attrService struct{ *requests }
 
-// changed is the answer to a change of one inode.
-func (m *Master) changed(r *request, ino proto.InodeID, attr state.Attr) *pb.AttrReply {
-	m.attestInode(r, ino, &attr)
-	return &pb.AttrReply{Attr: wire.Attr(attr), Grants: r.Grants}
-}
-
-// SetAttr changes mode, owner, size and times.
-func (m *Master) SetAttr(ctx context.Context, req *pb.SetAttrRequest) (*pb.AttrReply, error) {
-	r, err := m.enterChange(ctx, req.Caller, "set attributes of", wire.InodeName(req.Inode))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
-	c := &state.SetAttr{Header: m.sessions.Header(&r.Call), Inode: proto.InodeID(req.Inode)}
-	if kind := wire.FillSetAttr(c, req); kind != proto.OK {
-		return nil, r.Fail(kind, "")
-	}
-	if c.Set&(state.SetSize|state.DropSetIDs|state.DropCapability) != 0 && m.sessions.HasWritable(r.Session, c.Inode) {
-		c.Set |= state.SetOpened
-	}
-	r.NeedLength = c.Set&state.SetSize != 0 && c.Size > 0
-	result, err := m.change(ctx, r, c, r.Exists(c.Inode))
-	if err != nil {
-		return nil, err
-	}
-	reply := m.changed(r, c.Inode, result.Attr)
-	if req.GetSize() > 0 { // a session that opens from now on sees only the new size
-		reply.ClientLevel = uint32(m.sessions.CommonLevel())
-	}
-	return reply, nil
-}
-
-// SetXattr sets an extended attribute.
-func (m *Master) SetXattr(ctx context.Context, req *pb.SetXattrRequest) (*pb.AttrReply, error) {
-	r, err := m.enterChange(ctx, req.Caller, "set attribute of", wire.InodeName(req.Inode))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
-	c := &state.SetXattr{
-		Header: m.sessions.Header(&r.Call), Inode: proto.InodeID(req.Inode), Name: req.Name, Value: req.Value,
-		Create: req.Create, Replace: req.Replace,
-	}
-	if len(req.Name) > proto.MaxXattrName {
-		return nil, r.Fail(proto.Range, "")
-	}
-	if len(req.Value) > state.MaxXattrValue {
-		return nil, r.Fail(proto.TooBig, "")
-	}
-	result, err := m.change(ctx, r, c, r.Exists(c.Inode))
-	if err != nil {
-		return nil, err
-	}
-	return m.changed(r, c.Inode, result.Attr), nil
-}
-
-// RemoveXattr removes an extended attribute.
-func (m *Master) RemoveXattr(ctx context.Context, req *pb.RemoveXattrRequest) (*pb.AttrReply, error) {
-	r, err := m.enterChange(ctx, req.Caller, "remove attribute of", wire.InodeName(req.Inode))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
-	c := &state.RemoveXattr{Header: m.sessions.Header(&r.Call), Inode: proto.InodeID(req.Inode), Name: req.Name}
-	result, err := m.change(ctx, r, c, func(st *state.State) proto.Kind {
-		r.Cover(c.Inode)
-		_, kind := st.GetXattr(c.Inode, c.Name, state.Cred{})
+func (s *attrService) GetAttr(ctx context.Context, req *pb.GetAttrRequest) (*pb.AttrReply, error) {
+	var attr state.Attr
+	grants, err := s.read(ctx, req.Caller, "get attributes of", wire.InodeName(req.Inode), func(r *request, st *state.State) (kind proto.Kind) {
+		if attr, kind = st.Attr(proto.InodeID(req.Inode)); kind == proto.OK {
+			r.Cover(attr.Inode)
+		}
 		return kind
 	})
 	if err != nil {
 		return nil, err
 	}
-	return m.changed(r, c.Inode, result.Attr), nil
+	return &pb.AttrReply{Attr: wire.Attr(attr), Grants: grants}, nil
+}
+
+func (s *attrService) SetAttr(ctx context.Context, req *pb.SetAttrRequest) (*pb.AttrReply, error) {
+	r, err := s.beginMutation(ctx, req.Caller, "set attributes of", wire.InodeName(req.Inode))
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	c := &state.SetAttr{Header: s.header(r), Inode: proto.InodeID(req.Inode)}
+	if kind := wire.FillSetAttr(c, req); kind != proto.OK {
+		return nil, r.Fail(kind, "")
+	}
+	if c.Set&(state.SetSize|state.DropSetIDs|state.DropCapability) != 0 && s.sessions.HasWritable(r.Session, c.Inode) {
+		c.Set |= state.SetOpened
+	}
+	r.NeedLength = req.GetSize() > 0
+	reply, err := s.mutateInode(ctx, r, c.Inode, c, r.Exists(c.Inode))
+	if err == nil && req.GetSize() > 0 { // a session that opens from now on sees only the new size
+		reply.ClientLevel = uint32(s.sessions.CommonLevel())
+	}
+	return reply, err
+}
+
+func (s *attrService) ReadLink(ctx context.Context, req *pb.ReadLinkRequest) (*pb.ReadLinkReply, error) {
+	var target []byte
+	ino := proto.InodeID(req.Inode)
+	grants, err := s.read(ctx, req.Caller, "read link", wire.InodeName(ino), func(r *request, st *state.State) (kind proto.Kind) {
+		if target, kind = st.ReadLink(ino); kind == proto.OK {
+			r.Cover(ino)
+		}
+		return kind
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.ReadLinkReply{Target: target, Grants: grants}, nil
+}
+
+func (s *attrService) GetXattr(ctx context.Context, req *pb.GetXattrRequest) (*pb.GetXattrReply, error) {
+	reply, ino := &pb.GetXattrReply{}, proto.InodeID(req.Inode)
+	_, err := s.read(ctx, req.Caller, "get attribute of", wire.InodeName(ino), func(r *request, st *state.State) (kind proto.Kind) {
+		r.Cover(ino)
+		reply.Value, kind = st.GetXattr(ino, req.Name, r.Cred)
+		return kind
+	})
+	if err != nil {
+		return nil, err
+	}
+	return reply, nil
+}
+
+func (s *attrService) ListXattr(ctx context.Context, req *pb.GetAttrRequest) (*pb.ListXattrReply, error) {
+	reply, ino := &pb.ListXattrReply{}, proto.InodeID(req.Inode)
+	_, err := s.read(ctx, req.Caller, "list attributes of", wire.InodeName(ino), func(r *request, st *state.State) (kind proto.Kind) {
+		r.Cover(ino)
+		reply.Names, kind = st.ListXattr(ino, r.Cred)
+		return kind
+	})
+	if err != nil {
+		return nil, err
+	}
+	return reply, nil
+}
+
+func (s *attrService) SetXattr(ctx context.Context, req *pb.SetXattrRequest) (*pb.AttrReply, error) {
+	r, err := s.beginMutation(ctx, req.Caller, "set attribute of", wire.InodeName(req.Inode))
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	switch {
+	case len(req.Name) > proto.MaxXattrName:
+		return nil, r.Fail(proto.Range, "")
+	case len(req.Value) > state.MaxXattrValue:
+		return nil, r.Fail(proto.TooBig, "")
+	}
+	c := &state.SetXattr{
+		Header: s.header(r), Inode: proto.InodeID(req.Inode), Name: req.Name, Value: req.Value,
+		Create: req.Create, Replace: req.Replace,
+	}
+	return s.mutateInode(ctx, r, c.Inode, c, r.Exists(c.Inode))
+}
+
+func (s *attrService) RemoveXattr(ctx context.Context, req *pb.RemoveXattrRequest) (*pb.AttrReply, error) {
+	r, err := s.beginMutation(ctx, req.Caller, "remove attribute of", wire.InodeName(req.Inode))
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	c := &state.RemoveXattr{Header: s.header(r), Inode: proto.InodeID(req.Inode), Name: req.Name}
+	return s.mutateInode(ctx, r, c.Inode, c, func(st *state.State) proto.Kind {
+		r.Cover(c.Inode)
+		_, kind := st.GetXattr(c.Inode, c.Name, state.Cred{})
+		return kind
+	})
 }

@@ -2,92 +2,66 @@ package meta
 
 import (
 	"context"
+	"fmt"
 	"syscall"
 
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// The calls about open files: Create, Open, Release.
+// openService creates, opens and releases files.
+type openService struct {
+	*requests
+	*locator
+	reflinks *session.Reflinks
+}
 
-// Create makes a regular file, or opens the one that is there.
-func (m *Master) Create(ctx context.Context, req *pb.CreateRequest) (*pb.CreateReply, error) {
-	r, err := m.enterChange(ctx, req.Caller, "create", wire.EntryName(req.Parent, req.Name))
+const (
+	maxReleases = 1 << 16 // in each list of a Release
+	maxReserve  = 512     // inodes of each kind in a Reserve
+)
+
+func (s *openService) Create(ctx context.Context, req *pb.CreateRequest) (*pb.CreateReply, error) {
+	r, err := s.beginMutation(ctx, req.Caller, "create", wire.EntryName(req.Parent, req.Name))
 	if err != nil {
 		return nil, err
 	}
 	defer r.end()
 	c := &state.Make{
-		Header: m.sessions.Header(&r.Call), Parent: proto.InodeID(req.Parent), Name: req.Name,
-		Mode: regular | req.Mode&permBits, Umask: req.Caller.GetUmask(),
+		Header: s.header(r), Parent: proto.InodeID(req.Parent), Name: req.Name,
+		Mode: posix.TypeRegular | req.Mode&posix.PermMask, Umask: req.Caller.GetUmask(),
 	}
 	if req.Assign {
-		c.Chain = m.chainAhead()
+		c.Chain = s.tryPlace()
 	}
-	result, err := m.change(ctx, r, c, func(st *state.State) proto.Kind { return r.absent(st, c.Parent, c.Name) })
+	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind { return r.checkAdd(st, c.Parent, c.Name) })
 	switch {
 	case proto.KindOf(err) == proto.Exists && !req.Exclusive:
-		return m.createExisting(ctx, r, req)
+		return s.createExisting(ctx, r, req)
 	case err != nil:
 		return nil, err
 	}
 	reply := &pb.CreateReply{Created: result.Attr.Btime == result.Attr.Ctime}
 	if len(result.Chunks) > 0 {
-		reply.Chunk = m.fresh(result.Chunks[0])
+		reply.Chunk = s.locateNew(result.Chunks[0])
 	}
 	if req.Open {
-		if _, err := m.countOpen(r, result.Attr.Inode, forWriting(req.Flags)); err != nil {
+		if _, err := s.addOpen(r, result.Attr.Inode, forWriting(req.Flags)); err != nil {
 			return nil, err
 		}
 		r.WantExclusive = result.Attr.Inode
 	}
-	reply.ParentChange = m.attestName(r, c.Parent, c.Name, &result.Attr)
-	reply.Attr, reply.Grants = wire.Attr(result.Attr), r.Grants
+	entry := r.entryReply(c.Parent, c.Name, result.Attr)
+	reply.Attr, reply.Grants, reply.ParentChange = entry.Attr, entry.Grants, entry.ParentChange
 	return reply, nil
-}
-
-// CreateUnnamed makes a file without a name and opens it.
-func (m *Master) CreateUnnamed(ctx context.Context, req *pb.CreateUnnamedRequest) (*pb.CreateReply, error) {
-	r, err := m.enterChange(ctx, req.Caller, "create without a name", "in "+wire.InodeName(req.Parent))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
-	c := &state.MakeUnnamed{
-		Header: m.sessions.Header(&r.Call), Parent: proto.InodeID(req.Parent),
-		Mode: req.Mode & permBits, Umask: req.Caller.GetUmask(), Chain: m.chainAhead(),
-	}
-	result, err := m.change(ctx, r, c, func(st *state.State) proto.Kind { return st.Access(c.Parent, r.Cred, 2|1) })
-	if err != nil {
-		return nil, err
-	}
-	// It is an orphan that nobody has open for a moment; the reaper looks twice.
-	if kind := m.sessions.AddOpen(&r.Call, result.Attr.Inode, forWriting(req.Flags), false); kind != proto.OK {
-		return nil, r.Fail(kind, "")
-	}
-	r.WantExclusive = result.Attr.Inode
-	m.attestInode(r, result.Attr.Inode, &result.Attr)
-	reply := &pb.CreateReply{Attr: wire.Attr(result.Attr), Created: true, Grants: r.Grants}
-	if len(result.Chunks) > 0 {
-		reply.Chunk = m.fresh(result.Chunks[0])
-	}
-	return reply, nil
-}
-
-// chainAhead places chunk 0 of a file that is about to be made. Without a place the
-// file is made all the same; the first write will say what is missing.
-func (m *Master) chainAhead() []proto.NodeID {
-	chain, err := m.nodes.Place(int(m.cluster.Replicas), int(m.cluster.MinReplicas))
-	if err != nil {
-		return nil
-	}
-	return chain
 }
 
 // createExisting is Create without O_EXCL of a name that is taken.
-func (m *Master) createExisting(ctx context.Context, r *request, req *pb.CreateRequest) (*pb.CreateReply, error) {
+func (s *openService) createExisting(ctx context.Context, r *request, req *pb.CreateRequest) (*pb.CreateReply, error) {
 	parent := proto.InodeID(req.Parent)
 	var attr state.Attr
 	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
@@ -100,96 +74,61 @@ func (m *Master) createExisting(ctx context.Context, r *request, req *pb.CreateR
 		return mayOpen(st, attr, cred, req.Flags, req.Truncate)
 	})
 	if proto.KindOf(err) == proto.NotFound {
-		return nil, r.Fail(proto.Unavailable, "the name is being removed and made again; try again")
+		return nil, r.Fail(proto.Unavailable, "the name is being removed and recreated; try again")
+	}
+	if err == nil && req.Open {
+		attr, err = s.addOpen(r, attr.Inode, forWriting(req.Flags))
+	}
+	if err == nil && req.Truncate && isRegular(&attr) {
+		attr, err = s.truncateOnce(ctx, r, attr.Inode)
 	}
 	if err != nil {
 		return nil, err
-	}
-	if req.Open {
-		if attr, err = m.countOpen(r, attr.Inode, forWriting(req.Flags)); err != nil {
-			return nil, err
-		}
-	}
-	if req.Truncate && attr.Mode&typeMask == regular {
-		if attr, err = m.truncateOpened(ctx, r, attr.Inode); err != nil {
-			return nil, err
-		}
 	}
 	if req.Open && forWriting(req.Flags) {
 		r.WantExclusive = attr.Inode
 	}
-	change := m.attestName(r, parent, req.Name, &attr)
-	return &pb.CreateReply{Attr: wire.Attr(attr), Grants: r.Grants, ParentChange: change}, nil
+	entry := r.entryReply(parent, req.Name, attr)
+	return &pb.CreateReply{Attr: entry.Attr, Grants: entry.Grants, ParentChange: entry.ParentChange}, nil
 }
 
-// mayOpen checks what open(2) checks.
-func mayOpen(st *state.State, attr state.Attr, cred state.Cred, flags uint32, truncate bool) proto.Kind {
-	mask := accessMask(flags)
-	if truncate {
-		mask |= 2
-	}
-	if attr.Mode&typeMask == directory && mask&2 != 0 {
-		return proto.IsDir
-	}
-	if attr.Mode&typeMask == symlink {
-		return proto.Loop // the client resolves symlinks
-	}
-	return st.Access(attr.Inode, cred, mask)
-}
-
-// countOpen counts an open of the session, and gives the attributes at that moment:
-// from then on the inode stays.
-func (m *Master) countOpen(r *request, ino proto.InodeID, writable bool) (attr state.Attr, err error) {
-	m.store.Read(func(st *state.State) {
-		var kind proto.Kind
-		if attr, kind = st.Attr(ino); kind == proto.OK {
-			kind = m.sessions.AddOpen(&r.Call, ino, writable, attr.Nlink == 0)
-		}
-		err = r.Fail(kind, "")
-	})
-	if err == nil && writable {
-		m.chains.FenceIfSuspect(ino)
-	}
-	if err == nil && m.sharings.Wait(ino) { // as it is since
-		attr = m.store.Attr(ino)
-	}
-	return attr, err
-}
-
-// truncateOpened is O_TRUNC, once for each request. The slot in the log may hold the
-// answer "exists" already, so it is this master's memory that tells: after a restart
-// the open has not been answered yet, and truncating again does no harm.
-func (m *Master) truncateOpened(ctx context.Context, r *request, ino proto.InodeID) (state.Attr, error) {
-	if r.Truncated() {
-		var attr state.Attr
-		var kind proto.Kind
-		m.store.Read(func(st *state.State) { attr, kind = st.Attr(ino) })
-		return attr, r.Fail(kind, "")
-	}
-	if err := r.AdmitWrite(ctx, r.Exists(ino)); err != nil {
-		return state.Attr{}, err
-	}
-	c := &state.SetAttr{Header: m.sessions.Header(&r.Call), Inode: ino, Set: state.SetSize | state.SetOpened}
-	c.Origin = state.Origin{}
-	result, err := m.store.Propose(c)
-	if err == nil {
-		r.MarkTruncated()
-	}
-	return result.Attr, r.Wrap(err)
-}
-
-// maxOpenLocations is how many chunks an Open's answer carries at most.
-const maxOpenLocations = 1024
-
-// Open counts an open and gives attributes and the first locations.
-func (m *Master) Open(ctx context.Context, req *pb.OpenRequest) (*pb.OpenReply, error) {
-	r, err := m.enterChange(ctx, req.Caller, "open", wire.InodeName(req.Inode))
+func (s *openService) CreateUnnamed(ctx context.Context, req *pb.CreateUnnamedRequest) (*pb.CreateReply, error) {
+	r, err := s.beginMutation(ctx, req.Caller, "create unnamed file", "in "+wire.InodeName(req.Parent))
 	if err != nil {
 		return nil, err
 	}
 	defer r.end()
-	ino := proto.InodeID(req.Inode)
-	truncate := req.Flags&syscall.O_TRUNC != 0
+	c := &state.MakeUnnamed{
+		Header: s.header(r), Parent: proto.InodeID(req.Parent),
+		Mode: req.Mode & posix.PermMask, Umask: req.Caller.GetUmask(), Chain: s.tryPlace(),
+	}
+	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
+		return st.Access(c.Parent, r.Cred, posix.Write|posix.Exec)
+	})
+	if err != nil {
+		return nil, err
+	}
+	// For a moment it is an orphan that is not open. The reaper needs two rounds to free one.
+	ino := result.Attr.Inode
+	if kind := s.sessions.AddOpen(&r.Call, ino, forWriting(req.Flags), false); kind != proto.OK {
+		return nil, r.Fail(kind, "")
+	}
+	r.WantExclusive = ino
+	inode := r.inodeReply(ino, result.Attr)
+	reply := &pb.CreateReply{Attr: inode.Attr, Grants: inode.Grants, Created: true}
+	if len(result.Chunks) > 0 {
+		reply.Chunk = s.locateNew(result.Chunks[0])
+	}
+	return reply, nil
+}
+
+func (s *openService) Open(ctx context.Context, req *pb.OpenRequest) (*pb.OpenReply, error) {
+	r, err := s.beginMutation(ctx, req.Caller, "open", wire.InodeName(req.Inode))
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	ino, truncate := proto.InodeID(req.Inode), req.Flags&syscall.O_TRUNC != 0
 	err = r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		attr, kind := st.Attr(ino)
 		if kind != proto.OK {
@@ -201,31 +140,26 @@ func (m *Master) Open(ctx context.Context, req *pb.OpenRequest) (*pb.OpenReply, 
 	if err != nil {
 		return nil, err
 	}
-	attr, err := m.countOpen(r, ino, forWriting(req.Flags))
-	if err == nil && truncate && attr.Mode&typeMask == regular {
-		attr, err = m.truncateOpened(ctx, r, ino)
+	attr, err := s.addOpen(r, ino, forWriting(req.Flags))
+	if err == nil && truncate && isRegular(&attr) {
+		_, err = s.truncateOnce(ctx, r, ino)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return m.opened(ctx, r, ino, req)
-}
-
-// opened is the answer to an open that was counted.
-func (m *Master) opened(ctx context.Context, r *request, ino proto.InodeID, req *pb.OpenRequest) (*pb.OpenReply, error) {
 	if forWriting(req.Flags) {
 		r.WantExclusive = ino
 	}
 	reply := &pb.OpenReply{}
-	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
+	err = r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		attr, kind := st.Attr(ino)
 		if kind != proto.OK {
 			return kind
 		}
 		r.Cover(ino)
 		reply.Attr, reply.Chunks = wire.Attr(attr), nil
-		if count := min(req.Locations, maxOpenLocations); count > 0 && attr.Mode&typeMask == regular {
-			reply.Chunks, kind = m.locations(st, ino, 0, int(count))
+		if count := int(min(req.Locations, maxLocations)); count > 0 && isRegular(&attr) {
+			reply.Chunks, kind = s.locateRange(st, ino, 0, count, count)
 		}
 		return kind
 	})
@@ -233,13 +167,77 @@ func (m *Master) opened(ctx context.Context, r *request, ino proto.InodeID, req 
 	return reply, err
 }
 
-// maxReleases bounds each list of one Release.
-const maxReleases = 1 << 16
+func forWriting(flags uint32) bool { return flags&syscall.O_ACCMODE != syscall.O_RDONLY }
 
-// Release takes opens off, and records what was read; what has no name and is not open
-// any more is reaped soon.
-func (m *Master) Release(ctx context.Context, req *pb.ReleaseRequest) (*pb.ReleaseReply, error) {
-	r, err := m.enterChange(ctx, req.Caller, "release", "")
+// mayOpen makes the checks of open(2).
+func mayOpen(st *state.State, attr state.Attr, cred state.Cred, flags uint32, truncate bool) proto.Kind {
+	const forExec = 0x20 // FMODE_EXEC of Linux, which FUSE passes on for execve(2)
+	var mask uint32
+	switch access := flags & syscall.O_ACCMODE; {
+	case access == syscall.O_RDONLY && flags&forExec != 0:
+		mask = posix.Exec
+	case access == syscall.O_RDONLY:
+		mask = posix.Read
+	case access == syscall.O_WRONLY:
+		mask = posix.Write
+	default:
+		mask = posix.Read | posix.Write
+	}
+	if truncate || flags&syscall.O_TRUNC != 0 {
+		mask |= posix.Write
+	}
+	switch kind := attr.Mode & posix.TypeMask; {
+	case kind == posix.TypeDir && mask&posix.Write != 0:
+		return proto.IsDir
+	case kind == posix.TypeSymlink:
+		return proto.Loop // the client resolves symlinks
+	}
+	return st.Access(attr.Inode, cred, mask)
+}
+
+// addOpen counts an open, which keeps the inode from being reaped, and returns its attributes.
+func (s *openService) addOpen(r *request, ino proto.InodeID, writable bool) (attr state.Attr, err error) {
+	var kind proto.Kind
+	s.store.Read(func(st *state.State) {
+		if attr, kind = st.Attr(ino); kind == proto.OK {
+			kind = s.sessions.AddOpen(&r.Call, ino, writable, attr.Nlink == 0)
+		}
+	})
+	if kind != proto.OK {
+		return attr, r.Fail(kind, "")
+	}
+	if writable {
+		s.chains.FenceIfSuspect(ino)
+	}
+	if s.reflinks.Wait(ino) {
+		attr = s.store.Attr(ino)
+	}
+	return attr, nil
+}
+
+// truncateOnce applies O_TRUNC once per request. The logged slot may already hold the reply
+// "exists", so only this term remembers it. After a restart the open is still unanswered, and
+// truncating again does no harm.
+func (s *openService) truncateOnce(ctx context.Context, r *request, ino proto.InodeID) (attr state.Attr, err error) {
+	if r.Truncated() {
+		var kind proto.Kind
+		s.store.Read(func(st *state.State) { attr, kind = st.Attr(ino) })
+		return attr, r.Fail(kind, "")
+	}
+	if err := r.AdmitWrite(ctx, r.Exists(ino)); err != nil {
+		return attr, err
+	}
+	c := &state.SetAttr{Header: s.header(r), Inode: ino, Set: state.SetSize | state.SetOpened}
+	c.Origin = state.Origin{}
+	result, err := s.store.Propose(c)
+	if err == nil {
+		r.MarkTruncated()
+	}
+	return result.Attr, r.Wrap(err)
+}
+
+func (s *openService) Release(ctx context.Context, req *pb.ReleaseRequest) (*pb.ReleaseReply, error) {
+	r, err := s.beginMutation(ctx, req.Caller, "release", "")
 	if err != nil {
 		return nil, err
 	}
@@ -247,20 +245,19 @@ func (m *Master) Release(ctx context.Context, req *pb.ReleaseRequest) (*pb.Relea
 	if len(req.Closed) > maxReleases || len(req.Accessed) > maxReleases {
 		return nil, r.Fail(proto.TooLarge, "")
 	}
-	if kind := m.sessions.Release(&r.Call, req.Closed); kind != proto.OK {
+	if kind := s.sessions.Release(&r.Call, req.Closed); kind != proto.OK {
 		return nil, r.Fail(kind, "")
 	}
-	if err := m.recordAccess(req.Accessed); err != nil {
+	if err := s.logAccessTimes(req.Accessed); err != nil {
 		return nil, r.Wrap(err)
 	}
 	return &pb.ReleaseReply{}, nil
 }
 
-// recordAccess logs the reads that move an access time, if there are any. Doing it
-// twice does no harm.
-func (m *Master) recordAccess(reads []*pb.Access) error {
+// logAccessTimes logs the reads that advance an access time. It is idempotent.
+func (s *openService) logAccessTimes(reads []*pb.Access) error {
 	var c state.Access
-	m.store.Read(func(st *state.State) {
+	s.store.Read(func(st *state.State) {
 		for _, a := range reads {
 			read := state.Read{Inode: proto.InodeID(a.Inode), At: state.Time{Sec: a.Sec, Nsec: a.Nsec}}
 			if !a.Relative || st.AccessDue(read) {
@@ -271,6 +268,47 @@ func (m *Master) recordAccess(reads []*pb.Access) error {
 	if len(c.Reads) == 0 {
 		return nil
 	}
-	_, err := m.store.Propose(&c)
+	_, err := s.store.Propose(&c)
 	return err
+}
+
+func (s *openService) Reserve(_ context.Context, req *pb.ReserveRequest) (*pb.ReserveReply, error) {
+	r, err := s.beginInSession(req.Caller, "reserve", fmt.Sprintf("%d files and %d others", req.Files, req.Others))
+	if err != nil {
+		return nil, err
+	}
+	if req.Files > maxReserve || req.Others > maxReserve || req.Files+req.Others == 0 {
+		return nil, r.Fail(proto.Invalid, "request at least one inode and at most 512 of each kind")
+	}
+	c := &state.Reserve{Header: s.header(r)}
+	c.Origin.Sequence = 0 // a retransmission reserves further inodes
+	for range req.Files {
+		members := s.tryPlace()
+		if members == nil {
+			break
+		}
+		c.Chains = append(c.Chains, members)
+	}
+	files := len(c.Chains)
+	c.Chains = append(c.Chains, make([][]proto.NodeID, req.Others)...)
+	if len(c.Chains) == 0 {
+		return nil, r.Fail(proto.TooFewReplicas, "")
+	}
+	result, err := s.store.Propose(c)
+	if err != nil {
+		return nil, r.Wrap(err)
+	}
+	if kind := s.sessions.AddReserved(r.Session, result.Inodes); kind != proto.OK {
+		return nil, r.Fail(kind, "")
+	}
+	files = min(files, len(result.Inodes))
+	reply := &pb.ReserveReply{
+		Sec: c.Now.Sec, Nsec: c.Now.Nsec,
+		Files: wire.IDs[uint64](result.Inodes[:files]), Others: wire.IDs[uint64](result.Inodes[files:]),
+	}
+	for _, chunk := range result.Chunks {
+		reply.Chunks = append(reply.Chunks, s.locateNew(chunk))
+	}
+	reply.Grants = s.leases.GrantReserved(r.Session, result.Inodes)
+	return reply, nil
 }

@@ -1,111 +1,249 @@
 package meta
 
 import (
+	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/meta/internal/chain"
+	"github.com/distrifs/distrifs/meta/internal/coherence"
+	"github.com/distrifs/distrifs/meta/internal/datanode"
+	"github.com/distrifs/distrifs/meta/internal/feature"
+	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/meta/leases"
+	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
+// sessionService opens, resumes and ends sessions, and lets a client reclaim the work of its
+// expired one.
+type sessionService struct {
+	*requests
+	cfg      *Config
+	cluster  state.Config
+	stopping <-chan struct{}
+
+	tombstones *session.Tombstones
+	locks      *coherence.Locks
+	writeback  *writeback.Service
+	chains     *chain.Manager
+	freshness  *freshness.Guard
+	levels     *feature.Levels
+	capacity   *datanode.Capacity
+}
+
 type sessionStream = grpc.BidiStreamingServer[pb.SessionRequest, pb.SessionEvent]
 
-// Session serves one stream of a client. A session outlives its streams.
-func (m *Master) Session(stream sessionStream) error {
-	requests, broken := wire.Receive(stream)
-	hello, err := m.awaitHello(requests, broken)
+// helloTimeout is how long a new stream may take to send its Hello.
+const helloTimeout = 10 * time.Second
+
+// errExpired ends a stream with the event Expired instead of an error.
+var errExpired = errors.New("session expired")
+
+func (s *sessionService) Session(stream sessionStream) error {
+	err := s.serve(stream)
+	if err == errExpired {
+		return stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Expired{Expired: &pb.Expired{}}})
+	}
+	return err
+}
+
+func (s *sessionService) serve(stream sessionStream) error {
+	messages, broken := wire.Receive(stream)
+	hello, err := s.awaitHello(messages, broken)
 	if hello == nil {
 		return err
 	}
-	one, err := m.greet(stream, hello)
-	if one == nil || err != nil {
+	client, err := s.establish(hello)
+	if err != nil {
 		return err
 	}
-	feed := m.sessions.Attach(one)
+	feed := s.sessions.Attach(client)
 	if hello.Epoch != 0 { // a Welcome from a stale master would lock it out of the true one
-		if err := m.freshness.Await(stream.Context()); err != nil {
+		if err := s.freshness.Await(stream.Context()); err != nil {
 			return err
 		}
 	}
-	m.sessions.Welcome(one, hello.Levels)
-	announce, unsubscribe := m.freshness.Subscribe(one.ID, hello.Levels)
+	s.sessions.Welcome(client, hello.Levels)
+	announce, unsubscribe := s.freshness.Subscribe(client.ID, hello.Levels)
 	defer unsubscribe()
-	if !m.sessions.IsLive(one.ID) { // a Welcome would renew its leases
-		return sendExpired(stream)
+	if client.Ended() { // a Welcome would renew its leases
+		return errExpired
 	}
-	m.locks.CheckGrace()
-	m.leases.CheckGrace()
-	full, fullChanged := m.capacity.Watch()
+	s.checkGrace()
+	full, fullChanged := s.capacity.Watch()
 	if proto.LevelRangeOf(hello.Levels).Max == proto.FeatureLevel1 {
-		fullChanged = nil
+		fullChanged = nil // it does not know the event
 	}
-	if err := stream.Send(m.welcome(one, full)); err != nil {
-		return err
+	if err = stream.Send(s.welcome(client, full)); err == nil {
+		err = sendRecalls(stream, s.leases.OutstandingRecalls(client))
 	}
-	if err := sendRecalls(stream, m.leases.OutstandingRecalls(one)); err != nil {
-		return err
-	}
-	for {
+	for err == nil {
 		select {
-		case request := <-requests:
-			if returned := request.GetReturned(); returned != nil {
-				m.leases.Return(one, feed, returned)
-				continue
-			}
-			if alive := request.GetKeepAlive(); alive.GetGoodbye() {
-				m.endSession(one, goodbye, 0, 0)
+		case message := <-messages:
+			if answer := message.GetReturned(); answer != nil {
+				s.leases.Return(client, feed, answer)
+			} else if message.GetKeepAlive().GetGoodbye() {
+				s.endSession(client, goodbye)
 				return nil
-			}
-			if m.leases.IgnoresRecall(one) {
-				continue
-			}
-			if !m.sessions.KeepAlive(one) {
-				return sendExpired(stream)
-			}
-			if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Alive{Alive: &pb.Alive{UnixNanos: m.cfg.Now().UnixNano()}}}); err != nil {
-				return err
+			} else {
+				err = s.keepAlive(stream, client)
 			}
 		case err := <-broken:
 			return wire.EndOfStream(err)
 		case <-feed.Wake():
-			if err := sendTurns(stream, feed); err != nil {
-				return err
-			}
-			if err := sendRecalls(stream, m.leases.TakeRecalls(one, feed)); err != nil {
-				return err
+			if err = sendLockGrants(stream, feed); err == nil {
+				err = sendRecalls(stream, s.leases.TakeRecalls(client, feed))
 			}
 		case <-announce:
-			if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Position{Position: m.freshness.Position()}}); err != nil {
-				return err
-			}
+			err = stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Position{Position: s.freshness.Position()}})
 		case <-fullChanged:
-			full, fullChanged = m.capacity.Watch()
-			if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Full{Full: full}}); err != nil {
-				return err
-			}
+			full, fullChanged = s.capacity.Watch()
+			err = stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Full{Full: full}})
 		case <-feed.Replaced():
-			return proto.E(proto.Unavailable, "keep session alive", wire.SessionName(one.ID), "a later stream of the session took over")
-		case <-one.Done():
-			return sendExpired(stream)
-		case <-m.stopping.Done():
+			return proto.E(proto.Unavailable, "keep session alive", wire.SessionName(client.ID), "a later stream of the session took over")
+		case <-client.Done():
+			return errExpired
+		case <-s.stopping:
 			return wire.Stopping("keep session alive")
 		}
 	}
+	return err
 }
 
-func sendExpired(stream sessionStream) error {
-	return stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Expired{Expired: &pb.Expired{}}})
+// awaitHello returns the first message of a stream, or nil if none comes.
+func (s *sessionService) awaitHello(messages <-chan *pb.SessionRequest, broken <-chan error) (*pb.Hello, error) {
+	select {
+	case message := <-messages:
+		if hello := message.GetHello(); hello != nil {
+			return hello, nil
+		}
+		return nil, proto.E(proto.Malformed, "open session", "", "the first message must be Hello")
+	case err := <-broken:
+		return nil, wire.EndOfStream(err)
+	case <-time.After(helloTimeout):
+		return nil, proto.E(proto.Timeout, "open session", "", "no Hello was received")
+	case <-s.stopping:
+		return nil, wire.Stopping("open session")
+	}
 }
 
-func sendTurns(stream sessionStream, f *session.Feed) error {
-	tickets, full := f.TakeLockGrants()
-	if full {
-		return proto.E(proto.Unavailable, "tell whose turn it is to lock", "", "the client has not listened; resume the session")
+// establish checks a Hello and opens or resumes its session.
+func (s *sessionService) establish(hello *pb.Hello) (*session.Session, error) {
+	cluster, err := proto.ParseClusterID(hello.Cluster)
+	if err != nil {
+		return nil, err
+	}
+	if cluster != (proto.ClusterID{}) && cluster != s.cluster.Cluster {
+		return nil, proto.E(proto.WrongCluster, "open session", hello.Client,
+			fmt.Sprintf("this is the master of cluster %v, not of %v", s.cluster.Cluster, cluster))
+	}
+	if err := s.freshness.CheckClient(hello); err != nil {
+		return nil, err
+	}
+	if err := s.levels.Check("open session", hello.Client, hello.Levels); err != nil {
+		return nil, err
+	}
+	if hello.Resume != 0 {
+		return s.resume(hello)
+	}
+	client, err := s.sessions.Open(hello.Client)
+	if err != nil {
+		return nil, err
+	}
+	s.cfg.Logger.Info("session opened", "session", client.ID, "client", client.Client)
+	if hello.Leases {
+		s.leases.OpenSession(client, nil)
+	}
+	return client, nil
+}
+
+// resume restores a session's opens from its Hello and, on its first stream of this term, also its
+// leases, uncommitted chunks and locks.
+func (s *sessionService) resume(hello *pb.Hello) (*session.Session, error) {
+	client := s.sessions.Find(proto.SessionID(hello.Resume))
+	switch {
+	case client == nil:
+		return nil, errExpired
+	case s.leases.IgnoresRecall(client):
+		return nil, proto.E(proto.Unavailable, "resume session", wire.SessionName(client.ID),
+			"it has ignored a lease recall and is about to expire")
+	case !s.sessions.KeepAlive(client): // it must not expire while its state is restored
+		return nil, errExpired
+	}
+	s.sessions.RestoreOpens(client, hello)
+	for _, ino := range s.sessions.Writable(client) {
+		s.chains.FenceIfSuspect(ino)
+	}
+	if hello.Leases {
+		s.leases.OpenSession(client, hello.Exclusive)
+	}
+	if s.sessions.IsAbsent(client) {
+		s.restoreWriter(client)
+	}
+	if lost := s.locks.Restore(client, hello.Locks); lost > 0 {
+		s.cfg.Logger.Warn("a client reclaimed locks that cannot be granted",
+			"session", client.ID, "client", client.Client, "locks", lost)
+	}
+	return client, nil
+}
+
+// restoreWriter makes a session the writer of its files' uncommitted chunks, which distinguishes
+// them from those of sessions that never resume.
+func (s *sessionService) restoreWriter(client *session.Session) {
+	files := s.leases.Exclusive(client)
+	if !client.UsesLeases() {
+		files = s.sessions.Writable(client)
+	}
+	for _, ino := range files {
+		s.store.Read(func(st *state.State) {
+			st.FileChunks(ino, 0, math.MaxInt, func(c state.Chunk) bool {
+				if !c.Committed {
+					s.chains.AddWriter(c.ID, client.ID)
+				}
+				return true
+			})
+		})
+	}
+}
+
+func (s *sessionService) checkGrace() {
+	s.locks.CheckGrace()
+	s.leases.CheckGrace()
+}
+
+// keepAlive answers a keepalive, which renews the session's leases.
+func (s *sessionService) keepAlive(stream sessionStream, client *session.Session) error {
+	switch {
+	case s.leases.IgnoresRecall(client):
+		return nil
+	case !s.sessions.KeepAlive(client):
+		return errExpired
+	}
+	return stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Alive{Alive: &pb.Alive{UnixNanos: s.cfg.Now().UnixNano()}}})
+}
+
+func (s *sessionService) welcome(client *session.Session, full bool) *pb.SessionEvent {
+	return &pb.SessionEvent{Event: &pb.SessionEvent_Welcome{Welcome: &pb.Welcome{
+		Session: uint64(client.ID), Cluster: s.cluster.Cluster.String(), Epoch: uint64(s.cluster.Epoch),
+		TimeoutMs: uint32(s.cfg.SessionTimeout.Milliseconds()), LeaseMs: uint32(s.cfg.LeaseTime.Milliseconds()),
+		ChunkSize: s.cluster.ChunkSize, Replicas: s.cluster.Replicas, MinReplicas: s.cluster.MinReplicas,
+		LogIndex: s.store.Applied(), FeatureLevel: uint32(s.store.FeatureLevel()),
+		Slots: session.Slots, Root: uint64(proto.RootInode), Full: full,
+	}}}
+}
+
+func sendLockGrants(stream sessionStream, feed *session.Feed) error {
+	tickets, overflow := feed.TakeLockGrants()
+	if overflow {
+		return proto.E(proto.Unavailable, "send lock grants", "", "the client is not reading its stream; resume the session")
 	}
 	for _, ticket := range tickets {
 		if err := stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_LockTurn{LockTurn: &pb.LockTurn{Ticket: ticket}}}); err != nil {
@@ -113,97 +251,6 @@ func sendTurns(stream sessionStream, f *session.Feed) error {
 		}
 	}
 	return nil
-}
-
-// helloWithin is how long a new stream may take to say who it is.
-const helloWithin = 10 * time.Second
-
-// awaitHello returns the first message of a stream, or nil if none comes.
-func (m *Master) awaitHello(requests <-chan *pb.SessionRequest, broken <-chan error) (*pb.Hello, error) {
-	timer := time.NewTimer(helloWithin)
-	defer timer.Stop()
-	var hello *pb.Hello
-	select {
-	case request := <-requests:
-		if hello = request.GetHello(); hello == nil {
-			return nil, proto.E(proto.Malformed, "open session", "", "the first message must be Hello")
-		}
-	case err := <-broken:
-		return nil, wire.EndOfStream(err)
-	case <-timer.C:
-		return nil, proto.E(proto.Timeout, "open session", "", "no Hello came")
-	case <-m.stopping.Done():
-		return nil, wire.Stopping("open session")
-	}
-	return hello, nil
-}
-
-// greet finds or opens the session; nil without an error when the session that was to be
-// resumed is gone and the client was told.
-func (m *Master) greet(stream sessionStream, hello *pb.Hello) (*session.Session, error) {
-	cluster, err := proto.ParseClusterID(hello.Cluster)
-	if err != nil {
-		return nil, err
-	}
-	if cluster != (proto.ClusterID{}) && cluster != m.cluster.Cluster {
-		return nil, proto.E(proto.WrongCluster, "open session", hello.Client,
-			fmt.Sprintf("this is the master of cluster %v, not of %v", m.cluster.Cluster, cluster))
-	}
-	if err := m.freshness.CheckClient(hello); err != nil {
-		return nil, err
-	}
-	if err := m.levels.Check("open session", hello.Client, hello.Levels); err != nil {
-		return nil, err
-	}
-	if hello.Resume == 0 {
-		return m.openSession(hello)
-	}
-	one := m.sessions.Find(proto.SessionID(hello.Resume))
-	if one == nil {
-		return nil, sendExpired(stream)
-	}
-	if m.leases.IgnoresRecall(one) {
-		return nil, proto.E(proto.Unavailable, "resume session", wire.SessionName(one.ID), "it has kept leases that others wait for, and is about to be ended")
-	}
-	if !m.sessions.KeepAlive(one) { // it must not expire while its claims are restored
-		return nil, sendExpired(stream)
-	}
-	m.sessions.RestoreOpens(one, hello)
-	for _, ino := range m.sessions.Writable(one) {
-		m.chains.FenceIfSuspect(ino)
-	}
-	if hello.Leases {
-		m.leases.OpenSession(one, hello.Exclusive)
-	}
-	if m.sessions.IsAbsent(one) {
-		m.restoreWriter(one)
-	}
-	if lost := m.locks.Restore(one, hello.Locks); lost > 0 {
-		m.log.Warn("a client claimed locks that it cannot have", "session", one.ID, "client", one.Client, "locks", lost)
-	}
-	return one, nil
-}
-
-func (m *Master) openSession(hello *pb.Hello) (*session.Session, error) {
-	one, err := m.sessions.Open(hello.Client)
-	if err != nil {
-		return nil, err
-	}
-	m.log.Info("session opened", "session", one.ID, "client", one.Client)
-	if hello.Leases {
-		m.leases.OpenSession(one, nil)
-	}
-	return one, nil
-}
-
-func (m *Master) welcome(one *session.Session, full bool) *pb.SessionEvent {
-	return &pb.SessionEvent{Event: &pb.SessionEvent_Welcome{Welcome: &pb.Welcome{
-		Session: uint64(one.ID), Cluster: m.cluster.Cluster.String(), Epoch: uint64(m.cluster.Epoch),
-		TimeoutMs: uint32(m.cfg.SessionTimeout.Milliseconds()), Slots: session.Slots,
-		ChunkSize: m.cluster.ChunkSize, Replicas: m.cluster.Replicas, MinReplicas: m.cluster.MinReplicas,
-		LogIndex: m.store.Applied(), FeatureLevel: uint32(m.store.FeatureLevel()), Full: full,
-		Root: uint64(proto.RootInode), LeaseMs: uint32(m.cfg.LeaseTime.Milliseconds()),
-	}}}
 }
 
 func sendRecalls(stream sessionStream, recalls []leases.Recall) error {
@@ -214,9 +261,4 @@ func sendRecalls(stream sessionStream, recalls []leases.Recall) error {
 		}
 	}
 	return nil
-}
-
-// ChangeBehind serves a session's stream of metadata write-back.
-func (m *Master) ChangeBehind(stream grpc.BidiStreamingServer[pb.ChangesBehind, pb.DurableBehind]) error {
-	return m.writeback.Serve(stream)
 }

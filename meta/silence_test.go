@@ -24,7 +24,7 @@ func TestOrdersToASilentChunkserverFailSoon(t *testing.T) {
 		chunk := state.Chunk{ID: proto.ChunkID(f.Chunk.Chunk), Version: 1}
 		order := func() (time.Duration, proto.Kind) {
 			began := time.Now()
-			_, err := c.master.commands.SetVersion(context.Background(), proto.NodeID(n.id), chunk, command.VersionOptions{})
+			_, err := c.master.term.commands.SetVersion(context.Background(), proto.NodeID(n.id), chunk, command.VersionOptions{})
 			return time.Since(began), proto.KindOf(err)
 		}
 		n.set(func() { n.deaf = true })

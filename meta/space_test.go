@@ -48,8 +48,8 @@ func TestAllocationNeedsRoom(t *testing.T) {
 		f := one.file("f")
 		one.write(f)
 		ctx := t.Context()
-		_, free := c.master.nodes.Space()
-		room := free / uint64(c.master.cluster.Replicas)
+		_, free := c.master.term.nodes.Space()
+		room := free / uint64(c.master.store.Config().Replicas)
 		allocate := func(caller *pb.Caller, offset, length, size uint64) error {
 			_, err := one.api().Fallocate(ctx, &pb.FallocateRequest{Caller: caller, Inode: f.Attr.Inode, Offset: offset, Length: length, Size: size})
 			return err

@@ -39,7 +39,7 @@
 //
 // A folder with a checkpoint and no log at all starts from the checkpoint, with a
 // warning: that is how an operator goes on after losing the log. Whether records were
-// lost is for the caller to find out (meta/staledir.go).
+// lost is for the caller to find out (meta/internal/freshness).
 //
 // # Goroutines and locks
 //

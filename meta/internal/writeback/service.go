@@ -120,6 +120,7 @@ func (w *Service) Close() {
 	w.mu.Lock()
 	queues := slices.Collect(maps.Values(w.queues))
 	w.mu.Unlock()
+	w.store.Hurry()
 	for _, q := range queues {
 		q.drain()
 	}

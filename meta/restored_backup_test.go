@@ -42,7 +42,7 @@ func TestSetBackChunkserverIsMadeEqual(t *testing.T) {
 			}
 			for _, f := range files {
 				chunk, _ := c.master.store.Chunk(proto.ChunkID(f.Chunk.Chunk))
-				if held := c.master.nodes.Holds(proto.NodeID(n.id), chunk); held.Unclean || held.Version != chunk.Version || chunk.Version == 1 {
+				if held := c.master.term.nodes.Holds(proto.NodeID(n.id), chunk); held.Unclean || held.Version != chunk.Version || chunk.Version == 1 {
 					t.Errorf("restart %v: chunk %v of version %d is held as %+v", restart, chunk.ID, chunk.Version, held)
 				}
 			}

@@ -132,7 +132,7 @@ func TestAnOpenWaitsForTheSharing(t *testing.T) {
 		defer other.vanish()
 		from := one.file("from")
 		one.write(from)
-		end := c.master.sharings.Begin(proto.InodeID(from.Attr.Inode))
+		end := c.master.term.reflinks.Begin(proto.InodeID(from.Attr.Inode))
 		opened := make(chan *pb.OpenReply, 1)
 		go func() {
 			reply, _ := other.api().Open(t.Context(), &pb.OpenRequest{Caller: other.changes(), Inode: from.Attr.Inode, Flags: 2, Locations: 1})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -327,7 +328,7 @@ func (s *cacher) set(slot uint32, ino uint64, mode uint32, late time.Duration) {
 // learnMode needs mu.
 func (s *cacher) learnMode(attr *pb.Attr) {
 	if s.leases[attr.Inode] && s.flying["mode"] == 0 && attr.Change >= max(s.modes[attr.Inode].change, s.floor[attr.Inode]) {
-		s.modes[attr.Inode] = known{attr.Mode & permBits, attr.Change}
+		s.modes[attr.Inode] = known{attr.Mode & posix.PermMask, attr.Change}
 	}
 }
 
@@ -345,5 +346,5 @@ func (s *cacher) get(h *history, ino uint64, late time.Duration) uint32 {
 	defer s.mu.Unlock()
 	s.granted(reply.Grants, ino, reply.Attr.Change)
 	s.learnMode(reply.Attr)
-	return reply.Attr.Mode & permBits
+	return reply.Attr.Mode & posix.PermMask
 }

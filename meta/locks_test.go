@@ -214,7 +214,7 @@ func TestLocksAreLeftToTheHolder(t *testing.T) {
 		if reply := must[*pb.SetLockReply](c.t)(a.keepLock(held)); !reply.Alone || reply.Attr != nil {
 			t.Fatalf("answered %v", reply)
 		}
-		if locked, kind := c.master.locks.IsLocked(c.master.sessions.Find(proto.SessionID(a.welcome.Session)), proto.InodeID(held.Inode)); locked || kind != proto.OK {
+		if locked, kind := c.master.term.locks.IsLocked(c.master.term.sessions.Find(proto.SessionID(a.welcome.Session)), proto.InodeID(held.Inode)); locked || kind != proto.OK {
 			t.Fatal("the master has what it left to the client")
 		}
 

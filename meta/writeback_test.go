@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -92,7 +93,7 @@ func (one *behindClient) fails(sequence uint64, kind proto.Kind) {
 func (one *behindClient) makes(folder uint64, name string) *pb.ChangeBehind {
 	ino := one.files[0]
 	one.files = one.files[1:]
-	return &pb.ChangeBehind{Kind: pb.ChangeBehind_MAKE, Sec: 1 << 30, Inode: ino, Parent: folder, Name: []byte(name), Mode: regular | 0o644}
+	return &pb.ChangeBehind{Kind: pb.ChangeBehind_MAKE, Sec: 1 << 30, Inode: ino, Parent: folder, Name: []byte(name), Mode: posix.TypeRegular | 0o644}
 }
 
 func (one *behindClient) names(folder uint64) string {
@@ -108,12 +109,12 @@ func TestChangesBehind(t *testing.T) {
 		file := one.makes(one.folder, "a")
 		one.sends(&pb.ChangesBehind{First: 1, Changes: []*pb.ChangeBehind{
 			file,
-			{Kind: pb.ChangeBehind_MAKE, Inode: one.others[0], Parent: one.folder, Name: []byte("sub"), Mode: directory | 0o755},
+			{Kind: pb.ChangeBehind_MAKE, Inode: one.others[0], Parent: one.folder, Name: []byte("sub"), Mode: posix.TypeDir | 0o755},
 			{Kind: pb.ChangeBehind_RENAME, Inode: file.Inode, Parent: one.folder, Name: []byte("a"), NewParent: one.others[0], NewName: []byte("b")},
 		}})
 		one.sends(&pb.ChangesBehind{First: 4, Changes: []*pb.ChangeBehind{
 			{Kind: pb.ChangeBehind_SET_ATTR, Inode: file.Inode, Set: proto.BehindMode | proto.BehindMtime, Mode: 0o600, Mtime: &pb.TimeChange{Sec: 5}, Sec: 1 << 31},
-			{Kind: pb.ChangeBehind_MAKE, Inode: one.others[1], Parent: one.folder, Name: []byte("link"), Mode: symlink | 0o777, Target: []byte("to")},
+			{Kind: pb.ChangeBehind_MAKE, Inode: one.others[1], Parent: one.folder, Name: []byte("link"), Mode: posix.TypeSymlink | 0o777, Target: []byte("to")},
 			{Kind: pb.ChangeBehind_UNLINK, Inode: one.others[1], Parent: one.folder, Name: []byte("link")},
 			{Kind: pb.ChangeBehind_LINK, Inode: file.Inode, Parent: one.folder, Name: []byte("second"), Sec: 1 << 31},
 		}})
@@ -126,7 +127,7 @@ func TestChangesBehind(t *testing.T) {
 		}
 		one.answers(r)
 		attr := (<-asked).Attr
-		if attr.GetInode() != file.Inode || attr.Mode != regular|0o600 || attr.Nlink != 2 || attr.MtimeSec != 5 || attr.CtimeSec != 1<<31 || attr.BtimeSec != 1<<30 {
+		if attr.GetInode() != file.Inode || attr.Mode != posix.TypeRegular|0o600 || attr.Nlink != 2 || attr.MtimeSec != 5 || attr.CtimeSec != 1<<31 || attr.BtimeSec != 1<<30 {
 			t.Errorf("the file is %v", attr)
 		}
 		if got := one.names(one.folder); got != "second sub" && got != "sub second" {

@@ -68,8 +68,8 @@ func TestLocationBeforeTheRenewal(t *testing.T) {
 		f := one.file("f")
 		one.write(f)
 		time.Sleep(time.Minute)
-		done, _ := c.master.chunkLocks.TryLock(proto.ChunkID(f.Chunk.Chunk))
-		c.master.chains.FenceFile(proto.InodeID(f.Attr.Inode))
+		done, _ := c.master.term.chunkLocks.TryLock(proto.ChunkID(f.Chunk.Chunk))
+		c.master.term.chains.FenceFile(proto.InodeID(f.Attr.Inode))
 		if got := show(one.locate(f)); got != "1: (1) (2) (3)" {
 			c.t.Errorf("location before it: %s", got)
 		}
@@ -109,7 +109,7 @@ func TestChunksOfAForgottenWriterAreRenewed(t *testing.T) { // L8
 				c.t.Fatal(err)
 			}
 		}
-		done, _ := c.master.chunkLocks.TryLock(proto.ChunkID(later.Chunk.Chunk))
+		done, _ := c.master.term.chunkLocks.TryLock(proto.ChunkID(later.Chunk.Chunk))
 		opens(later, syscall.O_WRONLY)
 		opens(read, syscall.O_RDONLY)
 		if got := show(other.locate(later)); got != "1: (1) (2) (3)" {

@@ -55,7 +55,7 @@ func TestLeasesHideOpens(t *testing.T) {
 		if lines, _ := c.fsck(false); len(lines) > 0 {
 			t.Errorf("what is waited for is a fault: %v", lines)
 		}
-		if _, owes := c.master.leases.RecallAge(proto.SessionID(a.welcome.Session)); owes {
+		if _, owes := c.master.term.leases.RecallAge(proto.SessionID(a.welcome.Session)); owes {
 			t.Error("a session is held to answer what nobody waits for")
 		}
 		a.tells(&pb.Returned{Number: r.Number, Inodes: r.Inodes, OpenedHere: []uint64{open}})

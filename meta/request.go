@@ -1,0 +1,144 @@
+package meta
+
+import (
+	"context"
+
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/meta/internal/coherence"
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// requests starts the calls of clients. Every service for clients embeds it.
+type requests struct {
+	store    *store.Store
+	sessions *session.Table
+	leases   *coherence.Leases
+}
+
+// request is one call of a client: its caller and its claim on leases.
+type request struct {
+	session.Call
+	coherence.Claim
+}
+
+// begin starts a request that holds no slot and needs no session. The caller defers end.
+func (s *requests) begin(caller *pb.Caller, op, subject string) (*request, error) {
+	call, err := s.sessions.Begin(caller, op, subject)
+	if err != nil {
+		return nil, err
+	}
+	r := &request{Call: call}
+	r.Claim = s.leases.NewClaim(&r.Call)
+	return r, nil
+}
+
+// beginInSession is begin for a request that needs a session.
+func (s *requests) beginInSession(caller *pb.Caller, op, subject string) (*request, error) {
+	r, err := s.begin(caller, op, subject)
+	if err == nil {
+		err = r.NeedSession()
+	}
+	return r, err
+}
+
+// beginMutation is begin for a request that must run at most once. It takes the request's slot.
+func (s *requests) beginMutation(ctx context.Context, caller *pb.Caller, op, subject string) (*request, error) {
+	r, err := s.begin(caller, op, subject)
+	if err == nil {
+		err = r.TakeSlot(ctx)
+	}
+	return r, err
+}
+
+func (r *request) end() {
+	r.Release()
+	r.FreeSlot()
+}
+
+// read is a whole request that only reads. fn is a coherence.Check.
+func (s *requests) read(ctx context.Context, caller *pb.Caller, op, subject string, fn func(*request, *state.State) proto.Kind) (*pb.Grants, error) {
+	r, err := s.begin(caller, op, subject)
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	err = r.AdmitRead(ctx, func(st *state.State) proto.Kind { return fn(r, st) })
+	return r.Grants, err
+}
+
+func (s *requests) header(r *request) state.Header { return s.sessions.Header(&r.Call) }
+
+// mutate logs a client's command once no other session has a lease on what check covers. A
+// retransmission gets the logged reply, and a command that fails check costs no log record.
+func (s *requests) mutate(ctx context.Context, r *request, c state.Command, check coherence.Check) (state.Result, error) {
+	var result state.Result
+	var repeated bool
+	err := r.AdmitWrite(ctx, func(st *state.State) proto.Kind {
+		if result, repeated = r.LoggedReply(st); repeated {
+			return result.Kind
+		}
+		return check(st)
+	})
+	if repeated || err != nil {
+		return result, err
+	}
+	result, err = s.store.Propose(c)
+	return result, r.Wrap(err)
+}
+
+// mutateInode is mutate for a command that changes one inode and returns its attributes.
+func (s *requests) mutateInode(ctx context.Context, r *request, ino proto.InodeID, c state.Command, check coherence.Check) (*pb.AttrReply, error) {
+	result, err := s.mutate(ctx, r, c, check)
+	if err != nil {
+		return nil, err
+	}
+	return r.inodeReply(ino, result.Attr), nil
+}
+
+// inodeReply returns an inode's post-operation attributes with a lease. If the inode is gone by
+// now, it returns attr, the result of the command.
+func (r *request) inodeReply(ino proto.InodeID, attr state.Attr) *pb.AttrReply {
+	r.Grant(func(st *state.State) {
+		if now, kind := st.Attr(ino); kind == proto.OK {
+			attr = now
+			r.Cover(ino)
+		}
+	})
+	return &pb.AttrReply{Attr: wire.Attr(attr), Grants: r.Grants}
+}
+
+// entryReply is inodeReply for a directory entry, with its parent's change counter and lease. If
+// the name belongs to another inode by now, the counter is 0 and nothing is granted.
+func (r *request) entryReply(parent proto.InodeID, name []byte, attr state.Attr) *pb.AttrReply {
+	var change uint64
+	r.Grant(func(st *state.State) {
+		if now, kind := st.Lookup(parent, name, state.Cred{}); kind == proto.OK && now.Inode == attr.Inode {
+			attr, change = now, changeOf(st, parent)
+			r.Cover(parent)
+			r.Cover(now.Inode)
+		}
+	})
+	return &pb.AttrReply{Attr: wire.Attr(attr), Grants: r.Grants, ParentChange: change}
+}
+
+// readAttr returns a Check that covers an inode and stores its attributes.
+func (r *request) readAttr(ino proto.InodeID, to **pb.Attr) coherence.Check {
+	return func(st *state.State) proto.Kind {
+		attr, kind := st.Attr(ino)
+		r.Cover(ino)
+		*to = wire.Attr(attr)
+		return kind
+	}
+}
+
+func changeOf(st *state.State, ino proto.InodeID) uint64 {
+	attr, _ := st.Attr(ino)
+	return attr.Change
+}
+
+func isRegular(attr *state.Attr) bool { return attr.Mode&posix.TypeMask == posix.TypeRegular }

@@ -1,0 +1,48 @@
+package meta
+
+import (
+	"context"
+
+	"github.com/distrifs/distrifs/meta/internal/admin"
+	"github.com/distrifs/distrifs/meta/internal/datanode"
+	"github.com/distrifs/distrifs/meta/internal/feature"
+	"github.com/distrifs/distrifs/meta/internal/freshness"
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// adminService answers operators.
+type adminService struct {
+	*requests
+	tasks     *task.Group
+	admin     *admin.Service
+	freshness *freshness.Guard
+	levels    *feature.Levels
+	datanodes *datanode.Service
+}
+
+func (s *adminService) Status() (*pb.StatusReply, error) {
+	reply := s.admin.Status(s.tasks.Context())
+	if s.tasks.Context().Err() != nil { // an interrupted scan would report a healthy cluster
+		return nil, wire.Stopping("status")
+	}
+	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), s.freshness.StaleReason()
+	s.store.Read(func(st *state.State) { reply.Sessions = s.sessions.Status(st) })
+	s.levels.AddStatus(reply)
+	stats := s.leases.Stats()
+	reply.Leases, reply.Claims, reply.Recalls = uint64(stats.Held), uint64(stats.Waiting), stats.Recalls
+	return reply, nil
+}
+
+func (s *adminService) Operate(_ context.Context, req *pb.OperateRequest) (*pb.OperateReply, error) {
+	if req.FeatureLevel != 0 {
+		return &pb.OperateReply{}, s.levels.Raise(req)
+	}
+	reply, err := s.admin.Operate(s.tasks.Context(), req)
+	if err == nil && s.tasks.Context().Err() != nil { // the counts are incomplete; a retry is harmless
+		return nil, wire.Stopping("operate")
+	}
+	return reply, err
+}

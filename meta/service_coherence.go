@@ -1,0 +1,82 @@
+package meta
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/distrifs/distrifs/meta/internal/chain"
+	"github.com/distrifs/distrifs/meta/internal/coherence"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// coherenceService grants leases and file locks on request.
+type coherenceService struct {
+	*requests
+	locks  *coherence.Locks
+	chains *chain.Manager
+	log    *slog.Logger
+}
+
+func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) (*pb.AcquireReply, error) {
+	r, err := s.beginInSession(req.Caller, "acquire a lease on", wire.InodeName(req.Inode))
+	if err != nil {
+		return nil, err
+	}
+	defer r.ReleaseAfterReply()
+	reply, ino, exclusive := &pb.AcquireReply{}, proto.InodeID(req.Inode), req.Mode == pb.LeaseMode_LEASE_EXCLUSIVE
+	switch {
+	case !exclusive && req.Mode != pb.LeaseMode_LEASE_SHARED:
+		return nil, r.Fail(proto.Invalid, "the mode must be shared or exclusive")
+	case req.IfFree:
+		if exclusive {
+			r.WantExclusive = ino
+		}
+		err = r.AdmitRead(ctx, r.readAttr(ino, &reply.Attr))
+	default:
+		err = r.Acquire(ctx, exclusive, r.readAttr(ino, &reply.Attr))
+		if err == nil && exclusive { // truncation by path writes without an open
+			s.chains.FenceIfSuspect(ino)
+		}
+	}
+	reply.Grants = r.Grants
+	return reply, err
+}
+
+func (s *coherenceService) SetLock(ctx context.Context, req *pb.SetLockRequest) (*pb.SetLockReply, error) {
+	ino := proto.InodeID(req.Lock.GetInode())
+	r, err := s.beginMutation(ctx, req.Caller, "lock", wire.InodeName(ino))
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	queued, delegated, err := s.locks.Set(ctx, &r.Claim, req)
+	reply := &pb.SetLockReply{Queued: queued, Alone: delegated}
+	if queued || delegated || err != nil || req.Lock.Mode == 0 {
+		return reply, err
+	}
+	return reply, r.AdmitRead(ctx, r.readAttr(ino, &reply.Attr))
+}
+
+func (s *coherenceService) TestLock(ctx context.Context, req *pb.TestLockRequest) (*pb.TestLockReply, error) {
+	r, err := s.beginInSession(req.Caller, "test lock", wire.InodeName(req.Lock.GetInode()))
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	return s.locks.Test(ctx, &r.Claim, req.Lock)
+}
+
+func (s *coherenceService) HandLocks(ctx context.Context, req *pb.HandLocksRequest) (*pb.HandLocksReply, error) {
+	r, err := s.beginInSession(req.Caller, "hand over locks", "")
+	if err != nil {
+		return nil, err
+	}
+	lost, kind := s.locks.HandOver(ctx, r.Session, req.Locks)
+	if lost > 0 {
+		s.log.Warn("a client handed over locks that cannot be granted",
+			"session", r.Session.ID, "client", r.Session.Client, "locks", lost)
+	}
+	return &pb.HandLocksReply{}, r.Fail(kind, "")
+}

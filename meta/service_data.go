@@ -1,0 +1,305 @@
+package meta
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math"
+
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/meta/internal/chain"
+	"github.com/distrifs/distrifs/meta/internal/datanode"
+	"github.com/distrifs/distrifs/meta/internal/gc"
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// dataService maps files to chunks and manages their space.
+type dataService struct {
+	*requests
+	*locator
+	reflinks   *session.Reflinks
+	collector  *gc.Collector
+	capacity   *datanode.Capacity
+	repairWake chan<- struct{}
+	log        *slog.Logger
+}
+
+// Chunks in one request.
+const (
+	maxLocations = 1024
+	maxAssign    = 64
+)
+
+// mayWrite is the check before a file's chunks change: the session has it open for writing, or the
+// caller has write permission.
+func (s *dataService) mayWrite(st *state.State, r *request, ino proto.InodeID) proto.Kind {
+	switch attr, kind := st.Attr(ino); {
+	case kind != proto.OK:
+		return kind
+	case !isRegular(&attr):
+		return proto.Invalid
+	case s.sessions.HasWritable(r.Session, ino):
+		return proto.OK
+	}
+	return st.Access(ino, r.Cred, posix.Write)
+}
+
+// mayRead is the check before a file is reflinked: the session has it open, or the caller has read
+// permission.
+func (s *dataService) mayRead(st *state.State, r *request, ino proto.InodeID) proto.Kind {
+	if s.sessions.HasOpen(r.Session, ino) {
+		_, kind := st.Attr(ino)
+		return kind
+	}
+	return st.Access(ino, r.Cred, posix.Read)
+}
+
+func (s *dataService) GetChunkLocation(ctx context.Context, req *pb.GetChunkLocationRequest) (*pb.ChunkLocations, error) {
+	r, err := s.begin(req.Caller, "locate chunks of", wire.InodeName(req.Inode))
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	if req.Count == 0 || req.Count > maxLocations {
+		return nil, r.Fail(proto.Invalid, "count must be 1 to 1024")
+	}
+	reply, ino, span := &pb.ChunkLocations{}, proto.InodeID(req.Inode), int(req.Count)
+	if req.OverHoles {
+		span = math.MaxInt
+	}
+	err = r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
+		r.Cover(ino)
+		reply.Chunks, kind = s.locateRange(st, ino, req.First, span, int(req.Count))
+		return kind
+	})
+	reply.Grants = r.Grants
+	return reply, err
+}
+
+func (s *dataService) AssignChunk(ctx context.Context, req *pb.AssignChunkRequest) (*pb.ChunkLocations, error) {
+	r, err := s.beginMutation(ctx, req.Caller, "assign chunks to", wire.InodeName(req.Inode))
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	ino, count := proto.InodeID(req.Inode), int(req.Count)
+	if count == 0 || count > maxAssign {
+		return nil, r.Fail(proto.Invalid, "count must be 1 to 64")
+	}
+	if last := s.cluster.LastChunk(); req.First > last || uint64(count)-1 > last-req.First {
+		return nil, r.Fail(proto.FileTooBig, "")
+	}
+	r.NeedLength = true
+	if count, err = s.unshareFirst(ctx, r, ino, req.First, count); err != nil {
+		return nil, err
+	}
+	if err := r.AdmitWrite(ctx, r.Exists(ino)); err != nil {
+		return nil, err
+	}
+	existing, err := s.joinExisting(r, ino, req.First, count)
+	if err == nil && len(existing) < count {
+		err = s.assignMissing(ctx, r, ino, req.First, count, existing)
+	}
+	if err != nil {
+		return nil, err
+	}
+	reply, kind := &pb.ChunkLocations{}, proto.OK
+	r.Grant(func(st *state.State) {
+		r.Cover(ino)
+		reply.Chunks, kind = s.locateRange(st, ino, req.First, count, count)
+	})
+	for _, chunk := range reply.Chunks {
+		_, old := existing[chunk.Index]
+		chunk.Fresh = !old
+	}
+	reply.Grants = r.Grants
+	return reply, r.Fail(kind, "")
+}
+
+// eachWritableChunk calls fn for a range of a file's chunks, if the caller may write to the file.
+func (s *dataService) eachWritableChunk(r *request, ino proto.InodeID, first uint64, count int, fn func(state.Chunk) bool) error {
+	var kind proto.Kind
+	s.store.Read(func(st *state.State) {
+		if kind = s.mayWrite(st, r, ino); kind == proto.OK {
+			kind = st.FileChunks(ino, first, count, fn)
+		}
+	})
+	return r.Fail(kind, "")
+}
+
+// unshareFirst makes the first chunk of a range writable, and shortens the range to exclude other
+// reflinked chunks: those are copied only when they are written to.
+func (s *dataService) unshareFirst(ctx context.Context, r *request, ino proto.InodeID, first uint64, count int) (int, error) {
+	for ; ; count = 1 {
+		var last state.Chunk
+		err := s.eachWritableChunk(r, ino, first, count, func(c state.Chunk) bool {
+			last = c
+			return !c.Shared()
+		})
+		switch {
+		case err != nil || !last.Shared():
+			return count, err
+		case last.Index > first:
+			return int(last.Index - first), nil
+		}
+		if err := s.unshare(ctx, r, ino, first, last.ID); err != nil {
+			return 0, err
+		}
+	}
+}
+
+// unshare replaces a reflinked chunk by a writable copy. It uses a claim of its own, because the
+// copy may outlast the request.
+func (s *dataService) unshare(ctx context.Context, r *request, ino proto.InodeID, index uint64, shared proto.ChunkID) error {
+	ctx, cancel := context.WithTimeout(ctx, chain.RequestTimeout)
+	defer cancel()
+	claim := s.leases.NewClaim(&r.Call)
+	if err := claim.AdmitWrite(ctx, claim.Exists(ino)); err != nil {
+		claim.Release()
+		return err
+	}
+	return r.Wrap(s.chains.Unshare(ctx, s.header(r).Cred, ino, index, shared, claim.Release))
+}
+
+// joinExisting makes the caller a writer of the chunks that a range has already, and returns their
+// chains by index. It drops the uncommitted chunks of dead writers, whose data must not resurface.
+func (s *dataService) joinExisting(r *request, ino proto.InodeID, first uint64, count int) (map[uint64][]proto.NodeID, error) {
+	existing := map[uint64][]proto.NodeID{}
+	drop := &state.DropAssigned{Inode: ino}
+	err := s.eachWritableChunk(r, ino, first, count, func(c state.Chunk) bool {
+		switch {
+		case c.Committed:
+			existing[c.Index] = c.Chain
+		case s.chains.Abandoned(c.ID):
+			drop.Chunks = append(drop.Chunks, c.ID)
+		default:
+			s.chains.AddWriter(c.ID, r.Session.ID)
+			existing[c.Index] = c.Chain
+		}
+		return true
+	})
+	if err != nil || len(drop.Chunks) == 0 {
+		return existing, err
+	}
+	_, err = s.store.Propose(drop)
+	return existing, r.Wrap(err)
+}
+
+// assignMissing places and logs the chunks that a range lacks.
+func (s *dataService) assignMissing(ctx context.Context, r *request, ino proto.InodeID, first uint64, count int, existing map[uint64][]proto.NodeID) error {
+	chains := make([][]proto.NodeID, count)
+	err := s.collector.WithReclaim(ctx, func() (err error) {
+		for i := 0; i < count && err == nil; i++ {
+			var exists bool
+			if chains[i], exists = existing[first+uint64(i)]; !exists {
+				chains[i], err = s.place()
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return r.Wrap(err)
+	}
+	_, err = s.mutate(ctx, r, &state.AssignChunks{Header: s.header(r), Inode: ino, First: first, Chains: chains}, r.Exists(ino))
+	return err
+}
+
+func (s *dataService) Commit(ctx context.Context, req *pb.CommitRequest) (*pb.AttrReply, error) {
+	r, err := s.beginMutation(ctx, req.Caller, "commit", wire.InodeName(req.Inode))
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	c := &state.Commit{Header: s.header(r), Inode: proto.InodeID(req.Inode), Size: req.Size}
+	if kind := wire.FillCommit(c, req.Chunks, req.Mtime); kind != proto.OK {
+		return nil, r.Fail(kind, "")
+	}
+	r.NeedLength = true
+	return s.mutateInode(ctx, r, c.Inode, c, func(st *state.State) proto.Kind {
+		r.Cover(c.Inode)
+		return s.mayWrite(st, r, c.Inode)
+	})
+}
+
+// CopyRange must not let a write that is in flight to a chunk change the copy too. A reflink has to
+// be cheap, so it fences nothing; instead no client can have such a write:
+//
+//   - The requester has flushed, sends nothing until the reply, and forgets the chunks' locations.
+//   - No other session has the file open. One that opens it later sees a higher change counter,
+//     drops its cached locations, and learns that the chunks are shared.
+//   - A client that is told so calls AssignChunk before it writes, and gets a private copy.
+//
+// If the requester has stopped waiting, the copy may still happen, unless it has changed the file
+// since: the command names the change counter that it is valid for.
+func (s *dataService) CopyRange(ctx context.Context, req *pb.CopyRangeRequest) (*pb.CopyRangeReply, error) {
+	r, err := s.beginMutation(ctx, req.Caller, "copy chunks to", wire.InodeName(req.To))
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	c := &state.CopyChunks{
+		Header: s.header(r), From: proto.InodeID(req.From), To: proto.InodeID(req.To),
+		FromIndex: req.FromIndex, ToIndex: req.ToIndex, Count: uint64(req.Count), Size: req.Size, FromChange: req.FromChange,
+	}
+	defer s.reflinks.Begin(c.From)()
+	r.NeedLength = true
+	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
+		r.Cover(c.From)
+		r.Cover(c.To)
+		if kind := s.mayRead(st, r, c.From); kind != proto.OK {
+			return kind
+		}
+		if kind := s.mayWrite(st, r, c.To); kind != proto.OK {
+			return kind
+		}
+		if !s.sessions.IsOpenOnlyBy(r.Session, c.From) {
+			return proto.Busy
+		}
+		return proto.OK
+	})
+	if err != nil {
+		return nil, err
+	}
+	from, to := state.Attr{}, result.Attr
+	r.Grant(func(st *state.State) {
+		from, _ = st.Attr(c.From)
+		r.Cover(c.From)
+		if now, kind := st.Attr(c.To); kind == proto.OK {
+			to = now
+			r.Cover(c.To)
+		}
+	})
+	return &pb.CopyRangeReply{From: wire.Attr(from), To: wire.Attr(to), Grants: r.Grants}, nil
+}
+
+func (s *dataService) ReportChainFailure(ctx context.Context, req *pb.ReportChainFailureRequest) (*pb.ChunkLocation, error) {
+	r, err := s.beginInSession(req.Caller, "replace chain of", fmt.Sprintf("chunk %v version %d", proto.ChunkID(req.Chunk), req.Version))
+	if err != nil {
+		return nil, err
+	}
+	location, err := s.chains.ReportFailure(ctx, req, r.Session.Client, func(st *state.State, ino proto.InodeID) proto.Kind {
+		return s.mayWrite(st, r, ino)
+	})
+	return location, r.Wrap(err)
+}
+
+func (s *dataService) ReportCorrupt(_ context.Context, req *pb.ReportCorruptRequest) (*pb.ReportCorruptReply, error) {
+	r, err := s.beginInSession(req.Caller, "report corrupt replica of", fmt.Sprintf("chunk %v", proto.ChunkID(req.Chunk)))
+	if err != nil {
+		return nil, err
+	}
+	s.store.Read(func(st *state.State) {
+		c, ok := st.Chunk(proto.ChunkID(req.Chunk))
+		if ok && c.Version == proto.Version(req.Version) && s.nodes.Accuse(c, proto.NodeID(req.Node)) {
+			s.log.Warn("corrupt replica reported", "chunk", c.ID, "version", c.Version, "node", req.Node,
+				"by", r.Session.Client, "reason", req.Reason)
+			task.Notify(s.repairWake)
+		}
+	})
+	return &pb.ReportCorruptReply{}, nil
+}

@@ -1,0 +1,168 @@
+package meta
+
+import (
+	"context"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// endReason says why a session ends, and how long it must have been silent for that.
+type endReason struct {
+	text      string
+	idle      time.Duration // without any call
+	unrenewed time.Duration // without an answered keepalive
+}
+
+// goodbye is the only end that is not an expiry: the client has flushed and closed its session.
+var goodbye = endReason{text: "goodbye"}
+
+// expireSessions ends the sessions that have timed out, or whose leases have run out while others
+// wait for them.
+func (s *sessionService) expireSessions(ctx context.Context) {
+	task.Every(ctx, min(time.Second, s.cfg.SessionTimeout/4), nil, func() {
+		for _, client := range s.sessions.Idle(s.cfg.SessionTimeout) {
+			s.endSession(client, endReason{text: "silent", idle: s.cfg.SessionTimeout})
+		}
+		for _, client := range s.leases.Overdue() {
+			s.endSession(client, endReason{text: "others wait for its leases", unrenewed: s.cfg.LeaseTime})
+		}
+		// The grace period ends only with the last absent session, so none can claim stale leases.
+		if s.leases.GraceAwaited() {
+			for _, client := range s.sessions.Absent() {
+				s.endSession(client, endReason{text: "absent since the master started", unrenewed: s.cfg.LeaseTime})
+			}
+		}
+		s.tombstones.Prune(s.cfg.ReclaimTime, s.chains.AllFenced)
+	})
+}
+
+// endSession ends a session unless it has been heard from meanwhile. The order matters:
+//
+//  1. Its calls are refused, and its submitted write-back is applied while its leases still stand.
+//  2. Its end is logged. If its leases and locks were freed first, the next term could revive the
+//     session after others have used them.
+//  3. After an expiry, the chunks that it may still write to are queued for fencing, which hides
+//     their locations before any other client is granted the files.
+//  4. Its leases and locks are freed, and the grace period may end.
+func (s *sessionService) endSession(client *session.Session, why endReason) {
+	writable, absent := s.sessions.Writable(client), s.sessions.IsAbsent(client)
+	if !s.sessions.Remove(client, why.idle, why.unrenewed) {
+		return
+	}
+	s.writeback.Drain(client)
+	var err error
+	if why == goodbye {
+		_, err = s.store.Propose(&state.EndSession{Session: client.ID, Now: store.Time(s.cfg.Now())})
+	} else {
+		changeable := writable
+		if client.UsesLeases() {
+			changeable = s.leases.Exclusive(client)
+		}
+		err = s.tombstones.LogExpiry(client, changeable, absent)
+		s.fenceWrites(writable, absent)
+	}
+	if err != nil { // the log has failed or is closing
+		s.cfg.Logger.Warn("could not log the end of a session", "session", client.ID, "error", err)
+		return
+	}
+	if why != goodbye {
+		s.fenceWrites(s.leases.Exclusive(client), false)
+	}
+	s.leases.EndSession(client)
+	s.locks.EndSession(client)
+	s.sessions.Finish(client)
+	s.checkGrace()
+	s.cfg.Logger.Info("session ended", "session", client.ID, "client", client.Client, "why", why.text)
+}
+
+// fenceWrites queues new versions for the chunks of an expired session's files. The files of an
+// absent session are unknown, so every file that others write to is suspect.
+func (s *sessionService) fenceWrites(files []proto.InodeID, absent bool) {
+	for _, ino := range files {
+		s.chains.FenceFile(ino)
+	}
+	if absent {
+		s.chains.SuspectAllFiles()
+		for _, ino := range s.sessions.AllWritable() {
+			s.chains.FenceIfSuspect(ino)
+		}
+	}
+}
+
+func (s *sessionService) Reclaim(ctx context.Context, req *pb.ReclaimRequest) (*pb.ReclaimReply, error) {
+	expired := proto.SessionID(req.Expired)
+	r, err := s.beginInSession(req.Caller, "reclaim", wire.InodeName(req.Inode)+" of "+wire.SessionName(expired))
+	switch {
+	case err != nil:
+		return nil, err
+	case len(req.Attempts) > session.MaxTombstones || max(len(req.Chunks), len(req.Names)) > wire.MaxCommitChunks:
+		return nil, r.Fail(proto.TooLarge, "too many attempts, chunks or names")
+	case !s.sessions.GraceOver() || s.sessions.IsEnding(expired):
+		s.leases.AwaitGrace()
+		return nil, r.Fail(proto.Unavailable, "sessions are still resuming or ending; try again")
+	}
+	defer r.end()
+	t := s.tombstones.Find(expired)
+	switch {
+	case t == nil || s.sessions.IsLive(expired):
+		return nil, r.Fail(proto.Stale, "the master keeps nothing of that session; see its --reclaim-time")
+	case req.Done:
+		s.tombstones.Release(t)
+	case req.Inode != 0:
+		err = s.reclaimInode(ctx, r, t, req)
+	}
+	return &pb.ReclaimReply{Applied: t.Applied()}, err
+}
+
+func (s *sessionService) reclaimInode(ctx context.Context, r *request, t *session.Tombstone, req *pb.ReclaimRequest) error {
+	ino, leased := proto.InodeID(req.Inode), r.Session.UsesLeases()
+	s.chains.FenceIfSuspect(ino) // even if it is refused: frames of the expired session may be in flight
+	var conflict string
+	check := func(st *state.State) proto.Kind {
+		if conflict = s.tombstones.Conflict(st, t, req); conflict != "" {
+			return proto.Stale
+		}
+		r.Cover(ino)
+		return proto.OK
+	}
+	r.NeedLength = true
+	var err error
+	if leased {
+		err = r.Acquire(ctx, true, check)
+	} else {
+		err = r.AdmitWrite(ctx, check)
+	}
+	switch {
+	case conflict != "":
+		return r.Fail(proto.Stale, conflict)
+	case err != nil:
+		return err
+	case leased && !s.leases.Owns(r.Session.ID, [4]proto.InodeID{ino}):
+		return r.Fail(proto.Stale, "the master cannot grant a lease on it")
+	}
+	locked, kind := s.locks.IsLocked(r.Session, ino)
+	if locked && req.Locked {
+		return r.Fail(proto.Stale, "another client has locked it")
+	}
+	if kind == proto.OK && req.Open && !s.sessions.HasOpen(r.Session, ino) {
+		kind = s.sessions.AddOpen(&r.Call, ino, true, true)
+	}
+	if kind != proto.OK {
+		return r.Fail(kind, "")
+	}
+	s.store.Read(func(st *state.State) {
+		for _, id := range req.Chunks {
+			if c, ok := st.Chunk(proto.ChunkID(id)); ok && !c.Committed {
+				s.chains.AddWriter(c.ID, r.Session.ID)
+			}
+		}
+	})
+	return nil
+}

@@ -1,0 +1,169 @@
+package meta
+
+import (
+	"context"
+
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// namespaceService adds, moves and removes directory entries.
+type namespaceService struct{ *requests }
+
+// checkAdd is the check before an entry is added: the name is free and the parent writable.
+func (r *request) checkAdd(st *state.State, parent proto.InodeID, name []byte) proto.Kind {
+	r.Cover(parent)
+	switch _, kind := st.Lookup(parent, name, r.Cred); kind {
+	case proto.OK:
+		return proto.Exists
+	case proto.NotFound:
+		return st.Access(parent, r.Cred, posix.Write|posix.Exec)
+	default:
+		return kind
+	}
+}
+
+// checkRemove is the check before an entry is removed.
+func (r *request) checkRemove(st *state.State, parent proto.InodeID, name []byte) proto.Kind {
+	r.Cover(parent)
+	attr, kind := st.Lookup(parent, name, r.Cred)
+	if kind != proto.OK {
+		return kind
+	}
+	r.Cover(attr.Inode)
+	return st.Access(parent, r.Cred, posix.Write|posix.Exec)
+}
+
+// changeIfEntry returns a directory's change counter if a name leads to ino. Otherwise a later
+// operation has changed the entry, and the result 0 keeps the client from caching this one.
+func changeIfEntry(st *state.State, parent proto.InodeID, name []byte, ino proto.InodeID) uint64 {
+	if now, kind := st.Lookup(parent, name, state.Cred{}); kind != proto.OK || now.Inode != ino {
+		return 0
+	}
+	return changeOf(st, parent)
+}
+
+// changeIfAbsent is changeIfEntry for a name that was removed.
+func changeIfAbsent(st *state.State, parent proto.InodeID, name []byte) uint64 {
+	if _, kind := st.Lookup(parent, name, state.Cred{}); kind != proto.NotFound {
+		return 0
+	}
+	return changeOf(st, parent)
+}
+
+func (s *namespaceService) Mkdir(ctx context.Context, req *pb.MkdirRequest) (*pb.AttrReply, error) {
+	return s.makeNode(ctx, req.Caller, "mkdir", &state.Make{
+		Parent: proto.InodeID(req.Parent), Name: req.Name,
+		Mode: posix.TypeDir | req.Mode&posix.PermMask, Umask: req.Caller.GetUmask(),
+	})
+}
+
+func (s *namespaceService) Mknod(ctx context.Context, req *pb.MknodRequest) (*pb.AttrReply, error) {
+	if kind := req.Mode & posix.TypeMask; kind == posix.TypeDir || kind == posix.TypeSymlink {
+		return nil, proto.E(proto.Invalid, "mknod", wire.EntryName(req.Parent, req.Name), "use mkdir or symlink for this file type")
+	}
+	return s.makeNode(ctx, req.Caller, "mknod", &state.Make{
+		Parent: proto.InodeID(req.Parent), Name: req.Name, Rdev: req.Rdev,
+		Mode: req.Mode & (posix.TypeMask | posix.PermMask), Umask: req.Caller.GetUmask(),
+	})
+}
+
+func (s *namespaceService) Symlink(ctx context.Context, req *pb.SymlinkRequest) (*pb.AttrReply, error) {
+	return s.makeNode(ctx, req.Caller, "symlink", &state.Make{
+		Parent: proto.InodeID(req.Parent), Name: req.Name, Mode: posix.TypeSymlink | posix.RWXMask, Target: req.Target,
+	})
+}
+
+func (s *namespaceService) makeNode(ctx context.Context, caller *pb.Caller, op string, c *state.Make) (*pb.AttrReply, error) {
+	r, err := s.beginMutation(ctx, caller, op, wire.EntryName(uint64(c.Parent), c.Name))
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	c.Header = s.header(r)
+	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind { return r.checkAdd(st, c.Parent, c.Name) })
+	if err != nil {
+		return nil, err
+	}
+	return r.entryReply(c.Parent, c.Name, result.Attr), nil
+}
+
+func (s *namespaceService) Link(ctx context.Context, req *pb.LinkRequest) (*pb.AttrReply, error) {
+	r, err := s.beginMutation(ctx, req.Caller, "link", wire.EntryName(req.Parent, req.Name))
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	c := &state.Link{Header: s.header(r), Inode: proto.InodeID(req.Inode), Parent: proto.InodeID(req.Parent), Name: req.Name}
+	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
+		r.Cover(c.Inode)
+		return r.checkAdd(st, c.Parent, c.Name)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return r.entryReply(c.Parent, c.Name, result.Attr), nil
+}
+
+func (s *namespaceService) Unlink(ctx context.Context, req *pb.UnlinkRequest) (*pb.UnlinkReply, error) {
+	return s.remove(ctx, req, "unlink", false)
+}
+
+func (s *namespaceService) Rmdir(ctx context.Context, req *pb.UnlinkRequest) (*pb.UnlinkReply, error) {
+	return s.remove(ctx, req, "rmdir", true)
+}
+
+func (s *namespaceService) remove(ctx context.Context, req *pb.UnlinkRequest, op string, dir bool) (*pb.UnlinkReply, error) {
+	r, err := s.beginMutation(ctx, req.Caller, op, wire.EntryName(req.Parent, req.Name))
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	c := &state.Unlink{Header: s.header(r), Parent: proto.InodeID(req.Parent), Name: req.Name, Dir: dir}
+	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind { return r.checkRemove(st, c.Parent, c.Name) })
+	if err != nil {
+		return nil, err
+	}
+	reply := &pb.UnlinkReply{Inode: uint64(result.Inode), Nlink: result.Nlink}
+	s.store.Read(func(st *state.State) { reply.ParentChange = changeIfAbsent(st, c.Parent, c.Name) })
+	return reply, nil
+}
+
+func (s *namespaceService) Rename(ctx context.Context, req *pb.RenameRequest) (*pb.RenameReply, error) {
+	subject := wire.EntryName(req.Parent, req.Name) + " to " + wire.EntryName(req.NewParent, req.NewName)
+	r, err := s.beginMutation(ctx, req.Caller, "rename", subject)
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	if req.NoReplace && req.Exchange {
+		return nil, r.Fail(proto.Invalid, "no-replace and exchange are mutually exclusive")
+	}
+	c := &state.Rename{
+		Header: s.header(r), Parent: proto.InodeID(req.Parent), Name: req.Name,
+		NewParent: proto.InodeID(req.NewParent), NewName: req.NewName, NoReplace: req.NoReplace, Exchange: req.Exchange,
+	}
+	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
+		if target, kind := st.Lookup(c.NewParent, c.NewName, r.Cred); kind == proto.OK {
+			r.Cover(target.Inode)
+		}
+		r.Cover(c.NewParent)
+		return r.checkRemove(st, c.Parent, c.Name)
+	})
+	if err != nil {
+		return nil, err
+	}
+	reply := &pb.RenameReply{Inode: uint64(result.Inode), Replaced: uint64(result.Replaced)}
+	s.store.Read(func(st *state.State) {
+		if c.Exchange {
+			reply.ParentChange = changeIfEntry(st, c.Parent, c.Name, result.Replaced)
+		} else {
+			reply.ParentChange = changeIfAbsent(st, c.Parent, c.Name)
+		}
+		reply.NewParentChange = changeIfEntry(st, c.NewParent, c.NewName, result.Inode)
+	})
+	return reply, nil
+}

@@ -1,0 +1,227 @@
+package meta
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/admin"
+	"github.com/distrifs/distrifs/meta/internal/chain"
+	"github.com/distrifs/distrifs/meta/internal/chunklock"
+	"github.com/distrifs/distrifs/meta/internal/coherence"
+	"github.com/distrifs/distrifs/meta/internal/command"
+	"github.com/distrifs/distrifs/meta/internal/datanode"
+	"github.com/distrifs/distrifs/meta/internal/feature"
+	"github.com/distrifs/distrifs/meta/internal/freshness"
+	"github.com/distrifs/distrifs/meta/internal/gc"
+	"github.com/distrifs/distrifs/meta/internal/repair"
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/internal/writeback"
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+const (
+	// minRoom is the free space that a disk needs to be given a chunk, unless chunks are smaller.
+	// Most files are much smaller than a chunk.
+	minRoom = 2 << 20
+	// chunkserverWait bounds how long a new term waits for the chunkservers' verdict on its
+	// directory. It covers several reconnection attempts.
+	chunkserverWait = time.Second
+)
+
+// term is everything that lives for one term of leadership. It is built from the store and the
+// configuration alone, so a new term is a restart without loading.
+type term struct {
+	store *store.Store
+	tasks *task.Group    // background goroutines; canceled when the term begins to close
+	calls sync.WaitGroup // running RPC handlers
+
+	freshness  *freshness.Guard
+	sessions   *session.Table
+	tombstones *session.Tombstones
+	nodes      *registry.Registry
+	levels     *feature.Levels
+	commands   *command.Sender
+	chunkLocks chunklock.Table
+	safeMode   *datanode.SafeMode
+	capacity   *datanode.Capacity
+	repairWake chan struct{}
+	collector  *gc.Collector
+	chains     *chain.Manager
+	datanodes  *datanode.Service
+	leases     *coherence.Leases
+	locks      *coherence.Locks
+	writeback  *writeback.Service
+	reflinks   session.Reflinks
+	reaper     *gc.Reaper
+	repairs    *repair.Scheduler
+
+	// The RPC handlers, by topic.
+	lookupService
+	namespaceService
+	attrService
+	openService
+	dataService
+	coherenceService
+	sessionService
+	adminService
+}
+
+// newTerm logs a new epoch, rebuilds the soft state and starts the background loops.
+func newTerm(st *store.Store, cfg *Config) (*term, error) {
+	t := &term{store: st, tasks: task.NewGroup(), repairWake: make(chan struct{}, 1)}
+	var err error
+	t.freshness, err = freshness.Begin(st, t.tasks, freshness.Config{
+		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, AcceptStale: cfg.AcceptStaleDir,
+		Wait: min(chunkserverWait, cfg.DeadAfter/2, cfg.SessionTimeout/2),
+	})
+	if err != nil {
+		t.tasks.Stop()
+		return nil, err
+	}
+	cluster := st.Config()
+	t.buildPeers(cfg, cluster)
+	t.buildChunks(cfg, cluster)
+	t.buildCoherence(cfg)
+	t.buildMaintenance(cfg)
+	t.buildServices(cfg, cluster)
+
+	st.Observe(t.applied)
+	for _, loop := range []func(context.Context){
+		t.expireSessions, t.datanodes.Run, t.chains.Run, t.collector.Run, t.reaper.Run, t.repairs.Run,
+	} {
+		t.tasks.Go(loop)
+	}
+	cfg.Logger.Info("master is ready", "cluster", cluster.Cluster, "start", cluster.Epoch.Start(), "dir", cfg.Dir,
+		"chunk_size", cluster.ChunkSize, "replicas", cluster.Replicas, "min_replicas", cluster.MinReplicas)
+	return t, nil
+}
+
+// close ends the term's streams and goroutines. When it returns, everything that the term proposed
+// is applied and the term will not touch the store again. No call may enter once it has begun.
+func (t *term) close() {
+	t.tasks.Cancel()
+	t.calls.Wait() // first, because handlers start tasks and submit write-back
+	t.tasks.Stop()
+	t.writeback.Close()
+	t.store.Observe(nil)
+}
+
+// applied keeps the soft state in step with the log. It runs under the store's write lock, so no
+// reader sees a change without its consequences, such as a chain without its replicas.
+func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r *state.Result) {
+	if r.Repeated {
+		return
+	}
+	t.freshness.Applied(c, r)
+	t.collector.Freed(r.Freed)
+	t.chains.Applied(c, before, r)
+	if r.Kind != proto.OK {
+		return
+	}
+	switch c := c.(type) {
+	case *state.Reap:
+		t.leases.Forget(c.Inodes)
+	case *state.Operate:
+		for _, info := range st.Nodes() {
+			if info.ID == c.Node {
+				t.nodes.Operate(info)
+			}
+		}
+	}
+}
+
+// buildPeers loads the logged sessions and chunkservers. None has been heard from yet.
+func (t *term) buildPeers(cfg *Config, cluster state.Config) {
+	clock := session.NewClock(cfg.Now)
+	t.sessions = session.NewTable(t.store, clock)
+	t.tombstones = session.LoadTombstones(t.store, cfg.Now, cfg.Logger)
+	t.store.Read(func(st *state.State) {
+		t.nodes = registry.New(registry.Options{
+			Now: clock.Now, DeadAfter: cfg.DeadAfter, Recent: cfg.Quiet, MinRoom: min(cluster.ChunkSize, minRoom),
+		}, st.Nodes())
+	})
+	t.levels = feature.New(t.store, t.nodes, t.sessions, cfg.Logger)
+}
+
+func (t *term) buildChunks(cfg *Config, cluster state.Config) {
+	t.commands = &command.Sender{
+		Nodes: t.nodes, Cluster: cluster, Log: cfg.Logger, Timeout: cfg.OrderTimeout, CopyTimeout: cfg.CopyTimeout,
+	}
+	t.safeMode = datanode.NewSafeMode(t.store, t.nodes, cfg.Logger, cfg.Now, cfg.SafeMode)
+	t.capacity = datanode.NewCapacity(t.nodes, cluster)
+	t.collector = gc.New(gc.Config{
+		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Sessions: t.sessions,
+		Log: cfg.Logger, Done: t.tasks.Done(), InSafeMode: t.safeMode.Active, Confirmed: t.freshness.IsConfirmed,
+		UpdateCapacity: t.capacity.Update, SurplusEvery: cfg.RepairEvery,
+	})
+	t.chains = chain.New(chain.Config{
+		Store: t.store, Tasks: t.tasks, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks,
+		Sessions: t.sessions, Reclaimer: t.collector, Log: cfg.Logger, Now: cfg.Now,
+		RepairWake: t.repairWake, LengthRecovered: t.tombstones.NoteLengthRecovery,
+		DeadAfter: cfg.DeadAfter, RepairDelay: cfg.RepairDelay, RetryEvery: cfg.RepairEvery,
+	})
+	if t.tombstones.Inherited() { // the previous term may not have fenced their writes
+		t.chains.SuspectAllFiles()
+	}
+	t.datanodes = datanode.New(datanode.Config{
+		Store: t.store, Tasks: t.tasks, Nodes: t.nodes, Commands: t.commands, Capacity: t.capacity,
+		Freshness: t.freshness, Levels: t.levels, Log: cfg.Logger, Now: cfg.Now, Dial: cfg.Dial,
+		Orphaned: t.collector.Orphaned, RepairWake: t.repairWake,
+		Heartbeat: cfg.Heartbeat, Report: cfg.Report, DeadAfter: cfg.DeadAfter,
+	})
+}
+
+func (t *term) buildCoherence(cfg *Config) {
+	t.leases = coherence.NewLeases(coherence.LeaseConfig{
+		Store: t.store, Sessions: t.sessions, Lengths: t.chains, Period: cfg.LeaseTime, Stopping: t.tasks.Done(),
+	})
+	t.locks = coherence.NewLocks(t.leases)
+	t.writeback = writeback.New(t.store, t.sessions, t.leases, t.tasks.Done())
+}
+
+func (t *term) buildMaintenance(cfg *Config) {
+	t.reaper = &gc.Reaper{
+		Store: t.store, Nodes: t.nodes, Sessions: t.sessions, Leases: t.leases, Tombstones: t.tombstones,
+		HasWriter: t.chains.HasWriter, Log: cfg.Logger, Now: cfg.Now, Grace: cfg.Grace,
+	}
+	t.repairs = repair.New(repair.Config{
+		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,
+		Log: cfg.Logger, Now: cfg.Now, Wake: t.repairWake,
+		InSafeMode: t.safeMode.Active, IsOpen: t.sessions.IsOpen, Recall: t.leases.Recall,
+		ScanEvery: cfg.RepairEvery, DeadAfter: cfg.DeadAfter, Delay: cfg.RepairDelay, Quiet: cfg.Quiet,
+		Heartbeat: cfg.Heartbeat, Streams: cfg.RepairStreams, Rate: cfg.RepairRate,
+	})
+}
+
+func (t *term) buildServices(cfg *Config, cluster state.Config) {
+	clients := &requests{store: t.store, sessions: t.sessions, leases: t.leases}
+	chunks := &locator{cluster: cluster, nodes: t.nodes, chains: t.chains}
+	t.lookupService = lookupService{clients, chunks}
+	t.namespaceService = namespaceService{clients}
+	t.attrService = attrService{clients}
+	t.openService = openService{clients, chunks, &t.reflinks}
+	t.dataService = dataService{
+		requests: clients, locator: chunks, reflinks: &t.reflinks,
+		collector: t.collector, capacity: t.capacity, repairWake: t.repairWake, log: cfg.Logger,
+	}
+	t.coherenceService = coherenceService{clients, t.locks, t.chains, cfg.Logger}
+	t.sessionService = sessionService{
+		requests: clients, cfg: cfg, cluster: cluster, stopping: t.tasks.Done(),
+		tombstones: t.tombstones, locks: t.locks, writeback: t.writeback, chains: t.chains,
+		freshness: t.freshness, levels: t.levels, capacity: t.capacity,
+	}
+	t.adminService = adminService{
+		requests: clients, tasks: t.tasks, freshness: t.freshness, levels: t.levels, datanodes: t.datanodes,
+		admin: admin.New(admin.Config{
+			Store: t.store, Nodes: t.nodes, Locks: &t.chunkLocks, Chains: t.chains, Repair: t.repairs,
+			Collector: t.collector, Log: cfg.Logger, Now: cfg.Now, RepairWake: t.repairWake,
+			AcceptedStale: t.freshness.AcceptedStale(), InSafeMode: t.safeMode.Active,
+			IsOpen: t.sessions.IsOpen, Recall: t.leases.Recall,
+		}),
+	}
+}
