@@ -72,7 +72,7 @@
 // A package takes only its own locks. These may be held while blocking:
 //
 //  1. the request's slot
-//  2. a reflink announcement; a request either holds one or waits for one, never both
+//  2. a reflink announcement; an open that waits for one holds only its slot
 //  3. a lease claim
 //  4. chunk locks, that of a reflinked chunk before that of its copy
 //  5. the mutex of admin's chunk counts, across a scan

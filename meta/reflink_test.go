@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -316,6 +317,50 @@ func TestASharedChunkIsRepairedOnce(t *testing.T) {
 			master -> 4: copy version 2 from [1 2] = ok`)
 		if a, b := one.locate(from), one.locate(to); show(a) != "2: 1 2 4" || show(b) != show(a) || a.Chunk != b.Chunk {
 			t.Errorf("locations %s and %s", show(a), show(b))
+		}
+	})
+}
+
+// An open that waits for a reflink must not keep its claim: the reflink may be queued after a
+// request for an exclusive lease, which in turn waits for that claim.
+func TestOpenReflinkAndAcquireDoNotDeadlock(t *testing.T) {
+	inCluster(t, 3, withLeases, func(c *cluster) {
+		t := c.t
+		copier := c.holder()
+		defer copier.vanish()
+		from, to := copier.file("from"), copier.file("to")
+		copier.write(from)
+		opener, acquirer := c.connect(&pb.Hello{}), c.holder()
+		defer opener.vanish()
+		defer acquirer.vanish()
+		var openErr, acquireErr, copyErr error
+		opened := later(func() {
+			_, openErr = opener.api().Open(t.Context(), &pb.OpenRequest{Caller: opener.changes(), Inode: from.Attr.Inode})
+		})
+		stillWaits(t, opened)
+		acquired := later(func() { _, acquireErr = acquirer.acquire(from.Attr.Inode, pb.LeaseMode_LEASE_EXCLUSIVE) })
+		stillWaits(t, acquired)
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		copied := later(func() {
+			_, copyErr = copier.api().CopyRange(ctx, &pb.CopyRangeRequest{
+				Caller: copier.changes(), From: from.Attr.Inode, To: to.Attr.Inode, Count: 1, Size: 100,
+			})
+		})
+		stillWaits(t, copied)
+		for _, holder := range []*client{copier, acquirer} {
+			go func() {
+				for r := holder.recall(); r != nil; r = holder.recall() {
+					holder.answers(r)
+				}
+			}()
+		}
+		<-copied
+		<-opened
+		<-acquired
+		wantKind(t, copyErr, proto.Busy) // another session has the source open
+		if err := errors.Join(openErr, acquireErr); err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -209,7 +209,9 @@ func (s *openService) addOpen(r *request, ino proto.InodeID, writable bool) (att
 	if writable {
 		s.chains.FenceIfSuspect(ino)
 	}
-	if s.reflinks.Wait(ino) {
+	if done := s.reflinks.Running(ino); done != nil {
+		r.Release() // the reflink may be queued after a request that waits for this claim
+		<-done
 		attr = s.store.Attr(ino)
 	}
 	return attr, nil

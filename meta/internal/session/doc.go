@@ -24,5 +24,5 @@
 // # What blocks
 //
 // Call.TakeSlot waits for an earlier copy of the request. Table.Open, Tombstones.LogExpiry and
-// Tombstones.Prune wait for the log. Reflinks.Wait lasts as long as the reflink it waits for.
+// Tombstones.Prune wait for the log.
 package session

@@ -7,8 +7,8 @@ import (
 )
 
 // Reflinks orders opens against reflinks of the same source file. A reflink calls Begin and then
-// checks the opens; an open is counted and then calls Wait. So either the reflink sees the open
-// and is refused, or the open's reply already marks the chunks as shared. The zero value is ready.
+// checks the opens; an open is counted and then waits for Running. So either the reflink sees the
+// open and is refused, or the open's reply marks the chunks as shared. The zero value is ready.
 type Reflinks struct {
 	mu      sync.Mutex
 	running map[proto.InodeID]*reflink
@@ -42,14 +42,13 @@ func (r *Reflinks) Begin(source proto.InodeID) (end func()) {
 	}
 }
 
-// Wait blocks until the running reflinks from a file have ended, and reports whether there were
-// any.
-func (r *Reflinks) Wait(source proto.InodeID) (waited bool) {
+// Running returns a channel that is closed when the running reflinks from a file have ended, or nil
+// if there are none.
+func (r *Reflinks) Running(source proto.InodeID) <-chan struct{} {
 	r.mu.Lock()
-	link := r.running[source]
-	r.mu.Unlock()
-	if link != nil {
-		<-link.done
+	defer r.mu.Unlock()
+	if link := r.running[source]; link != nil {
+		return link.done
 	}
-	return link != nil
+	return nil
 }
