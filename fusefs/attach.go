@@ -30,14 +30,14 @@ func attach(mountpoint string, opts *Options) (int, error) {
 func attachDirectly(mountpoint string, opts *Options) (int, error) {
 	fd, err := unix.Open(fuseDevice, unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return -1, fmt.Errorf("open %s: %w: load the module (modprobe fuse), or give the container this device", fuseDevice, err)
+		return -1, fmt.Errorf("open %s: %w; load the module (modprobe fuse) or give the container access to the device", fuseDevice, err)
 	}
 	data := fmt.Sprintf("fd=%d,rootmode=%o,user_id=%d,group_id=%d,max_read=%d,default_permissions,allow_other",
 		fd, unix.S_IFDIR, os.Geteuid(), os.Getegid(), maxWrite)
 	err = unix.Mount(opts.FSName, mountpoint, "fuse."+opts.Subtype, opts.flags(), data)
 	if err != nil {
 		unix.Close(fd)
-		return -1, fmt.Errorf("mount %s: %w: a container needs the capability SYS_ADMIN for it", mountpoint, err)
+		return -1, fmt.Errorf("mount %s: %w; a container needs the SYS_ADMIN capability to mount", mountpoint, err)
 	}
 	return fd, nil
 }
@@ -104,7 +104,7 @@ func (o *Options) helperOptions() string {
 func helper(args ...string) (*exec.Cmd, error) {
 	path, err := exec.LookPath("fusermount3")
 	if err != nil {
-		return nil, errors.New("fusermount3 is not installed: install the package fuse3 (apt-get install fuse3), or mount as root")
+		return nil, errors.New("fusermount3 is not installed; install the fuse3 package (apt-get install fuse3) or mount as root")
 	}
 	return exec.Command(path, args...), nil
 }
@@ -133,7 +133,7 @@ func receiveDescriptor(socket int) (int, error) {
 			return fds[0], nil
 		}
 	}
-	return -1, proto.E(proto.Malformed, "receive a descriptor from fusermount3", "", "it sent something else")
+	return -1, proto.E(proto.Malformed, "receive a descriptor from fusermount3", "", "unexpected message")
 }
 
 // unmount takes a mount away; Busy if it is in use.

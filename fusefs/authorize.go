@@ -79,7 +79,7 @@ func (a *authorizer) capableOver(ctx context.Context, cred client.Cred, status *
 	for i := range attrs {
 		switch attr := &attrs[i]; {
 		case status == nil && !a.owners.isCurrent(attr):
-			return false, stale("check the owner of", attr.Inode, "the kernel may know an earlier owner")
+			return false, stale("check the owner of", attr.Inode, "the kernel may have cached a previous owner")
 		case status != nil && !status.namespace.contains(attr.UID, attr.GID):
 			return false, nil
 		}

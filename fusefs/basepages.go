@@ -269,7 +269,7 @@ func (s *fileSystem) writeBack(ctx context.Context, h *fileHandle, w *writeSpan)
 		s.bases.written(w, 0)
 	} else if err == nil {
 		err = proto.E(proto.IO, "write back mapped pages of", "inode "+s.inode(w.node).String(), "another client may have changed them since they were read")
-		s.log.Error("stores to a mapping are lost", "error", err)
+		s.log.Error("writes through a memory mapping were lost", "error", err)
 	}
 	return len(w.data), err
 }

@@ -99,7 +99,7 @@ func (d *device) serve() {
 	d.readers.Wait()
 	<-d.ended
 	if err := d.file.Close(); err != nil {
-		d.log.Error("close "+fuseDevice, "error", err)
+		d.log.Error("cannot close "+fuseDevice, "error", err)
 	}
 }
 

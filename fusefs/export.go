@@ -20,7 +20,7 @@ import (
 func (s *fileSystem) openHandle(ctx context.Context, ino proto.InodeID) (client.Attr, error) {
 	attr, err := s.backend.GetAttr(ctx, ino)
 	if err == nil && attr.Nlink == 0 {
-		err = stale("open by handle", ino, "it was removed")
+		err = stale("open by handle", ino, "the file was removed")
 	}
 	return attr, err
 }
@@ -33,7 +33,7 @@ func (s *fileSystem) parentOf(ctx context.Context, ino proto.InodeID) (client.At
 	}
 	attr, err := s.backend.Lookup(ctx, privileged, ino, "..")
 	if err == nil && (attr.Inode == ino || attr.Inode == proto.RootInode && s.root != proto.RootInode) {
-		err = stale("look up parent", ino, "it was removed, or is outside the mounted folder")
+		err = stale("look up parent", ino, "the directory was removed or is outside the mounted subtree")
 	}
 	return attr, err
 }

@@ -24,7 +24,7 @@ const (
 
 func parseInit(m message) (features, error) {
 	if m.op() != opInit || len(m) < initFlags+4 {
-		return features{}, fmt.Errorf("the kernel began with request %d of %d bytes, not INIT", m.op(), len(m))
+		return features{}, fmt.Errorf("expected INIT from the kernel, got request %d (%d bytes)", m.op(), len(m))
 	}
 	order := binary.NativeEndian
 	f := features{minor: order.Uint32(m[initMinor:]), flags: uint64(order.Uint32(m[initFlags:]))}

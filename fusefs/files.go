@@ -294,6 +294,6 @@ func (s *fileSystem) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
 // and an error is new only if bytes were written through a mapping after it.
 func (s *fileSystem) release(h *fileHandle) {
 	if err := h.file.Close(); err != nil {
-		s.log.Error("release of a file: data may be lost", "inode", h.file.Attr().Inode, "error", err)
+		s.log.Error("cannot close a file; data may be lost", "inode", h.file.Attr().Inode, "error", err)
 	}
 }

@@ -24,7 +24,7 @@ var kernelPage = os.Getpagesize()
 
 // errTruncated usually fails a read-ahead, and the kernel reads the page again. Otherwise the
 // program gets an error in place of zeros.
-var errTruncated = proto.E(proto.IO, "read", "", "another client truncated the file meanwhile")
+var errTruncated = proto.E(proto.IO, "read", "", "another client truncated the file during the read")
 
 // preparePages makes the page cache fit attributes that are about to be reported. It may replace
 // them with newer ones.

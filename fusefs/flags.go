@@ -46,7 +46,7 @@ func (w *flagWatcher) run() {
 func (w *flagWatcher) look() {
 	table, err := mounts.Read()
 	if err != nil {
-		w.log.Error("read the mount's flags", "error", err)
+		w.log.Error("cannot read the mount flags", "error", err)
 	}
 	if entry, ok := table.Of(w.device); ok {
 		var opts Options

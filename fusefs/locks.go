@@ -150,7 +150,7 @@ func (s *fileSystem) closedBy(ctx context.Context, h *fileHandle, owner uint64) 
 // off is taken off later.
 func (s *fileSystem) unlock(ctx context.Context, h *fileHandle, owner uint64, flock bool) {
 	if err := h.file.Unlock(ctx, owner, flock); err != nil {
-		s.log.Warn("a lock could not be released at close; trying on", "inode", h.file.Attr().Inode, "error", err)
+		s.log.Warn("cannot release a lock at close; retrying", "inode", h.file.Attr().Inode, "error", err)
 	}
 }
 

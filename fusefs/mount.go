@@ -76,9 +76,9 @@ func mount(b backend, mountpoint string, opts Options) (*Server, error) {
 	kernel, err := connect(fs, fd, &opts)
 	if err != nil {
 		if err := detach(path); err != nil {
-			opts.Logger.Error("unmount after a failed start", "mountpoint", path, "error", err)
+			opts.Logger.Error("cannot unmount after a failed start", "mountpoint", path, "error", err)
 		}
-		return nil, fmt.Errorf("mount %s: speak with the kernel: %w", path, err)
+		return nil, fmt.Errorf("mount %s: FUSE handshake: %w", path, err)
 	}
 	s := &Server{mountpoint: path, ended: make(chan struct{})}
 	stopWatching := s.adjust(fs, &opts)
@@ -119,12 +119,12 @@ func (s *Server) adjust(fs *fileSystem, opts *Options) (stop func()) {
 	fs.backend.SetAtime(opts.atime())
 	entry, ok, err := mounts.At(s.mountpoint)
 	if err != nil || !ok {
-		opts.Logger.Error("the mount is not in the kernel's table", "mountpoint", s.mountpoint, "error", err)
+		opts.Logger.Error("the mount is missing from the kernel's mount table", "mountpoint", s.mountpoint, "error", err)
 		return func() {}
 	}
 	s.device = entry.Device
 	if err := raiseReadAhead(entry.Device, opts.KernelReadAhead); err != nil {
-		opts.Logger.Warn("the kernel's read-ahead stays at its default: sequential reads are slower", "error", err)
+		opts.Logger.Warn("cannot raise the kernel's read-ahead; sequential reads will be slower", "error", err)
 	}
 	watcher := watchFlags(entry.Device, fs.backend, opts.Logger)
 	fs.remounted = watcher.look
@@ -165,7 +165,7 @@ func fuseOptions(opts *Options) *fuse.MountOptions {
 		Debug:                opts.Debug,
 		Logger:               slog.NewLogLogger(opts.Logger.Handler(), level),
 		PanicHandler: func(cause any) fuse.Status {
-			opts.Logger.Error("a request failed by a panic: please report it", "cause", cause, "stack", string(debug.Stack()))
+			opts.Logger.Error("panic while serving a request; please report this bug", "cause", cause, "stack", string(debug.Stack()))
 			return fuse.EIO
 		},
 	}
@@ -204,7 +204,7 @@ func (s *Server) Detach() error {
 	return nil
 }
 
-var errDetached = proto.E(proto.Busy, "unmount", "", "it was detached before, and programs still use it")
+var errDetached = proto.E(proto.Busy, "unmount", "", "the mount is already detached but still in use")
 
 // takeDown takes the mount away, unless that was done from outside already: what is
 // mounted there now may be somebody else's.

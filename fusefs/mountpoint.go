@@ -32,17 +32,17 @@ func prepareMountpoint(path string) (string, error) {
 		switch {
 		case errors.Is(err, unix.ENOTCONN):
 			if err := detach(path); err != nil {
-				return "", fmt.Errorf("mountpoint %s: left dead by a crash, and cannot be unmounted: %w: try umount -l %[1]s", path, err)
+				return "", fmt.Errorf("mountpoint %s: cannot unmount the dead mount left by a crash: %w; try umount -l %[1]s", path, err)
 			}
 		case mounted:
-			return "", proto.E(proto.Busy, "mountpoint", path, fmt.Sprintf("%s (%s) is mounted there: unmount it (umount %s), or choose another folder", entry.Source, entry.Type, path))
+			return "", proto.E(proto.Busy, "mountpoint", path, fmt.Sprintf("%s (%s) is mounted there; unmount it (umount %s) or choose another directory", entry.Source, entry.Type, path))
 		case err != nil:
 			return "", err
 		default:
 			return path, nil
 		}
 	}
-	return "", proto.E(proto.Busy, "mountpoint", path, "dead mounts remain there: unmount them (umount -l "+path+")")
+	return "", proto.E(proto.Busy, "mountpoint", path, "dead mounts remain there; unmount them (umount -l "+path+")")
 }
 
 // resolve makes a path absolute and free of symlinks. It does not fail on a dead
@@ -57,7 +57,7 @@ func resolve(path string) (string, error) {
 	case err == nil:
 		return resolved, nil
 	case errors.Is(err, os.ErrNotExist):
-		return "", proto.E(proto.NotFound, "mountpoint", path, "make the folder first (mkdir -p "+path+")")
+		return "", proto.E(proto.NotFound, "mountpoint", path, "create the directory first (mkdir -p "+path+")")
 	case !errors.Is(err, unix.ENOTCONN):
 		return "", err
 	}
@@ -85,7 +85,7 @@ func statMountpoint(path string) error {
 		var stat unix.Statx_t
 		err := unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_FORCE_SYNC, unix.STATX_TYPE, &stat)
 		if err == nil && stat.Mode&unix.S_IFMT != unix.S_IFDIR {
-			err = proto.E(proto.NotDir, "mountpoint", path, "choose a folder")
+			err = proto.E(proto.NotDir, "mountpoint", path, "choose a directory")
 		} else if err != nil {
 			err = fmt.Errorf("mountpoint %s: %w", path, err)
 		}
@@ -95,6 +95,6 @@ func statMountpoint(path string) error {
 	case err := <-answer:
 		return err
 	case <-time.After(answerTimeout):
-		return proto.E(proto.Busy, "mountpoint", path, "what is mounted there does not answer: unmount it (umount -l "+path+")")
+		return proto.E(proto.Busy, "mountpoint", path, "the filesystem mounted there is not responding; unmount it (umount -l "+path+")")
 	}
 }

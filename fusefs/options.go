@@ -68,7 +68,7 @@ func (o *Options) Parse(list string, other func(name, value string) (known bool,
 			}
 		}
 		if !known {
-			return badOption(option, "it is not known, or its value is missing")
+			return badOption(option, "unknown option or missing value")
 		}
 	}
 	return nil

@@ -67,7 +67,7 @@ func TestOptionsOfOthers(t *testing.T) {
 	if err := new(Options).Parse("ro,io-timeout=5s,hard", other); err != nil || got != "io-timeout:5s hard: " {
 		t.Errorf("%q, %v", got, err)
 	}
-	for list, want := range map[string]string{"unknown=1": "not known", "bad=x": "no number"} {
+	for list, want := range map[string]string{"unknown=1": "unknown option", "bad=x": "no number"} {
 		if err := new(Options).Parse(list, other); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", list, err)
 		}
@@ -100,7 +100,7 @@ func TestWhichReadsUpdateAccessTimes(t *testing.T) {
 
 func TestTheMissingHelperIsNamed(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
-	if _, err := helper("-u"); err == nil || !strings.Contains(err.Error(), "install the package fuse3") {
+	if _, err := helper("-u"); err == nil || !strings.Contains(err.Error(), "install the fuse3 package") {
 		t.Errorf("without fusermount3: %v", err)
 	}
 }

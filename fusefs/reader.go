@@ -103,7 +103,7 @@ func (r *reader) serve() next {
 			continue
 		case err != nil:
 			if !errors.Is(err, unix.ENODEV) {
-				r.d.log.Error("no more requests can be read: the mount ends", "error", err)
+				r.d.log.Error("cannot read requests from the kernel; the mount is stopping", "error", err)
 			}
 			r.d.end()
 			return goHome
@@ -218,7 +218,7 @@ func (r *reader) answer() {
 	switch _, err := unix.Write(r.d.fd, out[:n]); err {
 	case nil, unix.ENOENT, unix.ENODEV: // the caller has been killed, or the mount is gone
 	default:
-		r.d.log.Error("a request could not be answered", "request", r.request.op(), "error", err)
+		r.d.log.Error("cannot send a reply to the kernel", "request", r.request.op(), "error", err)
 	}
 }
 

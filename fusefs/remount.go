@@ -32,7 +32,7 @@ func Running(mountpoint string) (Options, error) {
 	description := make([]byte, maxDescription)
 	n, err := unix.Getxattr(path, DescriptionXattr, description)
 	if !mounted || err != nil {
-		return Options{}, &proto.Error{Kind: proto.Invalid, Op: "find mount", Subject: path, Detail: "no living DistriFS mount is there", Err: err}
+		return Options{}, &proto.Error{Kind: proto.Invalid, Op: "find mount", Subject: path, Detail: "not an active DistriFS mount", Err: err}
 	}
 	opts := Options{FSName: entry.Source, Subtype: strings.TrimPrefix(entry.Type, "fuse."), Description: string(description[:n])}
 	opts.setFlags(&entry)
@@ -57,7 +57,7 @@ func Remount(mountpoint string, opts Options) error {
 	}
 	err = unix.Mount("", path, "", unix.MS_REMOUNT|opts.flags(), "")
 	if errors.Is(err, unix.EBUSY) {
-		return proto.E(proto.Busy, "remount", path, "a file is open for writing: see who has it (fuser -vm "+path+")")
+		return proto.E(proto.Busy, "remount", path, "a file is open for writing; find the process (fuser -vm "+path+")")
 	}
 	if err != nil {
 		return fmt.Errorf("remount %s: %w", path, err)

@@ -10,6 +10,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -29,6 +30,8 @@ const (
 	// maxReplyWait ends a wait before the master would end the session for an unanswered recall.
 	maxReplyWait = 30 * time.Second
 )
+
+var pollBackoff = backoff.Policy{Min: 100 * time.Microsecond, Max: 2 * time.Millisecond}
 
 // reply is one that the kernel may not have applied yet.
 type reply struct {
@@ -187,9 +190,10 @@ func (s *fileSystem) tryInvalidateAttrs(node uint64) bool {
 // poll waits for a condition that depends on a calling thread getting the processor.
 func (s *fileSystem) poll(ctx context.Context, done func() bool) bool {
 	waited := time.Duration(0)
-	for pause := 100 * time.Microsecond; !done(); pause = min(2*pause, 2*time.Millisecond) {
+	for retry := 0; !done(); retry++ {
+		pause := pollBackoff.Delay(retry)
 		if waited += pause; waited > maxReplyWait {
-			s.log.Warn("a process has not taken its reply; the kernel may cache outdated metadata for a few seconds", "waited", maxReplyWait)
+			s.log.Warn("a process has not consumed its reply; the kernel may cache stale metadata for a few seconds", "waited", maxReplyWait)
 			return false
 		}
 		select {

@@ -31,7 +31,7 @@ func (c *Client) Sums(ctx context.Context, chunk uuid.UUID, version proto.Versio
 			return 0, nil, err
 		}
 		if at > 0 && whole != length {
-			return 0, nil, proto.E(proto.Unavailable, "sums", fmt.Sprintf("chunk %s", chunk), "the replica was written to meanwhile")
+			return 0, nil, proto.E(proto.Unavailable, "sums", fmt.Sprintf("chunk %s", chunk), "the replica changed while its checksums were read")
 		}
 		length, sums = whole, append(sums, part...)
 	}
@@ -59,7 +59,7 @@ func (c *Client) sumsOfRange(ctx context.Context, chunk uuid.UUID, version proto
 		length = binary.LittleEndian.Uint64(answer)
 	}
 	if n < 8 || length > maxLength || n != sumsSize(min(h.length, length-min(length, offset))) {
-		return 0, nil, proto.E(proto.Malformed, "sums", fmt.Sprintf("chunk %s", chunk), "the answer does not fit the length of the replica")
+		return 0, nil, proto.E(proto.Malformed, "sums", fmt.Sprintf("chunk %s", chunk), "the reply does not match the replica's length")
 	}
 	return length, decodeSums(nil, answer[8:n]), nil
 }

@@ -57,7 +57,7 @@ func GetBuffer(size int) *Buffer {
 			return b
 		}
 	}
-	panic(fmt.Sprintf("pipeline: a buffer of %d bytes was asked for", size))
+	panic(fmt.Sprintf("pipeline: invalid buffer size %d", size))
 }
 
 func (c *bufferClass) get() *Buffer {

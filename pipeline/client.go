@@ -168,7 +168,7 @@ func (c *Client) connection(address []byte, lane int) (*clientConn, error) {
 	}
 	if p == nil {
 		if len(c.peers) >= maxPeers {
-			return nil, proto.E(proto.Unavailable, "", "", "connected to too many servers")
+			return nil, proto.E(proto.Unavailable, "", "", "too many server connections")
 		}
 		p = &peer{}
 		c.peers[string(address)] = p
@@ -228,7 +228,7 @@ func (c *Client) StartWrite(w *WriteRequest, done func(error)) {
 // soon as w.Data is not needed any more; the write may then be done or not. w.Buffer has to be nil: it would be needed longer.
 func (c *Client) Write(ctx context.Context, w *WriteRequest) error {
 	if w.Buffer != nil {
-		panic("pipeline: a buffer is lent to a write that may be given up")
+		panic("pipeline: a caller-owned buffer was passed to a cancellable write")
 	}
 	var call *call
 	if err := c.startWrite(ctx, w, nil, &call); err != nil {
@@ -246,7 +246,7 @@ func (c *Client) startWrite(ctx context.Context, w *WriteRequest, done func(erro
 	}
 	if len(w.Data) > MaxPayload || h.offset > maxLength || h.length > maxLength-h.offset {
 		return proto.E(proto.Invalid, h.kind.String(), fmt.Sprintf("chunk %s", w.Chunk),
-			fmt.Sprintf("%d bytes at %d: a frame takes %d, a chunk ends at %d", h.length, w.Offset, MaxPayload, uint64(maxLength)))
+			fmt.Sprintf("%d bytes at offset %d: the limits are %d per frame and %d per chunk", h.length, w.Offset, MaxPayload, uint64(maxLength)))
 	}
 	if w.Create {
 		h.flags |= flagCreate
@@ -291,11 +291,11 @@ func (c *Client) startChain(ctx context.Context, h *header, w *WriteRequest, don
 
 func checkChain(chain []Hop) error {
 	if len(chain) == 0 || len(chain) > MaxChain {
-		return proto.E(proto.Invalid, "use chain", "", fmt.Sprintf("it has %d hops, not 1 to %d", len(chain), MaxChain))
+		return proto.E(proto.Invalid, "use chain", "", fmt.Sprintf("it has %d hops; expected 1 to %d", len(chain), MaxChain))
 	}
 	for _, hop := range chain {
 		if len(hop.Address) == 0 || len(hop.Address) > maxAddress {
-			return proto.E(proto.Invalid, "use chain", "", fmt.Sprintf("node %d has the address %q", hop.Node, hop.Address))
+			return proto.E(proto.Invalid, "use chain", "", fmt.Sprintf("node %d has the invalid address %q", hop.Node, hop.Address))
 		}
 	}
 	return nil
@@ -308,13 +308,13 @@ func (c *Client) Read(ctx context.Context, r ReadRequest, dst []byte) (n int, er
 		return 0, err
 	}
 	if r.Offset > maxLength || uint64(len(dst)) > maxLength-r.Offset {
-		return 0, proto.E(proto.Invalid, "read", fmt.Sprintf("chunk %s", r.Chunk), "beyond the largest chunk")
+		return 0, proto.E(proto.Invalid, "read", fmt.Sprintf("chunk %s", r.Chunk), "offset exceeds the maximum chunk size")
 	}
 	switch {
 	case len(dst) == 0:
 		return 0, nil
 	case r.Sums != nil && (len(dst) > MaxPayload || len(r.Sums) < Pieces(r.Offset, len(dst))):
-		return 0, proto.E(proto.Invalid, "read", fmt.Sprintf("chunk %s", r.Chunk), fmt.Sprintf("room for %d checksums of %d bytes", len(r.Sums), len(dst)))
+		return 0, proto.E(proto.Invalid, "read", fmt.Sprintf("chunk %s", r.Chunk), fmt.Sprintf("buffer for %d checksums does not fit a read of %d bytes", len(r.Sums), len(dst)))
 	case len(dst) > MaxPayload:
 		return c.readParts(ctx, r, dst)
 	}

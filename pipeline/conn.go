@@ -20,12 +20,12 @@ import (
 const requestCost = 4 << 10
 
 var (
-	errIdle     = errors.New("unused for long")
-	errClosed   = proto.E(proto.Unavailable, "", "", "this end was closed")
-	errSilent   = proto.E(proto.Timeout, "", "", "no sign of life in the progress time-out")
-	errStuck    = proto.E(proto.Timeout, "", "", "a request was not answered in the request time-out")
-	errUnasked  = proto.E(proto.Malformed, "", "", "an answer that fits no request")
-	errCallOver = errors.New("the reader gave up")
+	errIdle     = errors.New("idle timeout")
+	errClosed   = proto.E(proto.Unavailable, "", "", "connection closed locally")
+	errSilent   = proto.E(proto.Timeout, "", "", "the peer made no progress within the timeout")
+	errStuck    = proto.E(proto.Timeout, "", "", "no reply within the request timeout")
+	errUnasked  = proto.E(proto.Malformed, "", "", "reply matches no pending request")
+	errCallOver = errors.New("read cancelled")
 )
 
 // clientConn is one connection of a Client to a server, shared by many calls.
@@ -292,7 +292,7 @@ func (c *clientConn) receive(call *call, h *header) (result error, left int, err
 		return nil, 0, err
 	}
 	if at := badPiece(c.sums, call.offset, call.dst[:n]); at >= 0 { // G5
-		return call.fault(&proto.Error{Kind: proto.DataCorrupt, Detail: "bytes changed on the way"}, call.hop.Node), 0, nil
+		return call.fault(&proto.Error{Kind: proto.DataCorrupt, Detail: "data corrupted in transit"}, call.hop.Node), 0, nil
 	}
 	if call.sums != nil {
 		decodeSums(call.sums[:0], c.sums)

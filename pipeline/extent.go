@@ -31,7 +31,7 @@ func (c *Client) Extent(ctx context.Context, r ExtentRequest) (start, end uint64
 	}
 	h := header{kind: kindExtent, chunk: r.Chunk, version: r.Version, offset: r.Offset, length: r.Length, node: r.From.Node}
 	if r.Offset > maxLength || r.Length > maxLength-r.Offset || r.Length == 0 || r.Offset%proto.BlockSize != 0 {
-		return 0, 0, proto.E(proto.Invalid, "extent", fmt.Sprintf("chunk %s", r.Chunk), "the range is no range of whole blocks in a chunk")
+		return 0, 0, proto.E(proto.Invalid, "extent", fmt.Sprintf("chunk %s", r.Chunk), "the range must be whole blocks within a chunk")
 	}
 	var answer [extentSize]byte
 	call := c.newCall(&h)
@@ -46,7 +46,7 @@ func (c *Client) Extent(ctx context.Context, r ExtentRequest) (start, end uint64
 	}
 	start, end = binary.LittleEndian.Uint64(answer[:]), binary.LittleEndian.Uint64(answer[8:])
 	if n != len(answer) || start < r.Offset || start > end || end > r.Offset+r.Length {
-		return 0, 0, proto.E(proto.Malformed, "extent", fmt.Sprintf("chunk %s", r.Chunk), "the answer lies outside the range")
+		return 0, 0, proto.E(proto.Malformed, "extent", fmt.Sprintf("chunk %s", r.Chunk), "the reply is outside the requested range")
 	}
 	return start, end, nil
 }

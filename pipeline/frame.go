@@ -156,15 +156,15 @@ func parseHeader(b []byte) (h header, err error) {
 	le := binary.LittleEndian
 	switch {
 	case string(b[:3]) != "DFP":
-		return h, malformed("this is no data plane of DistriFS")
+		return h, malformed("the peer does not speak the DistriFS data protocol")
 	case b[3] != formatVersion:
-		return h, proto.E(proto.NewerFormat, "read frame", "", fmt.Sprintf("format version %d, this software speaks %d", b[3], formatVersion))
+		return h, proto.E(proto.NewerFormat, "read frame", "", fmt.Sprintf("unsupported format version %d (expected %d)", b[3], formatVersion))
 	case le.Uint32(b[76:]) != checksum(b[:76]):
-		return h, malformed("checksum of the header")
+		return h, malformed("header checksum mismatch")
 	case b[4] < byte(kindWrite) || b[4] > byte(kindSums):
 		return h, malformed("kind")
 	case b[5]&^knownFlags != 0 || le.Uint32(b[72:]) != 0:
-		return h, malformed("flags or reserved bytes")
+		return h, malformed("invalid flags or reserved bytes")
 	}
 	h = header{
 		kind:    kind(b[4]),
@@ -181,7 +181,7 @@ func parseHeader(b []byte) (h header, err error) {
 	}
 	metaLen := le.Uint32(b[64:])
 	if h.offset > maxLength || h.length > maxLength-h.offset || metaLen > maxMeta || h.hops >= MaxChain {
-		return h, malformed("range, meta or chain over the limit")
+		return h, malformed("range, metadata or chain exceeds the limit")
 	}
 	h.metaLen = int(metaLen)
 	return h, h.check()
@@ -209,7 +209,7 @@ func (h *header) check() error {
 		ok = *h == header{kind: kindAlive, metaSum: h.metaSum}
 	}
 	if !ok {
-		return malformed("fields of a " + h.kind.String())
+		return malformed("invalid fields in a frame of kind " + h.kind.String())
 	}
 	return nil
 }
@@ -230,7 +230,7 @@ func (h *header) metaFits(sums int) bool {
 // checkMeta compares meta with its checksum, and walks its hops.
 func (h *header) checkMeta(meta []byte) error {
 	if checksum(meta) != h.metaSum {
-		return malformed("checksum of the meta part")
+		return malformed("metadata checksum mismatch")
 	}
 	switch h.kind {
 	case kindWrite, kindZero, kindSync:
@@ -245,7 +245,7 @@ func (h *header) checkMeta(meta []byte) error {
 		_, _, rest = cutHop(rest)
 	}
 	if len(rest) != 0 {
-		return malformed("bytes behind the last hop")
+		return malformed("trailing bytes after the last hop")
 	}
 	return nil
 }

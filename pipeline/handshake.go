@@ -33,7 +33,7 @@ func checkLevels(client, server proto.LevelRange) error {
 		return nil
 	}
 	return proto.E(proto.NewerFormat, "handshake", "", fmt.Sprintf(
-		"the client supports feature %v and the chunkserver %v: upgrade the older one", client, server))
+		"the client supports feature %v and the chunkserver %v; upgrade the older one", client, server))
 }
 
 func (h *header) isHandshake() bool {

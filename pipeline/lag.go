@@ -20,7 +20,7 @@ import (
 //
 // The last of a chain cannot compare: its predecessor hangs up on it.
 
-var errLags = proto.E(proto.Timeout, "", "", "a write is not done there, and the rest of the chain has been done with it for long")
+var errLags = proto.E(proto.Timeout, "", "", "replica stalled: write still pending after the rest of the chain finished; check this chunkserver's disk")
 
 // halves are the requests of a shard that have one part left to be done.
 type halves []*request

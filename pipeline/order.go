@@ -140,7 +140,7 @@ func (r *request) brokenErr() error {
 	if ce, ok := r.remoteErr.(*ChainError); ok && r.localErr == nil {
 		node = ce.FailedNode
 	}
-	e := proto.E(proto.ChainBroken, "", "", fmt.Sprintf("a write of version %d has failed at node %d: a later version is needed", r.version, node))
+	e := proto.E(proto.ChainBroken, "", "", fmt.Sprintf("a write of version %d failed at node %d; a newer version is required", r.version, node))
 	return &ChainError{Err: e, FailedNode: node}
 }
 

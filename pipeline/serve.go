@@ -22,7 +22,7 @@ func (s *Server) admit(r *request) (mine bool, below *sender) {
 	if r.data != nil { // L4: before anything else, at each hop
 		sums := r.meta[len(r.meta)-r.sumBytes():]
 		if at := badPiece(sums, r.offset, r.data); at >= 0 {
-			r.answer(r.refusal(proto.DataCorrupt, fmt.Sprintf("the bytes at %d changed on the way to node %d", r.offset+uint64(at), r.node)), 0)
+			r.answer(r.refusal(proto.DataCorrupt, fmt.Sprintf("data at offset %d was corrupted in transit to node %d", r.offset+uint64(at), r.node)), 0)
 			return false, nil
 		}
 		r.sums = decodeSums(r.sums[:0], sums)
@@ -220,9 +220,9 @@ func (s *Server) awaitClean(r *request) error {
 		select {
 		case <-changed:
 		case <-timer.C:
-			return r.refusal(proto.Unavailable, "a write of this range is not acknowledged from below")
+			return r.refusal(proto.Unavailable, "a write to this range is not yet acknowledged downstream")
 		case <-s.ctx.Done():
-			return r.refusal(proto.Unavailable, "the server stops")
+			return r.refusal(proto.Unavailable, "the server is shutting down")
 		}
 		sh.mu.Lock()
 		changed, err = sh.conflict(r, limit)

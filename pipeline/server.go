@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/overseer"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -114,20 +115,20 @@ func (s *Server) Serve(listener net.Listener) error {
 		listener.Close()
 		return nil
 	}
-	pause := time.Duration(0)
+	retry := backoff.Policy{Min: 5 * time.Millisecond, Max: time.Second}.Start()
 	for {
 		conn, err := listener.Accept()
 		switch {
 		case err == nil:
-			pause = 0
+			retry.Reset()
 			s.accept(conn)
 		case s.draining.Load():
 			return nil
 		case errors.Is(err, net.ErrClosed):
 			return err
 		default: // out of descriptors, say
-			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
-			s.options.Logger.Warn("accept data connection", "error", err, "pause", pause)
+			pause := retry.Next()
+			s.options.Logger.Warn("cannot accept a data connection", "error", err, "pause", pause)
 			time.Sleep(pause)
 		}
 	}
@@ -145,7 +146,7 @@ func (s *Server) add(listener net.Listener) bool {
 
 func (s *Server) accept(conn net.Conn) {
 	if err := limitSilence(conn); err != nil {
-		s.options.Logger.Debug("set keepalive of data connection", "error", err)
+		s.options.Logger.Debug("cannot enable keepalive on a data connection", "error", err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

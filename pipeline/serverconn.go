@@ -17,7 +17,7 @@ import (
 // slowServe is when serving counts as too long for the goroutine that reads.
 const slowServe = 100 * time.Microsecond
 
-var errDraining = errors.New("the server stops")
+var errDraining = errors.New("the server is shutting down")
 
 // serverConn is one connection of a Server.
 //
@@ -190,7 +190,7 @@ func (c *serverConn) receive() (*request, error) {
 		return nil, err
 	}
 	if h.kind == kindReply || h.kind == kindAlive {
-		return nil, malformed("a reply, from who should ask")
+		return nil, malformed("expected a request, got a reply")
 	}
 	c.in.inFrame = true
 	meta, err := c.in.next(h.metaLen)
@@ -248,7 +248,7 @@ func (c *serverConn) lent(n int) ([]byte, error) {
 		return nil, err
 	}
 	if c.memory == nil {
-		return nil, malformed("data in memory that is not shared")
+		return nil, malformed("the frame refers to shared memory, but none is attached")
 	}
 	return c.memory.At(samehost.Place(place), n)
 }
@@ -341,8 +341,8 @@ func (c *serverConn) check() {
 	patience := int64(c.server.options.ProgressTimeout / c.server.options.AliveEvery)
 	switch {
 	case c.stillIn > patience:
-		c.fail(proto.E(proto.Timeout, "receive request", "", "the peer stopped in mid-frame"))
+		c.fail(proto.E(proto.Timeout, "receive request", "", "the peer stalled in the middle of a frame"))
 	case c.stillOut > patience:
-		c.fail(proto.E(proto.Timeout, "send reply", "", "the peer takes no replies"))
+		c.fail(proto.E(proto.Timeout, "send reply", "", "the peer is not reading replies"))
 	}
 }

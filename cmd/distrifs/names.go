@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"path"
 	"syscall"
 
@@ -14,21 +13,6 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto"
 )
-
-// remoteError makes errors of a cluster answer to fs.ErrNotExist and its like, as
-// those of this machine do.
-func remoteError(err error) error {
-	if errors.Is(err, proto.NotFound) {
-		return fmt.Errorf("%w%w", err, hidden{fs.ErrNotExist})
-	}
-	return err
-}
-
-// hidden is an error that is found by errors.Is and adds no text.
-type hidden struct{ error }
-
-func (hidden) Error() string   { return "" }
-func (h hidden) Unwrap() error { return h.error }
 
 func isNotPermitted(err error) bool {
 	return errors.Is(err, proto.NotPermitted) || errors.Is(err, proto.Access)

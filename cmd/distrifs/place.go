@@ -139,7 +139,7 @@ func (p remotePlace) attr(ctx context.Context, name string, follow bool) (client
 func (p remotePlace) stat(ctx context.Context, name string, follow bool) (info, error) {
 	a, err := p.attr(ctx, name, follow)
 	if err != nil {
-		return info{}, remoteError(err)
+		return info{}, err
 	}
 	return info{
 		mode: a.Mode, uid: a.UID, gid: a.GID, size: int64(a.Size), atime: a.Atime, mtime: a.Mtime,

@@ -96,7 +96,7 @@ func ReadFile(fsys FS, name string, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	if size > limit {
-		return nil, &fs.PathError{Op: "read", Path: name, Err: fmt.Errorf("%d bytes, more than the %d expected: %w", size, limit, syscall.EFBIG)}
+		return nil, &fs.PathError{Op: "read", Path: name, Err: fmt.Errorf("%d bytes exceeds the limit of %d: %w", size, limit, syscall.EFBIG)}
 	}
 	data := make([]byte, size)
 	if n, err := f.ReadAt(data, 0); n < len(data) {
@@ -147,7 +147,7 @@ func inUse(name, pid string) error {
 	if _, err := strconv.Atoi(pid); err != nil {
 		holder = "another process"
 	}
-	return proto.E(proto.InUse, "lock", name, "held by "+holder+"; stop it or use another folder")
+	return proto.E(proto.InUse, "lock", name, "held by "+holder+"; stop it or use another directory")
 }
 
 // Modes of what servers create: it holds every user's names and data.

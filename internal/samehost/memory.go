@@ -115,18 +115,18 @@ func (r Receiver) Access() (*Access, error) {
 	rights := make([]byte, unix.CmsgSpace(3*4)) // room to notice one descriptor too many
 	_, n, _, _, err := r.ReadMsgUnix(make([]byte, 1), rights)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("wait for memory to share: %w", err)
+		return nil, fmt.Errorf("receive shared memory: %w", err)
 	}
 	messages, err := unix.ParseSocketControlMessage(rights[:max(n, 0)])
 	if err != nil || len(messages) != 1 {
-		return nil, malformed("no memory came with the connection")
+		return nil, malformed("the peer sent no memory descriptor")
 	}
 	fds, err := unix.ParseUnixRights(&messages[0])
 	if err != nil || len(fds) != 2 {
 		for _, fd := range fds {
 			unix.Close(fd)
 		}
-		return nil, malformed("no memory came with the connection")
+		return nil, malformed("the peer sent no memory descriptor")
 	}
 	defer unix.Close(fds[0])
 	memory, err := attach(fds[0])
@@ -174,7 +174,7 @@ func attach(fd int) (*Memory, error) {
 		return nil, os.NewSyscallError("fstat", err)
 	}
 	if !cannotShrink(fd) || st.Size <= 0 || st.Size > maxShared {
-		return nil, malformed("it is no memory, or could become shorter")
+		return nil, malformed("the descriptor is not a memory file sealed against shrinking")
 	}
 	attached.Lock()
 	defer attached.Unlock()
@@ -207,7 +207,7 @@ func detach(ino uint64, bytes []byte) {
 func (m *Memory) At(place Place, n int) ([]byte, error) {
 	at := binary.LittleEndian.Uint64(place[:])
 	if at > uint64(len(m.bytes)) || uint64(n) > uint64(len(m.bytes))-at {
-		return nil, malformed("the bytes are not in it")
+		return nil, malformed("the range is outside the shared memory")
 	}
 	return m.bytes[at:][:n:n], nil
 }

@@ -99,7 +99,7 @@ func Trust(conn *net.UnixConn) error {
 		return err
 	}
 	if uid != 0 && uid != uint32(os.Geteuid()) {
-		return proto.E(proto.Access, "trust", fmt.Sprintf("user %d", uid), "the peer is neither root nor this process's user")
+		return proto.E(proto.Access, "accept", fmt.Sprintf("user %d", uid), "the peer is neither root nor this process's user")
 	}
 	return nil
 }

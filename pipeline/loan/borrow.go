@@ -22,7 +22,7 @@ const borrowTime = time.Second
 func Borrow(address string, chunk uuid.UUID, version proto.Version) (*Replica, error) {
 	conn, err := samehost.Connect(samehost.Chunks, address)
 	if err != nil {
-		return nil, &proto.Error{Kind: proto.Unavailable, Op: "borrow", Subject: "chunk " + chunk.String(), Err: err}
+		return nil, &proto.Error{Kind: proto.Unavailable, Op: "open for short-circuit read", Subject: "chunk " + chunk.String(), Err: err}
 	}
 	defer conn.Close()
 	if err := conn.SetDeadline(time.Now().Add(borrowTime)); err != nil {
@@ -38,9 +38,9 @@ func Borrow(address string, chunk uuid.UUID, version proto.Version) (*Replica, e
 	refusal, geometry, err := decodeReply(reply)
 	switch {
 	case err == nil && refusal != 0:
-		err = proto.E(refusal, "borrow", fmt.Sprintf("chunk %s version %d", chunk, version), "the chunkserver refused")
+		err = proto.E(refusal, "open for short-circuit read", fmt.Sprintf("chunk %s version %d", chunk, version), "the chunkserver refused")
 	case err == nil && file == nil:
-		err = proto.E(proto.Malformed, "borrow", "chunk "+chunk.String(), "no descriptor came with the answer")
+		err = proto.E(proto.Malformed, "open for short-circuit read", "chunk "+chunk.String(), "the reply contains no file descriptor")
 	}
 	if err != nil {
 		if file != nil {
@@ -68,7 +68,7 @@ func receive(conn *net.UnixConn) (reply []byte, file *os.File, err error) {
 			return nil, nil, err
 		}
 		for _, fd := range fds { // one at most: control holds no more
-			file = os.NewFile(uintptr(fd), "borrowed chunk")
+			file = os.NewFile(uintptr(fd), "local chunk file")
 		}
 	}
 	return reply[:n], file, nil

@@ -49,7 +49,7 @@ func (r *Replica) Read(p []byte, off int64) error { return r.ReadSums(p, off, ni
 // be cut off; off is a border of blocks then.
 func (r *Replica) ReadSums(p []byte, off int64, sums []uint32) error {
 	if off < 0 || off > r.Capacity || int64(len(p)) > r.Capacity-off {
-		return proto.E(proto.Range, "read", "borrowed chunk", "beyond its end")
+		return proto.E(proto.Range, "read", "local chunk file", "range is past the end of the replica")
 	}
 	s := scratches.Get().(*scratch)
 	defer scratches.Put(s)
@@ -67,7 +67,7 @@ func (r *Replica) ReadSums(p []byte, off int64, sums []uint32) error {
 		return failed(err)
 	}
 	if s.seal != r.Seal {
-		return proto.E(proto.WrongVersion, "read", "borrowed chunk", "it has another version now")
+		return proto.E(proto.WrongVersion, "read", "local chunk file", "the replica's version changed")
 	}
 	return nil
 }
@@ -103,7 +103,7 @@ func (r *Replica) readBlocks(s *scratch, p []byte, off int64, sums []uint32) err
 	for block := 0; len(p) > 0; block, p, entries = block+1, p[blockSize:], entries[entrySize:] {
 		sum := crc32.Checksum(p[:blockSize], castagnoli)
 		if sum^zeroSum != binary.LittleEndian.Uint32(entries) {
-			return proto.E(proto.DataCorrupt, "read", "borrowed chunk", "bytes do not match their checksum, or are being written")
+			return proto.E(proto.DataCorrupt, "read", "local chunk file", "checksum mismatch or concurrent write")
 		}
 		if sums != nil {
 			sums[block] = sum
@@ -113,7 +113,7 @@ func (r *Replica) readBlocks(s *scratch, p []byte, off int64, sums []uint32) err
 }
 
 func failed(err error) error {
-	return &proto.Error{Kind: proto.IO, Op: "read", Subject: "borrowed chunk", Err: err}
+	return &proto.Error{Kind: proto.IO, Op: "read", Subject: "local chunk file", Err: err}
 }
 
 // Close gives the file back.

@@ -66,7 +66,7 @@ func (s *Server) Serve(ctx context.Context) {
 		}
 		if err != nil {
 			if ctx.Err() == nil {
-				s.log.Warn("short-circuit reads have ended", "error", err)
+				s.log.Warn("stopped serving short-circuit reads", "error", err)
 			}
 			s.close()
 			return
@@ -79,7 +79,7 @@ func (s *Server) Serve(ctx context.Context) {
 
 func (s *Server) add(conn *net.UnixConn) bool {
 	if err := samehost.Trust(conn); err != nil {
-		s.log.Debug("refused to lend chunk files", "error", err)
+		s.log.Debug("short-circuit connection refused", "error", err)
 		return false
 	}
 	s.mu.Lock()
@@ -90,7 +90,7 @@ func (s *Server) add(conn *net.UnixConn) bool {
 	s.conns[conn] = struct{}{}
 	s.group.Go(func() {
 		if err := s.answer(conn); err != io.EOF {
-			s.log.Debug("a borrower's connection ended", "error", err)
+			s.log.Debug("short-circuit connection ended", "error", err)
 		}
 		s.mu.Lock()
 		delete(s.conns, conn)

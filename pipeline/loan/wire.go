@@ -55,7 +55,7 @@ func (r request) encode() []byte {
 
 func decodeRequest(b []byte) (r request, err error) {
 	if len(b) != requestSize || string(b[:4]) != requestMagic {
-		return r, proto.E(proto.Malformed, "receive request for a chunk file", "", "it is none")
+		return r, proto.E(proto.Malformed, "receive request for a chunk file", "", "invalid message")
 	}
 	if f := binary.LittleEndian.Uint32(b[4:]); f != format {
 		return r, proto.E(proto.NewerFormat, "receive request for a chunk file", "", fmt.Sprintf("format %d", f))
@@ -92,7 +92,7 @@ func encodeReply(refusal proto.Kind, g *Geometry) []byte {
 
 func decodeReply(b []byte) (refusal proto.Kind, g Geometry, err error) {
 	if len(b) != replySize || !bytes.Equal(b[:4], []byte(replyMagic)) {
-		return 0, g, proto.E(proto.Malformed, "receive a chunk file", "", "it is none")
+		return 0, g, proto.E(proto.Malformed, "receive a chunk file", "", "invalid message")
 	}
 	refusal = proto.Kind(binary.LittleEndian.Uint32(b[4:]))
 	for i, n := range []*int64{&g.Capacity, &g.TableAt, &g.SealAt} {
@@ -101,7 +101,7 @@ func decodeReply(b []byte) (refusal proto.Kind, g Geometry, err error) {
 	copy(g.Seal[:], b[32:])
 	g.Length = int64(binary.LittleEndian.Uint64(b[32+sealSize:]))
 	if refusal == 0 && !g.valid() {
-		return 0, g, proto.E(proto.Malformed, "receive a chunk file", "", "its geometry is impossible")
+		return 0, g, proto.E(proto.Malformed, "receive a chunk file", "", "invalid file layout")
 	}
 	return refusal, g, nil
 }

@@ -93,7 +93,7 @@ func Withhold(of *pb.Entries, tell func(inode uint64, known bool) bool) {
 // maxCount is of entries in an answer.
 const maxCount = 1 << 16
 
-var errMalformed = errors.New("a listing whose columns do not fit together")
+var errMalformed = errors.New("malformed listing: inconsistent columns")
 
 // Reader takes entries out, one by one.
 type Reader struct {

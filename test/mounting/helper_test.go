@@ -45,7 +45,7 @@ func TestFstab(t *testing.T) {
 
 func TestExitCodes(t *testing.T) {
 	s := enter(t, cluster.Start(t, cluster.Options{}))
-	s.fails(1, `mount -t distrifs $master $dir -o nosuid,nonsense`, "mount.distrifs: ", `"nonsense"`, "not known")
+	s.fails(1, `mount -t distrifs $master $dir -o nosuid,nonsense`, "mount.distrifs: ", `"nonsense"`, "unknown option")
 	s.fails(1, `mount -t distrifs $master $dir -o io-timeout=soon`, `"io-timeout=soon"`)
 	s.fails(1, `mount -t distrifs $master $dir -o read-ahead`, `"read-ahead"`)
 	s.fails(1, `mount -t distrifs a/b $dir`, `invalid source "a/b"`)

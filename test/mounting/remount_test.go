@@ -26,7 +26,7 @@ func TestRemount(t *testing.T) {
 		s.fails(1, `mount -o remount,ro,`+c.option+` $dir`, "mount.fuse.distrifs: ", c.word)
 	}
 	s.fails(1, `/sbin/mount.distrifs other:1 $dir -o remount,ro`, "the source")
-	s.fails(32, `/sbin/mount.distrifs $master $work -o remount,ro`, "no living DistriFS mount")
+	s.fails(32, `/sbin/mount.distrifs $master $work -o remount,ro`, "not an active DistriFS mount")
 	s.fails(32, `exec 3>>$dir/file; mount -o remount,ro $dir`, "open for writing")
 	s.run(`touch $dir/file # nothing was changed by those
 		/sbin/mount.distrifs -f none $dir -o remount,ro; touch $dir/file
