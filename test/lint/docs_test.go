@@ -207,6 +207,23 @@ func TestManualNamesATestForEveryRule(t *testing.T) {
 	}
 }
 
+func TestPackageMapIsComplete(t *testing.T) {
+	r := thisRepository(t)
+	page := strings.Join(r.pages["docs/ARCHITECTURE.md"], "\n")
+	for _, parent := range []string{"client/internal", "meta/internal"} {
+		entries, err := fs.ReadDir(r.files, parent)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, entry := range entries {
+			name := path.Join(parent, entry.Name())
+			if entry.IsDir() && !strings.Contains(page, "`"+name+"`") {
+				t.Errorf("add %s to the package map in docs/ARCHITECTURE.md", name)
+			}
+		}
+	}
+}
+
 func TestManualChecksFindProblems(t *testing.T) {
 	const table = "| Call | Test |\n|---|---|\n"
 	for _, c := range []struct {
