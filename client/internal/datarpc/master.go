@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -69,11 +70,14 @@ func (m *Master) GetAttr(ctx context.Context, ino proto.InodeID) (fstypes.Attr, 
 }
 
 // SetAttr implements openfile.Master.
-func (m *Master) SetAttr(ctx context.Context, cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAttr) (fstypes.Attr, proto.FeatureLevel, error) {
+func (m *Master) SetAttr(ctx context.Context, cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAttr) (attr fstypes.Attr, mark writeback.Mark, level proto.FeatureLevel, err error) {
 	if set.Atime != nil {
 		if err := m.Atimes.Forget(ctx, ino); err != nil {
-			return fstypes.Attr{}, 0, err
+			return attr, mark, 0, err
 		}
+	}
+	if applied, ok := m.Cache.SetAttr(cred, ino, set); ok {
+		return applied.Attr, applied.Mark, 0, nil
 	}
 	mutation := m.Cache.BeginAttrMutation(ino)
 	reply, _, err := session.Mutate(ctx, m.Sessions, cred, "setattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
@@ -84,8 +88,8 @@ func (m *Master) SetAttr(ctx context.Context, cred fstypes.Cred, ino proto.Inode
 			DropSetIds: set.DropSetIDs, DropCapability: set.DropCapability,
 		})
 	})
-	attr, err := finish(mutation, reply, err)
-	return attr, proto.FeatureLevel(reply.GetClientLevel()), err
+	attr, err = finish(mutation, reply, err)
+	return attr, mark, proto.FeatureLevel(reply.GetClientLevel()), err
 }
 
 // Commit implements openfile.Master.

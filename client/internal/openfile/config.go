@@ -82,8 +82,9 @@ type Locks interface {
 // cache and returns the master's attributes, without dirty data.
 type Master interface {
 	GetAttr(ctx context.Context, ino proto.InodeID) (fstypes.Attr, error)
-	// SetAttr also returns the lowest feature level among the cluster's clients.
-	SetAttr(ctx context.Context, cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAttr) (fstypes.Attr, proto.FeatureLevel, error)
+	// SetAttr returns a mark if it has queued the change, which it never does for a size. Otherwise
+	// it returns the lowest feature level among the cluster's clients.
+	SetAttr(ctx context.Context, cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAttr) (fstypes.Attr, writeback.Mark, proto.FeatureLevel, error)
 	// Commit calls valid before each attempt, and gives up with its error.
 	Commit(ctx context.Context, ino proto.InodeID, req *commit.Request, valid func() error) (fstypes.Attr, error)
 	Fallocate(ctx context.Context, cred fstypes.Cred, req *pb.FallocateRequest) (fstypes.Attr, error)

@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 
 // fixture is a Table without leases on an in-memory cluster. Nothing commits periodically.
 type fixture struct {
-	*Table
+	Table
 	t        *testing.T
 	cluster  *clienttest.Cluster
 	sessions *session.Manager
@@ -65,7 +65,7 @@ func newFixture(t *testing.T, opts clienttest.Options) *fixture {
 	t.Cleanup(func() { data.Close(); workers.Wait() })
 	cache := metacache.New(ctx, metacache.Config{})
 	master := &datarpc.Master{Sessions: f.sessions, Cache: cache, Atimes: atime.New(time.Now)}
-	f.Table = New(Config{
+	f.Init(Config{
 		ReadAhead: 8 << 20, ReadBuffer: 16 << 20, WriteBuffer: 8 << 20, IOTimeout: timeout, AttrTTL: time.Second,
 		Cluster: f, Session: f.sessions, Master: master, Cache: cache, Queue: writeback.New(timeout, log),
 		Locks: filelock.NewTable(), Chains: data, Chunks: chunkmap.New(master, log),

@@ -287,9 +287,7 @@ func (i *Inode) prepareLocal(index uint64) {
 
 // Listed records the order of a directory's files, from a page of its listing after cookie.
 func (t *Table) Listed(dir proto.InodeID, cookie uint64, entries []fstypes.DirEntry) {
-	if t.cfg.Cache.Enabled() {
-		t.predictor.Listed(dir, cookie, entries)
-	}
+	t.predictor.Listed(dir, cookie, entries)
 }
 
 // PrefetchAfter fetches the small files that will probably be opened after this one.

@@ -48,15 +48,14 @@ type Table struct {
 	dirs   map[proto.InodeID]int // open count
 }
 
-// New returns an empty Table. The caller must run CommitPeriodically.
-func New(cfg Config) *Table {
-	t := &Table{
-		cfg: cfg, dirty: budget.New(cfg.WriteBuffer),
-		prefetched: readahead.NewTable(cfg.ReadBuffer, cfg.Go), predictor: readahead.NewPredictor(cfg.Cache),
-		inodes: map[proto.InodeID]*Inode{}, dirs: map[proto.InodeID]int{},
-	}
+// Init prepares a zero Table. It is no constructor because the Table and the metadata cache need
+// each other: a write takes a lease, and the lease's recall writes the data back. The caller must
+// run CommitPeriodically.
+func (t *Table) Init(cfg Config) {
+	t.cfg, t.dirty = cfg, budget.New(cfg.WriteBuffer)
+	t.prefetched, t.predictor = readahead.NewTable(cfg.ReadBuffer, cfg.Go), readahead.NewPredictor(cfg.Cache)
 	t.unsynced = unsynced.New(maxUnsynced, t.syncReleased, cfg.Logger)
-	return t
+	t.inodes, t.dirs = map[proto.InodeID]*Inode{}, map[proto.InodeID]int{}
 }
 
 // Buffered returns the bytes of memory that dirty and prefetched data occupy.
@@ -180,21 +179,19 @@ func (t *Table) Merge(attr fstypes.Attr) fstypes.Attr {
 // Refresh is Merge for a caller that needs no result.
 func (t *Table) Refresh(attr fstypes.Attr) { t.Merge(attr) }
 
-// MergeAll is Merge for many attributes, in place.
-func (t *Table) MergeAll(attrs iter.Seq[*fstypes.Attr]) {
-	var open []*fstypes.Attr
+// Among returns the attributes of those inodes that have state, so that Merge may change them.
+func (t *Table) Among(attrs iter.Seq[*fstypes.Attr]) (open []*fstypes.Attr) {
 	t.mu.RLock()
-	if len(t.inodes) > 0 {
-		for attr := range attrs {
-			if t.inodes[attr.Inode] != nil {
-				open = append(open, attr)
-			}
+	defer t.mu.RUnlock()
+	if len(t.inodes) == 0 {
+		return nil
+	}
+	for attr := range attrs {
+		if t.inodes[attr.Inode] != nil {
+			open = append(open, attr)
 		}
 	}
-	t.mu.RUnlock()
-	for _, attr := range open {
-		*attr = t.Merge(*attr)
-	}
+	return open
 }
 
 // MergeOwn is Merge for the result of this client's own mutation. mark is its place in the
@@ -260,19 +257,19 @@ func (t *Table) Relocate(id proto.InodeID) {
 // Deleted reports that a file is gone, so that its chunks need no sync. It takes only a leaf lock.
 func (t *Table) Deleted(id proto.InodeID) { t.unsynced.Truncate(id, 0) }
 
-// Sync puts everything written through this client on stable storage, in open and closed files. It
-// continues after a failure and returns the first, which the file's handles report too.
+// Sync syncs the data of all open files. It continues after a failure and returns the first, which
+// the file's handles report too.
 func (t *Table) Sync(ctx context.Context) (failed error) {
 	for _, i := range t.acquireAll(func(i *Inode) bool { return len(i.handles)+len(i.streams) > 0 }) {
 		failures := i.failureCount()
 		failed = cmp.Or(failed, i.flush(ctx, commit.Sync), i.failureSince(failures))
 		i.Release()
 	}
-	if err := t.cfg.Queue.Sync(ctx); err != nil {
-		return cmp.Or(failed, err)
-	}
-	return cmp.Or(failed, t.unsynced.SyncAll(ctx))
+	return failed
 }
+
+// SyncClosed syncs the data that closed files left unsynced.
+func (t *Table) SyncClosed(ctx context.Context) error { return t.unsynced.SyncAll(ctx) }
 
 // CloseAll closes the handles that the application left open, and returns the first error. Later
 // syncs of closed files wait only briefly for a cluster that is down.

@@ -9,7 +9,6 @@ import (
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/session"
-	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -18,38 +17,44 @@ const (
 	tailBlock    = 4096      // only whole blocks are freed, so that readers can spot them
 )
 
-// Truncate sets the size, and whatever else set asks for. It fails if the handle lost a lock.
+// SetAttr changes attributes, in order with the file's writes and commits.
+func (t *Table) SetAttr(ctx context.Context, cred fstypes.Cred, id proto.InodeID, set fstypes.SetAttr) (fstypes.Attr, error) {
+	if set.Size != nil || set.Mtime != nil {
+		i := t.Acquire(id)
+		defer i.Release()
+		if set.Size != nil {
+			return i.truncate(ctx, nil, cred, set)
+		}
+		if err := i.committing.acquire(ctx, "setattr"); err != nil { // a commit sets the time too
+			return fstypes.Attr{}, err
+		}
+		defer i.committing.release()
+	}
+	attr, _, err := t.setAttr(ctx, cred, id, set)
+	return attr, err
+}
+
+// setAttr needs the inode's committing token if it changes the size or the modification time.
+func (t *Table) setAttr(ctx context.Context, cred fstypes.Cred, id proto.InodeID, set fstypes.SetAttr) (fstypes.Attr, proto.FeatureLevel, error) {
+	attr, mark, level, err := t.cfg.Master.SetAttr(ctx, cred, id, set)
+	if err != nil {
+		return attr, 0, err
+	}
+	if set.Mtime != nil {
+		t.update(id, func(i *Inode) {
+			i.mtimeDirty = false // the explicit time wins over that of earlier writes
+			i.growth.Chunk = 0   // and recovering the size would set another
+		})
+	}
+	return t.MergeOwn(attr, mark), level, nil
+}
+
+// Truncate is Table.SetAttr with a size, but fails if the handle is closed or lost a lock.
 func (h *Handle) Truncate(ctx context.Context, cred fstypes.Cred, set fstypes.SetAttr) (fstypes.Attr, error) {
 	if err := h.CheckOpen("truncate"); err != nil {
 		return fstypes.Attr{}, err
 	}
 	return h.ino.truncate(ctx, h, cred, set)
-}
-
-// Truncate is Handle.Truncate for a call by path.
-func (i *Inode) Truncate(ctx context.Context, cred fstypes.Cred, set fstypes.SetAttr) (fstypes.Attr, error) {
-	return i.truncate(ctx, nil, cred, set)
-}
-
-// SetMtime runs set, which sets the modification time, while no commit can overwrite it. The time
-// of earlier writes no longer applies afterwards.
-func (i *Inode) SetMtime(ctx context.Context, set func() error) error {
-	if err := i.committing.acquire(ctx, "setattr"); err != nil {
-		return err
-	}
-	defer i.committing.release()
-	err := set()
-	if err == nil {
-		i.forgetMtime()
-	}
-	return err
-}
-
-func (i *Inode) forgetMtime() {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	i.mtimeDirty = false
-	i.growth.Chunk = 0 // recovering the size would set another time
 }
 
 func (i *Inode) truncate(ctx context.Context, h *Handle, cred fstypes.Cred, set fstypes.SetAttr) (attr fstypes.Attr, err error) {
@@ -88,7 +93,7 @@ func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.
 		return attr, err
 	}
 	old, _ := i.stat()
-	level, err := i.setAttr(ctx, cred, set)
+	_, level, err := i.table.setAttr(ctx, cred, i.id, set)
 	if err == nil {
 		attr = i.truncated(size)
 	}
@@ -98,19 +103,6 @@ func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.
 		i.freeTail(ctx, size, old)
 	}
 	return attr, err
-}
-
-// setAttr changes the size at the master. The committing token is held.
-func (i *Inode) setAttr(ctx context.Context, cred fstypes.Cred, set fstypes.SetAttr) (proto.FeatureLevel, error) {
-	attr, level, err := i.Master.SetAttr(ctx, cred, i.id, set)
-	if err != nil {
-		return 0, err
-	}
-	if set.Mtime != nil {
-		i.forgetMtime()
-	}
-	i.table.MergeOwn(attr, writeback.Mark{})
-	return level, nil
 }
 
 // flushExisting is flush, unless the file no longer exists.
@@ -188,7 +180,7 @@ func (i *Inode) Empty(ctx context.Context, cred fstypes.Cred) error {
 	}
 	defer i.writing.release()
 	return i.overtake(ctx, "truncate", func() error {
-		_, err := i.setAttr(ctx, cred, fstypes.SetAttr{Size: new(uint64)})
+		_, _, err := i.table.setAttr(ctx, cred, i.id, fstypes.SetAttr{Size: new(uint64)})
 		return err
 	})
 }
