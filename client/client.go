@@ -12,21 +12,22 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/distrifs/distrifs/client/internal/atime"
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/datarpc"
 	"github.com/distrifs/distrifs/client/internal/dirprefetch"
 	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/client/internal/metacache"
-	"github.com/distrifs/distrifs/client/internal/readahead"
+	"github.com/distrifs/distrifs/client/internal/openfile"
+	"github.com/distrifs/distrifs/client/internal/replica"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/backoff"
-	"github.com/distrifs/distrifs/internal/budget"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/pipeline/loan"
@@ -45,7 +46,7 @@ const (
 	// cacheTTL bounds the age of cached attributes and entries when leases are off.
 	cacheTTL = metacache.UnleasedTTL
 
-	minBuffer  = 4 * pieceSize // so that no file waits for itself
+	minBuffer  = 4 * PieceSize // so that no file waits for itself
 	maxMessage = 16 << 20      // bytes of a message of the control plane
 )
 
@@ -81,60 +82,53 @@ type Options struct {
 	Borrow      func(address string, chunk uuid.UUID, version proto.Version) (*loan.Replica, error) // short-circuit reads; default loan.Borrow, none with another Dial
 	DialOptions []grpc.DialOption                                                                   // control plane; added to the defaults
 
-	processUmask bool // Cred is the default, see creator
-	maxLeases    int  // for tests; 0 selects the default
+	processUmask bool                      // Cred is the default, see creator
+	maxLeases    int                       // for tests; 0 selects the default
+	wrapData     func(dataPlane) dataPlane // for tests; may be nil
 }
 
 // dataPlane is what the client needs of pipeline.Client.
 type dataPlane interface {
-	StartWrite(w *pipeline.WriteRequest, done func(error))
-	Read(ctx context.Context, r pipeline.ReadRequest, dst []byte) (int, error)
-	ReadEach(ctx context.Context, list []pipeline.ReadRequest, into [][]byte, done func(k, n int, err error))
-	Extent(ctx context.Context, r pipeline.ExtentRequest) (start, end uint64, err error)
-	Sync(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []pipeline.Hop) error
+	openfile.Chains
+	replica.Transport
 	Close()
 }
 
 // Client is one session with a cluster. It is safe for concurrent use.
 type Client struct {
-	opts      Options
-	cred      Cred // of the path layer
-	conn      *grpc.ClientConn
-	master    pb.MasterClient
-	data      dataPlane
-	sessions  *session.Manager
-	locks     *filelock.Table
-	locker    *filelock.Manager
-	locations *locations
-	health    *health
-	hedges    *hedges
-	shortcuts *shortcuts
-	ahead     *filesAhead
-	predictor *readahead.Predictor
-	prefetch  *dirprefetch.Prefetcher
-	atimes    *atime.Tracker
-	cache     *metacache.Cache
-	queue     *writeback.Queue
-	unsynced  *unsyncedChunks
-	cluster   proto.ClusterID
-	chunkSize int64 // bytes
-	root      proto.InodeID
-
-	writeBudget *budget.Pool        // bytes of WriteBuffer
-	readBudget  *semaphore.Weighted // bytes of ReadBuffer
-	reports     chan struct{}       // one for each report of a corrupt replica under way
+	opts     Options
+	cred     Cred // of the path layer
+	conn     *grpc.ClientConn
+	master   pb.MasterClient
+	data     dataPlane
+	sessions *session.Manager
+	locks    *filelock.Table
+	locker   *filelock.Manager
+	rpc      *datarpc.Master
+	chunks   *chunkmap.Map
+	replicas *replica.Reader
+	files    *openfile.Table
+	prefetch *dirprefetch.Prefetcher
+	atimes   *atime.Tracker
+	cache    *metacache.Cache
+	queue    *writeback.Queue
+	cluster  clusterInfo
+	root     proto.InodeID
 
 	background context.Context // of work that no call waits for; ends with Close
 	stop       context.CancelFunc
 	workers    sync.WaitGroup
 
-	closed      atomic.Bool
-	wholeWrites atomic.Bool // the last file that was flushed had been written with one write, and was not synced
-
-	inodesMu sync.RWMutex
-	inodes   map[proto.InodeID]*inode // that are open, or in use
-	dirs     map[proto.InodeID]int    // how often each directory is open
+	closed atomic.Bool
 }
+
+// clusterInfo is set once, from the first session, before any file is opened.
+type clusterInfo struct {
+	proto.ClusterID
+	chunkSize int64
+}
+
+func (c *clusterInfo) ChunkSize() int64 { return c.chunkSize }
 
 // Dial connects to the master at host:port and opens a session. It gives up
 // with Unavailable after Options.DialTimeout.
@@ -198,6 +192,17 @@ func (o *Options) dialData() func(ctx context.Context, address string) (net.Conn
 	return o.Dial
 }
 
+// openLocal returns how replicas on this host are opened for short-circuit reads, or nil.
+func (o *Options) openLocal() func(string, uuid.UUID, proto.Version) (*loan.Replica, error) {
+	switch {
+	case o.NoShortCircuit:
+		return nil
+	case o.Borrow == nil && o.nearby():
+		return loan.Borrow
+	}
+	return o.Borrow
+}
+
 // processCred is on whose behalf this process runs.
 func processCred() Cred {
 	cred := Cred{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}
@@ -231,21 +236,14 @@ func (o *Options) grpcOptions() []grpc.DialOption {
 func newClient(opts Options, conn *grpc.ClientConn) *Client {
 	c := &Client{
 		opts: opts, cred: opts.Cred, conn: conn, master: pb.NewMasterClient(conn),
-		data:        pipeline.NewClient(pipeline.ClientOptions{Dial: opts.dialData(), Logger: opts.Logger, Levels: proto.SupportedLevels()}),
-		locations:   newLocations(),
-		unsynced:    newUnsyncedChunks(),
-		health:      newHealth(),
-		hedges:      newHedges(),
-		shortcuts:   newShortcuts(&opts),
-		locks:       filelock.NewTable(),
-		queue:       writeback.New(opts.IOTimeout, opts.Logger),
-		writeBudget: budget.New(opts.WriteBuffer),
-		readBudget:  semaphore.NewWeighted(opts.ReadBuffer),
-		reports:     make(chan struct{}, maxReports),
-		inodes:      map[proto.InodeID]*inode{},
-		dirs:        map[proto.InodeID]int{},
+		data:  pipeline.NewClient(pipeline.ClientOptions{Dial: opts.dialData(), Logger: opts.Logger, Levels: proto.SupportedLevels()}),
+		locks: filelock.NewTable(),
+		queue: writeback.New(opts.IOTimeout, opts.Logger),
+		files: new(openfile.Table),
 	}
-	c.ahead = newFilesAhead(c.readBudget)
+	if opts.wrapData != nil {
+		c.data = opts.wrapData(c.data)
+	}
 	c.background, c.stop = context.WithCancel(context.Background())
 	c.sessions = session.New(session.Config{
 		Conn: conn, Name: opts.Name, Leases: !opts.NoLeases, Timeout: opts.IOTimeout, Barrier: c.queue.Drain, Logger: opts.Logger,
@@ -255,26 +253,49 @@ func newClient(opts Options, conn *grpc.ClientConn) *Client {
 	c.cache = metacache.New(c.background, metacache.Config{
 		Leases: !opts.NoLeases, WriteBack: opts.NamesBehind, MaxLeases: opts.maxLeases,
 		AcquireTimeout: opts.IOTimeout, DoubtTime: session.AttemptTimeout + 5*time.Second,
-		Master: leaseMaster{c.sessions}, Files: openFiles{c}, Queue: c.queue, Locks: c.locks,
+		Master: leaseMaster{c.sessions}, Files: c.files, Queue: c.queue, Locks: c.locks,
 		Now: c.sessions.Now, Go: c.workers.Go,
 	})
 	c.prefetch = dirprefetch.New(c.cache, dirSource{c}, func(task func(context.Context)) {
 		c.workers.Go(func() { task(c.background) })
 	})
-	c.predictor = readahead.NewPredictor(c.cache)
+	c.initDataPath()
 	c.locker = filelock.New(filelock.Config{
 		Table: c.locks, Sessions: c.sessions, Delegator: c.cache, Background: c.background, Go: c.workers.Go,
 	})
 	return c
 }
 
+func (c *Client) initDataPath() {
+	opts, atimes, sessions := &c.opts, c.atimes, c.sessions
+	c.rpc = &datarpc.Master{Sessions: sessions, Cache: c.cache, Atimes: atimes, Cred: c.cred}
+	c.chunks = chunkmap.New(c.rpc, opts.Logger)
+	c.replicas = replica.New(replica.Config{
+		Transport: c.data, Cluster: &c.cluster, Master: c.rpc, Leases: c.cache, OpenLocal: opts.openLocal(),
+		Background: c.background, Go: c.workers.Go, Logger: opts.Logger,
+	})
+	c.files.Init(openfile.Config{
+		ReadAhead: opts.ReadAhead, ReadBuffer: opts.ReadBuffer, WriteBuffer: opts.WriteBuffer,
+		IOTimeout: opts.IOTimeout, AttrTTL: cacheTTL, KeepSetIDs: opts.KeepSetIDs,
+		Cluster: &c.cluster, Session: sessions, Master: c.rpc, Cache: c.cache, Queue: c.queue, Locks: c.locks,
+		Chains: c.data, Chunks: c.chunks, Replicas: c.replicas,
+		Accessed: func(attr Attr) { atimes.Note(attr.Inode, &attr) },
+		Released: func(ino proto.InodeID) {
+			if atimes.Unreported(ino) {
+				sessions.ScheduleRelease()
+			}
+		},
+		Background: c.background, Go: c.workers.Go, Logger: opts.Logger,
+	})
+}
+
 // start opens the session and finds the root.
 func (c *Client) start(ctx context.Context, master string) error {
 	c.workers.Go(func() { c.sessions.Run(c.background, session.Handler{Leases: c.cache, Locks: c.locks}) })
-	c.workers.Go(func() { c.queue.Run(c.background, c.sessions, c.cache, openFiles{c}) })
+	c.workers.Go(func() { c.queue.Run(c.background, c.sessions, c.cache, c.files) })
 	c.workers.Go(c.recoverLoop)
 	c.workers.Go(c.releaseLoop)
-	c.workers.Go(c.commitOpen)
+	c.workers.Go(c.files.CommitPeriodically)
 	limited, cancel := context.WithTimeout(ctx, c.opts.DialTimeout)
 	defer cancel()
 	s, err := c.sessions.Await(limited, false)
@@ -284,10 +305,10 @@ func (c *Client) start(ctx context.Context, master string) error {
 		}
 		return session.DialError(master, c.opts.DialTimeout, err)
 	}
-	if c.cluster, err = proto.ParseClusterID(s.Welcome().Cluster); err != nil {
+	if c.cluster.ClusterID, err = proto.ParseClusterID(s.Welcome().Cluster); err != nil {
 		return err
 	}
-	c.chunkSize = int64(s.Welcome().ChunkSize)
+	c.cluster.chunkSize = int64(s.Welcome().ChunkSize)
 	c.root = max(proto.InodeID(s.Welcome().Root), proto.RootInode)
 	return c.enterSubfolder(limited)
 }
@@ -316,7 +337,7 @@ func (c *Client) Close() error {
 	if c.closed.Swap(true) {
 		return proto.E(proto.BadHandle, "close client", "", "it is closed already")
 	}
-	failed := cmp.Or(c.closeFiles(), c.Sync(context.Background()))
+	failed := cmp.Or(c.files.CloseAll(), c.Sync(context.Background()))
 	c.opts.Logger.Debug("directory prefetch", "counters", c.prefetch.Stats())
 	c.reportLastReads()
 	c.sessions.Goodbye()
@@ -331,39 +352,18 @@ func (c *Client) end() error {
 	c.stop()
 	c.data.Close()
 	c.workers.Wait()
-	c.shortcuts.close()
+	c.replicas.Close()
 	if err := c.conn.Close(); err != nil {
 		return &proto.Error{Kind: proto.IO, Op: "close connection to master", Err: err}
 	}
 	return nil
 }
 
-// closeFiles closes every file that the application left open.
-func (c *Client) closeFiles() error {
-	c.inodesMu.RLock()
-	var left []*File
-	for _, i := range c.inodes {
-		i.mu.Lock()
-		for f := range i.files {
-			left = append(left, f)
-		}
-		i.mu.Unlock()
-	}
-	c.inodesMu.RUnlock()
-	var failed error
-	for _, f := range left {
-		if err := f.Close(); err != nil && proto.KindOf(err) != proto.BadHandle {
-			failed = cmp.Or(failed, err)
-		}
-	}
-	return failed
-}
-
 // Root is the inode of "/", or of Options.Subfolder.
 func (c *Client) Root() proto.InodeID { return c.root }
 
 // Cluster names the cluster.
-func (c *Client) Cluster() proto.ClusterID { return c.cluster }
+func (c *Client) Cluster() proto.ClusterID { return c.cluster.ClusterID }
 
 // ChunkSize of the cluster in bytes.
-func (c *Client) ChunkSize() int64 { return c.chunkSize }
+func (c *Client) ChunkSize() int64 { return c.cluster.chunkSize }

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -197,7 +198,7 @@ func TestWhatOthersHaveOpenIsCopied(t *testing.T) {
 	// Once it is closed it is shared, and who opened it before asks where to write.
 	eventually(t, "release", func() bool { return cluster.Opens(a.Inode()) == 1 })
 	must(t, b.Truncate(t.Context(), 0))
-	a.ino.unshared = a.ino.unshared.Add(-retryShare)
+	time.Sleep(time.Second) // a refused reflink is not tried again sooner
 	copy(want, "later")
 	copyAll(t, a, b, 0, 0, 2*mib)
 	if !cluster.Shared(a.Inode(), 0) {
@@ -217,11 +218,11 @@ func TestAnOldAnswerDoesNotUnshare(t *testing.T) {
 	want := noise(6, mib)
 	mustWrite(t, a, want, 0)
 	must(t, a.Flush(t.Context()))
-	old, err := c.locate(t.Context(), a.Inode(), 0)
+	old, err := c.chunks.Locate(t.Context(), a.Inode(), 0)
 	must(t, err)
-	asked := c.locations.asking()
+	asked := c.chunks.Stamp()
 	copyAll(t, a, b, 0, 0, mib)
-	c.locations.putAsked(asked, a.Inode(), 0, old)
+	c.chunks.Fill(asked, a.Inode(), 0, old)
 	mustWrite(t, a, []byte("only in a"), 0)
 	must(t, a.Flush(t.Context()))
 	same(t, "the copy", b, want)
@@ -237,7 +238,7 @@ func TestACopyOfUnknownFate(t *testing.T) {
 		want := noise(7, mib)
 		mustWrite(t, a, want, 0)
 		must(t, a.Flush(t.Context()))
-		late := &pb.CopyRangeRequest{Count: 1, Size: mib, FromChange: a.Attr().Change}
+		late := &pb.CopyRangeRequest{From: uint64(a.Inode()), To: uint64(b.Inode()), Count: 1, Size: mib, FromChange: a.Attr().Change}
 		ctx, cancel := context.WithCancel(t.Context())
 		cluster.Hook(func(method string, _ any, after bool) error {
 			if method == "CopyRange" && after == made {
@@ -253,7 +254,7 @@ func TestACopyOfUnknownFate(t *testing.T) {
 		mustWrite(t, a, []byte("only in a"), 0)
 		must(t, a.Flush(t.Context()))
 		if !made { // it arrives now
-			_, err := a.ino.askShare(t.Context(), b, late)
+			_, _, err := c.rpc.CopyRange(t.Context(), root, late)
 			wantKind(t, "a copy of an earlier state", err, proto.Busy)
 			continue
 		}

@@ -25,7 +25,7 @@ func written(t *testing.T, cluster *clienttest.Cluster, n int, change ...func(*O
 	data := noise(9, n)
 	f := create(t, connect(t, cluster), "/f")
 	mustWrite(t, f, data, 0)
-	must(t, f.ino.c.Close()) // syncs, before the test damages the chain
+	must(t, f.c.Close()) // syncs, before the test damages the chain
 	return open(t, connect(t, cluster, change...), "/f", unix.O_RDONLY), data
 }
 
@@ -62,7 +62,6 @@ func TestCorruptReplicaIsReported(t *testing.T) {
 		if _, err := f.ReadAt(p, 0); err != nil || !bytes.Equal(p, data) {
 			t.Fatal("wrong bytes", err)
 		}
-		f.ino.c.health = newHealth() // so that all are tried
 		var nodes []uint32
 		for _, r := range cluster.Corrupt() {
 			nodes = append(nodes, r.Node)
@@ -95,7 +94,7 @@ func TestReadGivesUpAfterTheBudget(t *testing.T) {
 	for _, n := range cluster.Nodes {
 		n.Start()
 	}
-	f.ino.c.opts.IOTimeout = 20 * time.Second
+	eventually(t, "a replica answers", func() bool { _, err := f.ReadAt(make([]byte, 10), 0); return err == nil })
 	if got := contents(t, f); !bytes.Equal(got, data) {
 		t.Error("wrong bytes after they came back")
 	}
@@ -172,9 +171,7 @@ func TestAReadOfWhatIsNotCommittedHasItHealed(t *testing.T) {
 	c := connect(t, cluster)
 	f, data := create(t, c, "/f"), noise(1, 5000)
 	mustWrite(t, f, data, 0)
-	f.ino.mu.Lock()
-	err := f.ino.drain(t.Context(), false) // from now on replicas are asked
-	f.ino.mu.Unlock()
+	err := f.h.Drain(t.Context()) // from now on replicas are asked
 	must(t, err)
 	for _, n := range cluster.Nodes {
 		n.Hook(func(op string, _ uuid.UUID, _ uint64, _ int) error {
@@ -258,12 +255,10 @@ func TestErrorsAreReportedOnce(t *testing.T) {
 					"Close": (*File).Close,
 					"WriteAt": func(f *File) error {
 						var err error
-						eventually(t, "the error, or none to come", func() bool {
-							f.ino.mu.Lock()
-							defer f.ino.mu.Unlock()
-							return f.ino.failures > 0
+						eventually(t, "the error", func() bool {
+							_, err = f.WriteAt(nil, 0)
+							return err != nil
 						})
-						_, err = f.WriteAt(nil, 0)
 						return err
 					},
 				}
@@ -434,7 +429,7 @@ func TestWriteBufferIsBounded(t *testing.T) {
 	mustWrite(t, f, data[n:], int64(n))
 	must(t, f.Close())
 	checkReplicas(t, cluster, c, data)
-	if c.writeBudget.Used() != 0 {
+	if dirty, _ := c.files.Buffered(); dirty != 0 {
 		t.Error("memory was not given back")
 	}
 }
@@ -448,7 +443,7 @@ func TestMemoryComesBackAfterFailures(t *testing.T) {
 	if err := f.Close(); err == nil {
 		t.Error("no error")
 	}
-	if c.writeBudget.Used() != 0 {
+	if dirty, _ := c.files.Buffered(); dirty != 0 {
 		t.Error("memory was not given back")
 	}
 }
@@ -459,9 +454,7 @@ func TestCommitAfterForeignTruncation(t *testing.T) {
 	c, other := connect(t, cluster), connect(t, cluster)
 	f := create(t, c, "/f")
 	mustWrite(t, f, noise(1, 2<<20), 0)
-	f.ino.mu.Lock()
-	must(t, f.ino.drain(t.Context(), false)) // on the chunkservers, not committed
-	f.ino.mu.Unlock()
+	must(t, f.h.Drain(t.Context())) // on the chunkservers, not committed
 	size := uint64(0)
 	_, err := other.SetAttr(t.Context(), root, f.Inode(), SetAttr{Size: &size})
 	must(t, err)
@@ -488,9 +481,7 @@ func TestChunkTakenAway(t *testing.T) {
 	f := create(t, c, "/f")
 	must(t, f.Truncate(t.Context(), 5<<20))
 	mustWrite(t, f, noise(1, 1000), 0)
-	f.ino.mu.Lock()
-	must(t, f.ino.drain(t.Context(), false))
-	f.ino.mu.Unlock()
+	must(t, f.h.Drain(t.Context()))
 	cluster.DropAssigned()
 	wantKind(t, "flush", f.Flush(t.Context()), proto.IO)
 	mustWrite(t, f, []byte("again"), 0)
@@ -506,9 +497,7 @@ func TestFirstChunkTakenAway(t *testing.T) {
 	cluster := clienttest.New(t, clienttest.Options{})
 	f := create(t, connect(t, cluster), "/f")
 	mustWrite(t, f, noise(1, 1000), 0)
-	f.ino.mu.Lock()
-	must(t, f.ino.drain(t.Context(), false))
-	f.ino.mu.Unlock()
+	must(t, f.h.Drain(t.Context()))
 	cluster.DropAssigned()
 	wantKind(t, "flush", f.Flush(t.Context()), proto.IO)
 	must(t, f.Close())

@@ -7,11 +7,10 @@ import (
 	"io"
 	"sync/atomic"
 	"testing"
-	"time"
+	"testing/synctest"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -57,7 +56,10 @@ func rowOfFiles(t *testing.T, files int) (a, b *Client, data *watchedData) {
 func mixedFiles(t *testing.T, files, step int) (a, b *Client, data *watchedData) {
 	t.Helper()
 	cluster := leasing(t)
-	a, b = connect(t, cluster, checked), connect(t, cluster, checked)
+	data = &watchedData{}
+	a, b = connect(t, cluster, checked), connect(t, cluster, checked, func(o *Options) {
+		o.wrapData = func(real dataPlane) dataPlane { data.dataPlane = real; return data }
+	})
 	must(t, a.MkdirAll(t.Context(), "/d", 0o755))
 	for i := range files {
 		k := i * step % files
@@ -65,8 +67,6 @@ func mixedFiles(t *testing.T, files, step int) (a, b *Client, data *watchedData)
 		mustWrite(t, f, noise(uint64(k), smallFile), 0)
 		must(t, f.Close())
 	}
-	data = &watchedData{dataPlane: b.data}
-	b.data, b.ahead.patience = data, time.Minute // a machine with much to do is no reason to read twice
 	listRow(t, b, files)
 	return a, b, data
 }
@@ -113,51 +113,54 @@ func wantRow(t *testing.T, c *Client, from, to int) {
 func wantNothingHeld(t *testing.T, c *Client) {
 	t.Helper()
 	eventually(t, "all memory is given back", func() bool {
-		if !c.readBudget.TryAcquire(c.opts.ReadBuffer) {
-			return false
-		}
-		c.readBudget.Release(c.opts.ReadBuffer)
-		return true
+		_, prefetched := c.files.Buffered()
+		return prefetched == 0
 	})
 }
 
 func TestFilesOfARowAreReadAhead(t *testing.T) {
-	const files = 60
-	_, b, data := rowOfFiles(t, files)
-	wantRow(t, b, 0, files)
-	if direct, ahead := data.reads.Load(), data.ahead.Load(); direct != 2 || ahead != files-2 {
-		t.Errorf("%d files were read by themselves and %d ahead, want 2 and %d", direct, ahead, files-2)
-	}
-	wantNothingHeld(t, b)
-	wantRow(t, b, 0, files)
-	if ahead := data.ahead.Load(); ahead != files-2 {
-		t.Errorf("files that were read before were read ahead: %d", ahead-files+2)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		const files = 60
+		_, b, data := rowOfFiles(t, files)
+		wantRow(t, b, 0, files)
+		if direct, ahead := data.reads.Load(), data.ahead.Load(); direct != 2 || ahead != files-2 {
+			t.Errorf("%d files were read by themselves and %d ahead, want 2 and %d", direct, ahead, files-2)
+		}
+		wantNothingHeld(t, b)
+		wantRow(t, b, 0, files)
+		if ahead := data.ahead.Load(); ahead != files-2 {
+			t.Errorf("files that were read before were read ahead: %d", ahead-files+2)
+		}
+	})
 }
 
 func TestARowHasGaps(t *testing.T) {
-	const files = 60
-	_, b, data := rowOfFiles(t, files)
-	for k := 0; k < files; k += 2 {
-		wantRow(t, b, k, k+1)
-	}
-	if direct := data.reads.Load(); direct > 4 {
-		t.Errorf("%d files of %d were read by themselves", direct, files/2)
-	}
-	if held := b.ahead.bytes; held > files*smallFile {
-		t.Errorf("%d bytes are held", held)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		const files = 60
+		_, b, data := rowOfFiles(t, files)
+		for k := 0; k < files; k += 2 {
+			wantRow(t, b, k, k+1)
+		}
+		if direct := data.reads.Load(); direct > 4 {
+			t.Errorf("%d files of %d were read by themselves", direct, files/2)
+		}
+		if _, held := b.files.Buffered(); held > files*smallFile {
+			t.Errorf("%d bytes are held", held)
+		}
+	})
 }
 
 func TestFilesInTheOrderOfNamesAreReadAhead(t *testing.T) {
-	const files = 100
-	_, b, data := mixedFiles(t, files, 37)
-	wantRow(t, b, 0, 10)
-	before := data.reads.Load()
-	wantRow(t, b, 10, files)
-	if direct := data.reads.Load() - before; direct > 3 {
-		t.Errorf("%d files were read by themselves", direct)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		const files = 100
+		_, b, data := mixedFiles(t, files, 37)
+		wantRow(t, b, 0, 10)
+		before := data.reads.Load()
+		wantRow(t, b, 10, files)
+		if direct := data.reads.Load() - before; direct > 3 {
+			t.Errorf("%d files were read by themselves", direct)
+		}
+	})
 }
 
 func TestNoRowNothingAhead(t *testing.T) {
@@ -175,7 +178,7 @@ func TestWhatOthersWriteMeanwhileIsRead(t *testing.T) {
 	for _, held := range []bool{false, true} { // under way, or there
 		a, b, data := rowOfFiles(t, 20)
 		if held {
-			data.hold, b.ahead.patience = make(chan struct{}), aheadWait
+			data.hold = make(chan struct{})
 		}
 		wantRow(t, b, 0, 4)
 		late := noise(99, smallFile)
@@ -197,7 +200,7 @@ func TestWhatIsWrittenHereMeanwhileIsRead(t *testing.T) {
 	for _, held := range []bool{false, true} {
 		_, b, data := rowOfFiles(t, 20)
 		if held {
-			data.hold, b.ahead.patience = make(chan struct{}), aheadWait
+			data.hold = make(chan struct{})
 		}
 		wantRow(t, b, 0, 4)
 		late := noise(99, 100)
@@ -258,7 +261,7 @@ func TestWhatCouldNotBeReadAheadIsRead(t *testing.T) {
 
 // What nobody is known to have is not asked for ahead, but in the usual way.
 func TestWhatNobodyHasIsNotReadAhead(t *testing.T) {
-	_, b, _ := rowOfFiles(t, 30)
+	_, b, data := rowOfFiles(t, 30)
 	for k := 5; k < 30; k++ {
 		attr, err := b.Stat(t.Context(), inRow(k))
 		must(t, err)
@@ -266,48 +269,16 @@ func TestWhatNobodyHasIsNotReadAhead(t *testing.T) {
 			t.Fatalf("file %d is nowhere", k)
 		}
 	}
-	wantRow(t, b, 0, 5)
-	f := open(t, b, inRow(5), unix.O_RDONLY)
-	defer f.Close()
-	if f.ino.fetched != nil {
-		t.Error("it was asked for all the same")
+	wantRow(t, b, 0, 30)
+	if ahead := data.ahead.Load(); ahead > 3 {
+		t.Errorf("%d files were prefetched, but only files 2 to 4 have a location", ahead)
 	}
 }
 
 func TestNobodyWaitsLongForWhatIsReadAhead(t *testing.T) {
 	_, b, data := rowOfFiles(t, 30)
-	data.hold, b.ahead.patience = make(chan struct{}), aheadWait
+	data.hold = make(chan struct{})
 	wantRow(t, b, 0, 30)
 	close(data.hold)
 	wantNothingHeld(t, b)
-}
-
-func TestFilesAheadAreBounded(t *testing.T) {
-	const aheadLargest = 64 << 10
-	table := newFilesAhead(connect(t, clienttest.New(t, clienttest.Options{})).readBudget)
-	var all []*aheadFile
-	for k := range 3 * aheadTable / aheadLargest {
-		f := &aheadFile{ino: proto.InodeID(100 + k), size: aheadLargest, ready: make(chan struct{})}
-		if !table.add(f) {
-			t.Fatalf("no room for file %d", k)
-		}
-		all = append(all, f)
-	}
-	if table.bytes != aheadTable || len(table.files) != aheadTable/aheadLargest || table.used.Len() != len(table.files) {
-		t.Errorf("%d bytes in %d files, %d of them in order", table.bytes, len(table.files), table.used.Len())
-	}
-	for _, f := range all {
-		if oldest := f.ino < all[2*len(all)/3].ino; (table.take(f.ino) == nil) != oldest {
-			t.Fatalf("file %d: the oldest are to go", f.ino)
-		} else if !oldest {
-			table.done(f)
-		}
-		table.arrived(f, true)
-	}
-	if !table.budget.TryAcquire(DefaultReadBuffer) {
-		t.Error("memory was not given back")
-	}
-	if table.bytes != 0 {
-		t.Errorf("%d bytes are left", table.bytes)
-	}
 }

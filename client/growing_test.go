@@ -4,7 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -68,9 +68,9 @@ func TestAGrowingFileAfterItsSession(t *testing.T) {
 			if more {
 				mustWrite(t, f, noise(3, 100), 1400)
 			}
-			if f.ino.expire() != nil {
-				f.ino.applyVerdict(session.ErrChanged)
-			}
+			recovery := f.c.files.Expire()
+			recovery.Refuse(map[proto.InodeID]error{f.Inode(): proto.SessionExpired})
+			recovery.Finish(func(proto.InodeID) {})
 			if err := f.Flush(t.Context()); (err != nil) != more {
 				t.Errorf("something more was written: %v; the flush says %v", more, err)
 			}

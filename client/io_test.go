@@ -127,7 +127,7 @@ func (o *oracle) step(step int) {
 		must(o.t, o.files[which].Close())
 		o.files[which] = open(o.t, o.c, "/f", unix.O_RDWR)
 	}
-	if got := int(f.Attr().Size); !f.closed.Load() && got != len(o.want) {
+	if got := int(f.Attr().Size); f.h.CheckOpen("stat") == nil && got != len(o.want) {
 		o.t.Fatalf("step %d: size %d, want %d", step, got, len(o.want))
 	}
 }

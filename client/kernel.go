@@ -63,7 +63,7 @@ func (c *Client) KeepsPages(ino proto.InodeID) bool { return c.cache.KeepsPages(
 
 // Generation returns the lease under which the caller may cache pages of the file now. The
 // KernelCaches are invalidated before that lease ends.
-func (f *File) Generation() LeaseGeneration { return f.ino.c.cache.PageGeneration(f.ino.id) }
+func (f *File) Generation() LeaseGeneration { return f.c.cache.PageGeneration(f.Inode()) }
 
 // LeasePages is File.Generation, but queues for a shared lease if none is held. An ordinary read
 // gets no lease while a writer is waiting.

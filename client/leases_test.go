@@ -266,7 +266,7 @@ func TestARecallDoesNotWaitForPagesOfAWriter(t *testing.T) {
 	var both sync.WaitGroup
 	for _, f := range []*File{fa, fb} {
 		kernel := &lockedPages{}
-		f.ino.c.SetCaches(kernel)
+		f.c.SetCaches(kernel)
 		for k := range 2 {
 			both.Go(func() {
 				for i := range 20 {

@@ -17,13 +17,13 @@ import (
 // Errors: Conflict (only without wait), Deadlock (only with wait), NoLocks, Interrupted.
 func (f *File) SetLock(ctx context.Context, l Lock, wait bool) (seen Seen, err error) {
 	if l.Start > l.End || l.End > LockEnd || l.Mode > LockExclusive {
-		return SeenChanged, proto.E(proto.Invalid, "lock", wire.InodeName(f.ino.id), "invalid range or mode")
+		return SeenChanged, proto.E(proto.Invalid, "lock", wire.InodeName(f.Inode()), "invalid range or mode")
 	}
 	if l.Mode != LockNone {
-		f.noteOwner(filelock.OwnerOf(l))
+		f.h.AddOwner(filelock.OwnerOf(l))
 	}
-	if seen, err = f.ino.c.locker.Set(ctx, lockedFile{f.ino}, l, wait); err == nil && l.Mode != LockNone {
-		f.relocked(l)
+	if seen, err = f.c.locker.Set(ctx, f.h, l, wait); err == nil && l.Mode != LockNone {
+		f.h.Locked(l)
 	}
 	return seen, err
 }
@@ -31,41 +31,16 @@ func (f *File) SetLock(ctx context.Context, l Lock, wait bool) (seen Seen, err e
 // TestLock returns a lock that conflicts with l; ok is false if there is none. With LockNone it
 // returns a lock that l's owner holds in that range.
 func (f *File) TestLock(ctx context.Context, l Lock) (other Lock, ok bool, err error) {
-	return f.ino.c.locker.Test(ctx, f.ino.id, l)
+	return f.c.locker.Test(ctx, f.Inode(), l)
 }
 
 // Unlock releases all locks of one owner on the file. It sends nothing if there are none.
 func (f *File) Unlock(ctx context.Context, owner uint64, flock bool) error {
 	l := Lock{Owner: owner, Flock: flock, End: LockEnd}
-	defer f.forgetOwner(filelock.OwnerOf(l))
-	if !f.ino.c.locks.Has(f.ino.id, filelock.OwnerOf(l)) {
+	defer f.h.RemoveOwner(filelock.OwnerOf(l))
+	if !f.c.locks.Has(f.Inode(), filelock.OwnerOf(l)) {
 		return nil
 	}
 	_, err := f.SetLock(ctx, l, false)
 	return err
-}
-
-// lockedFile implements filelock.File.
-type lockedFile struct{ *inode }
-
-func (i lockedFile) Inode() proto.InodeID { return i.id }
-
-func (i lockedFile) Commit(ctx context.Context) error { return i.flush(ctx, false) }
-
-func (i lockedFile) Hold() (release func()) {
-	held := i.c.acquire(i.id)
-	return func() { i.c.giveBack(held) }
-}
-
-func (i lockedFile) Revalidate(attr Attr) Seen {
-	same := i.c.locations.saw(i.id, attr.Change, i.c.locations.asking())
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	i.absorb(attr, same)
-	if !same {
-		i.content++
-		i.durable = false
-		return SeenChanged
-	}
-	return SeenSame
 }

@@ -47,7 +47,7 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 		return found, nil
 	}
 	leased := cacheable && c.cache.Enabled()
-	began, stamp := c.cache.Begin(), chunkmap.Stamp(c.locations.asking())
+	began, stamp := c.cache.Begin(), c.chunks.Stamp()
 	reply, err := session.Call(ctx, c.sessions, cred, "lookup", wire.EntryName(key.Dir, key.Name), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.Lookup(ctx, &pb.LookupRequest{Caller: who, Parent: uint64(key.Dir), Name: []byte(key.Name), Absent: leased, First: leased})
 	})
@@ -64,7 +64,7 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 	}
 	attrs := []Attr{wire.Attr(reply.Attr)}
 	fill.PutFiles(attrs, []chunkmap.First{{Location: chunkmap.FromWire(reply.First), Stamp: stamp, Change: reply.Attr.Change}})
-	return metacache.Found{Attr: c.merged(attrs[0], false)}, nil
+	return metacache.Found{Attr: c.merged(attrs[0])}, nil
 }
 
 // cachedEntry is lookup without the master. The cache does not check search permission, so it
@@ -84,12 +84,11 @@ func (c *Client) GetAttr(ctx context.Context, ino proto.InodeID) (Attr, error) {
 	if attr, ok := c.cachedAttr(ino); ok {
 		return attr, nil
 	}
-	began := c.cache.Begin()
-	reply, err := c.sendGetAttr(ctx, ino)
+	attr, err := c.rpc.GetAttr(ctx, ino)
 	if err != nil {
 		return Attr{}, err
 	}
-	return c.learned(began, reply.Grants, reply.Attr), nil
+	return c.merged(attr), nil
 }
 
 // cachedAttr is GetAttr without the master.
@@ -98,20 +97,17 @@ func (c *Client) cachedAttr(ino proto.InodeID) (Attr, bool) {
 	if !ok {
 		return Attr{}, false
 	}
-	return c.mergeCached(attr), true
+	return c.atimes.Overlay(c.files.MergeCached(attr)), true
 }
 
-func (c *Client) sendGetAttr(ctx context.Context, ino proto.InodeID) (*pb.AttrReply, error) {
-	return session.Call(ctx, c.sessions, c.cred, "getattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
-		return c.master.GetAttr(ctx, &pb.GetAttrRequest{Caller: who, Inode: uint64(ino)})
-	})
-}
+// merged adds this client's buffered writes and unreported reads to attributes from the master.
+func (c *Client) merged(attr Attr) Attr { return c.atimes.Overlay(c.files.Merge(attr)) }
 
 // learned caches the attributes in a reply, and returns them with this client's dirty data merged.
 func (c *Client) learned(began metacache.Ticket, grants *pb.Grants, a *pb.Attr) Attr {
 	attr := wire.Attr(a)
 	c.cache.Admit(began, grants).PutAttr(&attr)
-	return c.merged(attr, false)
+	return c.merged(attr)
 }
 
 // ReadLink reads the target of a symlink.
@@ -151,7 +147,7 @@ func (c *Client) ReadDir(ctx context.Context, cred Cred, ino proto.InodeID, cook
 // nil elsewhere. It returns how many are nil, and never asks the master.
 func (c *Client) AttrsHere(entries []DirEntry) (lacking int) {
 	lacking = c.cache.FillAttrs(entries)
-	for _, attr := range c.openAmong(attrsIn(entries)) {
+	for _, attr := range c.files.Among(attrsIn(entries)) {
 		if current, ok := c.cachedAttr(attr.Inode); ok {
 			*attr = current
 		}
@@ -200,7 +196,7 @@ func (c dirSource) TryAcquire(ctx context.Context, ino proto.InodeID) (attr Attr
 func (c dirSource) ReadPage(ctx context.Context, cred Cred, req *pb.ReadDirRequest) (DirPage, error) {
 	ino := proto.InodeID(req.Inode)
 	req.MaxBytes, req.First = pageBytes, req.Attrs && c.cache.Enabled()
-	began, stamp := c.cache.Begin(), chunkmap.Stamp(c.locations.asking())
+	began, stamp := c.cache.Begin(), c.chunks.Stamp()
 	reply, err := session.Call(ctx, c.sessions, cred, "readdir", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ReadDirReply, error) {
 		req.Caller = who
 		return c.master.ReadDir(ctx, req)
@@ -226,9 +222,12 @@ func (c dirSource) ReadPage(ctx context.Context, cred Cred, req *pb.ReadDirReque
 			entries = append(entries, entry)
 		}
 		fill.PutFiles(attrs, firsts)
-		c.mergeAll(attrsIn(entries))
+		for _, attr := range c.files.Among(attrsIn(entries)) {
+			*attr = c.files.Merge(*attr)
+		}
+		c.atimes.OverlayAll(attrsIn(entries))
 		if req.First {
-			c.predictor.Listed(dir, req.Cookie, entries)
+			c.files.Listed(dir, req.Cookie, entries)
 		}
 		return fill.PutPage(dir, req.Cookie, reply, entries), nil
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/hostflags"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
@@ -20,63 +21,23 @@ const poolWaits = 8 // for reserved inodes, before a create goes to the master
 // SetAttr changes attributes and returns all of them. A change of the size is ordered with this
 // client's buffered writes.
 func (c *Client) SetAttr(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, error) {
-	attr, err := c.setAttr(ctx, cred, ino, set)
-	if err == nil {
-		err = c.refuseNameless("setattr", &attr)
-	}
-	return attr, err
-}
-
-func (c *Client) setAttr(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, error) {
-	if set.Size == nil && set.Mtime == nil {
-		return c.sendSetAttr(ctx, cred, ino, set)
-	}
-	state := c.acquire(ino)
-	defer c.giveBack(state)
-	if set.Size != nil {
-		return state.truncate(ctx, nil, cred, set)
-	}
-	if err := state.committing.acquire(ctx, "setattr"); err != nil {
+	attr, err := c.files.SetAttr(ctx, cred, ino, set)
+	if err != nil {
 		return Attr{}, err
 	}
-	defer state.committing.release()
-	return c.sendSetAttr(ctx, cred, ino, set)
+	return c.atimes.Overlay(attr), c.refuseUnlinked("setattr", &attr)
 }
 
-func (c *Client) sendSetAttr(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, error) {
-	attr, _, err := c.sendSetAttrWithLevel(ctx, cred, ino, set)
-	return attr, err
+// appliedLocally is merged for the result of a queued mutation.
+func (c *Client) appliedLocally(a metacache.Applied) Attr {
+	return c.atimes.Overlay(c.files.MergeOwn(a.Attr, a.Mark))
 }
 
-// sendSetAttrWithLevel also returns AttrReply.ClientLevel.
-func (c *Client) sendSetAttrWithLevel(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, proto.FeatureLevel, error) {
-	if set.Atime != nil {
-		if err := c.atimes.Forget(ctx, ino); err != nil {
-			return Attr{}, 0, err
-		}
-	}
-	if applied, ok := c.cache.SetAttr(cred, ino, set); ok {
-		if set.Mtime != nil {
-			c.forgetMtime(ino)
-		}
-		return c.changedHere(applied.Attr, applied.Mark), 0, nil
-	}
-	m := c.cache.BeginAttrMutation(ino)
-	reply, _, err := session.Mutate(ctx, c.sessions, cred, "setattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
-		return c.master.SetAttr(ctx, &pb.SetAttrRequest{
-			Caller: who, Inode: uint64(ino),
-			Mode: set.Mode, Uid: set.UID, Gid: set.GID, Size: set.Size,
-			Atime: wire.TimeSet(set.Atime), Mtime: wire.TimeSet(set.Mtime),
-			DropSetIds: set.DropSetIDs, DropCapability: set.DropCapability,
-		})
-	})
-	if m.End(reply.GetGrants(), err); err != nil {
-		return Attr{}, 0, err
-	}
-	if set.Mtime != nil {
-		c.forgetMtime(ino)
-	}
-	return c.learnedOwn(m, reply.Attr), proto.FeatureLevel(reply.ClientLevel), nil
+// learnedOwn is learned for the reply to a mutation.
+func (c *Client) learnedOwn(m *metacache.Mutation, a *pb.Attr) Attr {
+	attr := wire.Attr(a)
+	m.PutAttr(&attr)
+	return c.atimes.Overlay(c.files.MergeOwn(attr, writeback.Mark{}))
 }
 
 // tryLocally attempts a local mutation of a directory's entries. It tries again if only the
@@ -174,7 +135,7 @@ func (c *Client) Link(ctx context.Context, cred Cred, ino, parent proto.InodeID,
 		applied, ok = c.cache.Link(cred, ino, key)
 		return ok
 	}) {
-		return c.changedHere(applied.Attr, applied.Mark), nil
+		return c.appliedLocally(applied), nil
 	}
 	return c.addEntry(ctx, cred, "link", key, c.cache.BeginMutation(parent, ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.Link(ctx, &pb.LinkRequest{Caller: who, Inode: uint64(ino), Parent: uint64(parent), Name: []byte(name)})

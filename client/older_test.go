@@ -65,7 +65,7 @@ func TestSyncOfAChunkThatIsCutOff(t *testing.T) {
 		}
 		cut.Do(func() {
 			if err = w.Truncate(t.Context(), 0); err == nil {
-				_, err = writer.assign(t.Context(), f.Inode(), 0, 0)
+				_, err = writer.chunks.Assign(t.Context(), f.Inode(), 0, 1)
 			}
 			if err == nil {
 				err = proto.NoReplica

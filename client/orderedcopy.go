@@ -27,7 +27,7 @@ type pieceRead struct {
 }
 
 func (s copySource) startRead(ctx context.Context, off int64) *pieceRead {
-	r := &pieceRead{done: make(chan struct{}), mem: pipeline.GetBuffer(pieceSize)}
+	r := &pieceRead{done: make(chan struct{}), mem: pipeline.GetBuffer(PieceSize)}
 	go func() {
 		defer close(r.done)
 		r.n, r.err = s.readAt(ctx, r.mem.Bytes, off)
@@ -51,7 +51,7 @@ func (s copySource) copyInOrder(ctx context.Context, off int64, opts TransferOpt
 		}
 	}()
 	for next := off; ctx.Err() == nil; {
-		for ; len(reads) == 0 || len(reads) < opts.Parallel && next < s.size; next += pieceSize {
+		for ; len(reads) == 0 || len(reads) < opts.Parallel && next < s.size; next += PieceSize {
 			reads = append(reads, s.startRead(ctx, next))
 		}
 		r := reads[0]
@@ -66,7 +66,7 @@ func (s copySource) copyInOrder(ctx context.Context, off int64, opts TransferOpt
 			off += int64(r.n)
 			opts.report(off, s.size)
 		}
-		if r.n < pieceSize {
+		if r.n < PieceSize {
 			return off, nil
 		}
 		r.mem.Release()
@@ -78,7 +78,7 @@ func (s copySource) copyInOrder(ctx context.Context, off int64, opts TransferOpt
 // copyToFile is copyInOrder to a file of a cluster that ends at start. Chunks travel on separate
 // chains, so each is flushed before the next begins: a later one must not be committed first.
 func (s copySource) copyToFile(ctx context.Context, dst *File, start int64, opts TransferOptions) error {
-	flushed, chunkSize := start, dst.ino.c.chunkSize
+	flushed, chunkSize := start, dst.c.ChunkSize()
 	_, err := s.copyInOrder(ctx, start, opts, func(p []byte, off int64) error {
 		if off/chunkSize > flushed/chunkSize {
 			if err := dst.Flush(ctx); err != nil {
@@ -97,7 +97,7 @@ func (s copySource) copyToFile(ctx context.Context, dst *File, start int64, opts
 		ctx, cancel := context.WithTimeout(ctx, cutBackTimeout)
 		defer cancel()
 		if cutErr := dst.Truncate(ctx, flushed); cutErr != nil {
-			dst.ino.c.opts.Logger.Warn("cannot truncate a failed copy", "inode", dst.ino.id, "error", cutErr)
+			dst.c.opts.Logger.Warn("cannot truncate a failed copy", "inode", dst.Inode(), "error", cutErr)
 		}
 	}
 	return err

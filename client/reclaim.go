@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client/internal/openfile"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
@@ -40,13 +41,7 @@ func (c *Client) recoverLoop() {
 
 // recoverSession replays or discards what an expired session left.
 func (c *Client) recoverSession(e *session.Expiry) {
-	inodes := c.hold(func(*inode) bool { return true })
-	dirty := map[proto.InodeID]*pb.ReclaimRequest{}
-	for _, i := range inodes {
-		if claim := i.expire(); claim != nil {
-			dirty[i.id] = claim
-		}
-	}
+	files := c.files.Expire()
 	c.locks.ForgetLost()
 	var s *session.Session
 	var v verdict
@@ -60,7 +55,7 @@ func (c *Client) recoverSession(e *session.Expiry) {
 		for _, later := range c.sessions.Expiries()[1:] {
 			attempts = append(attempts, uint64(later.Session))
 		}
-		if v = c.reclaimAll(s, e, attempts, dirty); c.background.Err() != nil {
+		if v = c.reclaimAll(s, e, attempts, files.Claims); c.background.Err() != nil {
 			return
 		}
 		adopted = c.sessions.WhileCurrent(s, func() {
@@ -69,42 +64,19 @@ func (c *Client) recoverSession(e *session.Expiry) {
 			}
 		})
 	}
-	c.queue.ReportLost(openFiles{c}, v.lost, v.cause)
-	for _, i := range inodes {
-		if dirty[i.id] != nil {
-			i.applyVerdict(v.refused[i.id])
-		}
-	}
+	c.queue.ReportLost(c.files, v.lost, v.cause)
+	files.Refuse(v.refused)
 	c.queue.AwaitReplay(c.background)
 	c.sessions.Recovered(1 + len(attempts))
 	c.queue.Reported(1 + len(attempts))
-	c.workers.Go(func() { c.finishRecovery(s, append(attempts, uint64(e.Session)), inodes, dirty) })
+	c.workers.Go(func() { c.finishRecovery(s, append(attempts, uint64(e.Session)), files) })
 	c.workers.Go(c.reopen)
 }
 
-// finishRecovery commits the reclaimed data, and gives the inodes back.
-func (c *Client) finishRecovery(s *session.Session, expired []uint64, inodes []*inode, dirty map[proto.InodeID]*pb.ReclaimRequest) {
-	c.sessions.ReleaseReclaimed(s, slices.DeleteFunc(c.sessions.Reclaimed(s), func(ino proto.InodeID) bool { return dirty[ino] != nil })...)
-	var group errgroup.Group // unlimited: a file with a dead chain must not hold up the others
-	for _, i := range inodes {
-		if dirty[i.id] == nil {
-			c.giveBack(i)
-			continue
-		}
-		group.Go(func() error {
-			defer c.giveBack(i)
-			c.writeBack(i.id)
-			_ = c.queue.Drain(c.background) // fails only when the client closes
-			c.forgetPlaces(i.id)
-			c.sessions.ReleaseReclaimed(s, i.id)
-			i.mu.Lock()
-			defer i.mu.Unlock()
-			i.reclaiming--
-			i.changed.broadcast()
-			return nil
-		})
-	}
-	_ = group.Wait() // failures stick to the files
+// finishRecovery commits the reclaimed data and releases the leases that came with it.
+func (c *Client) finishRecovery(s *session.Session, expired []uint64, files *openfile.Recovery) {
+	c.sessions.ReleaseReclaimed(s, slices.DeleteFunc(c.sessions.Reclaimed(s), func(ino proto.InodeID) bool { return files.Claims[ino] != nil })...)
+	files.Finish(func(ino proto.InodeID) { c.sessions.ReleaseReclaimed(s, ino) })
 	for _, id := range expired {
 		// If this fails, the master frees the leftovers after its reclaim time.
 		_, _ = c.sessions.Reclaim(c.background, s, &pb.ReclaimRequest{Expired: id, Done: true})
@@ -217,60 +189,4 @@ func judgeOperations(ops []*pb.ChangeBehind, refused map[proto.InodeID]error) ve
 		}
 	}
 	return v
-}
-
-// expire drops what an inode knew under the expired session, and describes its dirty data, if any.
-func (i *inode) expire() *pb.ReclaimRequest {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	i.loseLocks(i.c.locks.Lost(i.id))
-	i.c.locations.dropFrom(i.id, 0)
-	if !i.unfinished(false) || i.foundByMaster() {
-		i.discardWrites()
-		return nil
-	}
-	i.reclaiming++
-	i.growth.chunk = 0
-	claim := &pb.ReclaimRequest{Change: i.attr.Change, Locked: i.hasLostLocks()}
-	if i.sentMtime != i.attr.Mtime.UnixNano() { // the commit is unanswered
-		claim.CommitMtime = i.sentMtime
-	}
-	for _, st := range i.streams {
-		if st.doubt(); st.loc.chunk != 0 && !st.uprooted && !st.loc.shared {
-			claim.Chunks = append(claim.Chunks, uint64(st.loc.chunk))
-		}
-	}
-	return claim
-}
-
-// applyVerdict discards the dirty data if the inode was refused, and tells every open file (L10).
-func (i *inode) applyVerdict(refusal error) {
-	if refusal == nil {
-		return
-	}
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	i.discardWrites()
-	i.forgetState()
-	i.fail(refusal)
-}
-
-// discardWrites drops what is not committed, and voids commits under way; i.mu is held.
-func (i *inode) discardWrites() {
-	i.expiries++
-	unfinished := i.unfinished(false)
-	for _, st := range i.streams {
-		st.uproot()
-	}
-	if unfinished {
-		i.abandon()
-	}
-}
-
-// forgetState makes the master's next attributes win. The cached ones include lost changes, so
-// their change counter may equal or exceed the true one. i.mu is held.
-func (i *inode) forgetState() {
-	i.attr.Change = 0
-	i.content++
-	i.c.locations.begin(i.id, 0)
 }

@@ -164,9 +164,7 @@ func TestExpiredSession(t *testing.T) {
 	mustWrite(t, clean, data, 0)
 	must(t, clean.Flush(t.Context()))
 	mustWrite(t, dirty, data, 0)
-	dirty.ino.mu.Lock()
-	must(t, dirty.ino.drain(t.Context(), false)) // the chunk exists
-	dirty.ino.mu.Unlock()
+	must(t, dirty.h.Drain(t.Context())) // the chunk exists
 	other := connect(t, cluster)
 	cluster.Hook(func(method string, _ any, _ bool) error { // nothing is opened again yet
 		if method == "Open" {
@@ -183,11 +181,6 @@ func TestExpiredSession(t *testing.T) {
 	if got := contents(t, clean); !bytes.Equal(got, data) {
 		t.Errorf("%d bytes", len(got))
 	}
-	eventually(t, "dirty is told", func() bool {
-		dirty.ino.mu.Lock()
-		defer dirty.ino.mu.Unlock()
-		return dirty.ino.failures > 0
-	})
 	wantKind(t, "the dirty file", dirty.Flush(t.Context()), proto.SessionExpired)
 	must(t, dirty.Flush(t.Context()))
 	for _, f := range []*File{dirty, late} { // into chunks assigned anew

@@ -95,7 +95,7 @@ func (c *Client) Download(ctx context.Context, remote, local string, opts Transf
 	return localError("truncate", local, dst.Truncate(end))
 }
 
-var zeroPiece [pieceSize]byte
+var zeroPiece [PieceSize]byte
 
 // Copy copies a file to a path of the client target. If that is c, whole chunks are shared, so they
 // cost nothing and holes stay holes.
@@ -113,7 +113,7 @@ func (c *Client) Copy(ctx context.Context, from string, target *Client, to strin
 	defer func() { err = closeBoth("copy", to, err, nil, dst) }()
 	source, off := src.asSource(), int64(0)
 	for target == c && off < source.size {
-		n, err := src.ino.share(ctx, dst, off, off, source.size-off)
+		n, err := src.h.Reflink(ctx, dst.h, off, off, source.size-off)
 		if err != nil {
 			return err
 		}
@@ -127,12 +127,12 @@ func (c *Client) Copy(ctx context.Context, from string, target *Client, to strin
 }
 
 func (f *File) asSource() copySource {
-	return copySource{int64(f.Attr().Size), func(ctx context.Context, p []byte, off int64) (int, error) {
-		return f.ino.read(ctx, nil, p, off)
-	}}
+	return copySource{int64(f.Attr().Size), f.h.ReadDirect}
 }
 
-func (c *Client) fileID(attr Attr) fileid.ID { return fileid.Remote(c.cluster, attr.Inode, attr.Ctime) }
+func (c *Client) fileID(attr Attr) fileid.ID {
+	return fileid.Remote(c.Cluster(), attr.Inode, attr.Ctime)
+}
 
 func errSameFile(name string) error {
 	return proto.E(proto.Invalid, "copy to", name, "source and destination are the same file")

@@ -60,7 +60,7 @@ func (c *Client) SetXattr(ctx context.Context, cred Cred, ino proto.InodeID, nam
 		return proto.E(proto.Invalid, "setxattr", wire.InodeName(ino)+" "+name, "these flags are not supported")
 	}
 	if applied, done := c.cache.SetXattr(cred, ino, name, value, flags); done {
-		c.changedHere(applied.Attr, applied.Mark)
+		c.appliedLocally(applied)
 		return nil
 	}
 	own := c.cache.BeginAttrMutation(ino)
@@ -75,13 +75,13 @@ func (c *Client) SetXattr(ctx context.Context, cred Cred, ino proto.InodeID, nam
 		return err
 	}
 	attr := c.learnedOwn(own, reply.Attr)
-	return c.refuseNameless("setxattr", &attr)
+	return c.refuseUnlinked("setxattr", &attr)
 }
 
 // RemoveXattr removes an extended attribute; NoAttr if it is not there.
 func (c *Client) RemoveXattr(ctx context.Context, cred Cred, ino proto.InodeID, name string) error {
 	if applied, done := c.cache.RemoveXattr(cred, ino, name); done {
-		c.changedHere(applied.Attr, applied.Mark)
+		c.appliedLocally(applied)
 		return nil
 	}
 	if _, there, known := c.cache.Xattr(cred, ino, name, posix.Write); known && !there {
@@ -96,7 +96,7 @@ func (c *Client) RemoveXattr(ctx context.Context, cred Cred, ino proto.InodeID, 
 		return err
 	}
 	attr := c.learnedOwn(own, reply.Attr)
-	return c.refuseNameless("removexattr", &attr)
+	return c.refuseUnlinked("removexattr", &attr)
 }
 
 // ReadByAll reports whether an extended attribute looks the same to every user: the ACLs, which the

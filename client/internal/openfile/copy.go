@@ -82,7 +82,7 @@ func (h *Handle) checkCopy(ctx context.Context, dst *Handle, off, dstOff, n int6
 func (h *Handle) copyBytes(ctx context.Context, dst *Handle, off, dstOff, n int64) (copied int64, err error) {
 	buffer := make([]byte, min(n, pieceSize))
 	for copied < n {
-		k, err := h.ino.read(ctx, h.ahead, buffer[:min(n-copied, pieceSize)], off+copied)
+		k, err := h.ino.read(ctx, &h.ahead, buffer[:min(n-copied, pieceSize)], off+copied)
 		if err != nil && err != io.EOF && copied == 0 {
 			return 0, err
 		}

@@ -3,6 +3,7 @@ package openfile
 import (
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -159,5 +160,64 @@ func TestRecoveryCommitsOrReports(t *testing.T) {
 		}
 		must(t, h.Close()) // an error is reported once
 		must(t, clean.Close())
+	}
+}
+
+// A file that is written with one call is sent before its close, if the previous one was such a file.
+func TestWholeFilesAreSentAtOnce(t *testing.T) {
+	f := newFixture(t, clienttest.Options{})
+	write := func(name string, writes int, sync bool) (sent bool) {
+		h := f.create(name)
+		h.ino.timerArmed = true // so that no timer sends it
+		for k := range int64(writes) {
+			f.write(h, noise(1, 4096), k*4096)
+			f.update(h.Inode(), func(i *Inode) { sent = sent || i.streams[0] == nil || i.streams[0].filling == nil })
+		}
+		if sync {
+			must(t, h.Sync(t.Context()))
+		}
+		must(t, h.Close())
+		return sent
+	}
+	for _, step := range []struct {
+		name   string
+		writes int
+		sync   bool
+		sent   bool
+	}{
+		{"first", 1, false, false}, {"second", 1, false, true},
+		{"longer", 3, false, true}, {"other", 1, false, false},
+		{"synced", 1, true, true}, {"synced too", 1, true, false}, {"last", 1, false, false},
+	} {
+		if sent := write(step.name, step.writes, step.sync); sent != step.sent {
+			t.Errorf("%s, written with %d writes: sent before its close: %v", step.name, step.writes, sent)
+		}
+	}
+}
+
+// What a chain acknowledges belongs to the file, even if the file changed while it was in flight.
+func TestForeignChangeDuringAWrite(t *testing.T) {
+	for name, change := range map[string]func(*Table, *Handle){
+		"attributes": func(table *Table, h *Handle) {
+			table.update(h.Inode(), func(i *Inode) {
+				attr := i.attr
+				attr.Change++
+				i.absorb(attr, false)
+			})
+		},
+		"locations": func(table *Table, h *Handle) { table.Relocate(h.Inode()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, clienttest.Options{})
+			for n := range 200 {
+				h := f.create(strconv.Itoa(n))
+				f.write(h, []byte("abc"), 0)
+				f.update(h.Inode(), func(i *Inode) { i.sealAll(false, n%2 == 0) })
+				change(&f.Table, h)
+				must(t, h.Flush(t.Context()))
+				f.want(h, []byte("abc"))
+				must(t, h.Close())
+			}
+		})
 	}
 }

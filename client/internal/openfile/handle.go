@@ -20,8 +20,8 @@ import (
 type Handle struct {
 	ino    *Inode
 	cred   fstypes.Cred
-	flags  uint32            // of open(2)
-	ahead  *readahead.Stream // nil: none
+	flags  uint32 // of open(2)
+	ahead  readahead.Stream
 	closed atomic.Bool
 
 	// Guarded by the inode's mutex.
@@ -198,9 +198,7 @@ func (h *Handle) Close() error {
 	}
 	i := h.ino
 	err := h.Flush(context.Background())
-	if h.ahead != nil {
-		h.ahead.Close()
-	}
+	h.ahead.Close()
 	i.mu.Lock()
 	delete(i.handles, h)
 	h.unfence()

@@ -35,7 +35,7 @@ func (h *Handle) Read(ctx context.Context, p []byte, off int64) (int, error) {
 	if err := h.checkReadable("read"); err != nil {
 		return 0, err
 	}
-	n, err := h.ino.read(ctx, h.ahead, p, off)
+	n, err := h.ino.read(ctx, &h.ahead, p, off)
 	if err == nil || err == io.EOF {
 		h.accessed()
 	}

@@ -48,17 +48,17 @@ type piece struct {
 	served int // bytes read from it; Stream.mu
 }
 
-// NewStream returns a Stream that reads at most limit bytes ahead, or nil if that is less than a
-// piece.
-func (t *Table) NewStream(source Source, limit int64) *Stream {
-	if limit < pieceSize {
-		return nil
-	}
-	return &Stream{table: t, source: source, growth: window.Doubling[int64]{Min: 2 * pieceSize, Max: limit}}
+// NewStream returns a Stream that reads at most limit bytes ahead, or none if that is less than a
+// piece. It is a value so that an open file can embed it; do not copy it after use.
+func (t *Table) NewStream(source Source, limit int64) Stream {
+	return Stream{table: t, source: source, growth: window.Doubling[int64]{Min: 2 * pieceSize, Max: limit}}
 }
 
 // Read fills p from off. The file has this size and content version, and p ends within it.
 func (s *Stream) Read(ctx context.Context, p []byte, off, size int64, content uint64) (err error) {
+	if s.growth.Max < pieceSize {
+		return s.source.Load(ctx, p, off)
+	}
 	s.mu.Lock()
 	if s.observe(off, int64(len(p)), content); s.sequential {
 		s.fetch(off, size)

@@ -27,7 +27,7 @@ func noise(seed byte, n int) []byte {
 
 // fixture is a Stream over a file in memory that counts its loads.
 type fixture struct {
-	*Stream
+	Stream
 	file  []byte
 	delay time.Duration
 

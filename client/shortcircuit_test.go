@@ -78,13 +78,6 @@ func (l *lender) asked() (sum int) {
 	return sum
 }
 
-// served is how often c read without a chunkserver.
-func (c *Client) served() uint64 {
-	c.shortcuts.mu.Lock()
-	defer c.shortcuts.mu.Unlock()
-	return c.shortcuts.served
-}
-
 // lending is a cluster under leases and a client that borrows, with a file of which a
 // chunk is borrowed.
 func lending(t *testing.T, content []byte) (*lender, *Client, *File) {
@@ -105,10 +98,10 @@ func lending(t *testing.T, content []byte) (*lender, *Client, *File) {
 // read reads until what is read comes of a loan.
 func (l *lender) read(c *Client, f *File, want []byte) {
 	l.t.Helper()
-	before := c.served()
 	eventually(l.t, "a read without a chunkserver", func() bool {
+		before := l.asked()
 		l.same(f, want)
-		return c.served() > before
+		return l.asked() == before && c.replicas.IsLocal(f.Inode(), 0)
 	})
 }
 
@@ -130,7 +123,7 @@ func TestAChunkReadAgainIsBorrowed(t *testing.T) {
 		t.Errorf("%d reads of a borrowed chunk, and %d loans", asked, l.count())
 	}
 	must(t, f.Close())
-	if c.shortcuts.used.Len() != 0 || len(c.shortcuts.files) != 0 {
+	if c.replicas.IsLocal(f.Inode(), 0) {
 		t.Error("a closed file is borrowed still")
 	}
 }
@@ -154,7 +147,7 @@ func TestTheNextChunkIsBorrowedAhead(t *testing.T) {
 			t.Fatalf("at %d: %v, or wrong bytes", off, err)
 		}
 		if last := min(chunks-1, (off+n+lentCapacity/2)/lentCapacity); off+n < len(content) {
-			eventually(t, "the next chunk is borrowed", func() bool { return c.shortcuts.borrowed(f.Inode(), uint64(last)) })
+			eventually(t, "the next chunk is borrowed", func() bool { return c.replicas.IsLocal(f.Inode(), uint64(last)) })
 		}
 	}
 	if got := l.asked() - before; got != 0 || l.count() != chunks {
@@ -259,18 +252,4 @@ func TestNobodyOnThisHost(t *testing.T) {
 			t.Errorf("%s was tried %d times", address, n)
 		}
 	}
-}
-
-// What is not read for a while is given back, also while the file is open.
-func TestUnusedLoansAreGivenBack(t *testing.T) {
-	l, c, f := lending(t, noise(1, 5000))
-	c.shortcuts.sweep()
-	l.same(f, noise(1, 5000))
-	if c.shortcuts.sweep(); c.shortcuts.used.Len() != 1 {
-		t.Error("given back though it was used since")
-	}
-	if c.shortcuts.sweep(); c.shortcuts.used.Len() != 0 {
-		t.Error("not given back")
-	}
-	l.read(c, f, noise(1, 5000))
 }

@@ -1,0 +1,252 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"syscall"
+
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/metacache"
+	"github.com/distrifs/distrifs/client/internal/openfile"
+	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/internal/hostflags"
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// This file opens files and directories. The inode is acquired before the session counts the open,
+// so that a concurrent last close cannot release that open too.
+
+const openLocations = 16 // chunk locations that come with the reply to an open
+
+// OpenInode opens a file by inode. Of the flags of open(2) it honors the access mode, O_TRUNC,
+// O_APPEND, O_SYNC, O_DSYNC and O_NOATIME.
+func (c *Client) OpenInode(ctx context.Context, cred Cred, ino proto.InodeID, flags uint32) (f *File, err error) {
+	i := c.files.Acquire(ino)
+	if flags&syscall.O_TRUNC != 0 {
+		err = i.OpenTruncating(ctx, func() (err error) {
+			f, err = c.openRemotely(ctx, cred, i, ino, flags)
+			return err
+		})
+	} else if f = c.openLocally(cred, i, ino, flags); f == nil {
+		f, err = c.openRemotely(ctx, cred, i, ino, flags)
+	}
+	if err != nil {
+		i.Release()
+	}
+	return f, err
+}
+
+// openLocally opens a file for reading under a lease. It returns nil if the master must be asked.
+// Opens for writing always go there, because the master checks the permission only at the open.
+func (c *Client) openLocally(cred Cred, i *openfile.Inode, ino proto.InodeID, flags uint32) *File {
+	if flags&syscall.O_ACCMODE != syscall.O_RDONLY {
+		return nil
+	}
+	mask := uint32(posix.Read)
+	if flags&hostflags.Exec != 0 {
+		mask = posix.Exec
+	}
+	attr, ok := c.openDelegated(ino, func(attr Attr) bool {
+		if !attr.IsRegular() || !metacache.Permits(cred, &attr, mask) {
+			return false
+		}
+		// The master's reply would locate many chunks that read-ahead would ask for one by one.
+		_, located := c.chunks.Get(ino, 1)
+		return located || attr.Size <= uint64(c.ChunkSize())
+	})
+	if !ok {
+		return nil
+	}
+	f := c.newFile(cred, i, flags, attr, c.chunks.Stamp())
+	c.files.PrefetchAfter(ino)
+	return f
+}
+
+// openDelegated records an open for reading without the master, if a lease and may allow that.
+func (c *Client) openDelegated(ino proto.InodeID, may func(Attr) bool) (attr Attr, ok bool) {
+	ok = c.sessions.OpenDelegated(ino, func() (leased bool) {
+		attr, leased = c.cache.Openable(ino)
+		return leased && may(attr)
+	})
+	return attr, ok
+}
+
+func (c *Client) openRemotely(ctx context.Context, cred Cred, i *openfile.Inode, ino proto.InodeID, flags uint32) (*File, error) {
+	var truncation *metacache.Mutation
+	if flags&syscall.O_TRUNC != 0 {
+		truncation = c.cache.BeginMutation(ino)
+	}
+	began, stamp := c.cache.Begin(), c.chunks.Stamp()
+	reply, err := c.sendOpen(ctx, cred, ino, flags)
+	if truncation != nil {
+		truncation.End(reply.GetGrants(), err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	attr := wire.Attr(reply.Attr)
+	if flags&syscall.O_ACCMODE != syscall.O_RDONLY || truncation != nil {
+		if err := c.refuseUnlinked("open", &attr); err != nil {
+			return nil, err
+		}
+	}
+	if truncation != nil {
+		truncation.PutAttr(&attr)
+	} else {
+		c.cache.Admit(began, reply.Grants).PutAttr(&attr)
+	}
+	f := c.newFile(cred, i, flags, attr, stamp)
+	for _, chunk := range reply.Chunks {
+		c.chunks.Fill(stamp, ino, chunk.Index, chunkmap.FromWire(chunk))
+	}
+	return f, nil
+}
+
+// sendOpen has the master count an open. With O_TRUNC it also empties the file.
+func (c *Client) sendOpen(ctx context.Context, cred Cred, ino proto.InodeID, flags uint32) (*pb.OpenReply, error) {
+	ticket := c.sessions.Ticket()
+	reply, on, err := session.Mutate(ctx, c.sessions, cred, "open", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.OpenReply, error) {
+		return c.master.Open(ctx, &pb.OpenRequest{Caller: who, Inode: uint64(ino), Flags: hostflags.ToWire(flags), Locations: openLocations})
+	})
+	if err != nil {
+		c.sessions.OpenFailed(err)
+		return nil, err
+	}
+	c.sessions.Opened(on, ino, ticket)
+	return reply, nil
+}
+
+// newFile opens an existing file whose attributes were requested at stamp.
+func (c *Client) newFile(cred Cred, i *openfile.Inode, flags uint32, attr Attr, stamp chunkmap.Stamp) *File {
+	if first, ok := c.cache.TakeFirst(attr.Inode); ok {
+		c.chunks.FillFirst(attr.Inode, first)
+	}
+	unchanged := c.chunks.Observe(attr.Inode, attr.Change, stamp) && flags&syscall.O_TRUNC == 0
+	return &File{c: c, h: i.Open(cred, flags, attr, unchanged), unchanged: unchanged}
+}
+
+// refuseUnlinked fails a change by name of a file that has no name and is not open here. Without
+// leases a cached name may lead to a file that another client has removed or replaced, and writes
+// to it would be lost. Stale makes the kernel look the name up again and retry (LOOKUP_REVAL in
+// Linux's path-lookup.rst). Only for regular files does the client know whether they are open.
+func (c *Client) refuseUnlinked(op string, attr *Attr) error {
+	if attr.Nlink > 0 || !attr.IsRegular() || c.cache.Enabled() || c.files.HasHandles(attr.Inode) {
+		return nil
+	}
+	return proto.E(proto.Stale, op, wire.InodeName(attr.Inode), "the file was removed or replaced by another client")
+}
+
+// CreateInode creates a regular file with the permission bits in mode, and opens it. If the name
+// exists, it opens that file unless flags include O_EXCL.
+func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeID, name string, mode, flags uint32) (*File, error) {
+	key := metacache.Key{Dir: parent, Name: name}
+	if made, first, ok := c.createLocally(ctx, cred, key, metacache.Node{Mode: posix.TypeRegular | mode&posix.PermMask, WithChunk: true}); ok {
+		h := c.files.Acquire(made.Attr.Inode).OpenNew(cred, flags, made.Attr, first, made.Mark)
+		c.queue.Created()
+		return &File{c: c, h: h}, nil
+	}
+	// A new file gets its first chunk with the reply, so a small one costs only create and commit.
+	ticket, mutation := c.sessions.Ticket(), c.cache.BeginEntryMutation(key)
+	reply, on, err := session.Mutate(ctx, c.sessions, cred, "create", wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
+		return c.master.Create(ctx, &pb.CreateRequest{
+			Caller: who, Parent: uint64(parent), Name: []byte(name), Mode: mode, Exclusive: flags&syscall.O_EXCL != 0,
+			Open: true, Flags: hostflags.ToWire(flags), Assign: flags&syscall.O_ACCMODE != syscall.O_RDONLY,
+		})
+	})
+	if mutation.End(reply.GetGrants(), err); err != nil {
+		c.sessions.OpenFailed(err)
+		return nil, err
+	}
+	attr := wire.Attr(reply.Attr)
+	mutation.PutAttr(&attr)
+	mutation.PutEntry(key, attr.Inode, reply.ParentChange)
+	i := c.files.Acquire(attr.Inode)
+	c.sessions.Opened(on, attr.Inode, ticket)
+	if reply.Created {
+		h := i.OpenNew(cred, flags, attr, chunkmap.FromWire(reply.Chunk), writeback.Mark{})
+		c.prefetch.AfterCreate(ctx, parent)
+		return &File{c: c, h: h}, nil
+	}
+	f := c.newFile(cred, i, flags, attr, c.chunks.Stamp())
+	if flags&syscall.O_TRUNC == 0 {
+		return f, nil
+	}
+	// Truncation is a second step, because it must be ordered with the inode's buffered writes.
+	if err := i.Empty(ctx, cred); err != nil {
+		return nil, errorAfterClose(f, err)
+	}
+	return f, nil
+}
+
+func errorAfterClose(f *File, err error) error {
+	if closeErr := f.Close(); closeErr != nil {
+		f.c.opts.Logger.Warn("closing after a failed open", "error", closeErr)
+	}
+	return err
+}
+
+// CreateUnnamed creates a regular file without a name in a directory and opens it, as O_TMPFILE does.
+// It is deleted when it is closed, unless Link has given it a name.
+func (c *Client) CreateUnnamed(ctx context.Context, cred Cred, parent proto.InodeID, mode, flags uint32) (*File, error) {
+	ticket, began := c.sessions.Ticket(), c.cache.Begin()
+	reply, on, err := session.Mutate(ctx, c.sessions, cred, "create", "an unnamed file in "+wire.InodeName(parent), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
+		return c.master.CreateUnnamed(ctx, &pb.CreateUnnamedRequest{Caller: who, Parent: uint64(parent), Mode: mode, Flags: hostflags.ToWire(flags)})
+	})
+	if err != nil {
+		c.sessions.OpenFailed(err)
+		return nil, err
+	}
+	attr := wire.Attr(reply.Attr)
+	c.cache.Admit(began, reply.Grants).PutAttr(&attr)
+	i := c.files.Acquire(attr.Inode)
+	c.sessions.Opened(on, attr.Inode, ticket)
+	return &File{c: c, h: i.OpenNew(cred, flags, attr, chunkmap.FromWire(reply.Chunk), writeback.Mark{})}, nil
+}
+
+// OpenDir keeps a directory's inode alive until CloseDir, even if the directory is removed.
+func (c *Client) OpenDir(ctx context.Context, ino proto.InodeID) error {
+	c.files.OpenDir(ino)
+	if _, ok := c.openDelegated(ino, Attr.IsDir); ok {
+		return nil
+	}
+	began := c.cache.Begin()
+	reply, err := c.sendOpen(ctx, Cred{}, ino, syscall.O_RDONLY)
+	if err != nil {
+		c.CloseDir(ino)
+		return err
+	}
+	c.learned(began, reply.Grants, reply.Attr)
+	return nil
+}
+
+// CloseDir ends an OpenDir.
+func (c *Client) CloseDir(ino proto.InodeID) { c.files.CloseDir(ino) }
+
+// reopen opens all files and directories in a new session. A directory that is gone fails when it is
+// next used.
+func (c *Client) reopen() {
+	c.files.Reopen(func(ino proto.InodeID) error {
+		_, err := c.sendOpen(c.background, Cred{}, ino, syscall.O_RDWR)
+		return err
+	})
+	for _, ino := range c.files.Dirs() {
+		if c.OpenDir(c.background, ino) == nil {
+			c.CloseDir(ino)
+		}
+	}
+}
+
+// Sync puts everything written through this client on stable storage, in open and closed files, as
+// File.Sync does for one. It continues after a failure and returns the first, which the file
+// concerned reports too.
+func (c *Client) Sync(ctx context.Context) error {
+	failed, drained := c.files.Sync(ctx), c.queue.Sync(ctx)
+	if drained != nil {
+		return cmp.Or(failed, drained)
+	}
+	return cmp.Or(failed, c.files.SyncClosed(ctx), c.queue.SyncAll(ctx))
+}
