@@ -95,8 +95,8 @@ func TestInterruptedScansDoNotDeclareAChunkserverEmpty(t *testing.T) {
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		s.cfg.Repair.Scan(ended)
-		if node := s.Status(ended).Nodes[0]; node.ToMove == 0 {
-			t.Errorf("status: %v", node)
+		if left, known := s.cfg.Repair.ToMove(1); known {
+			t.Errorf("a partial scan found %d chunks to move", left)
 		}
 		reply, err := s.Operate(ended, &pb.OperateRequest{Node: 1, Move: pb.Move_MOVE_DECOMMISSION, On: true})
 		if proto.KindOf(err) != proto.Unavailable {

@@ -63,7 +63,7 @@ func New(cfg Config) *Service {
 
 // Status describes the log, the namespace, the chunks and the chunkservers. The caller adds what it
 // knows of sessions and peers. Because a canceled scan would leave wrong counts for later callers,
-// term must be the context of the term, not of a request.
+// term must be the context of the term, not of a request. Discard the result if it has ended.
 func (s *Service) Status(term context.Context) *pb.StatusReply {
 	var stats state.Stats
 	var rebalancing bool
@@ -90,9 +90,6 @@ func (s *Service) Status(term context.Context) *pb.StatusReply {
 		var known bool
 		if n.ToMove, known = s.cfg.Repair.ToMove(proto.NodeID(n.Node)); n.Decommissioned && !known {
 			n.ToMove = s.chunksOn(term, proto.NodeID(n.Node), false).Chunks
-			if term.Err() != nil { // a partial count must not say that it can be removed
-				n.ToMove = max(n.ToMove, 1)
-			}
 		}
 	}
 	return reply
