@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
@@ -170,9 +171,48 @@ func TestClientErrorsMatchStandardErrors(t *testing.T) {
 		{of(stranger.List(ctx, "/private")), fs.ErrPermission, proto.Access},
 		{of(c.Stat(ctx, "/file/x")), syscall.ENOTDIR, proto.NotDir},
 		{c.RemoveAll(ctx, "/private/."), fs.ErrInvalid, proto.Invalid},
+		{of(closed.Read(make([]byte, 1))), fs.ErrClosed, proto.BadHandle},
+		{of(closed.Write([]byte("x"))), fs.ErrClosed, proto.BadHandle},
+		{of(closed.Seek(0, io.SeekStart)), fs.ErrClosed, proto.BadHandle},
+		{closed.Close(), fs.ErrClosed, proto.BadHandle},
 	} {
 		if p, ok := e.err.(*proto.Error); !ok || p.Kind != e.kind || !errors.Is(e.err, e.kind) || !errors.Is(e.err, e.want) {
 			t.Errorf("%#v: want a *proto.Error of kind %v that matches %v", e.err, e.kind, e.want)
+		}
+	}
+}
+
+func TestOSAfterClientClose(t *testing.T) {
+	c := newSDKCluster(t)(client.Options{})
+	o := c.OS(t.Context())
+	dir, err := o.Open("/")
+	noError(t, err)
+	f, err := o.Create("file")
+	noError(t, err, c.Close())
+	_, statErr := o.Stat("file")
+	_, listErr := dir.ReadDir(-1)
+	_, writeErr := f.WriteString("late")
+	for i, err := range []error{statErr, listErr, writeErr, f.Close()} {
+		if !errors.Is(err, fs.ErrClosed) {
+			t.Errorf("call %d: %v", i, err)
+		}
+	}
+	noError(t, dir.Close())
+}
+
+func TestChmodAfterBufferedWriteKeepsSetIDBits(t *testing.T) {
+	connect := newSDKCluster(t)
+	noError(t, connect(client.Options{}).OS(t.Context()).Chmod("/", 0o777))
+	for name, opts := range map[string]client.Options{"leases": {}, "none": {NoLeases: true}, "write-back": {NamesBehind: true}} {
+		opts.Cred = client.Cred{UID: 4711, GID: 4711}
+		o := connect(opts).OS(t.Context())
+		f, err := o.Create(name)
+		noError(t, err)
+		_, err = f.WriteString("program")
+		const mode = 0o755 | fs.ModeSetuid | fs.ModeSetgid
+		noError(t, err, o.Chmod(name, mode), f.Sync(), f.Close())
+		if info, err := o.Stat(name); err != nil || info.Mode() != mode {
+			t.Errorf("%v, %v; want mode %v", info, err, mode)
 		}
 	}
 }

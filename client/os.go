@@ -31,6 +31,17 @@ type OS struct {
 // once ctx ends; only Close still works.
 func (c *Client) OS(ctx context.Context) OS { return OS{c, ctx} }
 
+// usable fails after the context has ended or the client was closed, even if a cache could answer.
+func (o OS) usable() error {
+	switch {
+	case o.ctx.Err() != nil:
+		return wire.Interrupted(o.ctx, "")
+	case o.c.closed.Load():
+		return &proto.Error{Kind: proto.BadHandle, Detail: "the client is closed", Err: fs.ErrClosed}
+	}
+	return nil
+}
+
 // staleRetries bounds how often a call resolves its paths again because another client removed or
 // replaced a file between the lookup and the operation.
 const staleRetries = 16
@@ -49,8 +60,8 @@ func (o OS) try(op func() error, paths ...string) (err error) {
 		}
 	}
 	for range staleRetries {
-		if o.ctx.Err() != nil {
-			return wire.Interrupted(o.ctx, "")
+		if err := o.usable(); err != nil {
+			return err
 		}
 		if err = op(); proto.KindOf(err) != proto.Stale {
 			break

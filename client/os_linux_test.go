@@ -185,7 +185,7 @@ func eachUser(t *testing.T, test func(w *twins)) {
 		test(&twins{t: t, cluster: clusterCalls(connect(opts).OS(t.Context())), base: base, uid: uid, gid: gid})
 	}
 	t.Run("current user", func(t *testing.T) { run(t, os.Geteuid(), os.Getegid(), client.Options{}) })
-	if os.Geteuid() == 0 {
+	if os.Geteuid() == 0 && !testing.Short() { // slow: every path component is a round trip
 		cred := client.Cred{UID: 4711, GID: 4712, Umask: 0o027}
 		t.Run("unprivileged", func(t *testing.T) { run(t, 4711, 4712, client.Options{Cred: cred, NamesBehind: true}) })
 	}

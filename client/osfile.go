@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"io"
 	"io/fs"
 	"math"
@@ -11,7 +10,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -26,8 +24,6 @@ type OSFile struct {
 	inode  proto.InodeID
 	file   *File // nil for a directory
 	closed atomic.Bool
-
-	chmodErr atomic.Pointer[error] // of the flush in Chmod, kept for the next Sync or Close
 
 	position sync.Mutex // held for the whole of a call that uses offset or dir
 	offset   int64
@@ -71,15 +67,16 @@ func (f *OSFile) openDir() error {
 	return c.OpenDir(ctx, f.inode)
 }
 
-// do runs an operation unless the file is closed or its context has ended.
+// do runs an operation if the file and its OS are still usable.
 func (f *OSFile) do(op string, fn func() error) error {
-	switch {
-	case f.closed.Load():
+	if f.closed.Load() {
 		return &fs.PathError{Op: op, Path: f.name, Err: fs.ErrClosed}
-	case f.os.ctx.Err() != nil:
-		return osError(op, f.name, wire.Interrupted(f.os.ctx, ""))
 	}
-	return osError(op, f.name, fn())
+	err := f.os.usable()
+	if err == nil {
+		err = fn()
+	}
+	return osError(op, f.name, err)
 }
 
 // Name returns the name that the file was opened with.
@@ -232,34 +229,17 @@ func (f *OSFile) Truncate(size int64) error {
 
 // Chmod is [OS.Chmod] for the open file.
 func (f *OSFile) Chmod(mode fs.FileMode) error {
-	return f.do("chmod", func() error {
-		// Buffered writes clear the set-id bits when they reach the master, so they must go first.
-		if f.writable() && mode&(fs.ModeSetuid|fs.ModeSetgid) != 0 {
-			if err := f.file.Flush(f.os.ctx); err != nil {
-				f.chmodErr.Store(&err)
-				return err
-			}
-		}
-		return f.setAttr(SetAttr{Mode: new(posixPerm(mode))})
-	})
-}
-
-// takeChmodError returns a write error that only Chmod has reported, whose callers may ignore it.
-func (f *OSFile) takeChmodError() error {
-	if err := f.chmodErr.Swap(nil); err != nil && proto.KindOf(*err) != proto.Interrupted {
-		return *err
-	}
-	return nil
+	return f.setAttr("chmod", SetAttr{Mode: new(posixPerm(mode))})
 }
 
 // Chown is [OS.Chown] for the open file.
-func (f *OSFile) Chown(uid, gid int) error {
-	return f.do("chown", func() error { return f.setAttr(setOwner(uid, gid)) })
-}
+func (f *OSFile) Chown(uid, gid int) error { return f.setAttr("chown", setOwner(uid, gid)) }
 
-func (f *OSFile) setAttr(set SetAttr) error {
-	_, err := f.os.c.SetAttr(f.os.ctx, f.os.c.cred, f.inode, set)
-	return err
+func (f *OSFile) setAttr(op string, set SetAttr) error {
+	return f.do(op, func() error {
+		_, err := f.os.c.SetAttr(f.os.ctx, f.os.c.cred, f.inode, set)
+		return err
+	})
 }
 
 // Sync returns when the file's data is on stable storage on every replica, or when the changes to
@@ -269,7 +249,7 @@ func (f *OSFile) Sync() error {
 		if f.file == nil {
 			return f.os.c.SyncDir(f.os.ctx, f.inode)
 		}
-		return cmp.Or(f.takeChmodError(), f.file.Sync(f.os.ctx))
+		return f.file.Sync(f.os.ctx)
 	})
 }
 
@@ -283,7 +263,7 @@ func (f *OSFile) Close() error {
 		f.os.c.CloseDir(f.inode)
 		return nil
 	}
-	return osError("close", f.name, cmp.Or(f.takeChmodError(), f.file.Close()))
+	return osError("close", f.name, f.file.Close())
 }
 
 // dirCursor is a position in a directory. The zero value is the start.

@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -19,6 +20,14 @@ const (
 
 // SetAttr changes attributes, in order with the file's writes and commits.
 func (t *Table) SetAttr(ctx context.Context, cred fstypes.Cred, id proto.InodeID, set fstypes.SetAttr) (fstypes.Attr, error) {
+	if set.Mode != nil && *set.Mode&posix.SetIDs != 0 && !t.cfg.KeepSetIDs {
+		// A commit clears set-ID bits, so that of earlier writes must not follow this change.
+		i := t.Acquire(id)
+		defer i.Release()
+		if err := i.flush(ctx, commit.Flush); err != nil {
+			return fstypes.Attr{}, err
+		}
+	}
 	if set.Size != nil || set.Mtime != nil {
 		i := t.Acquire(id)
 		defer i.Release()
