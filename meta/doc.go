@@ -89,8 +89,8 @@
 // # What blocks
 //
 // Reads wait for conflicting leases, and for the log only if a file's length must be recovered.
-// Mutations also wait for the log's sync, with their slot held. A request that waits for a file lock
-// holds nothing. Chain changes wait for chunkservers, for a bounded time. Stream handlers end with
-// their stream or their term. Closing a term waits for its handlers, and so for their proposals:
-// while the log's disk is full, only Master.Close ends that wait.
+// Mutations also wait for the log's sync, with their slot held. A request that waits for a file
+// lock holds nothing. Chain changes wait for chunkservers, for a bounded time. Stream handlers end
+// with their stream or their term. Closing a term waits for its handlers, and so for their
+// proposals: while the log's disk is full, only Master.Close ends that wait.
 package meta
