@@ -26,7 +26,8 @@ type Locks interface {
 	Decide(ino proto.InodeID, lock fstypes.Lock, wait bool) (done bool, err error)
 	// Test finds a lock that conflicts with the given one.
 	Test(ino proto.InodeID, lock fstypes.Lock) (other fstypes.Lock, found bool)
-	// CanDelegate reports whether the table knows all of the client's locks on a file, and has room.
+	// CanDelegate reports whether the table knows all of the client's locks on a file, and has
+	// room.
 	CanDelegate(ino proto.InodeID) bool
 	// Of lists the locks on a file.
 	Of(ino proto.InodeID) []*pb.Lock

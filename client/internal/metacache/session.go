@@ -51,8 +51,8 @@ func (c *Cache) Suspend() (claims []uint64) {
 	return claims
 }
 
-// AwaitInvalidation delays a Hello until the kernel's caches are invalidated, because the Hello lets a
-// restarted master admit writers. After one lease time the master does so anyway.
+// AwaitInvalidation delays a Hello until the kernel's caches are invalidated, because the Hello
+// lets a restarted master admit writers. After one lease time the master does so anyway.
 func (c *Cache) AwaitInvalidation() {
 	c.mu.Lock()
 	timeout := c.session.leaseTime
@@ -97,8 +97,8 @@ func (c *Cache) Expire() session.Pending {
 	return pending
 }
 
-// DiscardExclusive invalidates everything that queued operations may have changed. It calls abort, which
-// must empty the queue, atomically with that. If abort returns false, nothing happens.
+// DiscardExclusive invalidates everything that queued operations may have changed. It calls abort,
+// which must empty the queue, atomically with that. If abort returns false, nothing happens.
 func (c *Cache) DiscardExclusive(abort func() bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

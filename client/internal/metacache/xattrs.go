@@ -15,8 +15,8 @@ import (
 )
 
 // The cache knows all extended attributes of an inode that had none, for as long as they change
-// only locally. It never holds an ACL or capabilities, to which the master gives a meaning. Of other
-// inodes it remembers only the absence of a few names.
+// only locally. It never holds an ACL or capabilities, to which the master gives a meaning. Of
+// other inodes it remembers only the absence of a few names.
 
 const (
 	maxXattrBytes = proto.MaxSymlink // per inode, so that no lease is larger than a symlink's
