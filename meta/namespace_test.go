@@ -9,6 +9,7 @@ import (
 
 	protobuf "google.golang.org/protobuf/proto"
 
+	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/listing"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -137,7 +138,7 @@ func TestAttributes(t *testing.T) {
 		wantKind(t, err, proto.NoAttr)
 		must[*pb.ReserveReply](c.t)(api.Reserve(ctx, &pb.ReserveRequest{Caller: one.asks(), Files: 8})) // which nobody sees
 		fs := must[*pb.StatFSReply](c.t)(api.StatFS(ctx, &pb.StatFSRequest{Caller: one.asks()}))
-		if fs.TotalBytes != fakeDisk || fs.FreeBytes != fakeDisk || fs.Inodes != 2 {
+		if fs.TotalBytes != fakeDisk || fs.FreeBytes != fakeDisk || fs.Inodes != 2 || fs.FreeInodes != state.MaxInodes-2 {
 			t.Errorf("statfs %v", fs)
 		}
 	})

@@ -27,7 +27,7 @@ func (s *dataService) StatFS(ctx context.Context, req *pb.StatFSRequest) (*pb.St
 	inodes := stats.Named() + stats.Directories + stats.Others
 	return &pb.StatFSReply{
 		TotalBytes: capacity.TotalBytes, FreeBytes: capacity.FreeBytes,
-		Inodes: inodes, FreeInodes: min(capacity.FreeChunks, math.MaxUint32-min(inodes, math.MaxUint32)),
+		Inodes: inodes, FreeInodes: min(capacity.FreeChunks, state.MaxInodes-min(inodes, state.MaxInodes)),
 	}, nil
 }
 

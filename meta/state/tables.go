@@ -54,7 +54,7 @@ func newTables() tables {
 		nodes:    newSlab[node](8),
 		arena:    newArena(),
 		hash:     hashName,
-		limits:   limits{slots: maxSlots - spareSlots, pages: maxArenaPages - sparePages},
+		limits:   limits{slots: MaxInodes, pages: maxArenaPages - sparePages},
 	}
 }
 
@@ -87,6 +87,9 @@ const (
 	spareSlots = 2 * MaxAssign
 	sparePages = 256
 )
+
+// MaxInodes is the most inodes that a cluster can hold.
+const MaxInodes = maxSlots - spareSlots
 
 // room says whether any command that makes something can be carried out: slots of
 // 31 bits, since a trie's leaf may be no more, and pages for refs of 31 bits, of which
