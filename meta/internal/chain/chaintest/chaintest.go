@@ -1,4 +1,3 @@
-// Package chaintest gives tests a chain.Manager on a nodetest.Cluster.
 package chaintest
 
 import (
