@@ -9,10 +9,13 @@ PREFIX     ?= /usr/local
 SBIN       ?= /sbin
 BENCHFLAGS ?= -benchtime 1s
 
-.PHONY: build up down test test-upgrade test-kernels fuzz chaos bench bench-peers lint proto install install-helpers clean
+# Only the race detector needs cgo. Without it, all targets share one build cache.
+export CGO_ENABLED = 0
+
+.PHONY: build up down test test-short soak test-upgrade test-kernels fuzz chaos bench bench-peers lint proto install install-helpers clean
 
 build:
-	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/...
+	$(GO) build -o bin/ ./cmd/...
 
 up: build
 	test/deps up
@@ -26,6 +29,15 @@ test:
 	test/deps test
 	GO=$(GO) test/run
 
+# The unit tests, a few seconds of the simulation and the repository's rules. Needs neither root nor FUSE.
+test-short:
+	$(GO) test -short -vet=off $$($(GO) list ./... | grep -v /test/) ./test/sim ./test/lint ./test/api
+
+# The randomized tests with new seeds, for 10 minutes each or as T=1h says, then the fuzz targets.
+soak:
+	test/deps test
+	GO=$(GO) test/soak $(or $(T),10m)
+
 # Runs the kernel-dependent tests on Debian 12's Linux 6.1 in QEMU. KERNEL=FILE.deb boots another
 # kernel; TESTS="test/locks fusefs:TestKernel" selects other tests.
 test-kernels:
@@ -38,7 +50,7 @@ RELEASE ?= 609711c
 test-upgrade:
 	test/deps test
 	src=$$(mktemp -d) && trap 'rm -rf "$$src"' EXIT && git archive -o "$$src/src.tar" $(RELEASE) && cd "$$src" && \
-		tar -xf src.tar && CGO_ENABLED=0 $(GO) build -o "$(CURDIR)/bin/release/$(RELEASE)/" ./cmd/...
+		tar -xf src.tar && $(GO) build -o "$(CURDIR)/bin/release/$(RELEASE)/" ./cmd/...
 	$(GO) test -count=1 -timeout 20m -tags release ./test/upgrade -v -release "$(CURDIR)/bin/release/$(RELEASE)" $(UPGRADEFLAGS)
 
 # Every fuzz target, for 30 s or as T=5m says; what failed is in its package's testdata/fuzz then.

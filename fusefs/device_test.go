@@ -69,6 +69,7 @@ func mountPatient(t *testing.T) (p *patient, dir string, served chan struct{}) {
 // mountDevice mounts a filesystem, which hears of its device first.
 func mountDevice(t *testing.T, fs fuse.RawFileSystem, hear func(*device)) (dir string, served chan struct{}) {
 	t.Helper()
+	needFUSE(t)
 	dir = t.TempDir()
 	opts := Options{Logger: slog.New(slog.DiscardHandler)}
 	opts.setDefaults()

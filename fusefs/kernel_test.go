@@ -77,11 +77,20 @@ func (s *served) line() string {
 	return strings.TrimSuffix(line, "\n")
 }
 
-func startServing(t testing.TB, mountpoint, options string) *served {
+// needFUSE skips a test that mounts only under -short. Otherwise a missing device is a failure.
+func needFUSE(t testing.TB) {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("mounts a filesystem")
+	}
 	if _, err := os.Stat(fuseDevice); err != nil {
 		t.Fatalf("these tests mount: %v: load the module (modprobe fuse), or give the container this device", err)
 	}
+}
+
+func startServing(t testing.TB, mountpoint, options string) *served {
+	t.Helper()
+	needFUSE(t)
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), serveVariable+"="+mountpoint, "FUSEFS_TEST_OPTIONS="+options)
 	cmd.Stderr = os.Stderr

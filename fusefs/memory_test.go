@@ -1,6 +1,7 @@
 package fusefs
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"slices"
@@ -53,6 +54,7 @@ type memInode struct {
 	target  string
 	parent  proto.InodeID
 	entries []client.DirEntry // of a directory, in cookie order
+	cookies map[string]uint64 // the latest cookie of each name, also of removed ones
 	xattrs  map[string][]byte
 }
 
@@ -111,7 +113,11 @@ func (m *memory) lock(ino proto.InodeID) (*memInode, error) {
 }
 
 func (n *memInode) find(name string) int {
-	return slices.IndexFunc(n.entries, func(e client.DirEntry) bool { return e.Name == name })
+	i, found := sort.Find(len(n.entries), func(i int) int { return cmp.Compare(n.cookies[name], n.entries[i].Cookie) })
+	if !found || n.entries[i].Name != name {
+		return -1
+	}
+	return i
 }
 
 func (m *memory) touch(n *memInode) {
@@ -299,6 +305,10 @@ func (m *memory) make(cred client.Cred, parent proto.InodeID, name string, mode 
 
 func (m *memory) enter(dir *memInode, name string, n *memInode) {
 	m.cookies++
+	if dir.cookies == nil {
+		dir.cookies = map[string]uint64{}
+	}
+	dir.cookies[name] = m.cookies
 	dir.entries = append(dir.entries, client.DirEntry{Name: name, Inode: n.attr.Inode, Type: n.attr.Mode & unix.S_IFMT, Cookie: m.cookies})
 	m.touch(dir)
 }

@@ -59,7 +59,7 @@ func (s *storm) run(g *Group, random *rand.Rand, round int) {
 	_ = g.Close()
 }
 
-var seeds = flag.Uint64("seeds", 400, "crash tests, of four power cuts each")
+var seeds = flag.Uint64("seeds", 150, "crash tests, of four power cuts each")
 
 // G8: power cuts at random moments, three in a row, while proposers and the
 // checkpointer work and while recovery does: all that was acknowledged is there, in

@@ -45,6 +45,9 @@ func WithoutRaceDetector() { binaries.plain = true }
 // Binary gives the path of one of our programs.
 func Binary(t testing.TB, name string) string {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("runs real processes")
+	}
 	if !binaries.main {
 		t.Fatal("the package needs: func TestMain(m *testing.M) { cluster.Main(m) }")
 	}

@@ -33,6 +33,7 @@ var (
 const (
 	usualSeeds  = 2000
 	usualBudget = time.Minute
+	shortBudget = 10 * time.Second
 )
 
 // G1 to G8: whatever happens, the cluster is one filesystem.
@@ -45,6 +46,8 @@ func TestSimulation(t *testing.T) {
 		all = work{first: *seedFlag, count: 1}
 	case *forFlag != 0:
 		all = work{first: uint64(time.Now().UnixNano()), count: math.MaxInt, budget: *forFlag}
+	case testing.Short():
+		all.budget = shortBudget
 	}
 	began := time.Now()
 	done := 0
