@@ -254,7 +254,7 @@ func TestACopyOfUnknownFate(t *testing.T) {
 		mustWrite(t, a, []byte("only in a"), 0)
 		must(t, a.Flush(t.Context()))
 		if !made { // it arrives now
-			_, _, err := c.rpc.CopyRange(t.Context(), root, late)
+			_, _, err := c.view.RPC.CopyRange(t.Context(), root, late)
 			wantKind(t, "a copy of an earlier state", err, proto.Busy)
 			continue
 		}

@@ -30,7 +30,7 @@ func (c *Client) CacheTTL() time.Duration {
 	if c.cache.Enabled() {
 		return 0
 	}
-	return cacheTTL
+	return metacache.UnleasedTTL
 }
 
 // AttrTTL returns how long the caller may cache attributes that the client returned, unless they
@@ -68,5 +68,5 @@ func (f *File) Generation() LeaseGeneration { return f.c.cache.PageGeneration(f.
 // LeasePages is File.Generation, but queues for a shared lease if none is held. An ordinary read
 // gets no lease while a writer is waiting.
 func (c *Client) LeasePages(ctx context.Context, ino proto.InodeID) (LeaseGeneration, error) {
-	return c.cache.AcquireShared(ctx, ino)
+	return c.cache.AcquireShared(ctx, c.files, ino)
 }

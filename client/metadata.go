@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"iter"
 
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/dirprefetch"
@@ -10,13 +9,10 @@ import (
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
-	"github.com/distrifs/distrifs/proto/listing"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // This file reads metadata, from the cache if possible.
-
-const pageBytes = 256 << 10 // of one reply to ReadDir
 
 // Lookup finds a name in a directory.
 func (c *Client) Lookup(ctx context.Context, cred Cred, parent proto.InodeID, name string) (Attr, error) {
@@ -64,7 +60,7 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 	}
 	attrs := []Attr{wire.Attr(reply.Attr)}
 	fill.PutFiles(attrs, []chunkmap.First{{Location: chunkmap.FromWire(reply.First), Stamp: stamp, Change: reply.Attr.Change}})
-	return metacache.Found{Attr: c.merged(attrs[0])}, nil
+	return metacache.Found{Attr: c.view.Merge(attrs[0])}, nil
 }
 
 // cachedEntry is lookup without the master. The cache does not check search permission, so it
@@ -74,40 +70,14 @@ func (c *Client) cachedEntry(cred Cred, key metacache.Key) (found metacache.Foun
 		return found, false
 	}
 	if found, ok = c.cache.Lookup(key); ok && !found.Absent && !found.Partial {
-		found.Attr, ok = c.cachedAttr(found.Attr.Inode)
+		found.Attr, ok = c.view.CachedAttr(found.Attr.Inode)
 	}
 	return found, ok
 }
 
 // GetAttr reads the attributes of an inode.
 func (c *Client) GetAttr(ctx context.Context, ino proto.InodeID) (Attr, error) {
-	if attr, ok := c.cachedAttr(ino); ok {
-		return attr, nil
-	}
-	attr, err := c.rpc.GetAttr(ctx, ino)
-	if err != nil {
-		return Attr{}, err
-	}
-	return c.merged(attr), nil
-}
-
-// cachedAttr is GetAttr without the master.
-func (c *Client) cachedAttr(ino proto.InodeID) (Attr, bool) {
-	attr, ok := c.cache.Attr(ino)
-	if !ok {
-		return Attr{}, false
-	}
-	return c.atimes.Overlay(c.files.MergeCached(attr)), true
-}
-
-// merged adds this client's buffered writes and unreported reads to attributes from the master.
-func (c *Client) merged(attr Attr) Attr { return c.atimes.Overlay(c.files.Merge(attr)) }
-
-// learned caches the attributes in a reply, and returns them with this client's dirty data merged.
-func (c *Client) learned(began metacache.Ticket, grants *pb.Grants, a *pb.Attr) Attr {
-	attr := wire.Attr(a)
-	c.cache.Admit(began, grants).PutAttr(&attr)
-	return c.merged(attr)
+	return c.view.GetAttr(ctx, ino)
 }
 
 // ReadLink reads the target of a symlink.
@@ -146,14 +116,7 @@ func (c *Client) ReadDir(ctx context.Context, cred Cred, ino proto.InodeID, cook
 // AttrsHere sets the attributes of entries to their current values where those are cached, and to
 // nil elsewhere. It returns how many are nil, and never asks the master.
 func (c *Client) AttrsHere(entries []DirEntry) (lacking int) {
-	lacking = c.cache.FillAttrs(entries)
-	for _, attr := range c.files.Among(attrsIn(entries)) {
-		if current, ok := c.cachedAttr(attr.Inode); ok {
-			*attr = current
-		}
-	}
-	c.atimes.OverlayAll(attrsIn(entries))
-	return lacking
+	return c.view.CachedAttrs(entries)
 }
 
 // AttrsOf fetches the attributes that a listing came without because another client held exclusive
@@ -167,89 +130,3 @@ func (c *Client) AttrsOf(ctx context.Context, dir proto.InodeID, entries []DirEn
 
 // ReadRootAhead caches the start of the root directory, which a new mount is asked for first.
 func (c *Client) ReadRootAhead(ctx context.Context) { c.prefetch.Mounted(ctx, c.root) }
-
-func attrsIn(entries []DirEntry) iter.Seq[*Attr] {
-	return func(yield func(*Attr) bool) {
-		for i := range entries {
-			if attr := entries[i].Attr; attr != nil && !yield(attr) {
-				return
-			}
-		}
-	}
-}
-
-// dirSource implements dirprefetch.Source.
-type dirSource struct{ *Client }
-
-func (c dirSource) CachedAttrs(entries []DirEntry) int { return c.AttrsHere(entries) }
-
-func (c dirSource) TryAcquire(ctx context.Context, ino proto.InodeID) (attr Attr, granted bool) {
-	began := c.cache.Begin()
-	reply, err := leaseMaster{c.sessions}.acquire(ctx, &pb.AcquireRequest{Inode: uint64(ino), Mode: pb.LeaseMode_LEASE_EXCLUSIVE, IfFree: true})
-	if err != nil {
-		return Attr{}, false
-	}
-	return c.learned(began, reply.Grants, reply.Attr), len(reply.Grants.GetExclusive()) > 0
-}
-
-// ReadPage also caches the other directories that come with the reply.
-func (c dirSource) ReadPage(ctx context.Context, cred Cred, req *pb.ReadDirRequest) (DirPage, error) {
-	ino := proto.InodeID(req.Inode)
-	req.MaxBytes, req.First = pageBytes, req.Attrs && c.cache.Enabled()
-	began, stamp := c.cache.Begin(), c.chunks.Stamp()
-	reply, err := session.Call(ctx, c.sessions, cred, "readdir", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.ReadDirReply, error) {
-		req.Caller = who
-		return c.master.ReadDir(ctx, req)
-	})
-	if err != nil {
-		return DirPage{}, err
-	}
-	fill, chains := c.cache.Admit(began, reply.Grants), chunkmap.Chains(reply.Chains)
-	decode := func(dir proto.InodeID, reply *pb.ReadDirReply) (DirPage, error) {
-		from, err := listing.Read(reply.Entries)
-		if err != nil {
-			return DirPage{}, proto.E(proto.Malformed, "readdir", wire.InodeName(dir), "invalid reply from the master: "+err.Error())
-		}
-		entries := make([]DirEntry, 0, from.Len())
-		attrs, firsts := make([]Attr, 0, from.Len()), make([]chunkmap.First, 0, from.Len())
-		for e := (listing.Entry{}); from.Next(&e); {
-			entry := DirEntry{Name: string(e.Name), Inode: proto.InodeID(e.Inode), Type: e.Type, Cookie: e.Cookie}
-			if e.Attr != nil {
-				attrs = append(attrs, wire.Attr(e.Attr))
-				firsts = append(firsts, chunkmap.First{Location: chains.Location(e.First), Stamp: stamp, Change: e.Attr.Change})
-				entry.Attr = &attrs[len(attrs)-1]
-			}
-			entries = append(entries, entry)
-		}
-		fill.PutFiles(attrs, firsts)
-		for _, attr := range c.files.Among(attrsIn(entries)) {
-			*attr = c.files.Merge(*attr)
-		}
-		c.atimes.OverlayAll(attrsIn(entries))
-		if req.First {
-			c.files.Listed(dir, req.Cookie, entries)
-		}
-		return fill.PutPage(dir, req.Cookie, reply, entries), nil
-	}
-	page, err := decode(ino, reply)
-	for _, other := range reply.Also {
-		if err == nil {
-			_, err = decode(proto.InodeID(other.Inode), other)
-		}
-	}
-	return page, err
-}
-
-// leaseMaster implements metacache.Master.
-type leaseMaster struct{ *session.Manager }
-
-func (m leaseMaster) Acquire(ctx context.Context, ino proto.InodeID, mode pb.LeaseMode) (*pb.AcquireReply, error) {
-	return m.acquire(ctx, &pb.AcquireRequest{Inode: uint64(ino), Mode: mode})
-}
-
-func (m leaseMaster) acquire(ctx context.Context, req *pb.AcquireRequest) (*pb.AcquireReply, error) {
-	return session.Call(ctx, m.Manager, Cred{}, "acquire lease on", wire.InodeName(proto.InodeID(req.Inode)), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
-		req.Caller = who
-		return m.Master().Acquire(ctx, req)
-	})
-}

@@ -7,7 +7,6 @@ import (
 	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
-	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/hostflags"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
@@ -26,18 +25,6 @@ func (c *Client) SetAttr(ctx context.Context, cred Cred, ino proto.InodeID, set 
 		return Attr{}, err
 	}
 	return c.atimes.Overlay(attr), c.refuseUnlinked("setattr", &attr)
-}
-
-// appliedLocally is merged for the result of a queued mutation.
-func (c *Client) appliedLocally(a metacache.Applied) Attr {
-	return c.atimes.Overlay(c.files.MergeOwn(a.Attr, a.Mark))
-}
-
-// learnedOwn is learned for the reply to a mutation.
-func (c *Client) learnedOwn(m *metacache.Mutation, a *pb.Attr) Attr {
-	attr := wire.Attr(a)
-	m.PutAttr(&attr)
-	return c.atimes.Overlay(c.files.MergeOwn(attr, writeback.Mark{}))
 }
 
 // tryLocally attempts a local mutation of a directory's entries. It tries again if only the
@@ -119,7 +106,7 @@ func (c *Client) addEntry(ctx context.Context, cred Cred, op string, key metacac
 	if m.End(reply.GetGrants(), err); err != nil {
 		return Attr{}, err
 	}
-	attr := c.learnedOwn(m, reply.Attr)
+	attr := c.view.Mutated(m, reply.Attr)
 	m.PutEntry(key, attr.Inode, reply.ParentChange)
 	if attr.IsDir() {
 		m.PutEmptyDir(&attr)
@@ -135,7 +122,7 @@ func (c *Client) Link(ctx context.Context, cred Cred, ino, parent proto.InodeID,
 		applied, ok = c.cache.Link(cred, ino, key)
 		return ok
 	}) {
-		return c.appliedLocally(applied), nil
+		return c.view.Applied(applied), nil
 	}
 	return c.addEntry(ctx, cred, "link", key, c.cache.BeginMutation(parent, ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.Link(ctx, &pb.LinkRequest{Caller: who, Inode: uint64(ino), Parent: uint64(parent), Name: []byte(name)})

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"syscall"
 
@@ -19,8 +18,6 @@ import (
 
 // This file opens files and directories. The inode is acquired before the session counts the open,
 // so that a concurrent last close cannot release that open too.
-
-const openLocations = 16 // chunk locations that come with the reply to an open
 
 // OpenInode opens a file by inode. Of the flags of open(2) it honors the access mode, O_TRUNC,
 // O_APPEND, O_SYNC, O_DSYNC and O_NOATIME.
@@ -81,7 +78,7 @@ func (c *Client) openRemotely(ctx context.Context, cred Cred, i *openfile.Inode,
 		truncation = c.cache.BeginMutation(ino)
 	}
 	began, stamp := c.cache.Begin(), c.chunks.Stamp()
-	reply, err := c.sendOpen(ctx, cred, ino, flags)
+	reply, err := c.sessions.Open(ctx, cred, ino, flags)
 	if truncation != nil {
 		truncation.End(reply.GetGrants(), err)
 	}
@@ -104,20 +101,6 @@ func (c *Client) openRemotely(ctx context.Context, cred Cred, i *openfile.Inode,
 		c.chunks.Fill(stamp, ino, chunk.Index, chunkmap.FromWire(chunk))
 	}
 	return f, nil
-}
-
-// sendOpen has the master count an open. With O_TRUNC it also empties the file.
-func (c *Client) sendOpen(ctx context.Context, cred Cred, ino proto.InodeID, flags uint32) (*pb.OpenReply, error) {
-	ticket := c.sessions.Ticket()
-	reply, on, err := session.Mutate(ctx, c.sessions, cred, "open", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.OpenReply, error) {
-		return c.master.Open(ctx, &pb.OpenRequest{Caller: who, Inode: uint64(ino), Flags: hostflags.ToWire(flags), Locations: openLocations})
-	})
-	if err != nil {
-		c.sessions.OpenFailed(err)
-		return nil, err
-	}
-	c.sessions.Opened(on, ino, ticket)
-	return reply, nil
 }
 
 // newFile opens an existing file whose attributes were requested at stamp.
@@ -214,39 +197,14 @@ func (c *Client) OpenDir(ctx context.Context, ino proto.InodeID) error {
 		return nil
 	}
 	began := c.cache.Begin()
-	reply, err := c.sendOpen(ctx, Cred{}, ino, syscall.O_RDONLY)
+	reply, err := c.sessions.Open(ctx, Cred{}, ino, syscall.O_RDONLY)
 	if err != nil {
 		c.CloseDir(ino)
 		return err
 	}
-	c.learned(began, reply.Grants, reply.Attr)
+	c.view.Replied(began, reply.Grants, reply.Attr)
 	return nil
 }
 
 // CloseDir ends an OpenDir.
 func (c *Client) CloseDir(ino proto.InodeID) { c.files.CloseDir(ino) }
-
-// reopen opens all files and directories in a new session. A directory that is gone fails when it is
-// next used.
-func (c *Client) reopen() {
-	c.files.Reopen(func(ino proto.InodeID) error {
-		_, err := c.sendOpen(c.background, Cred{}, ino, syscall.O_RDWR)
-		return err
-	})
-	for _, ino := range c.files.Dirs() {
-		if c.OpenDir(c.background, ino) == nil {
-			c.CloseDir(ino)
-		}
-	}
-}
-
-// Sync puts everything written through this client on stable storage, in open and closed files, as
-// File.Sync does for one. It continues after a failure and returns the first, which the file
-// concerned reports too.
-func (c *Client) Sync(ctx context.Context) error {
-	failed, drained := c.files.Sync(ctx), c.queue.Sync(ctx)
-	if drained != nil {
-		return cmp.Or(failed, drained)
-	}
-	return cmp.Or(failed, c.files.SyncClosed(ctx), c.queue.SyncAll(ctx))
-}

@@ -27,7 +27,7 @@ type acquisition struct {
 // Pin waits for the exclusive lease on an inode and holds off its recall until release is called.
 // Set mapped for a write that a recall itself waits for, such as the write-back of mapped pages.
 // If held is false the master grants no lease, and the write must be committed at once.
-func (c *Cache) Pin(ctx context.Context, ino proto.InodeID, mapped bool) (release func(), held bool, err error) {
+func (c *Cache) Pin(ctx context.Context, files Refresher, ino proto.InodeID, mapped bool) (release func(), held bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if release := c.tryPin(ino, mapped); release != nil {
@@ -49,7 +49,7 @@ func (c *Cache) Pin(ctx context.Context, ino proto.InodeID, mapped bool) (releas
 		case l != nil && l.exclusive() || c.session.resuming || c.acquiring[ino] != nil:
 			c.changed.Wait() // for a keepalive, the Welcome or the other request
 		default:
-			pinned, refused, err := c.acquireExclusive(limited, ino)
+			pinned, refused, err := c.acquireExclusive(limited, files, ino)
 			switch {
 			case err != nil:
 				return nil, false, err
@@ -116,15 +116,15 @@ func (c *Cache) awaitRecall(ctx context.Context, l *lease) {
 
 // acquireExclusive sends one request. The lease is nil if it was refused, or was recalled before it
 // arrived.
-func (c *Cache) acquireExclusive(ctx context.Context, ino proto.InodeID) (pinned *lease, refused bool, err error) {
+func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto.InodeID) (pinned *lease, refused bool, err error) {
 	a, began := &acquisition{}, c.clock
 	c.acquiring[ino] = a
 	c.changed.Broadcast() // a recall of the shared lease must not wait for this writer
 	var reply *pb.AcquireReply
 	c.unlocked(func() {
 		if reply, err = c.cfg.Master.Acquire(ctx, ino, exclusive); err == nil {
-			c.cfg.Files.Refresh(wire.Attr(reply.Attr)) // before any writer relies on the lease
-			c.acquired(began, reply)
+			files.Refresh(wire.Attr(reply.Attr)) // before any writer relies on the lease
+			c.acquired(files, began, reply)
 		}
 	})
 	delete(c.acquiring, ino)
@@ -139,22 +139,22 @@ func (c *Cache) acquireExclusive(ctx context.Context, ino proto.InodeID) (pinned
 }
 
 // acquired caches the reply to Acquire. c.mu is not held.
-func (c *Cache) acquired(began uint64, reply *pb.AcquireReply) {
+func (c *Cache) acquired(files Refresher, began uint64, reply *pb.AcquireReply) {
 	attr := wire.Attr(reply.Attr)
 	c.Admit(Ticket(began), reply.Grants).PutAttr(&attr)
-	c.cfg.Files.Refresh(attr)
+	files.Refresh(attr)
 }
 
 // AcquireShared is PageGeneration, but queues for a shared lease if none is held. An ordinary read
 // gets no lease while a writer is waiting.
-func (c *Cache) AcquireShared(ctx context.Context, ino proto.InodeID) (fstypes.LeaseGeneration, error) {
+func (c *Cache) AcquireShared(ctx context.Context, files Refresher, ino proto.InodeID) (fstypes.LeaseGeneration, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for range maxShareAttempts {
 		if !c.Enabled() || c.held[ino] != nil || c.uncacheable.Has(ino) {
 			break
 		}
-		if granted, err := c.acquireShared(ctx, ino); !granted {
+		if granted, err := c.acquireShared(ctx, files, ino); !granted {
 			return 0, err
 		}
 	}
@@ -163,7 +163,7 @@ func (c *Cache) AcquireShared(ctx context.Context, ino proto.InodeID) (fstypes.L
 
 // acquireShared sends one request. It returns early when another reply brings a lease, because its
 // own request may be queued after a recall of that lease, which waits for the caller.
-func (c *Cache) acquireShared(ctx context.Context, ino proto.InodeID) (bool, error) {
+func (c *Cache) acquireShared(ctx context.Context, files Refresher, ino proto.InodeID) (bool, error) {
 	var reply *pb.AcquireReply
 	var failure error
 	var cancel context.CancelFunc
@@ -173,7 +173,7 @@ func (c *Cache) acquireShared(ctx context.Context, ino proto.InodeID) (bool, err
 	go func() {
 		got, err := c.cfg.Master.Acquire(ctx, ino, shared)
 		if err == nil {
-			c.acquired(began, got)
+			c.acquired(files, began, got)
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()

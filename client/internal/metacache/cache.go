@@ -47,10 +47,12 @@ type Master interface {
 	SendReturned()
 }
 
+// Refresher is told the attributes that come with an acquired lease. It is an alias so that callers
+// can declare Pin without importing this package.
+type Refresher = interface{ Refresh(fstypes.Attr) }
+
 // Files is the owner of file data, which leases cover too.
 type Files interface {
-	// Refresh passes on the attributes that came with an acquired lease.
-	Refresh(attr fstypes.Attr)
 	// WriteBack writes and commits a file's dirty data, retrying until that is done or has failed
 	// for good.
 	WriteBack(ino proto.InodeID)
@@ -88,7 +90,6 @@ type Config struct {
 	DoubtTime time.Duration
 
 	Master Master
-	Files  Files
 	Queue  Queue
 	Locks  Locks
 	Now    func() time.Time // the master's wall clock
@@ -102,6 +103,7 @@ type Cache struct {
 	kernel  *kernelcache.Tracker
 	watch   sync.Once           // starts watchExpiry
 	slots   *semaphore.Weighted // bounds the recalls in progress
+	wake    chan struct{}       // due is not empty
 	enabled atomic.Bool
 
 	mu      sync.Mutex
@@ -114,6 +116,7 @@ type Cache struct {
 	evicting  int       // leases whose eviction is in progress
 	acquiring map[proto.InodeID]*acquisition
 	returned  []*pb.Returned // to be sent
+	due       []func(Files)  // recalls for Run to start; at most one per lease
 	dirs      dirIndex
 	pool      pool
 
@@ -156,7 +159,7 @@ type lease struct {
 	dir    *directory
 }
 
-// New returns an empty cache. Its background work stops when ctx ends.
+// New returns an empty cache. The caller must call Run. All background work stops when ctx ends.
 func New(ctx context.Context, cfg Config) *Cache {
 	if cfg.MaxLeases == 0 {
 		cfg.MaxLeases = defaultMaxLeases
@@ -165,6 +168,7 @@ func New(ctx context.Context, cfg Config) *Cache {
 		cfg: cfg, ctx: ctx,
 		kernel:      kernelcache.New(ctx),
 		slots:       semaphore.NewWeighted(parallelRecalls),
+		wake:        make(chan struct{}, 1),
 		held:        map[proto.InodeID]*lease{},
 		acquiring:   map[proto.InodeID]*acquisition{},
 		dirs:        dirIndex{unlinking: map[Key]int{}, parents: map[proto.InodeID]proto.InodeID{}},
@@ -337,7 +341,7 @@ func (c *Cache) evict() {
 			c.evicting++
 			leaving++
 			c.dropEntries(l)
-			c.cfg.Go(func() { c.process(l) })
+			c.schedule(func(files Files) { c.process(files, l) })
 		default:
 			c.remove(l)
 			c.release(0, noLease, l.ino)

@@ -116,9 +116,10 @@ func run(t *testing.T, test func(f *fixture)) {
 		f.fakes.reserve = make(chan *pb.ReserveReply)
 		f.Cache = New(t.Context(), Config{
 			Leases: true, WriteBack: true, MaxLeases: 64, AcquireTimeout: time.Minute, DoubtTime: doubtTime,
-			Master: &f.fakes, Files: &f.fakes, Queue: &f.fakes, Locks: &f.fakes,
+			Master: &f.fakes, Queue: &f.fakes, Locks: &f.fakes,
 			Now: time.Now, Go: func(task func()) { go task() },
 		})
+		go f.Run(&f.fakes)
 		f.AttachKernel(&f.fakes)
 		f.welcome(1, false)
 		test(f)

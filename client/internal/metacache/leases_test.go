@@ -133,7 +133,7 @@ func TestARecallIsAnsweredLast(t *testing.T) { // G3
 		if done, _ := f.AcceptLocks(f.OfferLocks(7), 7, fstypes.Lock{}, false); !done {
 			t.Fatal("the locks were not delegated")
 		}
-		release, _, _ := f.Pin(f.ctx, 7, false)
+		release, _, _ := f.Pin(f.ctx, &f.fakes, 7, false)
 		f.recall(noLease, 7)
 		f.wantCalls("revoke")
 		if done, _ := f.SetLocalLock(7, fstypes.Lock{}, false); done || len(f.TakeReturned()) > 0 {
@@ -185,7 +185,7 @@ func TestPinGivesUpOnAMasterThatGrantsNothing(t *testing.T) {
 			calls++
 			return &pb.AcquireReply{}, nil
 		}
-		if _, held, err := f.Pin(f.ctx, 7, false); held || err != nil || calls != maxRefusals+1 {
+		if _, held, err := f.Pin(f.ctx, &f.fakes, 7, false); held || err != nil || calls != maxRefusals+1 {
 			t.Errorf("held %v, error %v, after %d requests", held, err, calls)
 		}
 	})
@@ -197,7 +197,7 @@ func TestAFailedAcquireLeavesNoPin(t *testing.T) {
 			f.give(exclusive, file(ino)) // with the reply to another request
 			return nil, proto.Interrupted
 		}
-		if _, _, err := f.Pin(f.ctx, 7, false); err == nil {
+		if _, _, err := f.Pin(f.ctx, &f.fakes, 7, false); err == nil {
 			t.Error("no error")
 		}
 		if f.recall(noLease, 7); len(f.TakeReturned()) != 1 {
@@ -209,7 +209,7 @@ func TestAFailedAcquireLeavesNoPin(t *testing.T) {
 func TestEvictionSparesPinnedLeasesAndIgnoresLateGrants(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.give(exclusive, file(1))
-		release, _, _ := f.Pin(f.ctx, 1, false)
+		release, _, _ := f.Pin(f.ctx, &f.fakes, 1, false)
 		defer release()
 		for ino := proto.InodeID(2); ino < 300; ino++ {
 			f.give([]pb.LeaseMode{shared, exclusive}[ino%2], file(ino))

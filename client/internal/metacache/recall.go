@@ -25,6 +25,33 @@ type recall struct {
 	blockedWriters int
 }
 
+// Run processes recalls and evictions, each in its own goroutine, until the cache's context ends.
+// The files are an argument rather than part of Config because they are built on top of the cache.
+func (c *Cache) Run(files Files) {
+	for {
+		select {
+		case <-c.wake:
+		case <-c.ctx.Done():
+			return
+		}
+		c.mu.Lock()
+		due := c.due
+		c.due = nil
+		c.mu.Unlock()
+		for _, task := range due {
+			c.cfg.Go(func() { task(files) })
+		}
+	}
+}
+
+func (c *Cache) schedule(task func(Files)) {
+	c.due = append(c.due, task)
+	select {
+	case c.wake <- struct{}{}:
+	default:
+	}
+}
+
 // Recall starts to process a recall from the master.
 func (c *Cache) Recall(r *pb.Recall) {
 	c.mu.Lock()
@@ -50,7 +77,7 @@ func (c *Cache) Recall(r *pb.Recall) {
 				c.contended.Add(ino)
 			}
 			l.recall = &recall{number: r.Number, keep: r.Keep}
-			c.cfg.Go(func() { c.process(l) })
+			c.schedule(func(files Files) { c.process(files, l) })
 		}
 	}
 	if len(done) > 0 {
@@ -58,13 +85,13 @@ func (c *Cache) Recall(r *pb.Recall) {
 	}
 	c.unreserve(unreserved)
 	if len(unlinked) > 0 {
-		c.cfg.Go(func() { c.processUnlinked(unlinked) })
+		c.schedule(func(files Files) { c.processUnlinked(files, unlinked) })
 	}
 	c.changed.Broadcast()
 }
 
 // process gives up a lease, or downgrades it, and answers its recall. c.mu is not held.
-func (c *Cache) process(l *lease) {
+func (c *Cache) process(files Files, l *lease) {
 	if c.slots.Acquire(c.ctx, 1) != nil {
 		return
 	}
@@ -83,7 +110,7 @@ func (c *Cache) process(l *lease) {
 		if l.exclusive() && !r.lost {
 			r.sealed = true
 			c.unlocked(func() {
-				c.cfg.Files.WriteBack(l.ino)
+				files.WriteBack(l.ino)
 				_ = c.cfg.Queue.Drain(c.ctx) // fails only when the client closes
 			})
 			for !r.lost && c.handOverLocks(c.ctx, l) != nil && c.ctx.Err() == nil {
@@ -94,7 +121,7 @@ func (c *Cache) process(l *lease) {
 		}
 	}
 	if l.ending() {
-		c.unlocked(func() { c.cfg.Files.Relocate(l.ino) })
+		c.unlocked(func() { files.Relocate(l.ino) })
 		c.remove(l)
 	} else {
 		l.mode = r.keep
@@ -116,13 +143,13 @@ func (c *Cache) process(l *lease) {
 // processUnlinked is process for many inodes that have no name at the master. Unless such an inode
 // is open, it has no dirty data and nobody can reach it in the kernel, so only the queue must be
 // drained. A reserved inode may have been given a name locally by now. c.mu is not held.
-func (c *Cache) processUnlinked(leases []*lease) {
+func (c *Cache) processUnlinked(files Files, leases []*lease) {
 	leases = slices.DeleteFunc(leases, func(l *lease) bool {
-		inUse := c.cfg.Files.InUse(l.ino)
+		inUse := files.InUse(l.ino)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if inUse = inUse || l.locks != locksAtMaster || l.hasAttr && l.attr.Nlink > 0; inUse {
-			c.cfg.Go(func() { c.process(l) })
+			c.schedule(func(files Files) { c.process(files, l) })
 		}
 		return inUse
 	})
@@ -133,7 +160,7 @@ func (c *Cache) processUnlinked(leases []*lease) {
 	for _, l := range leases {
 		c.awaitUnpinned(l)
 		if l.hasAttr && l.attr.Nlink == 0 {
-			c.cfg.Files.Deleted(l.ino)
+			files.Deleted(l.ino)
 		}
 		c.remove(l)
 		if !l.recall.lost {

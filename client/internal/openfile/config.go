@@ -100,7 +100,7 @@ type Cache interface {
 	// Pin acquires the exclusive lease and delays its recall until release is called. If the master
 	// grants none, held is false and writes must be committed at once. With duringRecall it does
 	// not wait for a recall that is itself waiting for the caller.
-	Pin(ctx context.Context, ino proto.InodeID, duringRecall bool) (release func(), held bool, err error)
+	Pin(ctx context.Context, files interface{ Refresh(fstypes.Attr) }, ino proto.InodeID, duringRecall bool) (release func(), held bool, err error)
 	// Lease returns the valid lease on an inode, or nil.
 	Lease(proto.InodeID) fstypes.Lease
 	// PageGeneration identifies the lease under which the kernel may cache a file's pages.

@@ -23,7 +23,7 @@ func TestRandomOperationsAgainstAModel(t *testing.T) {
 	var model []byte
 	extend := func(size int64) { model = append(model, make([]byte, max(0, size-int64(len(model))))...) }
 	for step := range 200 {
-		off, n := random.Int64N(3*f.size), 1+random.Int64N(1<<random.IntN(21))
+		off, n := random.Int64N(3*f.sessions.ChunkSize()), 1+random.Int64N(1<<random.IntN(21))
 		switch random.IntN(8) {
 		case 0:
 			size := uint64(off)
@@ -213,7 +213,7 @@ func TestForeignChangeDuringAWrite(t *testing.T) {
 				h := f.create(strconv.Itoa(n))
 				f.write(h, []byte("abc"), 0)
 				f.update(h.Inode(), func(i *Inode) { i.sealAll(false, n%2 == 0) })
-				change(&f.Table, h)
+				change(f.Table, h)
 				must(t, h.Flush(t.Context()))
 				f.want(h, []byte("abc"))
 				must(t, h.Close())

@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/atime"
@@ -38,38 +36,29 @@ func TestMain(m *testing.M) {
 
 // fixture is a Table without leases on an in-memory cluster. Nothing commits periodically.
 type fixture struct {
-	Table
+	*Table
 	t        *testing.T
 	cluster  *clienttest.Cluster
 	sessions *session.Manager
-	id       proto.ClusterID
-	size     int64
 }
-
-func (f *fixture) ChunkSize() int64                        { return f.size }
-func (f *fixture) ChunkUUID(chunk proto.ChunkID) uuid.UUID { return f.id.ChunkUUID(chunk) }
 
 func newFixture(t *testing.T, opts clienttest.Options) *fixture {
 	const timeout = 5 * time.Second
 	ctx, log := t.Context(), slog.New(slog.DiscardHandler)
 	f := &fixture{t: t, cluster: clienttest.New(t, opts)}
 	f.sessions = session.New(sessiontest.Config(t, f.cluster))
-	welcome := sessiontest.Run(t, f.sessions, session.Handler{}).Welcome()
-	var err error
-	f.id, err = proto.ParseClusterID(welcome.Cluster)
-	must(t, err)
-	f.size = int64(welcome.ChunkSize)
+	sessiontest.Run(t, f.sessions, session.Handler{})
 
 	var workers sync.WaitGroup
 	data := pipeline.NewClient(pipeline.ClientOptions{Dial: f.cluster.Dial, Levels: proto.SupportedLevels()})
 	t.Cleanup(func() { data.Close(); workers.Wait() })
 	cache := metacache.New(ctx, metacache.Config{})
 	master := &datarpc.Master{Sessions: f.sessions, Cache: cache, Atimes: atime.New(time.Now)}
-	f.Init(Config{
+	f.Table = New(Config{
 		ReadAhead: 8 << 20, ReadBuffer: 16 << 20, WriteBuffer: 8 << 20, IOTimeout: timeout, AttrTTL: time.Second,
-		Cluster: f, Session: f.sessions, Master: master, Cache: cache, Queue: writeback.New(timeout, log),
+		Cluster: f.sessions, Session: f.sessions, Master: master, Cache: cache, Queue: writeback.New(timeout, log),
 		Locks: filelock.NewTable(), Chains: data, Chunks: chunkmap.New(master, log),
-		Replicas: replica.New(replica.Config{Transport: data, Cluster: f, Master: master, Background: ctx, Go: workers.Go, Logger: log}),
+		Replicas: replica.New(replica.Config{Transport: data, Cluster: f.sessions, Master: master, Background: ctx, Go: workers.Go, Logger: log}),
 		Accessed: func(fstypes.Attr) {}, Released: func(proto.InodeID) {},
 		Background: ctx, Go: workers.Go, Logger: log,
 	})

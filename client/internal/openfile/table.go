@@ -48,14 +48,15 @@ type Table struct {
 	dirs   map[proto.InodeID]int // open count
 }
 
-// Init prepares a zero Table. It is no constructor because the Table and the metadata cache need
-// each other: a write takes a lease, and the lease's recall writes the data back. The caller must
-// run CommitPeriodically.
-func (t *Table) Init(cfg Config) {
-	t.cfg, t.dirty = cfg, budget.New(cfg.WriteBuffer)
-	t.prefetched, t.predictor = readahead.NewTable(cfg.ReadBuffer, cfg.Go), readahead.NewPredictor(cfg.Cache)
+// New returns an empty Table. The caller must run CommitPeriodically.
+func New(cfg Config) *Table {
+	t := &Table{
+		cfg: cfg, dirty: budget.New(cfg.WriteBuffer),
+		prefetched: readahead.NewTable(cfg.ReadBuffer, cfg.Go), predictor: readahead.NewPredictor(cfg.Cache),
+		inodes: map[proto.InodeID]*Inode{}, dirs: map[proto.InodeID]int{},
+	}
 	t.unsynced = unsynced.New(maxUnsynced, t.syncReleased, cfg.Logger)
-	t.inodes, t.dirs = map[proto.InodeID]*Inode{}, map[proto.InodeID]int{}
+	return t
 }
 
 // Buffered returns the bytes of memory that dirty and prefetched data occupy.

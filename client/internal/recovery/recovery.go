@@ -3,9 +3,11 @@ package recovery
 import (
 	"context"
 	"slices"
+	"syscall"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/client/internal/openfile"
 	"github.com/distrifs/distrifs/client/internal/session"
@@ -23,7 +25,6 @@ type Config struct {
 	Queue    *writeback.Queue
 	Locks    *filelock.Table
 	Files    *openfile.Table
-	Reopen   func()       // opens the open files and directories in the new session
 	Go       func(func()) // starts a goroutine that the client's Close waits for
 }
 
@@ -72,7 +73,7 @@ func (r *recovery) run(ctx context.Context) {
 	r.Sessions.Recovered(1 + len(r.attempts))
 	r.Queue.Reported(1 + len(r.attempts))
 	r.Go(func() { r.finish(ctx) })
-	r.Go(r.Reopen)
+	r.Go(func() { r.reopen(ctx) })
 }
 
 // reclaim claims every inode with dirty data or an operation that the master has not applied.
@@ -115,5 +116,20 @@ func (r *recovery) finish(ctx context.Context) {
 	for _, id := range append(r.attempts, uint64(r.expiry.Session)) {
 		// If this fails, the master frees what the session left after its reclaim time.
 		_, _ = r.Sessions.Reclaim(ctx, r.session, &pb.ReclaimRequest{Expired: id, Done: true})
+	}
+}
+
+// reopen opens all files and directories in the new session, so that the master keeps them when they
+// are removed. A directory that is gone fails when it is next used.
+func (r *recovery) reopen(ctx context.Context) {
+	open := func(ino proto.InodeID, flags uint32) error {
+		_, err := r.Sessions.Open(ctx, fstypes.Cred{}, ino, flags)
+		return err
+	}
+	r.Files.Reopen(func(ino proto.InodeID) error { return open(ino, syscall.O_RDWR) })
+	for _, ino := range r.Files.Dirs() {
+		r.Files.OpenDir(ino) // so that the open is released even if the caller closes meanwhile
+		_ = open(ino, syscall.O_RDONLY)
+		r.Files.CloseDir(ino)
 	}
 }

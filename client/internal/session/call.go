@@ -229,18 +229,3 @@ func Check(ctx context.Context) error {
 	}
 	return nil
 }
-
-// HandLocks gives delegated locks of session id back to the master. If that session has expired,
-// the locks ended with it and nothing is sent.
-func (m *Manager) HandLocks(ctx context.Context, id proto.SessionID, ino proto.InodeID, locks []*pb.Lock) error {
-	_, err := Call(ctx, m, fstypes.Cred{}, "hand over locks on", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.HandLocksReply, error) {
-		if who.Session != uint64(id) {
-			return nil, nil
-		}
-		return m.master.HandLocks(ctx, &pb.HandLocksRequest{Caller: who, Locks: locks})
-	})
-	if err != nil && !wire.Transient(err) {
-		m.cfg.Logger.Error("the master rejected delegated locks; they are lost", "inode", uint64(ino), "locks", len(locks), "error", err)
-	}
-	return err
-}

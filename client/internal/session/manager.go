@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
@@ -60,6 +61,10 @@ type Manager struct {
 	clock  clock
 	full   atomic.Bool // the cluster has no free space, as the master last said
 
+	// Set by the first Welcome, before any call can proceed.
+	clusterID proto.ClusterID
+	chunkSize int64
+
 	resync   chan struct{} // requests another Hello
 	returns  chan struct{} // replies to recalls are ready
 	releases chan struct{} // a Release is due
@@ -97,6 +102,16 @@ func New(cfg Config) *Manager {
 
 // Master returns the stub for the functions passed to Call and Mutate.
 func (m *Manager) Master() pb.MasterClient { return m.master }
+
+// Cluster returns the cluster's identity. Like ChunkSize and ChunkUUID, it may be called once Await
+// has returned a session.
+func (m *Manager) Cluster() proto.ClusterID { return m.clusterID }
+
+// ChunkSize returns the cluster's chunk size in bytes.
+func (m *Manager) ChunkSize() int64 { return m.chunkSize }
+
+// ChunkUUID returns the name of a chunk on the chunkservers.
+func (m *Manager) ChunkUUID(id proto.ChunkID) uuid.UUID { return m.clusterID.ChunkUUID(id) }
 
 // Now estimates the master's wall clock, which is the source of all file times.
 func (m *Manager) Now() time.Time { return m.clock.at(boottime.Now(), time.Now()) }

@@ -8,6 +8,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/internal/hostflags"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -16,6 +17,7 @@ const (
 	// ReleaseBatch is the most inodes in one message that releases opens or leases.
 	ReleaseBatch = 1024
 
+	openLocations     = 16      // chunk locations that come with the reply to an open
 	maxDelegatedOpens = 1 << 16 // further opens go to the master
 )
 
@@ -28,6 +30,21 @@ func (m *Manager) Ticket() Ticket {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.hellos
+}
+
+// Open has the master count an open with the host's flags of open(2). With O_TRUNC it also empties
+// the file.
+func (m *Manager) Open(ctx context.Context, cred fstypes.Cred, ino proto.InodeID, flags uint32) (*pb.OpenReply, error) {
+	ticket := m.Ticket()
+	reply, s, err := Mutate(ctx, m, cred, "open", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.OpenReply, error) {
+		return m.master.Open(ctx, &pb.OpenRequest{Caller: who, Inode: uint64(ino), Flags: hostflags.ToWire(flags), Locations: openLocations})
+	})
+	if err != nil {
+		m.OpenFailed(err)
+		return nil, err
+	}
+	m.Opened(s, ino, ticket)
+	return reply, nil
 }
 
 // Opened counts an open that the master granted in session s. ticket is from before the request.

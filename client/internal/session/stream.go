@@ -312,7 +312,10 @@ func (s *stream) adopt(w *pb.Welcome) error {
 	m := s.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.cluster != "" && m.cluster != w.Cluster {
+	if m.cluster == "" {
+		m.clusterID, _ = proto.ParseClusterID(w.Cluster) // checkWelcome has parsed it
+		m.chunkSize = int64(w.ChunkSize)
+	} else if m.cluster != w.Cluster {
 		return proto.E(proto.WrongCluster, "resume session", w.Cluster, "this client belongs to "+m.cluster)
 	}
 	m.cluster, m.epoch, m.logIndex = w.Cluster, w.Epoch, w.LogIndex

@@ -8,23 +8,23 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Status asks the master how the cluster is.
+// Status returns the state of the master, the chunkservers and the chunks.
 func (c *Client) Status(ctx context.Context) (*pb.StatusReply, error) {
 	return session.Call(ctx, c.sessions, c.cred, "status", "", func(ctx context.Context, _ *pb.Caller) (*pb.StatusReply, error) {
 		return c.master.Status(ctx, &pb.StatusRequest{})
 	})
 }
 
-// Operate begins or ends what an operator wants of a chunkserver or of the cluster. It
-// may be asked for again.
+// Operate starts or cancels a maintenance operation on a chunkserver or on the cluster. Repeating a
+// request is harmless.
 func (c *Client) Operate(ctx context.Context, req *pb.OperateRequest) (*pb.OperateReply, error) {
 	return session.Call(ctx, c.sessions, c.cred, "operate", "", func(ctx context.Context, _ *pb.Caller) (*pb.OperateReply, error) {
 		return c.master.Operate(ctx, req)
 	})
 }
 
-// Fsck has the cluster checked and calls found for everything that is wrong, then gives
-// the summary. It is not repeated when the master goes away.
+// Fsck checks the cluster, calls found for each problem, and returns a summary. With repair it also
+// applies the repairs that cannot lose data. It is not retried if the master becomes unreachable.
 func (c *Client) Fsck(ctx context.Context, repair bool, found func(*pb.FsckFinding)) (*pb.FsckSummary, error) {
 	stream, err := c.master.Fsck(ctx, &pb.FsckRequest{Repair: repair})
 	if err != nil {
@@ -42,7 +42,7 @@ func (c *Client) Fsck(ctx context.Context, repair bool, found func(*pb.FsckFindi
 	}
 }
 
-// StatFS tells the space of the cluster.
+// StatFS returns the capacity and free space of the cluster.
 func (c *Client) StatFS(ctx context.Context) (FSStat, error) {
 	reply, err := session.Call(ctx, c.sessions, c.cred, "statfs", "", func(ctx context.Context, who *pb.Caller) (*pb.StatFSReply, error) {
 		return c.master.StatFS(ctx, &pb.StatFSRequest{Caller: who})

@@ -36,7 +36,7 @@ func staysUntilClosed(t *testing.T, cluster *clienttest.Cluster, f *File, conten
 	must(t, f.Close())
 	eventually(t, "the master hears of the close", func() bool { return cluster.Opens(f.Inode()) == 0 })
 	eventually(t, "the file goes", func() bool {
-		_, err := f.c.rpc.GetAttr(t.Context(), f.Inode())
+		_, err := f.c.view.RPC.GetAttr(t.Context(), f.Inode())
 		return proto.KindOf(err) == proto.Stale
 	})
 }

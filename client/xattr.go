@@ -14,7 +14,7 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// GetXattr reads an extended attribute; NoAttr if it is not there.
+// GetXattr reads an extended attribute. It fails with NoAttr if there is none of that name.
 func (c *Client) GetXattr(ctx context.Context, cred Cred, ino proto.InodeID, name string) ([]byte, error) {
 	switch value, exists, known := c.cache.Xattr(cred, ino, name, posix.Read); {
 	case exists:
@@ -35,7 +35,7 @@ func (c *Client) GetXattr(ctx context.Context, cred Cred, ino proto.InodeID, nam
 	return reply.Value, nil
 }
 
-// ListXattr names the extended attributes.
+// ListXattr returns the names of the extended attributes that cred may see.
 func (c *Client) ListXattr(ctx context.Context, cred Cred, ino proto.InodeID) ([]string, error) {
 	if names, known := c.cache.XattrNames(cred, ino); known {
 		return names, nil
@@ -53,50 +53,46 @@ func (c *Client) ListXattr(ctx context.Context, cred Cred, ino proto.InodeID) ([
 	return names, nil
 }
 
-// SetXattr sets an extended attribute. Flags are XATTR_CREATE and XATTR_REPLACE;
-// any other is Invalid.
+// SetXattr sets an extended attribute. Flags are XATTR_CREATE and XATTR_REPLACE of setxattr(2); any
+// other is rejected as Invalid.
 func (c *Client) SetXattr(ctx context.Context, cred Cred, ino proto.InodeID, name string, value []byte, flags uint32) error {
 	if flags&^(unix.XATTR_CREATE|unix.XATTR_REPLACE) != 0 {
 		return proto.E(proto.Invalid, "setxattr", wire.InodeName(ino)+" "+name, "these flags are not supported")
 	}
 	if applied, done := c.cache.SetXattr(cred, ino, name, value, flags); done {
-		c.appliedLocally(applied)
+		c.view.Applied(applied)
 		return nil
 	}
-	own := c.cache.BeginAttrMutation(ino)
-	reply, _, err := session.Mutate(ctx, c.sessions, cred, "setxattr", wire.InodeName(ino)+" "+name, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	return c.mutateXattr(ctx, cred, "setxattr", ino, name, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.SetXattr(ctx, &pb.SetXattrRequest{
 			Caller: who, Inode: uint64(ino), Name: []byte(name), Value: value,
 			Create: flags&unix.XATTR_CREATE != 0, Replace: flags&unix.XATTR_REPLACE != 0,
 		})
 	})
-	own.End(reply.GetGrants(), err)
-	if err != nil {
-		return err
-	}
-	attr := c.learnedOwn(own, reply.Attr)
-	return c.refuseUnlinked("setxattr", &attr)
 }
 
-// RemoveXattr removes an extended attribute; NoAttr if it is not there.
+// RemoveXattr removes an extended attribute. It fails with NoAttr if there is none of that name.
 func (c *Client) RemoveXattr(ctx context.Context, cred Cred, ino proto.InodeID, name string) error {
 	if applied, done := c.cache.RemoveXattr(cred, ino, name); done {
-		c.appliedLocally(applied)
+		c.view.Applied(applied)
 		return nil
 	}
-	if _, there, known := c.cache.Xattr(cred, ino, name, posix.Write); known && !there {
+	if _, exists, known := c.cache.Xattr(cred, ino, name, posix.Write); known && !exists {
 		return proto.NoAttr
 	}
-	own := c.cache.BeginAttrMutation(ino)
-	reply, _, err := session.Mutate(ctx, c.sessions, cred, "removexattr", wire.InodeName(ino)+" "+name, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	return c.mutateXattr(ctx, cred, "removexattr", ino, name, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.RemoveXattr(ctx, &pb.RemoveXattrRequest{Caller: who, Inode: uint64(ino), Name: []byte(name)})
 	})
-	own.End(reply.GetGrants(), err)
-	if err != nil {
+}
+
+func (c *Client) mutateXattr(ctx context.Context, cred Cred, op string, ino proto.InodeID, name string, send attrRPC) error {
+	m := c.cache.BeginAttrMutation(ino)
+	reply, _, err := session.Mutate(ctx, c.sessions, cred, op, wire.InodeName(ino)+" "+name, send)
+	if m.End(reply.GetGrants(), err); err != nil {
 		return err
 	}
-	attr := c.learnedOwn(own, reply.Attr)
-	return c.refuseUnlinked("removexattr", &attr)
+	attr := c.view.Mutated(m, reply.Attr)
+	return c.refuseUnlinked(op, &attr)
 }
 
 // ReadByAll reports whether an extended attribute looks the same to every user: the ACLs, which the

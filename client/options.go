@@ -1,0 +1,178 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+
+	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/samehost"
+	"github.com/distrifs/distrifs/pipeline/loan"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Defaults of Options.
+const (
+	DefaultDialTimeout = 10 * time.Second
+	DefaultIOTimeout   = 60 * time.Second
+	DefaultReadAhead   = 8 << 20
+	DefaultReadBuffer  = 128 << 20
+	DefaultWriteBuffer = 64 << 20
+)
+
+const (
+	minBuffer  = 4 * PieceSize // so that no file waits for its own buffers
+	maxMessage = 16 << 20      // bytes of a message to or from the master
+)
+
+// Options configure [Dial]. The zero value of each field selects its default.
+type Options struct {
+	// Name identifies the client in the cluster's status and logs. Default: host name and process ID.
+	Name string
+	// Subfolder is the directory that paths and [Client.Root] start at. Default: "/".
+	Subfolder string
+	// Cred is the identity of path-based calls. Default: this process, with its current umask.
+	Cred Cred
+
+	// DialTimeout bounds the wait for the master's first reply. Default: 10 s.
+	DialTimeout time.Duration
+	// IOTimeout bounds how long a call retries while servers are unreachable. Default: 60 s.
+	IOTimeout time.Duration
+
+	// ReadAhead is the most bytes read ahead per open file. Default: 8 MiB. Negative turns it off.
+	ReadAhead int64
+	// ReadBuffer is the most bytes read ahead for all files together. Default: 128 MiB.
+	ReadBuffer int64
+	// WriteBuffer is the most bytes of writes that chunkservers have yet to acknowledge, for all files
+	// together. Default: 64 MiB. Minimum: 4 MiB.
+	WriteBuffer int64
+
+	// Atime selects which reads update access times. Default: none.
+	Atime Atime
+	// KeepSetIDs stops writes from clearing the set-user-ID and set-group-ID bits. It is for a caller
+	// that clears them itself, as the mount does.
+	KeepSetIDs bool
+
+	// NoLeases selects close-to-open consistency: an open sees what was closed before it, and
+	// attributes and directory entries may be up to 1 s old.
+	NoLeases bool
+	// NamesBehind turns on metadata write-back. Under an exclusive lease, creating, renaming and
+	// removing then return before they are durable. Closing a file waits until the master has received
+	// its operations; [File.Sync] and [Client.SyncDir] wait until they are durable.
+	NamesBehind bool
+	// NoShortCircuit uses TCP even for servers on this host, instead of unix sockets and direct reads
+	// of replica files.
+	NoShortCircuit bool
+	// PermissionsChecked declares that the caller has verified search permission on the directories
+	// that it looks into, as the kernel does for a mount. Lookups by users other than root can then be
+	// served from the cache.
+	PermissionsChecked bool
+
+	// Logger receives retries and failures. Default: nothing is logged.
+	Logger *slog.Logger
+
+	// Dial connects to a chunkserver. Default: TCP, or a unix socket on this host.
+	Dial func(ctx context.Context, address string) (net.Conn, error)
+	// Borrow opens a replica on this host for short-circuit reads. Default: [loan.Borrow], or none if
+	// Dial is set.
+	Borrow func(address string, chunk uuid.UUID, version proto.Version) (*loan.Replica, error)
+	// DialOptions are added to those of the gRPC connection to the master.
+	DialOptions []grpc.DialOption
+
+	processUmask bool                      // Cred is the default; see creator
+	maxLeases    int                       // for tests; 0 selects the default
+	wrapData     func(dataPlane) dataPlane // for tests; may be nil
+}
+
+func (o *Options) setDefaults() {
+	setDefault := func(d *time.Duration, value time.Duration) {
+		if *d <= 0 {
+			*d = value
+		}
+	}
+	setDefault(&o.DialTimeout, DefaultDialTimeout)
+	setDefault(&o.IOTimeout, DefaultIOTimeout)
+	if o.Name == "" {
+		host, err := os.Hostname()
+		if err != nil {
+			host = "unknown host"
+		}
+		o.Name = fmt.Sprintf("%s pid %d", host, os.Getpid())
+	}
+	if c := o.Cred; c.UID == 0 && c.GID == 0 && c.Groups == nil && c.Umask == 0 {
+		o.Cred, o.processUmask = processCred(), true
+	}
+	if o.ReadAhead == 0 {
+		o.ReadAhead = DefaultReadAhead
+	}
+	if o.ReadBuffer <= 0 {
+		o.ReadBuffer = DefaultReadBuffer
+	}
+	if o.WriteBuffer <= 0 {
+		o.WriteBuffer = DefaultWriteBuffer
+	}
+	o.WriteBuffer = max(o.WriteBuffer, minBuffer)
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+}
+
+// shortCircuits reports whether servers on this host are reached through unix sockets.
+func (o *Options) shortCircuits() bool { return o.Dial == nil && !o.NoShortCircuit }
+
+// dialData returns the dialer for chunkservers, or nil for TCP.
+func (o *Options) dialData() func(ctx context.Context, address string) (net.Conn, error) {
+	if o.shortCircuits() {
+		return samehost.Dial
+	}
+	return o.Dial
+}
+
+// openLocal returns how replicas on this host are opened for short-circuit reads, or nil.
+func (o *Options) openLocal() func(string, uuid.UUID, proto.Version) (*loan.Replica, error) {
+	switch {
+	case o.NoShortCircuit:
+		return nil
+	case o.Borrow == nil && o.shortCircuits():
+		return loan.Borrow
+	}
+	return o.Borrow
+}
+
+// processCred returns the identity of this process.
+func processCred() Cred {
+	cred := Cred{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}
+	if groups, err := os.Getgroups(); err == nil {
+		for _, g := range groups {
+			cred.Groups = append(cred.Groups, uint32(g))
+		}
+	}
+	return cred
+}
+
+func (o *Options) grpcOptions() []grpc.DialOption {
+	options := []grpc.DialOption{
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithNoProxy(),
+		grpc.WithStaticStreamWindowSize(proto.StreamWindow),
+		grpc.WithStaticConnWindowSize(proto.ConnectionWindow),
+		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 4 * time.Second, PermitWithoutStream: true}),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           backoff.Dial,
+			MinConnectTimeout: 3 * time.Second,
+		}),
+	}
+	if o.shortCircuits() {
+		options = append(options, grpc.WithContextDialer(samehost.DialControl))
+	}
+	return append(options, o.DialOptions...)
+}
