@@ -15,6 +15,7 @@ var layers = map[string][][]string{
 		{"writeback", "filelock", "replica", "readahead", "unsynced"},
 		{"metacache", "openfile"},
 		{"dirprefetch", "datarpc", "recovery"},
+		{"view"},
 		{"cost"},
 	},
 	"meta": {
