@@ -37,7 +37,10 @@ func runAgent(t *testing.T, s *Store, master pb.DataNodesServer) *atomic.Pointer
 	go server.Serve(listener)
 	t.Cleanup(server.Stop)
 	var newest atomic.Pointer[cuttableConn]
-	go newAgent(s, agentOptions{master: "master", log: slog.New(slog.DiscardHandler), dial: func(ctx context.Context, _ string) (net.Conn, error) {
+	go newAgent(s, agentOptions{master: "master", log: slog.New(slog.DiscardHandler), dial: func(ctx context.Context, name string) (net.Conn, error) {
+		if name != "master" {
+			t.Errorf("dialed %q: the dialer must get the name, to resolve it again", name)
+		}
 		conn, err := listener.DialContext(ctx)
 		newest.Store(&cuttableConn{Conn: conn})
 		return newest.Load(), err

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -44,6 +45,14 @@ func TestLease(t *testing.T) {
 		expect("answered again", proto.OK)
 		must(t, store.Close())
 	})
+}
+
+func TestLeaseEndsDuringASuspend(t *testing.T) {
+	l := newLease()
+	l.renew(boottime.Now(), time.Hour)
+	must(t, l.check("read", testChunk(1)))
+	defer boottime.SimulateSuspend(time.Hour)()
+	wantKind(t, "after the suspend", l.check("read", testChunk(1)), proto.Unavailable)
 }
 
 // The agent renews the lease with every acknowledged heartbeat.

@@ -21,6 +21,14 @@ func Now() time.Time {
 	return now.Add(system.suspended(now.Round(0).Sub(start) - now.Sub(start)))
 }
 
+// SimulateSuspend advances Now as a suspend would, until undo is called. It affects the whole
+// process, so only tests that do not run in parallel may use it.
+func SimulateSuspend(d time.Duration) (undo func()) {
+	last := system.last.Load()
+	system.last.Store(&sample{last.wallAhead, last.suspended + d})
+	return func() { system.last.Store(last) }
+}
+
 // tracker avoids a system call per reading. A suspend moves the wall clock ahead of the monotonic
 // clock, so the kernel is asked only when the difference between those two has changed.
 type tracker struct {
