@@ -9,7 +9,7 @@ import (
 // blackout is a power loss of all clients, and of all other machines or some: more than the cluster
 // can survive without losing what was not synced. It may fail again while they heal. What was synced, and
 // every name, has to be there when the power is back: it is looked at through a new client.
-func (c *cluster) blackout(load *workload, id int) error {
+func (c *cluster) blackout(load *workload, closed closedFiles, id int) error {
 	all := c.random.IntN(2) == 0
 	var victims []*machine
 	for _, m := range append([]*machine{c.master}, c.chunks...) {
@@ -38,7 +38,7 @@ func (c *cluster) blackout(load *workload, id int) error {
 		return fmt.Errorf("open files after the blackout: %w", err)
 	}
 	load.worker(id, operator).lookAfterwards()
-	return nil
+	return closed.verify(operator)
 }
 
 // losePower is a power loss of machines, which have it back one after the other within so long each.

@@ -49,10 +49,14 @@ func simulate(c *cluster, calls int, faults []fault) error {
 		return err
 	}
 	if blackout {
+		closed, err := c.syncClosedFiles(fork(c.random))
+		if err != nil {
+			return fmt.Errorf("sync closed files: %w", err)
+		}
 		for _, w := range workers {
 			w.keepLog() // of which the master has not heard yet
 		}
-		return c.blackout(load, len(workers))
+		return c.blackout(load, closed, len(workers))
 	}
 	if err := c.checkPlacement(load, slices.Contains(faults, rebalances) && c.random.IntN(4) == 0); err != nil {
 		return fmt.Errorf("placement: %w", err)
