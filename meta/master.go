@@ -6,13 +6,17 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta/internal/feature"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -49,6 +53,10 @@ func Open(cfg Config) (*Master, error) {
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
+	if belongsToChunkserver(cfg.FS, cfg.Dir) {
+		return nil, proto.E(proto.Invalid, "start master", cfg.Dir,
+			"this is a chunkserver's directory (it has a superblock); give the master a directory of its own")
+	}
 	m := &Master{cfg: cfg, stopping: make(chan struct{})}
 	var err error
 	m.store, err = store.Open(wal.Options{
@@ -67,6 +75,16 @@ func Open(cfg Config) (*Master, error) {
 	}
 	m.server = newServer(m)
 	return m, nil
+}
+
+// belongsToChunkserver reports whether dir has a chunkserver's superblock and no log. Errors are
+// left for the log to report.
+func belongsToChunkserver(fsys disk.FS, dir string) bool {
+	entries, _ := fsys.ReadDir(dir)
+	has := func(prefix string) bool {
+		return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasPrefix(e.Name(), prefix) })
+	}
+	return has("superblock") && !has("master-")
 }
 
 // initCluster creates a cluster in an empty store, or checks the configuration against an existing

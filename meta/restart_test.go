@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -170,6 +171,18 @@ func TestStoredPropertiesWin(t *testing.T) {
 		if err := open(bad); proto.KindOf(err) != proto.Invalid {
 			t.Errorf("%+v: %v", bad, err)
 		}
+	}
+}
+
+func TestChunkserverDirectoryIsRefused(t *testing.T) {
+	fs := disk.NewMem()
+	if err := errors.Join(fs.Mkdir("/data", 0o700), disk.ReplaceFile(fs, "/data/superblock", []byte("{}"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	_, err := Open(Config{Dir: "/data", FS: fs})
+	wantKind(t, err, proto.Invalid)
+	if entries, err := fs.ReadDir("/data"); err != nil || len(entries) != 1 {
+		t.Errorf("the directory now holds %v, %v", entries, err)
 	}
 }
 
