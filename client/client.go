@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"io/fs"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -67,6 +68,9 @@ type Client struct {
 // Dial connects to the master at host:port and opens a session. It fails with Unavailable if the
 // master does not reply within [Options.DialTimeout].
 func Dial(ctx context.Context, master string, opts Options) (*Client, error) {
+	if _, _, err := net.SplitHostPort(master); err != nil && len(opts.DialOptions) == 0 { // a custom dialer may take any name
+		return nil, proto.E(proto.Invalid, "connect to master", master, "the address must be HOST:PORT, such as 10.0.0.1:9420")
+	}
 	opts.setDefaults()
 	conn, err := grpc.NewClient("passthrough:///"+master, opts.grpcOptions()...)
 	if err != nil {
@@ -167,11 +171,11 @@ func (c *Client) findRoot(ctx context.Context, master string) error {
 	attr, err := c.Stat(limited, c.opts.Subfolder)
 	switch {
 	case proto.KindOf(err) == proto.NotFound:
-		return proto.E(proto.NotFound, "open subfolder", c.opts.Subfolder, "the cluster has no such directory")
+		return proto.E(proto.NotFound, "open subdirectory", c.opts.Subfolder, "the cluster has no such directory")
 	case err != nil:
 		return err
 	case !attr.IsDir():
-		return proto.E(proto.NotDir, "open subfolder", c.opts.Subfolder, "")
+		return proto.E(proto.NotDir, "open subdirectory", c.opts.Subfolder, "")
 	}
 	c.root = attr.Inode
 	return nil

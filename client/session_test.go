@@ -24,6 +24,13 @@ func TestDialGivesUp(t *testing.T) {
 	cluster.Start()
 }
 
+func TestDialRefusesAMalformedAddress(t *testing.T) {
+	for _, address := range []string{"", "127.0.0.1", "::1", "127.0.0.1:9420:/docs"} {
+		_, err := Dial(t.Context(), address, Options{})
+		wantKind(t, "dial "+address, err, proto.Invalid)
+	}
+}
+
 func TestCloseEndsTheSession(t *testing.T) {
 	cluster := clienttest.New(t, clienttest.Options{})
 	c := connect(t, cluster)
@@ -35,6 +42,8 @@ func TestCloseEndsTheSession(t *testing.T) {
 		t.Errorf("%d sessions are left", n)
 	}
 	wantKind(t, "second close", c.Close(), proto.BadHandle)
+	_, err := c.StatFS(t.Context())
+	wantKind(t, "a call after close", err, proto.BadHandle)
 	if got := contents(t, open(t, connect(t, cluster), "/f", unix.O_RDONLY)); !bytes.Equal(got, data) {
 		t.Errorf("%d bytes", len(got))
 	}

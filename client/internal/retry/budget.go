@@ -2,6 +2,8 @@ package retry
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/backoff"
@@ -52,6 +54,8 @@ func (b *Budget) Exhausted(op, subject string, last error) error {
 	switch {
 	case b.caller.Err() != nil:
 		e.Kind = proto.KindOf(b.caller.Err())
+	case errors.Is(last, fs.ErrClosed):
+		e.Kind, e.Detail = proto.BadHandle, "the client is closed"
 	case proto.KindOf(last) == proto.NoSpace:
 		e.Kind, e.Detail = proto.NoSpace, "no chunkserver had free space within io-timeout; delete files or add chunkservers"
 	case proto.KindOf(last) == proto.ChainBroken:

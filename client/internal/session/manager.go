@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"log/slog"
 	"strings"
 	"sync"
@@ -171,6 +172,11 @@ func (m *Manager) usable(confirmed bool) bool {
 // await returns the current session once ready, which runs under m.mu, is true.
 func (m *Manager) await(ctx context.Context, ready func() bool) (*Session, error) {
 	for {
+		select {
+		case <-m.done:
+			return nil, &proto.Error{Kind: proto.BadHandle, Op: "wait for a session", Err: fs.ErrClosed}
+		default:
+		}
 		m.mu.Lock()
 		current, changed, lastErr, ok := m.current, m.changed, m.lastErr, ready()
 		m.mu.Unlock()
@@ -179,6 +185,7 @@ func (m *Manager) await(ctx context.Context, ready func() bool) (*Session, error
 		}
 		select {
 		case <-changed:
+		case <-m.done:
 		case <-ctx.Done():
 			return nil, &proto.Error{Kind: proto.KindOf(ctx.Err()), Op: "wait for a session", Err: lastErr}
 		}
