@@ -44,7 +44,7 @@ func (s *Store) tellConditions() {
 			}
 		}
 		s.changes.kick()
-		s.log.Warn("data directory changed state; reporting its replicas to the master", "folder", f.path, "replicas", count)
+		s.log.Warn("data directory changed state; reporting its replicas to the master", "dir", f.path, "replicas", count)
 	}
 }
 

@@ -96,7 +96,7 @@ type folder struct {
 
 // lockFolder takes the folder, which it makes if need be (L15).
 func lockFolder(fsys disk.FS, path string, log *slog.Logger) (*folder, error) {
-	f := &folder{fs: fsys, path: path, log: log.With("folder", path), saving: make(chan struct{}, 1), measuring: make(chan struct{}, 1), unlinking: make(chan struct{}, 1), doubts: make(chan struct{}, 1), orders: semaphore.NewWeighted(commandSlots), copies: semaphore.NewWeighted(copySlots), leftovers: leftovers{more: make(chan struct{}, 1)}, stretches: make(chan *replica, writeOutMost)}
+	f := &folder{fs: fsys, path: path, log: log.With("dir", path), saving: make(chan struct{}, 1), measuring: make(chan struct{}, 1), unlinking: make(chan struct{}, 1), doubts: make(chan struct{}, 1), orders: semaphore.NewWeighted(commandSlots), copies: semaphore.NewWeighted(copySlots), leftovers: leftovers{more: make(chan struct{}, 1)}, stretches: make(chan *replica, writeOutMost)}
 	err := makeDurably(fsys, path, disk.PrivateDir)
 	if err != nil {
 		return nil, fmt.Errorf("open data directory: %w", err)

@@ -123,7 +123,7 @@ func (r *replica) serves(op string, v proto.Version) error {
 // lose gives the replica up: nothing of it is read again. Needs mu.
 func (r *replica) lose(cause error) error {
 	if r.lost.CompareAndSwap(nil, &lostCause{cause}) {
-		r.store.log.Error("replica is lost", "chunk", r.id, "version", r.version, "folder", r.folder.path, "error", cause)
+		r.store.log.Error("replica is lost", "chunk", r.id, "version", r.version, "dir", r.folder.path, "error", cause)
 		r.folder.distrust()
 		r.store.changes.note(r.id, true)
 	}
@@ -134,7 +134,7 @@ func (r *replica) lose(cause error) error {
 func (r *replica) damagedBlock(block int64, cause error) {
 	if r.corrupt.CompareAndSwap(false, true) {
 		r.damaged.Store(block)
-		r.store.log.Error("replica is corrupt", "chunk", r.id, "version", r.version, "folder", r.folder.path, "block", block, "error", cause)
+		r.store.log.Error("replica is corrupt", "chunk", r.id, "version", r.version, "dir", r.folder.path, "block", block, "error", cause)
 		r.store.changes.note(r.id, true)
 	}
 }

@@ -175,7 +175,7 @@ func (r *replica) recover() error {
 		return r.folder.failed("punch hole in", r.path(), err)
 	}
 	if torn > 0 || end > r.length {
-		r.store.log.Warn("chunk has torn writes from the unclean shutdown; keeping the data on disk", "chunk", r.id, "version", r.version, "folder", r.folder.path, "blocks", torn)
+		r.store.log.Warn("chunk has torn writes from the unclean shutdown; keeping the data on disk", "chunk", r.id, "version", r.version, "dir", r.folder.path, "blocks", torn)
 	} else if !r.folder.inCacheOnly() {
 		return nil
 	}

@@ -111,7 +111,7 @@ func (sc *scrubber) verify(ctx context.Context, item scrubItem) bool {
 	}
 	if found {
 		sc.progress.Damaged++
-		sc.store.log.Error("scrub found a damaged replica", "chunk", item.id, "folder", sc.folder.path, "error", err)
+		sc.store.log.Error("scrub found a damaged replica", "chunk", item.id, "dir", sc.folder.path, "error", err)
 	}
 	return ctx.Err() == nil
 }
@@ -145,7 +145,7 @@ func (sc *scrubber) save() {
 		return // what stands there now may be another disk, or an empty mountpoint
 	}
 	if err := sc.folder.saveProgress(sc.progress); err != nil {
-		sc.store.log.Warn("cannot save the scrub progress; a restart may repeat part of the pass", "folder", sc.folder.path, "error", err)
+		sc.store.log.Warn("cannot save the scrub progress; a restart may repeat part of the pass", "dir", sc.folder.path, "error", err)
 	}
 	sc.saved = time.Now()
 }

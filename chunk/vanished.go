@@ -50,7 +50,7 @@ func (s *Store) loseFolder(f *folder, cause error) {
 		count++
 	}
 	s.changes.kick()
-	s.log.Error("disk disappeared; its replicas are lost", "folder", f.path, "replicas", count, "error", cause)
+	s.log.Error("disk disappeared; its replicas are lost", "dir", f.path, "replicas", count, "error", cause)
 }
 
 func (r *replica) isIn(f *folder) bool {

@@ -66,8 +66,8 @@ func fsck(ctx context.Context, m master, repair bool) error {
 	if summary.Misplaced > 0 {
 		misplaced = fmt.Sprintf(", %s misplaced", count(summary.Misplaced))
 	}
-	fmt.Printf("%s files, %s directories, %s chunks: %s lost, %s under-replicated, %s stale, %s orphaned%s\n",
-		count(summary.Files), count(summary.Directories), count(summary.Chunks),
+	fmt.Printf("%s, %s, %s: %s lost, %s under-replicated, %s stale, %s orphaned%s\n",
+		counted(summary.Files, "file"), counted(summary.Directories, "directory"), chunksText(summary.Chunks),
 		count(summary.Lost), count(summary.UnderReplicated), count(summary.Stale), count(summary.Orphaned), misplaced)
 	if found.total > 0 {
 		return fmt.Errorf("fsck found %s %s", count(found.total), english.PluralWord(int(found.total), "problem", ""))

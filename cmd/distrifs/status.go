@@ -111,6 +111,9 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 		row("safe mode", "on: repair and deletion are paused until enough chunks have been reported")
 	}
 	row("chunkservers", "%d, %s", len(s.Nodes), flag(dead, "dead"))
+	if n := inService(s); n < s.MinReplicas {
+		row("writes", "BLOCKED: chunkservers in service: %d, but a write needs %d  <---", n, s.MinReplicas)
+	}
 	row("space", "%s raw, %s used (%s), %s free", humanize.IBytes(s.TotalBytes), humanize.IBytes(used), percent(used, s.TotalBytes), humanize.IBytes(s.FreeBytes))
 	row("files", "%s regular, %s directories, %s other", count(s.Files), count(s.Directories), count(s.OtherInodes))
 	chunks := s.Chunks

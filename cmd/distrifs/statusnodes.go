@@ -21,6 +21,16 @@ func isDead(n *pb.NodeStatus) bool { return !n.Alive && n.Maintenance == 0 && !i
 // isEmptied tells whether a chunkserver has given up all it had, and may go.
 func isEmptied(n *pb.NodeStatus) bool { return n.Decommissioned && n.ToMove == 0 }
 
+// inService counts the chunkservers that can be given new replicas.
+func inService(s *pb.StatusReply) (count uint32) {
+	for _, n := range s.Nodes {
+		if n.Alive && !n.Decommissioned {
+			count++
+		}
+	}
+	return count
+}
+
 func printNodes(w io.Writer, nodes []*pb.NodeStatus) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprint(table, "\nchunkserver\taddress\tstate\tlast seen\tspace\tused\tfree\tchunks\tversion\n")
@@ -59,8 +69,17 @@ func nodeState(n *pb.NodeStatus) string {
 	if n.Maintenance != 0 {
 		states = append(states, "in maintenance until "+time.Unix(n.Maintenance, 0).Format("Jan 2 15:04:05"))
 	}
-	if faults := diskFaults(n); len(faults) > 0 {
-		states = append(states, fmt.Sprintf("%d of %d disks OUT OF SERVICE", len(faults), len(n.Disks)))
+	full := 0
+	for _, d := range n.Disks {
+		if d.Fault == proto.DiskFull {
+			full++
+		}
+	}
+	if full > 0 {
+		states = append(states, fmt.Sprintf("%d of %d disks FULL", full, len(n.Disks)))
+	}
+	if failed := len(diskFaults(n)) - full; failed > 0 {
+		states = append(states, fmt.Sprintf("%d of %d disks OUT OF SERVICE", failed, len(n.Disks)))
 	}
 	if n.ToMove > 0 && !n.Decommissioned {
 		states = append(states, fmt.Sprintf("%s to move off failing disks", chunksText(n.ToMove)))
@@ -68,7 +87,11 @@ func nodeState(n *pb.NodeStatus) string {
 	return strings.Join(states, ", ")
 }
 
-func chunksText(n uint64) string { return count(n) + " " + english.PluralWord(int(n), "chunk", "") }
+func counted(n uint64, noun string) string {
+	return count(n) + " " + english.PluralWord(int(n), noun, "")
+}
+
+func chunksText(n uint64) string { return counted(n, "chunk") }
 
 // diskFaults says of each disk of a chunkserver that is out of service why it is.
 func diskFaults(n *pb.NodeStatus) (list []string) {
@@ -121,6 +144,8 @@ func repairText(s *pb.StatusReply) string {
 		return "idle"
 	case slices.ContainsFunc(s.Nodes, func(n *pb.NodeStatus) bool { return n.Maintenance != 0 }):
 		return "waiting: chunks on chunkservers in maintenance are not re-replicated"
+	case inService(s) < s.Replicas:
+		return fmt.Sprintf("waiting: for chunkservers; %d in service, but each chunk needs %d", inService(s), s.Replicas)
 	default:
 		return "waiting: for recently used chunks to become idle, or for chunkservers with free space"
 	}

@@ -91,6 +91,23 @@ func TestStatusIsStableJSON(t *testing.T) {
 	}
 }
 
+func TestStatusSaysWhenChunkserversAreTooFew(t *testing.T) {
+	for alive := 1; alive <= 3; alive++ {
+		reply := &pb.StatusReply{Replicas: 3, MinReplicas: 2, Chunks: &pb.ChunkStatus{UnderReplicated: 1}}
+		for i := range 3 {
+			reply.Nodes = append(reply.Nodes, &pb.NodeStatus{Alive: i < alive})
+		}
+		var out bytes.Buffer
+		if err := printStatus(&out, reply); err != nil {
+			t.Fatal(err)
+		}
+		blocked, waiting := strings.Contains(out.String(), "BLOCKED"), strings.Contains(out.String(), "each chunk needs 3")
+		if blocked != (alive < 2) || waiting != (alive < 3) {
+			t.Errorf("with %d chunkservers alive:\n%s", alive, &out)
+		}
+	}
+}
+
 func TestNodeState(t *testing.T) {
 	for want, n := range map[string]*pb.NodeStatus{
 		"alive": {Alive: true},
@@ -98,7 +115,8 @@ func TestNodeState(t *testing.T) {
 		"alive, decommissioning: 1,234 chunks left": {Alive: true, Decommissioned: true, ToMove: 1234},
 		"DEAD, decommissioning: 1 chunk left":       {Decommissioned: true, ToMove: 1},
 		"offline, decommissioned: safe to remove":   {Decommissioned: true},
-		"alive, 1 of 2 disks OUT OF SERVICE":        {Alive: true, Disks: []*pb.DiskStatus{{Path: "/a", Fault: "full"}, {Path: "/b"}}},
+		"alive, 1 of 2 disks OUT OF SERVICE":        {Alive: true, Disks: []*pb.DiskStatus{{Path: "/a", Fault: "EIO"}, {Path: "/b"}}},
+		"alive, 1 of 2 disks FULL":                  {Alive: true, Disks: []*pb.DiskStatus{{Path: "/a", Fault: "full"}, {Path: "/b"}}},
 	} {
 		if got := nodeState(n); got != want {
 			t.Errorf("%q, want %q", got, want)
