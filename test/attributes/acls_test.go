@@ -12,6 +12,8 @@ import (
 
 func TestMain(m *testing.M) { cluster.Main(m) }
 
+func init() { cluster.WithoutRaceDetector() }
+
 // as defines the command `as UID[,GID...] COMMAND...`; `can`, which prints whether a
 // command succeeds; and `lists`, which prints the lists of whole trees. The folder is entered as root: other users may not reach it by
 // its path.

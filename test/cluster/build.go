@@ -37,9 +37,8 @@ func Main(m *testing.M) {
 	os.Exit(code)
 }
 
-// WithoutRaceDetector takes programs without it, whatever the test has. A
-// package calls it from init whose tests are many calls of other programs, which would
-// take the better part of an hour.
+// WithoutRaceDetector selects programs built without the race detector, which makes them several
+// times faster. A package that tests semantics rather than concurrency calls it from init.
 func WithoutRaceDetector() { binaries.plain = true }
 
 // Binary gives the path of one of our programs.

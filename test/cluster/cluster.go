@@ -26,6 +26,7 @@ type Options struct {
 	MinReplicas  int      // 2, or Replicas if less, if 0
 	ChunkSize    int64    // bytes; the program's default if 0
 	Memory       bool     // stores on /dev/shm and not on the disk: for speed, not for durability
+	Plain        bool     // under test/run, programs without the race detector: for tests of sheer volume
 	DiskBytes    int64    // if not 0, each chunkserver has a file system of its own, of that size; needs root
 	Network      *Network // if not nil, each server and mount is on a host of its own
 	MasterArgs   []string
@@ -147,7 +148,11 @@ func (c *Cluster) server(name, program string, args ...string) *Process {
 }
 
 func (c *Cluster) process(name, program string) *Process {
-	return &Process{Name: name, Log: filepath.Join(c.Dir, name+".log"), t: c.t, program: Binary(c.t, program)}
+	path := Binary(c.t, program)
+	if built := os.Getenv(binariesVariable); built != "" && c.o.Plain {
+		path = filepath.Join(built, "plain", program)
+	}
+	return &Process{Name: name, Log: filepath.Join(c.Dir, name+".log"), t: c.t, program: path}
 }
 
 // Restart stops the servers that run, then starts master and chunkservers, and

@@ -134,7 +134,7 @@ func TestNamesBehindCostNoCalls(t *testing.T) {
 func TestRemovingManyFilesWaitsForFew(t *testing.T) {
 	const files = 30_000
 	cluster.NeedsLeases(t)
-	c := cluster.Start(t, cluster.Options{Memory: true})
+	c := cluster.Start(t, cluster.Options{Plain: true, Memory: true})
 	ctx, cred := t.Context(), client.Cred{}
 	for _, order := range []string{"as listed", "as made", "as made, beside the maker"} {
 		t.Run(order, func(t *testing.T) {
@@ -240,7 +240,7 @@ func TestALongListingTakesFewCalls(t *testing.T) {
 	const names = 5000
 	for name, args := range map[string][]string{"leases": nil, "no leases": {"--lease-time", "0"}} {
 		t.Run(name, func(t *testing.T) {
-			c := cluster.Start(t, cluster.Options{Memory: true, MasterArgs: args})
+			c := cluster.Start(t, cluster.Options{Plain: true, Memory: true, MasterArgs: args})
 			c.Shell(c.Mount().Path, fmt.Sprintf("mkdir d; cd d; seq %d | xargs touch; sync", names))
 			own, count := countedClient(t, c, client.Options{})
 			defer own.Close()

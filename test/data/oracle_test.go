@@ -15,6 +15,8 @@ import (
 
 func TestMain(m *testing.M) { cluster.Main(m) }
 
+func init() { cluster.WithoutRaceDetector() }
+
 // maxSize keeps the random file within a dozen chunks of 1 MiB.
 const maxSize = 12 << 20
 

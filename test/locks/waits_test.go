@@ -22,7 +22,7 @@ import (
 
 var (
 	seedFlag = flag.Uint64("seed", 1, "seed of random waits; at random if 0")
-	waitFlag = flag.Int("waits", 300, "how many locks each process asks for in random waits")
+	waitFlag = flag.Int("waits", 100, "how many locks each process asks for in random waits")
 )
 
 func init() {

@@ -16,6 +16,8 @@ import (
 
 func TestMain(m *testing.M) { cluster.Main(m) }
 
+func init() { cluster.WithoutRaceDetector() }
+
 // system is a machine on which our helpers are installed: a mount namespace that jobs
 // enter, each with $master and $dir, an empty folder to mount upon.
 type system struct {

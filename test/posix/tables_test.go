@@ -13,6 +13,8 @@ import (
 
 func TestMain(m *testing.M) { cluster.Main(m) }
 
+func init() { cluster.WithoutRaceDetector() }
+
 var localOnly = flag.Bool("tables.local", false, "ask the local filesystem alone: to write tables with")
 
 // TestCalls runs the tables on a mount and on tmpfs.

@@ -17,6 +17,8 @@ import (
 
 func TestMain(m *testing.M) { cluster.Main(m) }
 
+func init() { cluster.WithoutRaceDetector() }
+
 // local is a cluster of `distrifs up`.
 type local struct {
 	*cluster.Cluster

@@ -12,6 +12,8 @@ import (
 
 func TestMain(m *testing.M) { cluster.Main(m) }
 
+func init() { cluster.WithoutRaceDetector() }
+
 // manifest prints everything about the current directory's tree that must survive an upgrade.
 // The journal's mtime is left out because recovering its length may set it.
 const manifest = `export LC_ALL=C
