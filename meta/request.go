@@ -13,7 +13,7 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// requests starts the calls of clients. Every service for clients embeds it.
+// requests admits and logs the calls of clients. Every service for clients embeds it.
 type requests struct {
 	store    *store.Store
 	sessions *session.Table
@@ -26,30 +26,27 @@ type request struct {
 	coherence.Claim
 }
 
-// begin starts a request that holds no slot and needs no session. The caller defers end.
-func (s *requests) begin(caller *pb.Caller, op, subject string) (*request, error) {
-	call, err := s.sessions.Begin(caller, op, subject)
+// requestKind says what a request needs before its handler runs.
+type requestKind int
+
+const (
+	anonymous  requestKind = iota // nothing, because it only reads
+	inSession                     // a session
+	atMostOnce                    // a session and its slot
+)
+
+// beginRequest identifies the caller. The request must be ended if there is no error.
+func beginRequest(ctx context.Context, sessions *session.Table, leases *coherence.Leases, kind requestKind, caller *pb.Caller, op, subject string) (*request, error) {
+	call, err := sessions.Begin(caller, op, subject)
 	if err != nil {
 		return nil, err
 	}
 	r := &request{Call: call}
-	r.Claim = s.leases.NewClaim(&r.Call)
-	return r, nil
-}
-
-// beginInSession is begin for a request that needs a session.
-func (s *requests) beginInSession(caller *pb.Caller, op, subject string) (*request, error) {
-	r, err := s.begin(caller, op, subject)
-	if err == nil {
+	r.Claim = leases.NewClaim(&r.Call)
+	switch kind {
+	case inSession:
 		err = r.NeedSession()
-	}
-	return r, err
-}
-
-// beginMutation is begin for a request that must run at most once. It takes the request's slot.
-func (s *requests) beginMutation(ctx context.Context, caller *pb.Caller, op, subject string) (*request, error) {
-	r, err := s.begin(caller, op, subject)
-	if err == nil {
+	case atMostOnce:
 		err = r.TakeSlot(ctx)
 	}
 	return r, err
@@ -58,17 +55,6 @@ func (s *requests) beginMutation(ctx context.Context, caller *pb.Caller, op, sub
 func (r *request) end() {
 	r.Release()
 	r.FreeSlot()
-}
-
-// read is a whole request that only reads. fn is a coherence.Check.
-func (s *requests) read(ctx context.Context, caller *pb.Caller, op, subject string, fn func(*request, *state.State) proto.Kind) (*pb.Grants, error) {
-	r, err := s.begin(caller, op, subject)
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
-	err = r.AdmitRead(ctx, func(st *state.State) proto.Kind { return fn(r, st) })
-	return r.Grants, err
 }
 
 func (s *requests) header(r *request) state.Header { return s.sessions.Header(&r.Call) }

@@ -2,27 +2,31 @@ package meta
 
 import (
 	"context"
+	"fmt"
 
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// This file routes each RPC to its handler in the current term.
+// This file routes each RPC to its handler in the current term. For a client's request it also
+// states what the caller must have, and the operation and subject that errors name.
 
 // Lookup finds a name in a directory.
 func (m *Master) Lookup(ctx context.Context, req *pb.LookupRequest) (*pb.AttrReply, error) {
-	return unary(ctx, m, req, (*term).Lookup)
+	return serve(ctx, m, req, anonymous, "look up", wire.EntryName(req.Parent, req.Name), (*term).Lookup)
 }
 
 // ReadDir returns a page of a directory's entries, without "." and "..".
 func (m *Master) ReadDir(ctx context.Context, req *pb.ReadDirRequest) (*pb.ReadDirReply, error) {
-	return unary(ctx, m, req, (*term).ReadDir)
+	return serve(ctx, m, req, anonymous, "read directory", wire.InodeName(req.Inode), (*term).ReadDir)
 }
 
 // Mkdir creates a directory.
 func (m *Master) Mkdir(ctx context.Context, req *pb.MkdirRequest) (*pb.AttrReply, error) {
-	return unary(ctx, m, req, (*term).Mkdir)
+	return serve(ctx, m, req, atMostOnce, "mkdir", wire.EntryName(req.Parent, req.Name), (*term).Mkdir)
 }
 
 // Mknod creates a file, FIFO, socket or device.
@@ -32,133 +36,137 @@ func (m *Master) Mknod(ctx context.Context, req *pb.MknodRequest) (*pb.AttrReply
 
 // Symlink creates a symbolic link.
 func (m *Master) Symlink(ctx context.Context, req *pb.SymlinkRequest) (*pb.AttrReply, error) {
-	return unary(ctx, m, req, (*term).Symlink)
+	return serve(ctx, m, req, atMostOnce, "symlink", wire.EntryName(req.Parent, req.Name), (*term).Symlink)
 }
 
 // Link adds a hard link to an inode.
 func (m *Master) Link(ctx context.Context, req *pb.LinkRequest) (*pb.AttrReply, error) {
-	return unary(ctx, m, req, (*term).Link)
+	return serve(ctx, m, req, atMostOnce, "link", wire.EntryName(req.Parent, req.Name), (*term).Link)
 }
 
 // Unlink removes an entry that is not a directory.
 func (m *Master) Unlink(ctx context.Context, req *pb.UnlinkRequest) (*pb.UnlinkReply, error) {
-	return unary(ctx, m, req, (*term).Unlink)
+	return serve(ctx, m, req, atMostOnce, "unlink", wire.EntryName(req.Parent, req.Name), (*term).Unlink)
 }
 
 // Rmdir removes an empty directory.
 func (m *Master) Rmdir(ctx context.Context, req *pb.UnlinkRequest) (*pb.UnlinkReply, error) {
-	return unary(ctx, m, req, (*term).Rmdir)
+	return serve(ctx, m, req, atMostOnce, "rmdir", wire.EntryName(req.Parent, req.Name), (*term).Rmdir)
 }
 
 // Rename moves an entry, or exchanges two.
 func (m *Master) Rename(ctx context.Context, req *pb.RenameRequest) (*pb.RenameReply, error) {
-	return unary(ctx, m, req, (*term).Rename)
+	subject := wire.EntryName(req.Parent, req.Name) + " to " + wire.EntryName(req.NewParent, req.NewName)
+	return serve(ctx, m, req, atMostOnce, "rename", subject, (*term).Rename)
 }
 
 // GetAttr returns the attributes of an inode.
 func (m *Master) GetAttr(ctx context.Context, req *pb.GetAttrRequest) (*pb.AttrReply, error) {
-	return unary(ctx, m, req, (*term).GetAttr)
+	return serve(ctx, m, req, anonymous, "get attributes of", wire.InodeName(req.Inode), (*term).GetAttr)
 }
 
 // SetAttr changes mode, owner, size and times.
 func (m *Master) SetAttr(ctx context.Context, req *pb.SetAttrRequest) (*pb.AttrReply, error) {
-	return unary(ctx, m, req, (*term).SetAttr)
+	return serve(ctx, m, req, atMostOnce, "set attributes of", wire.InodeName(req.Inode), (*term).SetAttr)
 }
 
 // ReadLink returns the target of a symbolic link.
 func (m *Master) ReadLink(ctx context.Context, req *pb.ReadLinkRequest) (*pb.ReadLinkReply, error) {
-	return unary(ctx, m, req, (*term).ReadLink)
+	return serve(ctx, m, req, anonymous, "read link", wire.InodeName(req.Inode), (*term).ReadLink)
 }
 
 // GetXattr returns the value of an extended attribute.
 func (m *Master) GetXattr(ctx context.Context, req *pb.GetXattrRequest) (*pb.GetXattrReply, error) {
-	return unary(ctx, m, req, (*term).GetXattr)
+	return serve(ctx, m, req, anonymous, "get attribute of", wire.InodeName(req.Inode), (*term).GetXattr)
 }
 
 // ListXattr returns the names of an inode's extended attributes.
 func (m *Master) ListXattr(ctx context.Context, req *pb.GetAttrRequest) (*pb.ListXattrReply, error) {
-	return unary(ctx, m, req, (*term).ListXattr)
+	return serve(ctx, m, req, anonymous, "list attributes of", wire.InodeName(req.Inode), (*term).ListXattr)
 }
 
 // SetXattr sets an extended attribute.
 func (m *Master) SetXattr(ctx context.Context, req *pb.SetXattrRequest) (*pb.AttrReply, error) {
-	return unary(ctx, m, req, (*term).SetXattr)
+	return serve(ctx, m, req, atMostOnce, "set attribute of", wire.InodeName(req.Inode), (*term).SetXattr)
 }
 
 // RemoveXattr removes an extended attribute.
 func (m *Master) RemoveXattr(ctx context.Context, req *pb.RemoveXattrRequest) (*pb.AttrReply, error) {
-	return unary(ctx, m, req, (*term).RemoveXattr)
+	return serve(ctx, m, req, atMostOnce, "remove attribute of", wire.InodeName(req.Inode), (*term).RemoveXattr)
 }
 
 // Create creates a regular file, or opens the existing one.
 func (m *Master) Create(ctx context.Context, req *pb.CreateRequest) (*pb.CreateReply, error) {
-	return unary(ctx, m, req, (*term).Create)
+	return serve(ctx, m, req, atMostOnce, "create", wire.EntryName(req.Parent, req.Name), (*term).Create)
 }
 
 // CreateUnnamed creates and opens a file without a name, like O_TMPFILE.
 func (m *Master) CreateUnnamed(ctx context.Context, req *pb.CreateUnnamedRequest) (*pb.CreateReply, error) {
-	return unary(ctx, m, req, (*term).CreateUnnamed)
+	return serve(ctx, m, req, atMostOnce, "create unnamed file", "in "+wire.InodeName(req.Parent), (*term).CreateUnnamed)
 }
 
 // Open opens an inode and returns its attributes and first chunk locations.
 func (m *Master) Open(ctx context.Context, req *pb.OpenRequest) (*pb.OpenReply, error) {
-	return unary(ctx, m, req, (*term).Open)
+	return serve(ctx, m, req, atMostOnce, "open", wire.InodeName(req.Inode), (*term).Open)
 }
 
 // Release closes files and records access times. An unlinked file is freed soon after its last
 // close.
 func (m *Master) Release(ctx context.Context, req *pb.ReleaseRequest) (*pb.ReleaseReply, error) {
-	return unary(ctx, m, req, (*term).Release)
+	return serve(ctx, m, req, atMostOnce, "release", "", (*term).Release)
 }
 
 // Reserve allocates inodes from which the session can create files without a round trip. They count
 // as open and are leased to it exclusively.
 func (m *Master) Reserve(ctx context.Context, req *pb.ReserveRequest) (*pb.ReserveReply, error) {
-	return unary(ctx, m, req, (*term).Reserve)
+	subject := fmt.Sprintf("%d files and %d others", req.Files, req.Others)
+	return serve(ctx, m, req, inSession, "reserve", subject, (*term).Reserve)
 }
 
 // GetChunkLocation returns the locations of a file's chunks.
 func (m *Master) GetChunkLocation(ctx context.Context, req *pb.GetChunkLocationRequest) (*pb.ChunkLocations, error) {
-	return unary(ctx, m, req, (*term).GetChunkLocation)
+	return serve(ctx, m, req, anonymous, "locate chunks of", wire.InodeName(req.Inode), (*term).GetChunkLocation)
 }
 
 // AssignChunk returns writable chunks for a range of a file. It keeps existing chunks, copies a
 // reflinked one, and assigns the missing ones.
 func (m *Master) AssignChunk(ctx context.Context, req *pb.AssignChunkRequest) (*pb.ChunkLocations, error) {
-	return unary(ctx, m, req, (*term).AssignChunk)
+	return serve(ctx, m, req, atMostOnce, "assign chunks to", wire.InodeName(req.Inode), (*term).AssignChunk)
 }
 
 // Commit makes written data part of the file.
 func (m *Master) Commit(ctx context.Context, req *pb.CommitRequest) (*pb.AttrReply, error) {
-	return unary(ctx, m, req, (*term).Commit)
+	return serve(ctx, m, req, atMostOnce, "commit", wire.InodeName(req.Inode), (*term).Commit)
 }
 
 // CopyRange reflinks whole chunks of one file into another.
 func (m *Master) CopyRange(ctx context.Context, req *pb.CopyRangeRequest) (*pb.CopyRangeReply, error) {
-	return unary(ctx, m, req, (*term).CopyRange)
+	return serve(ctx, m, req, atMostOnce, "copy chunks to", wire.InodeName(req.To), (*term).CopyRange)
 }
 
 // Fallocate allocates a range or punches a hole. It checks for free space but reserves none, so a
 // later write may still fail.
 func (m *Master) Fallocate(ctx context.Context, req *pb.FallocateRequest) (*pb.AttrReply, error) {
-	return unary(ctx, m, req, (*term).Fallocate)
+	return serve(ctx, m, req, atMostOnce, "fallocate", wire.InodeName(req.Inode), (*term).Fallocate)
 }
 
 // StatFS reports usable space and inodes.
 func (m *Master) StatFS(ctx context.Context, req *pb.StatFSRequest) (*pb.StatFSReply, error) {
-	return unary(ctx, m, req, (*term).StatFS)
+	return serve(ctx, m, req, anonymous, "stat filesystem", "", (*term).StatFS)
 }
 
 // ReportChainFailure gives a writer a working chain, at a higher version, in place of one that
 // failed. Errors: TooFewReplicas or Unavailable if it may succeed later; NoSpace; IO if the data is
 // lost; NotFound if the chunk is gone.
 func (m *Master) ReportChainFailure(ctx context.Context, req *pb.ReportChainFailureRequest) (*pb.ChunkLocation, error) {
-	return unary(ctx, m, req, (*term).ReportChainFailure)
+	subject := fmt.Sprintf("chunk %v version %d", proto.ChunkID(req.Chunk), req.Version)
+	return serve(ctx, m, req, inSession, "replace chain of", subject, (*term).ReportChainFailure)
 }
 
 // ReportCorrupt takes a replica that failed its checksum out of service.
 func (m *Master) ReportCorrupt(ctx context.Context, req *pb.ReportCorruptRequest) (*pb.ReportCorruptReply, error) {
-	return unary(ctx, m, req, (*term).ReportCorrupt)
+	subject := fmt.Sprintf("chunk %v", proto.ChunkID(req.Chunk))
+	return serve(ctx, m, req, inSession, "report corrupt replica of", subject, (*term).ReportCorrupt)
 }
 
 // Acquire grants a lease as soon as the conflicting ones are released. With IfFree it only
@@ -170,17 +178,17 @@ func (m *Master) Acquire(ctx context.Context, req *pb.AcquireRequest) (*pb.Acqui
 // SetLock takes, queues for or releases a file lock, without waiting for it. The attributes in the
 // reply reflect whatever earlier holders committed before they unlocked.
 func (m *Master) SetLock(ctx context.Context, req *pb.SetLockRequest) (*pb.SetLockReply, error) {
-	return unary(ctx, m, req, (*term).SetLock)
+	return serve(ctx, m, req, atMostOnce, "lock", wire.InodeName(req.Lock.GetInode()), (*term).SetLock)
 }
 
 // TestLock finds a lock that conflicts with the given one, or one that its owner holds.
 func (m *Master) TestLock(ctx context.Context, req *pb.TestLockRequest) (*pb.TestLockReply, error) {
-	return unary(ctx, m, req, (*term).TestLock)
+	return serve(ctx, m, req, inSession, "test lock", wire.InodeName(req.Lock.GetInode()), (*term).TestLock)
 }
 
 // HandLocks takes over the locks that were delegated to a client.
 func (m *Master) HandLocks(ctx context.Context, req *pb.HandLocksRequest) (*pb.HandLocksReply, error) {
-	return unary(ctx, m, req, (*term).HandLocks)
+	return serve(ctx, m, req, inSession, "hand over locks", "", (*term).HandLocks)
 }
 
 // Operate begins or ends a decommission, maintenance or rebalance, or raises the feature level.
@@ -252,5 +260,6 @@ type recoveryServer struct {
 // Reclaim lets a new session take over an inode from an expired one, unless another client has
 // changed it (Stale). It may be repeated.
 func (s recoveryServer) Reclaim(ctx context.Context, req *pb.ReclaimRequest) (*pb.ReclaimReply, error) {
-	return unary(ctx, s.master, req, (*term).Reclaim)
+	subject := wire.InodeName(req.Inode) + " of " + wire.SessionName(proto.SessionID(req.Expired))
+	return serve(ctx, s.master, req, inSession, "reclaim", subject, (*term).Reclaim)
 }

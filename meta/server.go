@@ -67,7 +67,7 @@ func inTerm(m *Master, handle func(*term) error) error {
 
 // unary runs a handler once the term may serve: it waits for the verdict on the master's directory
 // and refuses the call if that is stale.
-func unary[Q, R any](ctx context.Context, m *Master, req *Q, handle func(*term, context.Context, *Q) (*R, error)) (reply *R, err error) {
+func unary[Q, R any](ctx context.Context, m *Master, req Q, handle func(*term, context.Context, Q) (*R, error)) (reply *R, err error) {
 	err = inTerm(m, func(t *term) error {
 		if err := t.freshness.Await(ctx); err != nil {
 			// A client that this term has welcomed cannot continue with another directory, so
@@ -94,9 +94,25 @@ func unary[Q, R any](ctx context.Context, m *Master, req *Q, handle func(*term, 
 	return reply, err
 }
 
+// clientRequest is a message that identifies its caller.
+type clientRequest interface{ GetCaller() *pb.Caller }
+
+// serve is unary for a client's request, which it begins before the handler and ends after it.
+func serve[Q clientRequest, R any](ctx context.Context, m *Master, req Q, kind requestKind, op, subject string,
+	handle func(*term, context.Context, *request, Q) (*R, error)) (*R, error) {
+	return unary(ctx, m, req, func(t *term, ctx context.Context, req Q) (*R, error) {
+		r, err := beginRequest(ctx, t.sessions, t.leases, kind, req.GetCaller(), op, subject)
+		if err != nil {
+			return nil, err
+		}
+		defer r.end()
+		return handle(t, ctx, r, req)
+	})
+}
+
 // sessionOf returns the session that a request names, or 0.
 func sessionOf(req any) proto.SessionID {
-	if call, ok := req.(interface{ GetCaller() *pb.Caller }); ok {
+	if call, ok := req.(clientRequest); ok {
 		return proto.SessionID(call.GetCaller().GetSession())
 	}
 	return 0

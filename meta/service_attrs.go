@@ -12,9 +12,9 @@ import (
 // attrService reads and changes the attributes of one inode.
 type attrService struct{ *requests }
 
-func (s *attrService) GetAttr(ctx context.Context, req *pb.GetAttrRequest) (*pb.AttrReply, error) {
+func (s *attrService) GetAttr(ctx context.Context, r *request, req *pb.GetAttrRequest) (*pb.AttrReply, error) {
 	var attr state.Attr
-	grants, err := s.read(ctx, req.Caller, "get attributes of", wire.InodeName(req.Inode), func(r *request, st *state.State) (kind proto.Kind) {
+	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
 		if attr, kind = st.Attr(proto.InodeID(req.Inode)); kind == proto.OK {
 			r.Cover(attr.Inode)
 		}
@@ -23,15 +23,10 @@ func (s *attrService) GetAttr(ctx context.Context, req *pb.GetAttrRequest) (*pb.
 	if err != nil {
 		return nil, err
 	}
-	return &pb.AttrReply{Attr: wire.Attr(attr), Grants: grants}, nil
+	return &pb.AttrReply{Attr: wire.Attr(attr), Grants: r.Grants}, nil
 }
 
-func (s *attrService) SetAttr(ctx context.Context, req *pb.SetAttrRequest) (*pb.AttrReply, error) {
-	r, err := s.beginMutation(ctx, req.Caller, "set attributes of", wire.InodeName(req.Inode))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *attrService) SetAttr(ctx context.Context, r *request, req *pb.SetAttrRequest) (*pb.AttrReply, error) {
 	c := &state.SetAttr{Header: s.header(r), Inode: proto.InodeID(req.Inode)}
 	if kind := wire.FillSetAttr(c, req); kind != proto.OK {
 		return nil, r.Fail(kind, "")
@@ -47,10 +42,10 @@ func (s *attrService) SetAttr(ctx context.Context, req *pb.SetAttrRequest) (*pb.
 	return reply, err
 }
 
-func (s *attrService) ReadLink(ctx context.Context, req *pb.ReadLinkRequest) (*pb.ReadLinkReply, error) {
+func (s *attrService) ReadLink(ctx context.Context, r *request, req *pb.ReadLinkRequest) (*pb.ReadLinkReply, error) {
 	var target []byte
 	ino := proto.InodeID(req.Inode)
-	grants, err := s.read(ctx, req.Caller, "read link", wire.InodeName(ino), func(r *request, st *state.State) (kind proto.Kind) {
+	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
 		if target, kind = st.ReadLink(ino); kind == proto.OK {
 			r.Cover(ino)
 		}
@@ -59,12 +54,12 @@ func (s *attrService) ReadLink(ctx context.Context, req *pb.ReadLinkRequest) (*p
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ReadLinkReply{Target: target, Grants: grants}, nil
+	return &pb.ReadLinkReply{Target: target, Grants: r.Grants}, nil
 }
 
-func (s *attrService) GetXattr(ctx context.Context, req *pb.GetXattrRequest) (*pb.GetXattrReply, error) {
+func (s *attrService) GetXattr(ctx context.Context, r *request, req *pb.GetXattrRequest) (*pb.GetXattrReply, error) {
 	reply, ino := &pb.GetXattrReply{}, proto.InodeID(req.Inode)
-	_, err := s.read(ctx, req.Caller, "get attribute of", wire.InodeName(ino), func(r *request, st *state.State) (kind proto.Kind) {
+	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
 		r.Cover(ino)
 		reply.Value, kind = st.GetXattr(ino, req.Name, r.Cred)
 		return kind
@@ -75,9 +70,9 @@ func (s *attrService) GetXattr(ctx context.Context, req *pb.GetXattrRequest) (*p
 	return reply, nil
 }
 
-func (s *attrService) ListXattr(ctx context.Context, req *pb.GetAttrRequest) (*pb.ListXattrReply, error) {
+func (s *attrService) ListXattr(ctx context.Context, r *request, req *pb.GetAttrRequest) (*pb.ListXattrReply, error) {
 	reply, ino := &pb.ListXattrReply{}, proto.InodeID(req.Inode)
-	_, err := s.read(ctx, req.Caller, "list attributes of", wire.InodeName(ino), func(r *request, st *state.State) (kind proto.Kind) {
+	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
 		r.Cover(ino)
 		reply.Names, kind = st.ListXattr(ino, r.Cred)
 		return kind
@@ -88,12 +83,7 @@ func (s *attrService) ListXattr(ctx context.Context, req *pb.GetAttrRequest) (*p
 	return reply, nil
 }
 
-func (s *attrService) SetXattr(ctx context.Context, req *pb.SetXattrRequest) (*pb.AttrReply, error) {
-	r, err := s.beginMutation(ctx, req.Caller, "set attribute of", wire.InodeName(req.Inode))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *attrService) SetXattr(ctx context.Context, r *request, req *pb.SetXattrRequest) (*pb.AttrReply, error) {
 	switch {
 	case len(req.Name) > proto.MaxXattrName:
 		return nil, r.Fail(proto.Range, "")
@@ -107,12 +97,7 @@ func (s *attrService) SetXattr(ctx context.Context, req *pb.SetXattrRequest) (*p
 	return s.mutateInode(ctx, r, c.Inode, c, r.Exists(c.Inode))
 }
 
-func (s *attrService) RemoveXattr(ctx context.Context, req *pb.RemoveXattrRequest) (*pb.AttrReply, error) {
-	r, err := s.beginMutation(ctx, req.Caller, "remove attribute of", wire.InodeName(req.Inode))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *attrService) RemoveXattr(ctx context.Context, r *request, req *pb.RemoveXattrRequest) (*pb.AttrReply, error) {
 	c := &state.RemoveXattr{Header: s.header(r), Inode: proto.InodeID(req.Inode), Name: req.Name}
 	return s.mutateInode(ctx, r, c.Inode, c, func(st *state.State) proto.Kind {
 		r.Cover(c.Inode)

@@ -19,8 +19,9 @@ type coherenceService struct {
 	log    *slog.Logger
 }
 
+// Acquire begins its own request, because it must not release its claim with the reply.
 func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) (*pb.AcquireReply, error) {
-	r, err := s.beginInSession(req.Caller, "acquire a lease on", wire.InodeName(req.Inode))
+	r, err := beginRequest(ctx, s.sessions, s.leases, inSession, req.Caller, "acquire a lease on", wire.InodeName(req.Inode))
 	if err != nil {
 		return nil, err
 	}
@@ -44,35 +45,20 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 	return reply, err
 }
 
-func (s *coherenceService) SetLock(ctx context.Context, req *pb.SetLockRequest) (*pb.SetLockReply, error) {
-	ino := proto.InodeID(req.Lock.GetInode())
-	r, err := s.beginMutation(ctx, req.Caller, "lock", wire.InodeName(ino))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *coherenceService) SetLock(ctx context.Context, r *request, req *pb.SetLockRequest) (*pb.SetLockReply, error) {
 	queued, delegated, err := s.locks.Set(ctx, &r.Claim, req)
 	reply := &pb.SetLockReply{Queued: queued, Alone: delegated}
 	if queued || delegated || err != nil || req.Lock.Mode == 0 {
 		return reply, err
 	}
-	return reply, r.AdmitRead(ctx, r.readAttr(ino, &reply.Attr))
+	return reply, r.AdmitRead(ctx, r.readAttr(proto.InodeID(req.Lock.Inode), &reply.Attr))
 }
 
-func (s *coherenceService) TestLock(ctx context.Context, req *pb.TestLockRequest) (*pb.TestLockReply, error) {
-	r, err := s.beginInSession(req.Caller, "test lock", wire.InodeName(req.Lock.GetInode()))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *coherenceService) TestLock(ctx context.Context, r *request, req *pb.TestLockRequest) (*pb.TestLockReply, error) {
 	return s.locks.Test(ctx, &r.Claim, req.Lock)
 }
 
-func (s *coherenceService) HandLocks(ctx context.Context, req *pb.HandLocksRequest) (*pb.HandLocksReply, error) {
-	r, err := s.beginInSession(req.Caller, "hand over locks", "")
-	if err != nil {
-		return nil, err
-	}
+func (s *coherenceService) HandLocks(ctx context.Context, r *request, req *pb.HandLocksRequest) (*pb.HandLocksReply, error) {
 	lost, kind := s.locks.HandOver(ctx, r.Session, req.Locks)
 	if lost > 0 {
 		s.log.Warn("a client handed over locks that cannot be granted",

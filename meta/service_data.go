@@ -2,7 +2,6 @@ package meta
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"math"
 
@@ -59,12 +58,7 @@ func (s *dataService) mayRead(st *state.State, r *request, ino proto.InodeID) pr
 	return st.Access(ino, r.Cred, posix.Read)
 }
 
-func (s *dataService) GetChunkLocation(ctx context.Context, req *pb.GetChunkLocationRequest) (*pb.ChunkLocations, error) {
-	r, err := s.begin(req.Caller, "locate chunks of", wire.InodeName(req.Inode))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *dataService) GetChunkLocation(ctx context.Context, r *request, req *pb.GetChunkLocationRequest) (*pb.ChunkLocations, error) {
 	if req.Count == 0 || req.Count > maxLocations {
 		return nil, r.Fail(proto.Invalid, "count must be 1 to 1024")
 	}
@@ -72,7 +66,7 @@ func (s *dataService) GetChunkLocation(ctx context.Context, req *pb.GetChunkLoca
 	if req.OverHoles {
 		span = math.MaxInt
 	}
-	err = r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
+	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
 		r.Cover(ino)
 		reply.Chunks, kind = s.locateRange(st, ino, req.First, span, int(req.Count))
 		return kind
@@ -81,12 +75,7 @@ func (s *dataService) GetChunkLocation(ctx context.Context, req *pb.GetChunkLoca
 	return reply, err
 }
 
-func (s *dataService) AssignChunk(ctx context.Context, req *pb.AssignChunkRequest) (*pb.ChunkLocations, error) {
-	r, err := s.beginMutation(ctx, req.Caller, "assign chunks to", wire.InodeName(req.Inode))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *dataService) AssignChunk(ctx context.Context, r *request, req *pb.AssignChunkRequest) (*pb.ChunkLocations, error) {
 	ino, count := proto.InodeID(req.Inode), int(req.Count)
 	if count == 0 || count > maxAssign {
 		return nil, r.Fail(proto.Invalid, "count must be 1 to 64")
@@ -95,7 +84,8 @@ func (s *dataService) AssignChunk(ctx context.Context, req *pb.AssignChunkReques
 		return nil, r.Fail(proto.FileTooBig, "")
 	}
 	r.NeedLength = true
-	if count, err = s.unshareFirst(ctx, r, ino, req.First, count); err != nil {
+	count, err := s.unshareFirst(ctx, r, ino, req.First, count)
+	if err != nil {
 		return nil, err
 	}
 	if err := r.AdmitWrite(ctx, r.Exists(ino)); err != nil {
@@ -209,12 +199,7 @@ func (s *dataService) assignMissing(ctx context.Context, r *request, ino proto.I
 	return err
 }
 
-func (s *dataService) Commit(ctx context.Context, req *pb.CommitRequest) (*pb.AttrReply, error) {
-	r, err := s.beginMutation(ctx, req.Caller, "commit", wire.InodeName(req.Inode))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequest) (*pb.AttrReply, error) {
 	c := &state.Commit{Header: s.header(r), Inode: proto.InodeID(req.Inode), Size: req.Size}
 	if kind := wire.FillCommit(c, req.Chunks, req.Mtime); kind != proto.OK {
 		return nil, r.Fail(kind, "")
@@ -236,12 +221,7 @@ func (s *dataService) Commit(ctx context.Context, req *pb.CommitRequest) (*pb.At
 //
 // If the requester has stopped waiting, the copy may still happen, unless it has changed the file
 // since: the command names the change counter that it is valid for.
-func (s *dataService) CopyRange(ctx context.Context, req *pb.CopyRangeRequest) (*pb.CopyRangeReply, error) {
-	r, err := s.beginMutation(ctx, req.Caller, "copy chunks to", wire.InodeName(req.To))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRangeRequest) (*pb.CopyRangeReply, error) {
 	c := &state.CopyChunks{
 		Header: s.header(r), From: proto.InodeID(req.From), To: proto.InodeID(req.To),
 		FromIndex: req.FromIndex, ToIndex: req.ToIndex, Count: uint64(req.Count), Size: req.Size, FromChange: req.FromChange,
@@ -277,22 +257,14 @@ func (s *dataService) CopyRange(ctx context.Context, req *pb.CopyRangeRequest) (
 	return &pb.CopyRangeReply{From: wire.Attr(from), To: wire.Attr(to), Grants: r.Grants}, nil
 }
 
-func (s *dataService) ReportChainFailure(ctx context.Context, req *pb.ReportChainFailureRequest) (*pb.ChunkLocation, error) {
-	r, err := s.beginInSession(req.Caller, "replace chain of", fmt.Sprintf("chunk %v version %d", proto.ChunkID(req.Chunk), req.Version))
-	if err != nil {
-		return nil, err
-	}
+func (s *dataService) ReportChainFailure(ctx context.Context, r *request, req *pb.ReportChainFailureRequest) (*pb.ChunkLocation, error) {
 	location, err := s.chains.ReportFailure(ctx, req, r.Session.Client, func(st *state.State, ino proto.InodeID) proto.Kind {
 		return s.mayWrite(st, r, ino)
 	})
 	return location, r.Wrap(err)
 }
 
-func (s *dataService) ReportCorrupt(_ context.Context, req *pb.ReportCorruptRequest) (*pb.ReportCorruptReply, error) {
-	r, err := s.beginInSession(req.Caller, "report corrupt replica of", fmt.Sprintf("chunk %v", proto.ChunkID(req.Chunk)))
-	if err != nil {
-		return nil, err
-	}
+func (s *dataService) ReportCorrupt(_ context.Context, r *request, req *pb.ReportCorruptRequest) (*pb.ReportCorruptReply, error) {
 	s.store.Read(func(st *state.State) {
 		c, ok := st.Chunk(proto.ChunkID(req.Chunk))
 		if ok && c.Version == proto.Version(req.Version) && s.nodes.Accuse(c, proto.NodeID(req.Node)) {

@@ -96,20 +96,17 @@ func (s *sessionService) fenceWrites(files []proto.InodeID, absent bool) {
 	}
 }
 
-func (s *sessionService) Reclaim(ctx context.Context, req *pb.ReclaimRequest) (*pb.ReclaimReply, error) {
+func (s *sessionService) Reclaim(ctx context.Context, r *request, req *pb.ReclaimRequest) (*pb.ReclaimReply, error) {
 	expired := proto.SessionID(req.Expired)
-	r, err := s.beginInSession(req.Caller, "reclaim", wire.InodeName(req.Inode)+" of "+wire.SessionName(expired))
 	switch {
-	case err != nil:
-		return nil, err
 	case len(req.Attempts) > session.MaxTombstones || max(len(req.Chunks), len(req.Names)) > wire.MaxCommitChunks:
 		return nil, r.Fail(proto.TooLarge, "too many attempts, chunks or names")
 	case !s.sessions.GraceOver() || s.sessions.IsEnding(expired):
 		s.leases.AwaitGrace()
 		return nil, r.Fail(proto.Unavailable, "sessions are still resuming or ending; try again")
 	}
-	defer r.end()
 	t := s.tombstones.Find(expired)
+	var err error
 	switch {
 	case t == nil || s.sessions.IsLive(expired):
 		return nil, r.Fail(proto.Stale, "the master keeps nothing of that session; see its --reclaim-time")

@@ -19,9 +19,9 @@ type lookupService struct {
 	*locator
 }
 
-func (s *lookupService) Lookup(ctx context.Context, req *pb.LookupRequest) (*pb.AttrReply, error) {
+func (s *lookupService) Lookup(ctx context.Context, r *request, req *pb.LookupRequest) (*pb.AttrReply, error) {
 	reply, parent := &pb.AttrReply{}, proto.InodeID(req.Parent)
-	grants, err := s.read(ctx, req.Caller, "look up", wire.EntryName(req.Parent, req.Name), func(r *request, st *state.State) proto.Kind {
+	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		reply.Attr, reply.First = nil, nil
 		switch attr, kind := st.Lookup(parent, req.Name, r.Cred); {
 		case kind == proto.OK:
@@ -41,7 +41,7 @@ func (s *lookupService) Lookup(ctx context.Context, req *pb.LookupRequest) (*pb.
 	if err != nil {
 		return nil, err
 	}
-	reply.Grants = grants
+	reply.Grants = r.Grants
 	return reply, nil
 }
 
@@ -59,10 +59,10 @@ const (
 	dirFirstBytes = 20
 )
 
-func (s *lookupService) ReadDir(ctx context.Context, req *pb.ReadDirRequest) (*pb.ReadDirReply, error) {
+func (s *lookupService) ReadDir(ctx context.Context, r *request, req *pb.ReadDirRequest) (*pb.ReadDirReply, error) {
 	var reply *pb.ReadDirReply
 	ino := proto.InodeID(req.Inode)
-	grants, err := s.read(ctx, req.Caller, "read directory", wire.InodeName(ino), func(r *request, st *state.State) (kind proto.Kind) {
+	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
 		if len(req.Also) > maxAlso || req.Deep > maxAlso {
 			return proto.TooLarge
 		}
@@ -86,7 +86,7 @@ func (s *lookupService) ReadDir(ctx context.Context, req *pb.ReadDirRequest) (*p
 	if err != nil {
 		return nil, err
 	}
-	reply.Grants = grants
+	reply.Grants = r.Grants
 	reply.Also = slices.DeleteFunc(reply.Also, func(dir *pb.ReadDirReply) bool { return !dir.End }) // not leased
 	return reply, nil
 }

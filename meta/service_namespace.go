@@ -54,35 +54,37 @@ func changeIfAbsent(st *state.State, parent proto.InodeID, name []byte) uint64 {
 	return changeOf(st, parent)
 }
 
-func (s *namespaceService) Mkdir(ctx context.Context, req *pb.MkdirRequest) (*pb.AttrReply, error) {
-	return s.makeNode(ctx, req.Caller, "mkdir", &state.Make{
+func (s *namespaceService) Mkdir(ctx context.Context, r *request, req *pb.MkdirRequest) (*pb.AttrReply, error) {
+	return s.makeNode(ctx, r, &state.Make{
 		Parent: proto.InodeID(req.Parent), Name: req.Name,
 		Mode: posix.TypeDir | req.Mode&posix.PermMask, Umask: req.Caller.GetUmask(),
 	})
 }
 
+// Mknod begins its own request, because it checks the file type before the session.
 func (s *namespaceService) Mknod(ctx context.Context, req *pb.MknodRequest) (*pb.AttrReply, error) {
+	subject := wire.EntryName(req.Parent, req.Name)
 	if kind := req.Mode & posix.TypeMask; kind == posix.TypeDir || kind == posix.TypeSymlink {
-		return nil, proto.E(proto.Invalid, "mknod", wire.EntryName(req.Parent, req.Name), "use mkdir or symlink for this file type")
+		return nil, proto.E(proto.Invalid, "mknod", subject, "use mkdir or symlink for this file type")
 	}
-	return s.makeNode(ctx, req.Caller, "mknod", &state.Make{
+	r, err := beginRequest(ctx, s.sessions, s.leases, atMostOnce, req.Caller, "mknod", subject)
+	if err != nil {
+		return nil, err
+	}
+	defer r.end()
+	return s.makeNode(ctx, r, &state.Make{
 		Parent: proto.InodeID(req.Parent), Name: req.Name, Rdev: req.Rdev,
 		Mode: req.Mode & (posix.TypeMask | posix.PermMask), Umask: req.Caller.GetUmask(),
 	})
 }
 
-func (s *namespaceService) Symlink(ctx context.Context, req *pb.SymlinkRequest) (*pb.AttrReply, error) {
-	return s.makeNode(ctx, req.Caller, "symlink", &state.Make{
+func (s *namespaceService) Symlink(ctx context.Context, r *request, req *pb.SymlinkRequest) (*pb.AttrReply, error) {
+	return s.makeNode(ctx, r, &state.Make{
 		Parent: proto.InodeID(req.Parent), Name: req.Name, Mode: posix.TypeSymlink | posix.RWXMask, Target: req.Target,
 	})
 }
 
-func (s *namespaceService) makeNode(ctx context.Context, caller *pb.Caller, op string, c *state.Make) (*pb.AttrReply, error) {
-	r, err := s.beginMutation(ctx, caller, op, wire.EntryName(uint64(c.Parent), c.Name))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *namespaceService) makeNode(ctx context.Context, r *request, c *state.Make) (*pb.AttrReply, error) {
 	c.Header = s.header(r)
 	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind { return r.checkAdd(st, c.Parent, c.Name) })
 	if err != nil {
@@ -91,12 +93,7 @@ func (s *namespaceService) makeNode(ctx context.Context, caller *pb.Caller, op s
 	return r.entryReply(c.Parent, c.Name, result.Attr), nil
 }
 
-func (s *namespaceService) Link(ctx context.Context, req *pb.LinkRequest) (*pb.AttrReply, error) {
-	r, err := s.beginMutation(ctx, req.Caller, "link", wire.EntryName(req.Parent, req.Name))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *namespaceService) Link(ctx context.Context, r *request, req *pb.LinkRequest) (*pb.AttrReply, error) {
 	c := &state.Link{Header: s.header(r), Inode: proto.InodeID(req.Inode), Parent: proto.InodeID(req.Parent), Name: req.Name}
 	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
 		r.Cover(c.Inode)
@@ -108,20 +105,15 @@ func (s *namespaceService) Link(ctx context.Context, req *pb.LinkRequest) (*pb.A
 	return r.entryReply(c.Parent, c.Name, result.Attr), nil
 }
 
-func (s *namespaceService) Unlink(ctx context.Context, req *pb.UnlinkRequest) (*pb.UnlinkReply, error) {
-	return s.remove(ctx, req, "unlink", false)
+func (s *namespaceService) Unlink(ctx context.Context, r *request, req *pb.UnlinkRequest) (*pb.UnlinkReply, error) {
+	return s.remove(ctx, r, req, false)
 }
 
-func (s *namespaceService) Rmdir(ctx context.Context, req *pb.UnlinkRequest) (*pb.UnlinkReply, error) {
-	return s.remove(ctx, req, "rmdir", true)
+func (s *namespaceService) Rmdir(ctx context.Context, r *request, req *pb.UnlinkRequest) (*pb.UnlinkReply, error) {
+	return s.remove(ctx, r, req, true)
 }
 
-func (s *namespaceService) remove(ctx context.Context, req *pb.UnlinkRequest, op string, dir bool) (*pb.UnlinkReply, error) {
-	r, err := s.beginMutation(ctx, req.Caller, op, wire.EntryName(req.Parent, req.Name))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *namespaceService) remove(ctx context.Context, r *request, req *pb.UnlinkRequest, dir bool) (*pb.UnlinkReply, error) {
 	c := &state.Unlink{Header: s.header(r), Parent: proto.InodeID(req.Parent), Name: req.Name, Dir: dir}
 	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind { return r.checkRemove(st, c.Parent, c.Name) })
 	if err != nil {
@@ -132,13 +124,7 @@ func (s *namespaceService) remove(ctx context.Context, req *pb.UnlinkRequest, op
 	return reply, nil
 }
 
-func (s *namespaceService) Rename(ctx context.Context, req *pb.RenameRequest) (*pb.RenameReply, error) {
-	subject := wire.EntryName(req.Parent, req.Name) + " to " + wire.EntryName(req.NewParent, req.NewName)
-	r, err := s.beginMutation(ctx, req.Caller, "rename", subject)
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *namespaceService) Rename(ctx context.Context, r *request, req *pb.RenameRequest) (*pb.RenameReply, error) {
 	if req.NoReplace && req.Exchange {
 		return nil, r.Fail(proto.Invalid, "no-replace and exchange are mutually exclusive")
 	}

@@ -2,7 +2,6 @@ package meta
 
 import (
 	"context"
-	"fmt"
 	"syscall"
 
 	"github.com/distrifs/distrifs/internal/posix"
@@ -25,12 +24,7 @@ const (
 	maxReserve  = 512     // inodes of each kind in a Reserve
 )
 
-func (s *openService) Create(ctx context.Context, req *pb.CreateRequest) (*pb.CreateReply, error) {
-	r, err := s.beginMutation(ctx, req.Caller, "create", wire.EntryName(req.Parent, req.Name))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *openService) Create(ctx context.Context, r *request, req *pb.CreateRequest) (*pb.CreateReply, error) {
 	c := &state.Make{
 		Header: s.header(r), Parent: proto.InodeID(req.Parent), Name: req.Name,
 		Mode: posix.TypeRegular | req.Mode&posix.PermMask, Umask: req.Caller.GetUmask(),
@@ -92,12 +86,7 @@ func (s *openService) createExisting(ctx context.Context, r *request, req *pb.Cr
 	return &pb.CreateReply{Attr: entry.Attr, Grants: entry.Grants, ParentChange: entry.ParentChange}, nil
 }
 
-func (s *openService) CreateUnnamed(ctx context.Context, req *pb.CreateUnnamedRequest) (*pb.CreateReply, error) {
-	r, err := s.beginMutation(ctx, req.Caller, "create unnamed file", "in "+wire.InodeName(req.Parent))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *openService) CreateUnnamed(ctx context.Context, r *request, req *pb.CreateUnnamedRequest) (*pb.CreateReply, error) {
 	c := &state.MakeUnnamed{
 		Header: s.header(r), Parent: proto.InodeID(req.Parent),
 		Mode: req.Mode & posix.PermMask, Umask: req.Caller.GetUmask(), Chain: s.tryPlace(),
@@ -122,14 +111,9 @@ func (s *openService) CreateUnnamed(ctx context.Context, req *pb.CreateUnnamedRe
 	return reply, nil
 }
 
-func (s *openService) Open(ctx context.Context, req *pb.OpenRequest) (*pb.OpenReply, error) {
-	r, err := s.beginMutation(ctx, req.Caller, "open", wire.InodeName(req.Inode))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest) (*pb.OpenReply, error) {
 	ino, truncate := proto.InodeID(req.Inode), req.Flags&syscall.O_TRUNC != 0
-	err = r.AdmitRead(ctx, func(st *state.State) proto.Kind {
+	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		attr, kind := st.Attr(ino)
 		if kind != proto.OK {
 			return kind
@@ -238,12 +222,7 @@ func (s *openService) truncateOnce(ctx context.Context, r *request, ino proto.In
 	return result.Attr, r.Wrap(err)
 }
 
-func (s *openService) Release(ctx context.Context, req *pb.ReleaseRequest) (*pb.ReleaseReply, error) {
-	r, err := s.beginMutation(ctx, req.Caller, "release", "")
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *openService) Release(ctx context.Context, r *request, req *pb.ReleaseRequest) (*pb.ReleaseReply, error) {
 	if len(req.Closed) > maxReleases || len(req.Accessed) > maxReleases {
 		return nil, r.Fail(proto.TooLarge, "")
 	}
@@ -274,11 +253,7 @@ func (s *openService) logAccessTimes(reads []*pb.Access) error {
 	return err
 }
 
-func (s *openService) Reserve(_ context.Context, req *pb.ReserveRequest) (*pb.ReserveReply, error) {
-	r, err := s.beginInSession(req.Caller, "reserve", fmt.Sprintf("%d files and %d others", req.Files, req.Others))
-	if err != nil {
-		return nil, err
-	}
+func (s *openService) Reserve(_ context.Context, r *request, req *pb.ReserveRequest) (*pb.ReserveReply, error) {
 	if req.Files > maxReserve || req.Others > maxReserve || req.Files+req.Others == 0 {
 		return nil, r.Fail(proto.Invalid, "request at least one inode and at most 512 of each kind")
 	}

@@ -4,16 +4,14 @@ import (
 	"context"
 	"math"
 
-	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-func (s *dataService) StatFS(ctx context.Context, req *pb.StatFSRequest) (*pb.StatFSReply, error) {
-	const op = "stat filesystem"
+func (s *dataService) StatFS(ctx context.Context, r *request, req *pb.StatFSRequest) (*pb.StatFSReply, error) {
 	var stats state.Stats
-	_, err := s.read(ctx, req.Caller, op, "", func(_ *request, st *state.State) proto.Kind {
+	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		stats = st.Stats()
 		return proto.OK
 	})
@@ -22,7 +20,7 @@ func (s *dataService) StatFS(ctx context.Context, req *pb.StatFSRequest) (*pb.St
 	}
 	capacity := s.capacity.Update()
 	if capacity.Starting {
-		return nil, proto.E(proto.Unavailable, op, "", "the master has just started and has heard from too few chunkservers")
+		return nil, r.Fail(proto.Unavailable, "the master has just started and has heard from too few chunkservers")
 	}
 	inodes := stats.Named() + stats.Directories + stats.Others
 	return &pb.StatFSReply{
@@ -31,12 +29,7 @@ func (s *dataService) StatFS(ctx context.Context, req *pb.StatFSRequest) (*pb.St
 	}, nil
 }
 
-func (s *dataService) Fallocate(ctx context.Context, req *pb.FallocateRequest) (reply *pb.AttrReply, err error) {
-	r, err := s.beginMutation(ctx, req.Caller, "fallocate", wire.InodeName(req.Inode))
-	if err != nil {
-		return nil, err
-	}
-	defer r.end()
+func (s *dataService) Fallocate(ctx context.Context, r *request, req *pb.FallocateRequest) (reply *pb.AttrReply, err error) {
 	switch {
 	case req.Length == 0:
 		return nil, r.Fail(proto.Invalid, "the range is empty")

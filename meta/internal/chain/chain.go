@@ -82,13 +82,13 @@ func New(cfg Config) *Manager {
 	m := &Manager{cfg: cfg, started: cfg.Now(), chunkSize: cluster.ChunkSize, minReplicas: int(cluster.MinReplicas)}
 	m.accusers, _ = lru.New[proto.ChunkID, proto.NodeID](maxRemembered) // fails only for a size below 1
 	m.spaceRetries, _ = lru.New[proto.ChunkID, uint64](maxRemembered)
-	m.fencing.init()
+	m.fencing = fenceQueue{wake: make(chan struct{}, 1), queued: map[proto.ChunkID]bool{}, resyncing: map[proto.ChunkID]struct{}{}}
 	m.writers.of = map[proto.ChunkID]assignment{}
 	return m
 }
 
 // Health assesses a chunk's chain. It gives silent members more time than repair does, because a
-// chain without a good replica would otherwise settle for a worse one too soon.
+// chain without a good replica would otherwise accept a worse one too soon.
 func (m *Manager) Health(c state.Chunk) health.Chain {
 	giveUp := m.cfg.DeadAfter + max(m.cfg.DeadAfter, m.cfg.RepairDelay)
 	return health.Assess(c, m.cfg.Nodes.Members(c), giveUp)

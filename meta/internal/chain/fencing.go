@@ -38,10 +38,6 @@ type fenceQueue struct {
 	fenced    map[proto.InodeID]struct{} // files queued since SuspectAllFiles; nil before that
 }
 
-func (q *fenceQueue) init() {
-	q.wake, q.queued, q.resyncing = make(chan struct{}, 1), map[proto.ChunkID]bool{}, map[proto.ChunkID]struct{}{}
-}
-
 // restrictions reports whether a chunk's location is hidden, and whether fencing it has failed.
 func (q *fenceQueue) restrictions(id proto.ChunkID) (hidden, unfenced bool) {
 	q.mu.Lock()

@@ -107,7 +107,7 @@ type stream struct {
 	reported     uint64     // reported as durable
 	awaited      uint64     // the client waits for this to be durable
 	timerSet     bool
-	stateFull    bool // the state had no room left after the last operation
+	stateFull    bool // the state had no memory left after the last operation
 	logFull      bool // as last reported
 	failure      failure
 }
