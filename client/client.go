@@ -118,14 +118,8 @@ func newClient(opts Options, conn *grpc.ClientConn) *Client {
 	files := openfile.New(openfile.Config{
 		ReadAhead: opts.ReadAhead, ReadBuffer: opts.ReadBuffer, WriteBuffer: opts.WriteBuffer,
 		IOTimeout: opts.IOTimeout, AttrTTL: metacache.UnleasedTTL, KeepSetIDs: opts.KeepSetIDs,
-		Cluster: sessions, Session: sessions, Master: rpc, Cache: cache, Queue: queue, Locks: locks,
-		Chains: data, Chunks: chunks, Replicas: replicas,
-		Accessed: func(attr Attr) { atimes.Note(attr.Inode, &attr) },
-		Released: func(ino proto.InodeID) {
-			if atimes.Unreported(ino) {
-				sessions.ScheduleRelease()
-			}
-		},
+		Session: sessions, Master: rpc, Cache: cache, Queue: queue, Locks: locks,
+		Chains: data, Chunks: chunks, Replicas: replicas, Atimes: atimes,
 		Background: background, Go: workers.Go, Logger: log,
 	})
 	metadata := &view.View{Sessions: sessions, RPC: rpc, Cache: cache, Chunks: chunks, Files: files, Atimes: atimes}

@@ -160,16 +160,12 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 	}
 	// Truncation is a second step, because it must be ordered with the inode's buffered writes.
 	if err := i.Empty(ctx, cred); err != nil {
-		return nil, errorAfterClose(f, err)
+		if closeErr := f.Close(); closeErr != nil {
+			c.opts.Logger.Warn("closing after a failed open", "error", closeErr)
+		}
+		return nil, err
 	}
 	return f, nil
-}
-
-func errorAfterClose(f *File, err error) error {
-	if closeErr := f.Close(); closeErr != nil {
-		f.c.opts.Logger.Warn("closing after a failed open", "error", closeErr)
-	}
-	return err
 }
 
 // CreateUnnamed creates a regular file without a name in a directory and opens it, as O_TMPFILE does.

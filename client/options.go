@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -93,13 +94,8 @@ type Options struct {
 }
 
 func (o *Options) setDefaults() {
-	setDefault := func(d *time.Duration, value time.Duration) {
-		if *d <= 0 {
-			*d = value
-		}
-	}
-	setDefault(&o.DialTimeout, DefaultDialTimeout)
-	setDefault(&o.IOTimeout, DefaultIOTimeout)
+	o.DialTimeout = positiveOr(o.DialTimeout, DefaultDialTimeout)
+	o.IOTimeout = positiveOr(o.IOTimeout, DefaultIOTimeout)
 	if o.Name == "" {
 		host, err := os.Hostname()
 		if err != nil {
@@ -110,20 +106,15 @@ func (o *Options) setDefaults() {
 	if c := o.Cred; c.UID == 0 && c.GID == 0 && c.Groups == nil && c.Umask == 0 {
 		o.Cred, o.processUmask = processCred(), true
 	}
-	if o.ReadAhead == 0 {
-		o.ReadAhead = DefaultReadAhead
-	}
-	if o.ReadBuffer <= 0 {
-		o.ReadBuffer = DefaultReadBuffer
-	}
-	if o.WriteBuffer <= 0 {
-		o.WriteBuffer = DefaultWriteBuffer
-	}
-	o.WriteBuffer = max(o.WriteBuffer, minBuffer)
+	o.ReadAhead = cmp.Or(o.ReadAhead, DefaultReadAhead)
+	o.ReadBuffer = positiveOr(o.ReadBuffer, DefaultReadBuffer)
+	o.WriteBuffer = max(positiveOr(o.WriteBuffer, DefaultWriteBuffer), minBuffer)
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 }
+
+func positiveOr[T ~int64](value, fallback T) T { return cmp.Or(max(value, 0), fallback) }
 
 // shortCircuits reports whether servers on this host are reached through unix sockets.
 func (o *Options) shortCircuits() bool { return o.Dial == nil && !o.NoShortCircuit }

@@ -103,6 +103,7 @@ func (c *Client) List(ctx context.Context, name string) ([]DirEntry, error) {
 	return entries, pathError("list", name, err)
 }
 
+// listInode returns all entries, sorted by name. Each has its attributes.
 func (c *Client) listInode(ctx context.Context, ino proto.InodeID) ([]DirEntry, error) {
 	var entries []DirEntry
 	cookie := uint64(0)
@@ -204,7 +205,7 @@ func (c *Client) RemoveAll(ctx context.Context, name string) error {
 	case last == "." || last == "..":
 		return proto.E(proto.Invalid, "remove", name, `refusing a path that ends in "." or ".."`)
 	case last == "/":
-		return proto.E(proto.Busy, "remove", name, "the root cannot be removed: name what is in it")
+		return proto.E(proto.Busy, "remove", name, "the root cannot be removed; remove its entries instead")
 	}
 	at, err := c.resolve(ctx, name, noFollow)
 	if proto.KindOf(err) == proto.NotFound || err == nil && !at.exists {
@@ -287,12 +288,8 @@ func (c *Client) walk(ctx context.Context, name string, attr Attr, fn WalkFunc) 
 		return fn(name, attr, pathError("list", name, err))
 	}
 	for _, entry := range entries {
-		below := Attr{Inode: entry.Inode, Mode: entry.Type}
-		if entry.Attr != nil {
-			below = *entry.Attr
-		}
-		err := c.walk(ctx, joinPath(name, entry.Name), below, fn)
-		if errors.Is(err, SkipDir) && below.IsDir() {
+		err := c.walk(ctx, joinPath(name, entry.Name), *entry.Attr, fn)
+		if errors.Is(err, SkipDir) && entry.Attr.IsDir() {
 			continue
 		}
 		if err != nil {

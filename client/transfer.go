@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -40,12 +41,12 @@ func (c *Client) Upload(ctx context.Context, local, remote string, opts Transfer
 	if err != nil {
 		return err
 	}
-	defer func() { err = closeBoth("upload", local, err, src, nil) }()
+	defer func() { err = cmp.Or(err, localError("upload", local, src.Close())) }()
 	dst, err := c.openDestination(ctx, remote, uint32(info.Mode().Perm()), fileid.Local(local, info))
 	if err != nil {
 		return err
 	}
-	defer func() { err = closeBoth("upload", remote, err, nil, dst) }()
+	defer func() { err = cmp.Or(err, pathError("upload", remote, dst.Close())) }()
 	source := copySource{info.Size(), func(_ context.Context, p []byte, off int64) (int, error) {
 		n, err := src.ReadAt(p, off)
 		if err == io.EOF {
@@ -62,7 +63,7 @@ func (c *Client) Download(ctx context.Context, remote, local string, opts Transf
 	if err != nil {
 		return err
 	}
-	defer func() { err = closeBoth("download", remote, err, nil, src) }()
+	defer func() { err = cmp.Or(err, pathError("download", remote, src.Close())) }()
 	attr := src.Attr()
 	there, err := os.Stat(local)
 	switch {
@@ -78,7 +79,7 @@ func (c *Client) Download(ctx context.Context, remote, local string, opts Transf
 	if err != nil {
 		return localError("create", local, err)
 	}
-	defer func() { err = closeBoth("download", local, err, dst, nil) }()
+	defer func() { err = cmp.Or(err, localError("download", local, dst.Close())) }()
 	// This ends a write to a full pipe; other files have no deadline.
 	defer context.AfterFunc(ctx, func() { _ = dst.SetWriteDeadline(time.Now()) })()
 	end, err := src.asSource().copyInOrder(ctx, 0, opts, func(p []byte, off int64) (err error) {
@@ -104,13 +105,13 @@ func (c *Client) Copy(ctx context.Context, from string, target *Client, to strin
 	if err != nil {
 		return err
 	}
-	defer func() { err = closeBoth("copy", from, err, nil, src) }()
+	defer func() { err = cmp.Or(err, pathError("copy", from, src.Close())) }()
 	attr := src.Attr()
 	dst, err := target.openDestination(ctx, to, attr.Mode&0o777, c.fileID(attr))
 	if err != nil {
 		return err
 	}
-	defer func() { err = closeBoth("copy", to, err, nil, dst) }()
+	defer func() { err = cmp.Or(err, pathError("copy", to, dst.Close())) }()
 	source, off := src.asSource(), int64(0)
 	for target == c && off < source.size {
 		n, err := src.h.Reflink(ctx, dst.h, off, off, source.size-off)
@@ -167,29 +168,12 @@ func openLocal(local string) (*os.File, os.FileInfo, error) {
 	return f, info, nil
 }
 
-// closeBoth closes what is not nil and reports it unless something failed before.
-func closeBoth(op, name string, err error, local *os.File, remote *File) error {
-	var closeErr error
-	if local != nil {
-		closeErr = localError(op, name, local.Close())
-	}
-	if remote != nil {
-		closeErr = pathError(op, name, remote.Close())
-	}
-	if err != nil {
-		return err
-	}
-	return closeErr
-}
-
-// localError makes an error of the local filesystem an *proto.Error.
+// localError converts an error of the local filesystem to a *proto.Error.
 func localError(op, name string, err error) error {
-	var e *proto.Error
-	if err == nil || errors.As(err, &e) {
+	if _, ok := errors.AsType[*proto.Error](err); ok || err == nil {
 		return err
 	}
-	var path *os.PathError
-	if errors.As(err, &path) {
+	if path, ok := errors.AsType[*os.PathError](err); ok {
 		err = path.Err
 	}
 	return &proto.Error{Kind: proto.KindOf(err), Op: op, Subject: name, Err: err}

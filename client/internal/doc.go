@@ -14,7 +14,7 @@
 //	session      the session at the master: RPCs, slots, open counts, the master's clock
 //	writeback    the queue of metadata operations that were completed locally
 //	filelock     fcntl and flock locks
-//	atime        reads that the master has not been told of
+//	atime        reads that are not yet reported to the master
 //	commit       the pure decision what to commit of a file, and when
 //	chunkmap     chunk locations and chain replacement
 //	kernelcache  what the kernel caches, and its invalidation

@@ -1,4 +1,4 @@
-// Package atime collects access times until the master is told of them.
+// Package atime collects access times until they are reported to the master.
 //
 // A read is recorded here and appears in this client's attributes at once. No read waits for the
 // master, so a client crash loses the times that were not reported yet.

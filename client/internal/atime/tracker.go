@@ -12,6 +12,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -146,7 +147,7 @@ func (t *Tracker) Forget(ctx context.Context, ino proto.InodeID) error {
 	if _, ok := t.get(ino); !ok {
 		return nil
 	}
-	if !t.reporting.TryAcquire(1) && t.reporting.Acquire(ctx, 1) != nil {
+	if !syncx.Acquire(ctx, t.reporting) {
 		return wire.Interrupted(ctx, "set access time")
 	}
 	defer t.reporting.Release(1)

@@ -24,7 +24,7 @@ type Master struct {
 
 // GetChunkLocation implements chunkmap.Master.
 func (m *Master) GetChunkLocation(ctx context.Context, req *pb.GetChunkLocationRequest) (*pb.ChunkLocations, error) {
-	return session.Call(ctx, m.Sessions, m.Cred, "locate chunk of", name(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
+	return session.Call(ctx, m.Sessions, m.Cred, "locate chunk of", wire.InodeName(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
 		req.Caller = who
 		return m.Sessions.Master().GetChunkLocation(ctx, req)
 	})
@@ -32,7 +32,7 @@ func (m *Master) GetChunkLocation(ctx context.Context, req *pb.GetChunkLocationR
 
 // AssignChunk implements chunkmap.Master.
 func (m *Master) AssignChunk(ctx context.Context, req *pb.AssignChunkRequest) (*pb.ChunkLocations, error) {
-	return session.Call(ctx, m.Sessions, m.Cred, "assign chunk of", name(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
+	return session.Call(ctx, m.Sessions, m.Cred, "assign chunk of", wire.InodeName(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.ChunkLocations, error) {
 		req.Caller = who
 		return m.Sessions.Master().AssignChunk(ctx, req)
 	})
@@ -115,7 +115,7 @@ func (m *Master) Commit(ctx context.Context, ino proto.InodeID, req *commit.Requ
 // Fallocate implements openfile.Master.
 func (m *Master) Fallocate(ctx context.Context, cred fstypes.Cred, req *pb.FallocateRequest) (fstypes.Attr, error) {
 	mutation := m.Cache.BeginMutation(proto.InodeID(req.Inode))
-	reply, _, err := session.Mutate(ctx, m.Sessions, cred, "fallocate", name(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+	reply, _, err := session.Mutate(ctx, m.Sessions, cred, "fallocate", wire.InodeName(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		req.Caller = who
 		return m.Sessions.Master().Fallocate(ctx, req)
 	})
@@ -125,7 +125,7 @@ func (m *Master) Fallocate(ctx context.Context, cred fstypes.Cred, req *pb.Fallo
 // CopyRange implements openfile.Master.
 func (m *Master) CopyRange(ctx context.Context, cred fstypes.Cred, req *pb.CopyRangeRequest) (from, to fstypes.Attr, err error) {
 	mutation := m.Cache.BeginMutation(proto.InodeID(req.From), proto.InodeID(req.To))
-	reply, _, err := session.Mutate(ctx, m.Sessions, cred, "copy to", name(req.To), func(ctx context.Context, who *pb.Caller) (*pb.CopyRangeReply, error) {
+	reply, _, err := session.Mutate(ctx, m.Sessions, cred, "copy to", wire.InodeName(req.To), func(ctx context.Context, who *pb.Caller) (*pb.CopyRangeReply, error) {
 		req.Caller = who
 		return m.Sessions.Master().CopyRange(ctx, req)
 	})
@@ -147,5 +147,3 @@ func finish(mutation *metacache.Mutation, reply *pb.AttrReply, err error) (fstyp
 	mutation.PutAttr(&attr)
 	return attr, nil
 }
-
-func name(ino uint64) string { return wire.InodeName(proto.InodeID(ino)) }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -166,7 +167,7 @@ func (p *Prefetcher) fetchPage(req *pb.ReadDirRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.pages) == maxPages {
-		oldest := slices.IndexFunc(p.pages, (*pendingPage).isReady)
+		oldest := slices.IndexFunc(p.pages, func(page *pendingPage) bool { return syncx.IsClosed(page.ready) })
 		if oldest < 0 {
 			return
 		}
@@ -178,15 +179,6 @@ func (p *Prefetcher) fetchPage(req *pb.ReadDirRequest) {
 		defer close(next.ready)
 		next.page, next.err = p.source.ReadPage(ctx, fstypes.Cred{}, req)
 	})
-}
-
-func (p *pendingPage) isReady() bool {
-	select {
-	case <-p.ready:
-		return true
-	default:
-		return false
-	}
 }
 
 // takePage returns a prefetched page if it is as good as a new one.

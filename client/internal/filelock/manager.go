@@ -4,9 +4,12 @@ import (
 	"context"
 	"sync"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -65,7 +68,7 @@ type Manager struct {
 
 // requests serializes the requests for one file, in order of arrival.
 type requests struct {
-	semaphore chan struct{}
+	semaphore *semaphore.Weighted
 	users     int // holder and waiters; guarded by Manager.mu
 }
 
@@ -180,18 +183,12 @@ func (m *Manager) requestEventually(ctx context.Context, f File, l fstypes.Lock,
 // request sends one request and records its outcome. If the reply says Alone, the file's locks are
 // now delegated and the request was decided locally.
 func (m *Manager) request(ctx context.Context, ino proto.InodeID, l fstypes.Lock, wait bool, ticket uint64) (*pb.SetLockReply, error) {
-	semaphore := m.enter(ino)
+	sem := m.enter(ino)
 	defer m.leave(ino)
-	select {
-	case semaphore <- struct{}{}:
-	default: // a free semaphore wins over a context that has ended
-		select {
-		case semaphore <- struct{}{}:
-		case <-ctx.Done():
-			return nil, wire.Interrupted(ctx, "lock")
-		}
+	if !syncx.Acquire(ctx, sem) {
+		return nil, wire.Interrupted(ctx, "lock")
 	}
-	defer func() { <-semaphore }()
+	defer sem.Release(1)
 	sessions, delegator := m.cfg.Sessions, m.cfg.Delegator
 	if done, err := delegator.SetLocalLock(ino, l, wait); done { // delegated while this one waited
 		return &pb.SetLockReply{Alone: true}, err
@@ -227,12 +224,12 @@ func (m *Manager) request(ctx context.Context, ino proto.InodeID, l fstypes.Lock
 }
 
 // enter returns the file's request semaphore, which exists until the matching leave.
-func (m *Manager) enter(ino proto.InodeID) chan struct{} {
+func (m *Manager) enter(ino proto.InodeID) *semaphore.Weighted {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.requests[ino]
 	if r == nil {
-		r = &requests{semaphore: make(chan struct{}, 1)}
+		r = &requests{semaphore: semaphore.NewWeighted(1)}
 		m.requests[ino] = r
 	}
 	r.users++

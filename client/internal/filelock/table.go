@@ -7,6 +7,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/ranges"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -264,7 +265,7 @@ func (t *Table) removeWaiter(ticket uint64) {
 func (t *Table) Wake(ticket uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	notify(t.waiters[ticket])
+	syncx.Notify(t.waiters[ticket])
 }
 
 // WakeAll makes every waiter ask the master again.
@@ -272,14 +273,6 @@ func (t *Table) WakeAll() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, ch := range t.waiters {
-		notify(ch)
-	}
-}
-
-// notify does nothing for a full or nil channel.
-func notify(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
+		syncx.Notify(ch)
 	}
 }

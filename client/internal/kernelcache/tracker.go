@@ -6,9 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -169,16 +168,10 @@ func (t *Tracker) Discard(inodes []proto.InodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.start(func(kernel fstypes.KernelCaches) {
-		var group errgroup.Group
-		group.SetLimit(parallelDiscards)
-		for _, ino := range inodes {
-			group.Go(func() error {
-				kernel.Discard(t.ctx, ino)
-				t.dropEntries(kernel, ino)
-				return nil
-			})
-		}
-		_ = group.Wait() // none fails
+		syncx.Each(inodes, parallelDiscards, func(_ int, ino proto.InodeID) {
+			kernel.Discard(t.ctx, ino)
+			t.dropEntries(kernel, ino)
+		})
 	})
 }
 

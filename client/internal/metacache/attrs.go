@@ -96,12 +96,12 @@ func (c *Cache) Mtime(ino proto.InodeID) (mtime time.Time, known bool) {
 	return time.Time{}, false
 }
 
-// OwnedSize returns the committed size of a file that no other client can change.
-func (c *Cache) OwnedSize(ino proto.InodeID) (size uint64, sure bool) {
+// ExclusiveSize returns the committed size of a file that no other client can change.
+func (c *Cache) ExclusiveSize(ino proto.InodeID) (size uint64, sure bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// A restarted master may not grant leases any more.
-	if l := c.owned(ino); l != nil && !c.session.resuming && c.Enabled() {
+	if l := c.mutable(ino); l != nil && !c.session.resuming && c.Enabled() {
 		return l.attr.Size, true
 	}
 	return 0, false

@@ -1,6 +1,7 @@
 package metacache
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"sync"
@@ -161,9 +162,7 @@ type lease struct {
 
 // New returns an empty cache. The caller must call Run. All background work stops when ctx ends.
 func New(ctx context.Context, cfg Config) *Cache {
-	if cfg.MaxLeases == 0 {
-		cfg.MaxLeases = defaultMaxLeases
-	}
+	cfg.MaxLeases = cmp.Or(cfg.MaxLeases, defaultMaxLeases)
 	c := &Cache{
 		cfg: cfg, ctx: ctx,
 		kernel:      kernelcache.New(ctx),

@@ -16,7 +16,7 @@ import (
 func (c *Cache) SetAttr(cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAttr) (Applied, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l := c.ownedWithXattrs(ino)
+	l := c.mutableWithXattrs(ino)
 	if !c.mayQueue() || l == nil || !predictable(cred, inodeOf(&l.attr), &set) {
 		return Applied{}, false
 	}
@@ -80,7 +80,7 @@ func storable(t time.Time) bool {
 func (c *Cache) Commit(ino proto.InodeID, req *commit.Request) (attr fstypes.Attr, mark writeback.Mark, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l, who := c.owned(ino), unprivileged(req.Writer)
+	l, who := c.mutable(ino), unprivileged(req.Writer)
 	if !c.mayQueue() || l == nil || req.Within > l.attr.Size || !storable(req.Mtime) ||
 		l.attr.Mode&posix.SetIDs != 0 && !who.Has(proto.PrivilegeSetID) {
 		return attr, mark, false

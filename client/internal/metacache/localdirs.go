@@ -32,29 +32,29 @@ type Applied struct {
 	Mark writeback.Mark // of the operation in the queue
 }
 
-// owned returns an exclusive lease with cached attributes that nothing else is changing.
-func (c *Cache) owned(ino proto.InodeID) *lease {
+// mutable returns an exclusive lease with cached attributes that nothing else is changing.
+func (c *Cache) mutable(ino proto.InodeID) *lease {
 	if l := c.usable(ino); l != nil && l.exclusive() && l.hasAttr && c.quiet(l) {
 		return l
 	}
 	return nil
 }
 
-// ownedWithXattrs is owned for an inode that is known to have no ACL and no capabilities.
-func (c *Cache) ownedWithXattrs(ino proto.InodeID) *lease {
-	if l := c.owned(ino); l != nil && l.knowsXattrs() {
+// mutableWithXattrs is mutable for an inode that is known to have no ACL and no capabilities.
+func (c *Cache) mutableWithXattrs(ino proto.InodeID) *lease {
+	if l := c.mutable(ino); l != nil && l.knowsXattrs() {
 		return l
 	}
 	return nil
 }
 
-// ownedEntry returns the directory of an entry that the caller may change, and the inode that the
+// mutableEntry returns the directory of an entry that the caller may change, and the inode that the
 // entry refers to, 0 if it is absent. The directory is nil if any of this is in doubt.
-func (c *Cache) ownedEntry(cred fstypes.Cred, key Key) (dir *lease, ino proto.InodeID) {
+func (c *Cache) mutableEntry(cred fstypes.Cred, key Key) (dir *lease, ino proto.InodeID) {
 	if posix.CheckName(key.Name) != proto.OK || key.Name == "." || key.Name == ".." {
 		return nil, 0
 	}
-	dir, who := c.ownedWithXattrs(key.Dir), unprivileged(cred)
+	dir, who := c.mutableWithXattrs(key.Dir), unprivileged(cred)
 	if dir == nil || !dir.attr.IsDir() || dir.attr.Nlink == 0 || dir.attr.Nlink >= maxDirLinks ||
 		!who.May(inodeOf(&dir.attr), posix.Write|posix.Exec) {
 		return nil, 0
@@ -68,7 +68,7 @@ func (c *Cache) ownedEntry(cred fstypes.Cred, key Key) (dir *lease, ino proto.In
 
 // detachable returns the lease on an inode whose entry in dir the caller may remove, or nil.
 func (c *Cache) detachable(cred fstypes.Cred, dir *lease, ino proto.InodeID) *lease {
-	l, who := c.owned(ino), unprivileged(cred)
+	l, who := c.mutable(ino), unprivileged(cred)
 	if l == nil || l.attr.Nlink == 0 || !who.StickyAllows(inodeOf(&dir.attr), inodeOf(&l.attr)) {
 		return nil
 	}
@@ -173,7 +173,7 @@ func (c *Cache) Create(cred fstypes.Cred, key Key, n Node) (a Applied, first chu
 	if !c.mayQueue() || posix.CheckCreate(&who, n.Mode, n.Target) != proto.OK {
 		return a, first, false
 	}
-	dir, existing := c.ownedEntry(cred, key)
+	dir, existing := c.mutableEntry(cred, key)
 	if dir == nil || existing != 0 {
 		return a, first, false
 	}
@@ -219,8 +219,8 @@ func (c *Cache) Create(cred fstypes.Cred, key Key, n Node) (a Applied, first chu
 func (c *Cache) Link(cred fstypes.Cred, ino proto.InodeID, key Key) (Applied, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	dir, existing := c.ownedEntry(cred, key)
-	l := c.owned(ino)
+	dir, existing := c.mutableEntry(cred, key)
+	l := c.mutable(ino)
 	if !c.mayGrow() || dir == nil || existing != 0 ||
 		l == nil || l.attr.IsDir() || l.attr.Nlink == 0 || l.attr.Nlink >= maxFileLinks {
 		return Applied{}, false
@@ -239,7 +239,7 @@ func (c *Cache) Link(cred fstypes.Cred, ino proto.InodeID, key Key) (Applied, bo
 func (c *Cache) Remove(cred fstypes.Cred, key Key, isDir bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	dir, ino := c.ownedEntry(cred, key)
+	dir, ino := c.mutableEntry(cred, key)
 	if !c.mayQueue() || ino == 0 {
 		return false
 	}
@@ -264,8 +264,8 @@ func (c *Cache) Remove(cred fstypes.Cred, key Key, isDir bool) bool {
 func (c *Cache) Rename(cred fstypes.Cred, from, to Key, noReplace bool) (proto.InodeID, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	src, ino := c.ownedEntry(cred, from)
-	dst, old := c.ownedEntry(cred, to)
+	src, ino := c.mutableEntry(cred, from)
+	dst, old := c.mutableEntry(cred, to)
 	if !c.mayQueue() || dst == nil || ino == 0 || ino == old || old == from.Dir || old != 0 && noReplace {
 		return 0, false
 	}

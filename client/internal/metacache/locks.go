@@ -39,7 +39,7 @@ type lockState uint8
 const (
 	locksAtMaster lockState = iota
 	locksDelegated
-	locksInTransit // frozen here, and the master may or may not have them
+	locksInTransit // they cannot change locally, and the master may or may not have them
 )
 
 // lockable returns the lease under which a file's locks may be managed locally now.

@@ -68,11 +68,9 @@ func (p *pool) stock(reply *pb.ReserveReply, usable map[uint64]bool) (unused []p
 
 func (p *pool) remove(ino proto.InodeID) (found bool) {
 	for _, from := range []*[]reserved{&p.files, &p.others} {
-		for i := range *from {
-			if (*from)[i].ino == ino {
-				*from = slices.Delete(*from, i, i+1)
-				return true
-			}
+		if i := slices.IndexFunc(*from, func(r reserved) bool { return r.ino == ino }); i >= 0 {
+			*from = slices.Delete(*from, i, i+1)
+			return true
 		}
 	}
 	return false
@@ -129,7 +127,7 @@ func (c *Cache) unreserve(inodes []proto.InodeID) {
 func (c *Cache) AwaitPool(ctx context.Context, dir proto.InodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if p := &c.pool; !p.filling || len(p.files) > 0 && len(p.others) > 0 || c.ownedWithXattrs(dir) == nil {
+	if p := &c.pool; !p.filling || len(p.files) > 0 && len(p.others) > 0 || c.mutableWithXattrs(dir) == nil {
 		return false
 	}
 	defer c.wakeOn(ctx)()

@@ -3,6 +3,7 @@ package metacache
 import (
 	"slices"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -46,10 +47,7 @@ func (c *Cache) Run(files Files) {
 
 func (c *Cache) schedule(task func(Files)) {
 	c.due = append(c.due, task)
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	syncx.Notify(c.wake)
 }
 
 // Recall starts to process a recall from the master.

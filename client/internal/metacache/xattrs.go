@@ -100,7 +100,7 @@ func (c *Cache) XattrNames(cred fstypes.Cred, ino proto.InodeID) (names []string
 func (c *Cache) SetXattr(cred fstypes.Cred, ino proto.InodeID, name string, value []byte, flags uint32) (Applied, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l := c.owned(ino)
+	l := c.mutable(ino)
 	if !c.mayGrow() || l == nil || !l.permitsXattr(cred, name, posix.Write) || !l.xattrs.fits(name, value) {
 		return Applied{}, false
 	}
@@ -131,7 +131,7 @@ func (c *Cache) SetXattr(cred fstypes.Cred, ino proto.InodeID, name string, valu
 func (c *Cache) RemoveXattr(cred fstypes.Cred, ino proto.InodeID, name string) (Applied, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l := c.owned(ino)
+	l := c.mutable(ino)
 	if !c.mayQueue() || l == nil || !l.permitsXattr(cred, name, posix.Write) {
 		return Applied{}, false
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/atime"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/filelock"
@@ -29,53 +30,19 @@ type Config struct {
 	AttrTTL     time.Duration // how long attributes are trusted without leases
 	KeepSetIDs  bool          // the caller clears set-ID bits on write itself
 
-	Cluster  Cluster
-	Session  Session
+	Session  *session.Manager
 	Master   Master
 	Cache    Cache
-	Queue    Queue
-	Locks    Locks
+	Queue    *writeback.Queue
+	Locks    *filelock.Table
 	Chains   Chains
 	Chunks   *chunkmap.Map
 	Replicas *replica.Reader
-
-	Accessed func(fstypes.Attr)  // records a read for the access time
-	Released func(proto.InodeID) // an inode's last holder has left; must not block
+	Atimes   *atime.Tracker
 
 	Background context.Context // of work that no caller waits for
 	Go         func(func())    // starts such work
 	Logger     *slog.Logger
-}
-
-// Cluster holds the constants of the cluster, which are known before any file is opened.
-type Cluster interface {
-	ChunkSize() int64
-	ChunkUUID(proto.ChunkID) uuid.UUID
-}
-
-// Session is the client's session at the master; see session.Manager.
-type Session interface {
-	Peek(confirmed bool) *session.Session
-	Await(ctx context.Context, confirmed bool) (*session.Session, error)
-	Closed(proto.InodeID)
-	ClusterFull() bool
-	Now() time.Time
-}
-
-// Queue is the metadata write-back queue; see writeback.Queue.
-type Queue interface {
-	AwaitReceived(context.Context, proto.InodeID, writeback.Mark) error
-	Sync(context.Context) error
-	Drain(context.Context) error
-	Expedite()
-	ClosedNew(unchanged bool)
-}
-
-// Locks are the client's file locks; see filelock.Table.
-type Locks interface {
-	Has(proto.InodeID, filelock.Owner) bool
-	HasAny(proto.InodeID) bool
-	Lost(proto.InodeID) map[filelock.Owner]*filelock.Held
 }
 
 // Master makes the RPCs about a file's size and data. Each passes the reply through the metadata
@@ -109,8 +76,8 @@ type Cache interface {
 	Attr(proto.InodeID) (fstypes.Attr, bool)
 	// Mtime returns the cached modification time, even if the lease has run out.
 	Mtime(proto.InodeID) (time.Time, bool)
-	// OwnedSize returns the committed size of a file that no other client can change.
-	OwnedSize(proto.InodeID) (uint64, bool)
+	// ExclusiveSize returns the committed size of a file that no other client can change.
+	ExclusiveSize(proto.InodeID) (uint64, bool)
 	// Commit applies a commit locally and queues it, if its outcome is certain.
 	Commit(proto.InodeID, *commit.Request) (fstypes.Attr, writeback.Mark, bool)
 	// InvalidateKernelAttrs follows a change of size or times that the kernel did not request.

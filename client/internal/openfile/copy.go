@@ -119,7 +119,7 @@ func (i *Inode) reflink(ctx context.Context, dst *Handle, off, dstOff, n int64) 
 		ordered = []*Inode{to, i}
 	}
 	for _, ino := range ordered { // all leases before any token
-		release, _, err := i.Cache.Pin(ctx, i.table, ino.id, false)
+		release, _, err := ino.pin(ctx, false)
 		if err != nil {
 			return 0, err
 		}

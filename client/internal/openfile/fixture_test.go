@@ -56,11 +56,10 @@ func newFixture(t *testing.T, opts clienttest.Options) *fixture {
 	master := &datarpc.Master{Sessions: f.sessions, Cache: cache, Atimes: atime.New(time.Now)}
 	f.Table = New(Config{
 		ReadAhead: 8 << 20, ReadBuffer: 16 << 20, WriteBuffer: 8 << 20, IOTimeout: timeout, AttrTTL: time.Second,
-		Cluster: f.sessions, Session: f.sessions, Master: master, Cache: cache, Queue: writeback.New(timeout, log),
+		Session: f.sessions, Master: master, Cache: cache, Queue: writeback.New(timeout, log),
 		Locks: filelock.NewTable(), Chains: data, Chunks: chunkmap.New(master, log),
 		Replicas: replica.New(replica.Config{Transport: data, Cluster: f.sessions, Master: master, Background: ctx, Go: workers.Go, Logger: log}),
-		Accessed: func(fstypes.Attr) {}, Released: func(proto.InodeID) {},
-		Background: ctx, Go: workers.Go, Logger: log,
+		Atimes:   master.Atimes, Background: ctx, Go: workers.Go, Logger: log,
 	})
 	return f
 }

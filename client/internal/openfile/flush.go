@@ -111,7 +111,7 @@ func (i *Inode) plan(why commit.Reason) *plan {
 		Writer: i.writer, Mtime: i.mtime, MtimeDirty: i.mtimeDirty, KnownMtime: i.knownMtime(),
 	}
 	s.Lease.Generation, _ = i.Cache.StableGeneration(i.id)
-	s.Lease.Size, s.Lease.Exclusive = i.Cache.OwnedSize(i.id)
+	s.Lease.Size, s.Lease.Exclusive = i.Cache.ExclusiveSize(i.id)
 	for _, st := range i.streams {
 		if st.isDirty() {
 			s.Chunks = append(s.Chunks, commit.Chunk{
@@ -200,7 +200,7 @@ func (i *Inode) commitRemotely(ctx context.Context, p *plan) (again bool, interr
 	switch kind := proto.KindOf(err); {
 	case kind == proto.SessionExpired: // a commit may be repeated if recovery keeps its data
 		return true, nil
-	case i.checkPlan(p) != nil: // the handles have been told
+	case i.checkPlan(p) != nil: // the error is already pending on the handles
 		return false, nil
 	case err == nil:
 		i.applied(p, attr, writeback.Mark{})

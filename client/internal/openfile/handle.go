@@ -101,7 +101,8 @@ func (h *Handle) writer() fstypes.Cred {
 
 func (h *Handle) accessed() {
 	if h.flags&hostflags.NoAtime == 0 {
-		h.ino.Accessed(h.Attr())
+		attr := h.Attr()
+		h.ino.Atimes.Note(attr.Inode, &attr)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/budget"
 	"github.com/distrifs/distrifs/internal/late"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -94,7 +95,7 @@ type growth struct {
 // newInode needs t.mu, so that no prefetch of the file starts meanwhile.
 func newInode(t *Table, id proto.InodeID) *Inode {
 	return &Inode{
-		Config: &t.cfg, table: t, id: id, chunkSize: t.cfg.Cluster.ChunkSize(),
+		Config: &t.cfg, table: t, id: id, chunkSize: t.cfg.Session.ChunkSize(),
 		writing: newToken(), committing: newToken(),
 		handles: map[*Handle]struct{}{}, streams: map[uint64]*stream{},
 		prefetched: t.prefetched.Take(id, t.cfg.Cache.StableGeneration),
@@ -102,6 +103,11 @@ func newInode(t *Table, id proto.InodeID) *Inode {
 }
 
 func (i *Inode) name() string { return wire.InodeName(i.id) }
+
+// pin is Cache.Pin for this inode.
+func (i *Inode) pin(ctx context.Context, duringRecall bool) (release func(), held bool, err error) {
+	return i.Cache.Pin(ctx, i.table, i.id, duringRecall)
+}
 
 // size includes dirty data. i.mu is held.
 func (i *Inode) size() int64 { return max(int64(i.attr.Size), i.end) }
@@ -275,8 +281,7 @@ func (t token) try() bool { return t.sem.TryAcquire(1) }
 func (t token) release()  { t.sem.Release(1) }
 
 func (t token) acquire(ctx context.Context, op string) error {
-	// Acquire asks for ctx.Done at once, which is expensive for the mount's contexts.
-	if !t.try() && t.sem.Acquire(ctx, 1) != nil {
+	if !syncx.Acquire(ctx, t.sem) {
 		return wire.Interrupted(ctx, op)
 	}
 	return nil

@@ -302,7 +302,7 @@ func (t *Table) PrefetchAfter(opened proto.InodeID) {
 		if !loc.Committed || len(loc.Chain) == 0 || loc.Incomplete() {
 			continue
 		}
-		// Whoever creates the inode's state takes the file along, so none may exist yet.
+		// newInode takes over the prefetched file, so the inode must have no state yet.
 		t.mu.RLock()
 		if t.inodes[c.Inode] == nil {
 			if f := t.prefetched.Add(c); f != nil {

@@ -53,7 +53,7 @@ func (h *Handle) changeSpace(ctx context.Context, op string, off, n int64, chang
 		return proto.E(proto.FileTooBig, op, i.name(), tooBig)
 	}
 	return i.modify(ctx, h, false, func(ctx context.Context) error {
-		release, _, err := i.Cache.Pin(ctx, i.table, i.id, false)
+		release, _, err := i.pin(ctx, false)
 		if err != nil {
 			return err
 		}

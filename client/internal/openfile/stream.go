@@ -180,7 +180,7 @@ func (st *stream) send() {
 		return
 	}
 	w := &pipeline.WriteRequest{
-		Chunk: i.Cluster.ChunkUUID(loc.Chunk), Version: loc.Version, Chain: loc.Chain, Offset: uint64(e.off),
+		Chunk: i.Session.ChunkUUID(loc.Chunk), Version: loc.Version, Chain: loc.Chain, Offset: uint64(e.off),
 		Create: st.next == 0 && !st.created && !loc.Committed, Sync: e.sync,
 	}
 	if e.buf != nil {

@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/commit"
@@ -20,6 +18,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/unsynced"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/budget"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -96,7 +95,9 @@ func (i *Inode) Release() {
 	if t.dirs[i.id] == 0 {
 		t.cfg.Session.Closed(i.id)
 	}
-	t.cfg.Released(i.id)
+	if t.cfg.Atimes.Unreported(i.id) {
+		t.cfg.Session.ScheduleRelease()
+	}
 }
 
 // find returns the state of an inode without holding it, or nil.
@@ -308,13 +309,8 @@ func (t *Table) commitDue() {
 	}
 	ctx, cancel := context.WithTimeout(t.cfg.Background, min(commitTimeout, t.cfg.IOTimeout/2))
 	defer cancel()
-	var group errgroup.Group
-	group.SetLimit(commitParallel)
-	for _, i := range due {
-		group.Go(func() error {
-			defer i.Release()
-			return i.writeOut(ctx, commit.Flush)
-		})
-	}
-	_ = group.Wait() // only timeouts, and nobody is waiting
+	syncx.Each(due, commitParallel, func(_ int, i *Inode) {
+		defer i.Release()
+		_ = i.writeOut(ctx, commit.Flush) // fails only by timeout; the next round retries
+	})
 }

@@ -83,7 +83,7 @@ func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.
 	size, leased := int64(*set.Size), false
 	if size > 0 {
 		var release func()
-		if release, leased, err = i.Cache.Pin(ctx, i.table, i.id, false); err != nil {
+		if release, leased, err = i.pin(ctx, false); err != nil {
 			return attr, err
 		}
 		defer release()

@@ -72,7 +72,7 @@ func (h *Handle) write(ctx context.Context, w Write) (n int, err error) {
 
 func (h *Handle) writeBuffered(ctx context.Context, w Write) (n int, err error) {
 	err = h.ino.modify(ctx, h, w.Mapped, func(ctx context.Context) error {
-		release, held, err := h.ino.Cache.Pin(ctx, h.ino.table, h.ino.id, w.Mapped || w.Pinned)
+		release, held, err := h.ino.pin(ctx, w.Mapped || w.Pinned)
 		if err != nil {
 			return err
 		}
@@ -350,7 +350,7 @@ func (h *Handle) PinLease(ctx context.Context) (release func(), err error) {
 		return nil, err
 	}
 	err = h.ino.modify(ctx, h, false, func(ctx context.Context) (err error) {
-		release, _, err = h.ino.Cache.Pin(ctx, h.ino.table, h.ino.id, false)
+		release, _, err = h.ino.pin(ctx, false)
 		return err
 	})
 	return release, err
@@ -363,7 +363,7 @@ func (h *Handle) MergeMapped(ctx context.Context, off int64, merge func(fstypes.
 	err := h.CheckWritable("write")
 	for written := false; err == nil && !written; {
 		err = i.modify(ctx, h, true, func(ctx context.Context) error {
-			release, held, err := i.Cache.Pin(ctx, i.table, i.id, true)
+			release, held, err := i.pin(ctx, true)
 			if err != nil {
 				return err
 			}

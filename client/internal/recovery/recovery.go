@@ -5,14 +5,13 @@ import (
 	"slices"
 	"syscall"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/client/internal/openfile"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -87,18 +86,12 @@ func (r *recovery) reclaim(ctx context.Context) verdict {
 	ops := e.Ops[min(applied, uint64(len(e.Ops))):]
 	claims := buildClaims(ops, e.Changes, r.files.Claims)
 	errs := make([]error, len(claims))
-	var group errgroup.Group
-	group.SetLimit(parallelClaims)
-	for k, claim := range claims {
+	syncx.Each(claims, parallelClaims, func(k int, claim *pb.ReclaimRequest) {
 		claim.Expired, claim.Attempts = uint64(e.Session), r.attempts
-		group.Go(func() error {
-			if errs[k] = unknown; unknown == nil {
-				_, errs[k] = r.Sessions.Reclaim(ctx, r.session, claim)
-			}
-			return nil
-		})
-	}
-	_ = group.Wait() // the outcomes are in errs
+		if errs[k] = unknown; unknown == nil {
+			_, errs[k] = r.Sessions.Reclaim(ctx, r.session, claim)
+		}
+	})
 	refused := map[proto.InodeID]error{}
 	for k, err := range errs {
 		if ino := proto.InodeID(claims[k].Inode); err != nil {

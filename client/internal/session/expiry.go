@@ -8,6 +8,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -40,7 +41,7 @@ func (m *Manager) expire(h Handler) {
 	m.expiries = append(m.expiries, &Expiry{s.ID(), h.Leases.Expire()})
 	h.Locks.Expire() // after the leases, so that no delegated lock is added later
 	m.broadcast()
-	notify(m.expired)
+	syncx.Notify(m.expired)
 }
 
 // NextExpiry waits for the oldest expiry that has not been recovered. It returns nil if ctx ends.

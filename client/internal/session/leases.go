@@ -20,7 +20,7 @@ func (m *Manager) TryAcquire(ctx context.Context, ino proto.InodeID) (*pb.Acquir
 }
 
 func (m *Manager) acquire(ctx context.Context, req *pb.AcquireRequest) (*pb.AcquireReply, error) {
-	return Call(ctx, m, fstypes.Cred{}, "acquire lease on", wire.InodeName(proto.InodeID(req.Inode)), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
+	return Call(ctx, m, fstypes.Cred{}, "acquire lease on", wire.InodeName(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.AcquireReply, error) {
 		req.Caller = who
 		return m.master.Acquire(ctx, req)
 	})

@@ -16,6 +16,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -46,7 +47,7 @@ func (s *Session) ID() proto.SessionID { return proto.SessionID(s.welcome.Sessio
 func (s *Session) Welcome() *pb.Welcome { return s.welcome }
 
 // Expired reports whether the master has ended the session.
-func (s *Session) Expired() bool { return isClosed(s.gone) }
+func (s *Session) Expired() bool { return syncx.IsClosed(s.gone) }
 
 func (s *Session) caller(cred fstypes.Cred) *pb.Caller {
 	return &pb.Caller{
@@ -213,20 +214,4 @@ func DialError(address string, waited time.Duration, err error) error {
 	text = strings.TrimSuffix(strings.TrimPrefix(text, prefix), `"`)
 	return proto.E(proto.Unavailable, "connect to master", address,
 		"no answer in "+waited.String()+" ("+text+"): check the address and that the master is running")
-}
-
-func notify(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}
-
-func isClosed(ch <-chan struct{}) bool {
-	select {
-	case <-ch:
-		return true
-	default:
-		return false
-	}
 }

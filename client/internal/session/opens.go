@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/hostflags"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -122,7 +123,7 @@ func (m *Manager) OpenCounts() map[proto.InodeID]uint32 {
 }
 
 // ScheduleRelease signals ReleaseDue. It takes no lock.
-func (m *Manager) ScheduleRelease() { notify(m.releases) }
+func (m *Manager) ScheduleRelease() { syncx.Notify(m.releases) }
 
 // ReleaseDue delivers a value when Release has work to do.
 func (m *Manager) ReleaseDue() <-chan struct{} { return m.releases }

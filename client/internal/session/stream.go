@@ -11,6 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -100,13 +101,13 @@ func (m *Manager) Goodbye() {
 }
 
 // Closing reports whether Goodbye has been called.
-func (m *Manager) Closing() bool { return isClosed(m.bye) }
+func (m *Manager) Closing() bool { return syncx.IsClosed(m.bye) }
 
 // Resync reopens the stream, so that a new Hello resets the master's open counts.
-func (m *Manager) Resync() { notify(m.resync) }
+func (m *Manager) Resync() { syncx.Notify(m.resync) }
 
 // SendReturned announces that Leases.TakeReturned has replies. It takes no lock.
-func (m *Manager) SendReturned() { notify(m.returns) }
+func (m *Manager) SendReturned() { syncx.Notify(m.returns) }
 
 // update runs fn under m.mu and wakes await.
 func (m *Manager) update(fn func()) {

@@ -175,9 +175,9 @@ func (t *Table) oldest(limit, keep int) (chunks []Chunk) {
 	return chunks
 }
 
-// syncEach calls settled for each chunk that is durable or lost for good. After a timeout it starts
+// syncEach calls done for each chunk that is durable or lost for good. After a timeout it starts
 // no more syncs, each of which might take as long again.
-func (t *Table) syncEach(ctx context.Context, chunks []Chunk, settled func(Chunk)) error {
+func (t *Table) syncEach(ctx context.Context, chunks []Chunk, done func(Chunk)) error {
 	if len(chunks) == 0 {
 		return nil
 	}
@@ -196,7 +196,7 @@ func (t *Table) syncEach(ctx context.Context, chunks []Chunk, settled func(Chunk
 			if lost[k] = err; err != nil {
 				t.log.Error("data of a closed file could not be synced", "inode", uint64(c.Inode), "error", err)
 			}
-			settled(c)
+			done(c)
 			return nil
 		})
 	}

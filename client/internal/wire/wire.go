@@ -40,7 +40,7 @@ func Time(t time.Time) *pb.TimeChange {
 }
 
 // InodeName names an inode as the subject of an error.
-func InodeName(ino proto.InodeID) string { return "inode " + ino.String() }
+func InodeName[T ~uint64](ino T) string { return "inode " + proto.InodeID(ino).String() }
 
 // EntryName names a directory entry as the subject of an error.
 func EntryName(dir proto.InodeID, name string) string { return "inode " + dir.String() + "/" + name }

@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/late"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -54,7 +55,6 @@ type Queue struct {
 	acked   [2]uint64          // the last sequence number that has reached each stage
 	round   uint64             // incremented when pending is dropped
 	waiters []*waiter
-	started bool // used is closed
 
 	stream      stream      // nil while there is none
 	sending     bool        // a goroutine is in flush
@@ -100,8 +100,7 @@ func (q *Queue) Append(op *pb.ChangeBehind) Mark {
 		q.timer.Reset(batchDelay)
 	}
 	q.pending = append(q.pending, op)
-	if !q.started {
-		q.started = true
+	if !syncx.IsClosed(q.used) {
 		close(q.used)
 	}
 	return q.last()

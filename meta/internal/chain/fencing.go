@@ -7,8 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -146,15 +145,7 @@ func (m *Manager) AllFenced() bool {
 // Run fences the queued chunks until ctx ends.
 func (m *Manager) Run(ctx context.Context) {
 	task.Every(ctx, m.cfg.RetryEvery, m.fencing.wake, func() {
-		var group errgroup.Group
-		group.SetLimit(parallelFences)
-		for _, id := range m.fencing.list() {
-			group.Go(func() error {
-				m.fenceQueued(ctx, id)
-				return nil
-			})
-		}
-		_ = group.Wait() // outcomes are recorded in the queue
+		syncx.Each(m.fencing.list(), parallelFences, func(_ int, id proto.ChunkID) { m.fenceQueued(ctx, id) })
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -81,14 +82,7 @@ func (l *Leases) CheckGrace() {
 }
 
 // inGrace reports whether there may be leases that the table does not know.
-func (l *Leases) inGrace() bool {
-	select {
-	case <-l.graceOver:
-		return false
-	default:
-		return true
-	}
-}
+func (l *Leases) inGrace() bool { return !syncx.IsClosed(l.graceOver) }
 
 // AwaitGrace records that a request is held up by the grace period.
 func (l *Leases) AwaitGrace() { l.graceAwaited.Store(true) }

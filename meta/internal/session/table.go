@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -51,14 +52,7 @@ type Session struct {
 func (s *Session) Done() <-chan struct{} { return s.ended }
 
 // Ended reports whether the session has been removed.
-func (s *Session) Ended() bool {
-	select {
-	case <-s.ended:
-		return true
-	default:
-		return false
-	}
-}
+func (s *Session) Ended() bool { return syncx.IsClosed(s.ended) }
 
 // EnableLeases records that the session is granted leases.
 func (s *Session) EnableLeases() { s.leased.Store(true) }
