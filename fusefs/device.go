@@ -78,7 +78,7 @@ func newDevice(fd int, fs fuse.RawFileSystem, opts *fuse.MountOptions, came func
 func (d *device) greet() (features, error) {
 	r := newReader(d)
 	d.waiter = r
-	if _, err := r.wait(false); err != nil {
+	if _, err := r.wait(); err != nil {
 		return features{}, err
 	}
 	d.waiter = nil

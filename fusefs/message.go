@@ -59,8 +59,3 @@ func (m message) moves() int {
 	}
 	return 0
 }
-
-// isSmall tells whether a request is done with its answer: there are no bytes on their way to or from servers.
-func (m message) isSmall() bool {
-	return len(m) > 0 && m.op() != opWrite && m.moves() < manyBytes
-}

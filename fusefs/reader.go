@@ -24,7 +24,6 @@ type reader struct {
 	waited  bool                  // look has found nothing at first
 	vain    int                   // times in a row that it has looked for the next request and found none
 	pass    int                   // times that it will not look before it waits
-	rested  time.Time             // when it last waited without looking
 	failed  error                 // what look came to
 	request message               // that it has, in small: all, or what stands before the bytes of a write
 	parts   [2][]byte             // all of the request, in small and `in`
@@ -39,9 +38,8 @@ type reader struct {
 }
 
 const (
-	spinFor  = 40 * time.Microsecond // a program's request follows an answer within 5 to 20
-	maxVain  = 8
-	spinning = time.Millisecond // with one processor; then others have it
+	spinFor = 40 * time.Microsecond // a program's request follows an answer within 5 to 20
+	maxVain = 8
 
 	requestHead  = headerEnd + writeHead // bytes
 	smallRequest = 1 << 13
@@ -130,7 +128,7 @@ func (r *reader) next() (waited bool, err error) {
 	wait, away := r.d.waiter == r, len(r.d.away)
 	r.d.mu.Unlock()
 	if wait {
-		waited, err = r.wait(away == 0)
+		waited, err = r.wait()
 	} else {
 		err = r.try(r.d.fd)
 	}
@@ -143,8 +141,8 @@ func (r *reader) next() (waited bool, err error) {
 }
 
 // wait is next for the waiter.
-func (r *reader) wait(alone bool) (waited bool, err error) {
-	if r.spin(alone) {
+func (r *reader) wait() (waited bool, err error) {
+	if r.spin() {
 		return true, nil
 	}
 	if r.waited = false; r.d.conn.Read(r.look) != nil {
@@ -153,14 +151,12 @@ func (r *reader) wait(alone bool) (waited bool, err error) {
 	return r.waited, r.failed
 }
 
-// spin looks for the next request for a moment before the reader goes to sleep: a program that has
-// its answer often asks again at once, and to be woken costs more than to look. Who looks in vain does it
-// half as often from then on. On the only processor nobody else gets on meanwhile: there it is done between
-// small requests alone, while no handler waits, and never for long. alone: none does.
-func (r *reader) spin(alone bool) (found bool) {
+// spin polls for the next request briefly before the reader sleeps, because a program often sends
+// one right after its reply and a wake-up costs more than polling. Each miss halves how often it
+// polls. With a single P, polling would only hold up other goroutines.
+func (r *reader) spin() (found bool) {
 	switch {
-	case runtime.GOMAXPROCS(0) == 1 && !(alone && r.request.isSmall() && time.Since(r.rested) < spinning):
-		r.rested = time.Now()
+	case runtime.GOMAXPROCS(0) == 1:
 		return false
 	case r.pass > 0:
 		r.pass--

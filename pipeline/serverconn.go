@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/distrifs/distrifs/internal/incache"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -237,7 +236,7 @@ func (c *serverConn) receiveData(r *request, n int) error {
 	}
 	r.buffer = GetBuffer(n)
 	r.data = r.buffer.Bytes
-	incache.Copy(r.data, lent)
+	copy(r.data, lent)
 	return nil
 }
 

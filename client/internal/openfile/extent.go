@@ -1,7 +1,6 @@
 package openfile
 
 import (
-	"github.com/distrifs/distrifs/internal/incache"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -65,7 +64,7 @@ func (e *extent) accepts(off int64, n int) bool {
 
 // put copies a write in, which the extent accepts and which fits.
 func (e *extent) put(p []byte, off int64) {
-	incache.Copy(e.buf[off-e.off:], p)
+	copy(e.buf[off-e.off:], p)
 	end := off + int64(len(p))
 	e.n = max(e.n, end-e.off)
 	untouched := int(off/proto.BlockSize - e.off/proto.BlockSize) // blocks before the write
@@ -86,6 +85,6 @@ func (e *extent) read(p []byte, off int64) {
 	if e.buf == nil {
 		clear(p)
 	} else {
-		incache.Copy(p, e.buf[off-e.off:e.n])
+		copy(p, e.buf[off-e.off:e.n])
 	}
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/distrifs/distrifs/client/internal/window"
 	"github.com/distrifs/distrifs/client/internal/wire"
-	"github.com/distrifs/distrifs/internal/incache"
 	"github.com/distrifs/distrifs/pipeline"
 )
 
@@ -184,7 +183,7 @@ func (s *Stream) readPart(ctx context.Context, part part) error {
 	if pc == nil || !pc.ok {
 		return s.source.Load(ctx, part.p, part.off)
 	}
-	incache.Copy(part.p, pc.data[part.off-pc.start:])
+	copy(part.p, pc.data[part.off-pc.start:])
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if pc.served += len(part.p); pc.served >= len(pc.data) || pc.start+int64(len(pc.data)) <= s.next-slack {

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
-	"github.com/distrifs/distrifs/internal/incache"
 	"github.com/distrifs/distrifs/internal/late"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
@@ -72,7 +71,7 @@ func (r *Reader) readHedged(ctx context.Context, loc chunkmap.Location, order []
 	if h.buffer != nil {
 		defer h.buffer.Release()
 		if errs = append(errs, h.err); err != nil && h.err == nil {
-			n = incache.Copy(p, h.buffer.Bytes[:h.n])
+			n = copy(p, h.buffer.Bytes[:h.n])
 			if proto.KindOf(err) == proto.Interrupted {
 				verdict = nil // it lost the race: slow, but not faulty
 			}
