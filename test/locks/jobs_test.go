@@ -111,7 +111,9 @@ func holdJob(args []string) error {
 	}
 	fmt.Println("held")
 	if len(args) == 2 {
-		select {}
+		for { // not select{}, which the runtime would take for a deadlock
+			time.Sleep(time.Hour)
+		}
 	}
 	next, err := os.OpenFile(args[2], os.O_RDWR, 0)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 
 var (
 	seedFlag = flag.Uint64("seed", 1, "seed of random waits; at random if 0")
-	waitFlag = flag.Int("waits", 100, "how many locks each process asks for in random waits")
+	waitFlag = flag.Int("waits", 300, "how many locks each process asks for in random waits")
 )
 
 func init() {
@@ -179,8 +179,10 @@ func competeJob(args []string) error {
 		}
 	}
 	runtime.LockOSThread()
-	go pester(unix.Gettid())
+	var progress atomic.Int64
+	go pester(unix.Gettid(), &progress)
 	for range rounds {
+		progress.Add(1)
 		if err := p.act(); err != nil {
 			return err
 		}
@@ -201,10 +203,15 @@ func shareTruth(file string) (*truth, error) {
 	return (*truth)(unsafe.Pointer(&memory[0])), f.Close()
 }
 
-// pester breaks off what a thread waits for, again and again. The kernel makes it wait anew.
-func pester(thread int) {
-	for {
-		time.Sleep(time.Duration(1+rand.IntN(20)) * time.Millisecond)
+// pester keeps interrupting a thread, whose wait the kernel then restarts. It slows down while the
+// thread makes no progress: the master sees a deadlock only if all its waits are queued at once,
+// which on a busy machine takes longer than the gap between two signals.
+func pester(thread int, progress *atomic.Int64) {
+	for gap, seen := time.Duration(0), int64(-1); ; gap += gap / 2 {
+		if now := progress.Load(); now != seen {
+			gap, seen = 20*time.Millisecond, now
+		}
+		time.Sleep(time.Millisecond + rand.N(gap))
 		unix.Tgkill(os.Getpid(), thread, unix.SIGURG) // Go takes it as a wish to preempt
 	}
 }
