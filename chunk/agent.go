@@ -137,6 +137,7 @@ func (a *agent) register(ctx context.Context, nodes pb.DataNodesClient) (terms, 
 		Position:     a.store.position.wire(),
 		NewestChunks: a.store.newestChunks(),
 		Starts:       startsUpTo(a.store.starts, a.store.incarnation),
+		Restored:     a.store.restoreMark(),
 	}
 	if m := a.store.membership.Load(); m != nil {
 		request.Cluster, request.Node, request.Epoch = m.cluster.String(), uint32(m.node), uint64(m.epoch)
@@ -147,7 +148,7 @@ func (a *agent) register(ctx context.Context, nodes pb.DataNodesClient) (terms, 
 		return terms{}, a.refused(proto.FromStatus(err))
 	}
 	if r := reply.Reconciliation; r != nil {
-		return terms{}, a.reconcile(ctx, nodes, request, r.Position)
+		return terms{}, a.reconcile(ctx, nodes, request, r)
 	}
 	if reply.Newest != 0 {
 		return terms{}, a.setBack(reply.Newest)
@@ -162,6 +163,7 @@ func (a *agent) register(ctx context.Context, nodes pb.DataNodesClient) (terms, 
 	if err := a.store.join(cluster, proto.NodeID(reply.Node), reply.ChunkSize, proto.Epoch(reply.Epoch)); err != nil {
 		return terms{}, err
 	}
+	a.store.storeMark(reply.Restored)
 	a.joined = true
 	a.lease.renew(sent, time.Duration(reply.DeadAfterMs)*time.Millisecond)
 	a.log.Info("registered with the master", "master", a.master, "cluster", reply.Cluster, "node", reply.Node, "epoch", reply.Epoch)

@@ -88,6 +88,8 @@ func (s *session) do(ctx context.Context, command *pb.NodeCommand) (id proto.Chu
 			return id, err
 		}
 		return id, s.store.reclaim(ctx)
+	case *pb.NodeCommand_DeleteQuarantined:
+		return id, s.store.deleteQuarantined(ctx)
 	case *pb.NodeCommand_Copy:
 		return id, s.copy(ctx, id, c.Copy)
 	case *pb.NodeCommand_Mend:

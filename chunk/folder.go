@@ -47,6 +47,9 @@ const minFree = 1 << 20
 
 // folder is one data folder in use.
 type folder struct {
+	mark        atomic.Pointer[restoreMark] // see reconcile.go; nil: none
+	quarantined atomic.Uint64               // files in quarantineDir
+
 	fs    disk.FS
 	path  string
 	log   *slog.Logger
@@ -162,7 +165,7 @@ func (f *folder) checkEmpty() error {
 	}
 	for _, e := range entries {
 		switch name := e.Name(); name {
-		case lockName, superblockName + ".tmp", bootName, originName, probeName, progressName, positionName, startsName, quarantineDir, "lost+found":
+		case lockName, superblockName + ".tmp", bootName, originName, probeName, progressName, positionName, startsName, markName, quarantineDir, "lost+found":
 		default:
 			if !isBucketDir(name) {
 				return f.refuse(proto.E(proto.Invalid, "", "", fmt.Sprintf("it contains %q but no superblock; use an empty directory or restore the superblock", name)))
@@ -391,6 +394,7 @@ func (f *folder) status() *pb.DiskStatus {
 		Path: f.path, TotalBytes: f.total, FreeBytes: f.free, ScrubDone: uint64(f.scrub.done), ScrubBytes: uint64(f.scrub.of),
 		LatencyUs: uint64(f.pulse.median().Microseconds()), Sick: !f.is(healthy),
 		TotalInodes: f.info.Inodes, FreeInodes: f.info.FreeInodes, Filesystem: f.filesystemID(), CanReclaim: true,
+		Quarantined: f.quarantined.Load(),
 	}
 	if !f.scrub.finished.IsZero() {
 		st.ScrubFinished = f.scrub.finished.Unix()

@@ -68,6 +68,7 @@ func OpenStore(o StoreOptions) (*Store, error) {
 		f.noteBoot(o.Boot)
 	}
 	s.loadPosition()
+	s.loadMarks()
 	s.refresh()
 	return s, nil
 }

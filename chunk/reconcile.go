@@ -3,69 +3,163 @@ package chunk
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"time"
 
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/wordfile"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// reconcile quarantines the replicas that a master does not expect here after an operator has
-// accepted a stale directory: it will issue their ids again. The error is never nil, because
-// the chunkserver must register again.
-func (a *agent) reconcile(ctx context.Context, nodes pb.DataNodesClient, request *pb.RegisterDataNodeRequest, position *pb.LogPosition) error {
-	retry := func(detail string) error { return proto.E(proto.Unavailable, "register with", a.master, detail) }
-	if a.store.membership.Load() == nil {
-		return retry("the master asked a new chunkserver to reconcile its replicas")
+// The file "restored" says that a data directory holds only replicas that the master knows since its
+// latest restore from a backup. It is a wordfile of three words: the first 8 bytes of the cluster
+// id, the restore's epoch, and the lowest generation of the ids issued since.
+//
+// Each directory has its own, because a disk may be absent during a restore. If the file is lost,
+// the directory is reconciled again.
+const (
+	markName  = "restored"
+	markMagic = "DFSRSTR1"
+	markWidth = 3
+)
+
+type restoreMark struct{ epoch, generation uint64 }
+
+func (m restoreMark) encode(cluster proto.ClusterID) []byte {
+	return wordfile.Encode(markMagic, clusterWord(cluster), m.epoch, m.generation)
+}
+
+func (f *folder) restoreMark() restoreMark {
+	if mark := f.mark.Load(); mark != nil {
+		return *mark
 	}
-	var ids []uint64
-	for _, r := range a.store.replicas(func(proto.ChunkID) bool { return true }) {
-		ids = append(ids, uint64(r.id))
+	return restoreMark{}
+}
+
+// loadMarks reads each directory's mark and counts its quarantined files.
+func (s *Store) loadMarks() {
+	m := s.membership.Load()
+	for _, f := range s.folders {
+		f.countQuarantined()
+		var records [][]uint64
+		data, err := disk.ReadFile(f.fs, filepath.Join(f.path, markName), wordfile.Size(markMagic, markWidth))
+		if err == nil {
+			records, err = wordfile.Decode(markMagic, markWidth, data)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			f.log.Warn("ignoring the unreadable restore mark", "error", err)
+		}
+		if m != nil && len(records) == 1 && records[0][0] == clusterWord(m.cluster) {
+			f.mark.Store(&restoreMark{records[0][1], records[0][2]})
+		}
 	}
-	for request.Reconcile = range slices.Chunk(ids, maxReported) {
+	if mark := s.restoreMark(); proto.Epoch(mark.Epoch).FencesWriters(time.Now()) {
+		s.fenceInherited(mark)
+	}
+}
+
+// fenceInherited has the replicas from before a restore refuse writes at their current versions,
+// which clients of the lost master may know. Raising every version instead would take a sync per
+// replica. The fence is not stored, so a restart repeats it and costs a writer one chain change.
+func (s *Store) fenceInherited(mark *pb.RestoreMark) {
+	for _, r := range s.replicas(func(id proto.ChunkID) bool { return id.Generation() < mark.GetGeneration() }) {
+		r.mu.Lock()
+		r.inherited = r.version
+		r.mu.Unlock()
+	}
+}
+
+// restoreMark returns the oldest epoch and the highest generation. An empty directory needs no mark.
+func (s *Store) restoreMark() *pb.RestoreMark {
+	mark := &pb.RestoreMark{}
+	for _, f := range s.folders {
+		m := f.restoreMark()
+		mark.Epoch, mark.Generation = max(mark.Epoch, m.epoch), max(mark.Generation, uint32(m.generation))
+	}
+	for _, f := range s.unmarked(mark.Epoch) {
+		if slices.ContainsFunc(s.allReplicas(), func(r *replica) bool { return r.isIn(f) }) {
+			mark.Epoch = min(mark.Epoch, f.restoreMark().epoch)
+		}
+	}
+	return mark
+}
+
+func (s *Store) allReplicas() []*replica { return s.replicas(func(proto.ChunkID) bool { return true }) }
+
+// unmarked lists the directories that were not reconciled with the restore of an epoch.
+func (s *Store) unmarked(epoch uint64) []*folder {
+	return slices.DeleteFunc(slices.Clone(s.folders), func(f *folder) bool { return f.restoreMark().epoch >= epoch })
+}
+
+// storeMark marks all directories. Where that fails, the next start reconciles again.
+func (s *Store) storeMark(wire *pb.RestoreMark) {
+	mark := restoreMark{wire.GetEpoch(), uint64(wire.GetGeneration())}
+	for _, f := range s.unmarked(mark.epoch) {
+		err := f.writable()
+		if err == nil {
+			err = f.overwrite(markName, mark.encode(s.membership.Load().cluster), true, true)
+		}
+		if err != nil {
+			f.log.Warn("cannot store the restore mark", "error", err)
+		}
+		f.mark.Store(&mark)
+	}
+}
+
+// reconcile takes one step that a restored master asks for. The error is never nil, because the
+// chunkserver must register again.
+func (a *agent) reconcile(ctx context.Context, nodes pb.DataNodesClient, request *pb.RegisterDataNodeRequest, order *pb.Reconciliation) error {
+	retry := func(detail string) error {
+		return proto.E(proto.Unavailable, "register with", a.master, "the master was restored from a backup: "+detail)
+	}
+	m := a.store.membership.Load()
+	if m == nil || order.Step == pb.Reconciliation_WAIT {
+		return retry("it is waiting for other chunkservers")
+	}
+	folders := a.store.unmarked(order.Mark.GetEpoch())
+	rest := slices.DeleteFunc(a.store.allReplicas(), func(r *replica) bool { return !slices.ContainsFunc(folders, r.isIn) })
+	for last := false; !last; {
+		n := min(len(rest), maxReported)
+		last = n == len(rest)
+		request.Inventory = &pb.Inventory{Step: order.Step, Epoch: order.Epoch, Last: last}
+		for _, r := range rest[:n] {
+			if state := a.store.replicaState(r.id); state != nil {
+				request.Inventory.Replicas = append(request.Inventory.Replicas, state)
+			}
+		}
+		rest = rest[n:]
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		reply, err := nodes.RegisterDataNode(call, request)
 		cancel()
 		if err != nil {
 			return proto.FromStatus(err)
 		}
-		if reply.Reconciliation.GetPosition().GetEpoch() != position.GetEpoch() {
-			return retry("the master restarted during reconciliation")
+		if answer := reply.Reconciliation; answer.GetEpoch() != order.Epoch || answer.GetStep() != order.Step {
+			return retry("reconciliation starts over")
 		}
-		for _, id := range reply.Reconciliation.GetQuarantine() {
-			if err := a.store.quarantine(proto.ChunkID(id), position.GetEpoch()); err != nil {
+		for _, id := range reply.Reconciliation.Quarantine {
+			if err := a.store.quarantine(proto.ChunkID(id), order.Mark.GetEpoch()); err != nil {
 				return err
 			}
-			a.forget(a.store.membership.Load().cluster.ChunkUUID(proto.ChunkID(id)))
+			a.forget(m.cluster.ChunkUUID(proto.ChunkID(id)))
 		}
 	}
-	a.store.position.advance(position.GetEpoch(), position.GetIndex())
-	return retry("replicas were reconciled with the master's accepted stale directory; registering again")
-}
-
-// quarantine durably moves a replica's file out of service. The epoch makes its name unique.
-func (s *Store) quarantine(id proto.ChunkID, epoch uint64) error {
-	r := s.find(id)
-	if r == nil {
-		return nil
+	if order.Step != pb.Reconciliation_QUARANTINE {
+		return retry("the replicas were reported")
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.state != whole {
-		return nil
+	for _, f := range folders {
+		err := f.syncQuarantine()
+		if err == nil && order.Doubt {
+			err = a.store.doubtAll(f)
+		}
+		if err != nil {
+			return err
+		}
 	}
-	f := r.folder
-	to := filepath.Join(f.path, quarantineDir, fmt.Sprintf("%s.%d", filepath.Base(r.path()), epoch))
-	err := f.fs.Rename(r.path(), to)
-	if err == nil || errors.Is(err, fs.ErrNotExist) {
-		err = errors.Join(f.fs.SyncDir(filepath.Dir(to)), f.fs.SyncDir(f.dirOf(id)))
-	}
-	if err != nil {
-		return f.failed("quarantine", r.path(), err)
-	}
-	f.log.Warn("quarantined a replica that the master's accepted directory does not know", "chunk", id, "file", to)
-	s.drop(r)
-	return nil
+	a.store.storeMark(order.Mark)
+	a.store.fenceInherited(order.Mark)
+	return retry("the replicas were reconciled")
 }

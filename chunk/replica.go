@@ -45,6 +45,7 @@ type replica struct {
 	stale     bool          // the table or footer on disk is behind memory: a write of it failed
 	unclean   bool          // it was in a period when its chunkserver died, and the master has not settled it
 	gaps      bool          // unclean, and something that it acknowledged may be missing; put into the footer
+	inherited proto.Version // clients from before a restore may know this version: see fenceInherited
 	fence     proto.Version // requests of lower versions are refused: it is being made equal to that version
 	broken    proto.Version // at which a write was applied here and failed elsewhere in the chain; 0: none
 	torn      bool          // recovery found the disk full, and runs again when the file is opened

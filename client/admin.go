@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"io"
 
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/proto"
@@ -40,6 +41,38 @@ func (c *Client) Fsck(ctx context.Context, repair bool, found func(*pb.FsckFindi
 		}
 		found(finding)
 	}
+}
+
+// Backup writes a backup of the metadata to w. It holds no file data, and is incomplete unless
+// Backup returns nil. It is not repeated when the master goes away.
+func (c *Client) Backup(ctx context.Context, w io.Writer) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := pb.NewBackupsClient(c.conn).Backup(ctx, &pb.BackupRequest{})
+	for err == nil {
+		var part *pb.BackupData
+		if part, err = stream.Recv(); err == nil {
+			if _, err := w.Write(part.Data); err != nil {
+				return err
+			}
+		}
+	}
+	if err == io.EOF {
+		return nil
+	}
+	return proto.FromStatus(err)
+}
+
+// WriteOff lets a restored master serve without reports from the given chunkservers.
+func (c *Client) WriteOff(ctx context.Context, nodes ...uint32) error {
+	_, err := pb.NewBackupsClient(c.conn).WriteOff(ctx, &pb.WriteOffRequest{Nodes: nodes})
+	return proto.FromStatus(err)
+}
+
+// PurgeQuarantine permanently deletes the quarantined replicas of a chunkserver.
+func (c *Client) PurgeQuarantine(ctx context.Context, node uint32) error {
+	_, err := pb.NewBackupsClient(c.conn).PurgeQuarantine(ctx, &pb.PurgeQuarantineRequest{Node: node})
+	return proto.FromStatus(err)
 }
 
 // StatFS returns the capacity and free space of the cluster.

@@ -29,9 +29,10 @@ type Config struct {
 	RootUID, RootGID uint32
 	// InitialFeatureLevel is the level of a new cluster; default: the highest supported.
 	InitialFeatureLevel proto.FeatureLevel
-	// AcceptStaleDir is the epoch of a start that was refused as stale. The directory is then used
-	// anyway and all later changes are lost. 0: refuse stale directories.
-	AcceptStaleDir proto.Epoch
+
+	BackupDir   string        // for scheduled backups; default: take none
+	BackupEvery time.Duration // default 1 h
+	BackupKeep  int           // how many to keep; default 24
 
 	SessionTimeout time.Duration // silence that ends a session; default 30 s
 	// LeaseTime is how long a client's leases outlive the last answer to a keepalive; at
@@ -79,6 +80,10 @@ func (c *Config) setDefaults() error {
 	set(&c.Grace, 60*time.Second)
 	set(&c.OrderTimeout, 5*time.Second)
 	set(&c.CopyTimeout, 5*time.Minute)
+	set(&c.BackupEvery, time.Hour)
+	if c.BackupKeep == 0 {
+		c.BackupKeep = 24
+	}
 	if c.InitialFeatureLevel == 0 {
 		c.InitialFeatureLevel = proto.SupportedLevels().Max
 	}
@@ -117,6 +122,8 @@ func (c *Config) check() error {
 		return invalid("min-replicas must not exceed replicas")
 	case c.LeaseTime != 0 && c.LeaseTime < 100*time.Millisecond:
 		return invalid("the lease time must be 100ms or more, or 0 for no leases")
+	case c.BackupEvery < time.Second || c.BackupKeep < 1:
+		return invalid("backup-every must be at least 1s and backup-keep at least 1")
 	case c.ReclaimTime < 0:
 		return invalid("reclaim-time must not be negative")
 	case c.RepairStreams < 0 || c.RepairDelay < 0:

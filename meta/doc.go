@@ -41,8 +41,11 @@
 //	chain       chain replacement, resync, fencing, copy-on-write, length recovery
 //	repair      re-replication, moves and rebalancing
 //	gc          orphaned inodes, unused chunks, replica deletion
+//	reconcile   matching chunkservers to a state that was restored from a backup
 //	datanode    registration, heartbeats, block reports, safe mode
 //	admin       status, fsck and operator requests
+//
+//	backup      the backup format, scheduled backups, restoring a directory (in meta)
 //
 // # Invariants across packages
 //
@@ -64,6 +67,7 @@
 //   - A replica is deleted only if this log has freed its chunk, or if the chain has all its good
 //     replicas without it (G10, L2).
 //   - A master that a peer has shown to be stale serves only Status.
+//   - A restored master serves no client until every chunkserver has reported or is written off.
 //   - Log and checkpoints use no format above the cluster's feature level.
 //   - A call runs entirely in one term, and a closed term leaves nothing that could still propose.
 //

@@ -214,6 +214,9 @@ func (m *Master) Fsck(req *pb.FsckRequest, stream grpc.ServerStreamingServer[pb.
 		if err := t.freshness.Await(stream.Context()); err != nil {
 			return err
 		}
+		if err := t.reconciler.Check(proto.Busy); err != nil {
+			return err
+		}
 		return t.admin.Fsck(stream.Context(), req.Repair, stream.Send)
 	})
 }
@@ -262,4 +265,25 @@ type recoveryServer struct {
 func (s recoveryServer) Reclaim(ctx context.Context, req *pb.ReclaimRequest) (*pb.ReclaimReply, error) {
 	subject := wire.InodeName(req.Inode) + " of " + wire.SessionName(proto.SessionID(req.Expired))
 	return serve(ctx, s.master, req, inSession, "reclaim", subject, (*term).Reclaim)
+}
+
+// backupServer implements pb.BackupsServer.
+type backupServer struct {
+	pb.UnimplementedBackupsServer
+	master *Master
+}
+
+// Backup streams a backup of the current metadata.
+func (s backupServer) Backup(_ *pb.BackupRequest, stream grpc.ServerStreamingServer[pb.BackupData]) error {
+	return inTerm(s.master, func(t *term) error { return t.Backup(stream) })
+}
+
+// WriteOff ends a restore's wait for chunkservers.
+func (s backupServer) WriteOff(_ context.Context, req *pb.WriteOffRequest) (*pb.WriteOffReply, error) {
+	return &pb.WriteOffReply{}, inTerm(s.master, func(t *term) error { return t.reconciler.WriteOff(req.Nodes) })
+}
+
+// PurgeQuarantine has a chunkserver delete its quarantined replicas.
+func (s backupServer) PurgeQuarantine(ctx context.Context, req *pb.PurgeQuarantineRequest) (*pb.PurgeQuarantineReply, error) {
+	return &pb.PurgeQuarantineReply{}, inTerm(s.master, func(t *term) error { return t.PurgeQuarantine(ctx, proto.NodeID(req.Node)) })
 }

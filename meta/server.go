@@ -36,6 +36,7 @@ func newServer(m *Master) *grpc.Server {
 	)
 	pb.RegisterMasterServer(server, m)
 	pb.RegisterRecoveryServer(server, recoveryServer{master: m})
+	pb.RegisterBackupsServer(server, backupServer{master: m})
 	pb.RegisterDataNodesServer(server, m)
 	return server
 }
@@ -66,7 +67,7 @@ func inTerm(m *Master, handle func(*term) error) error {
 }
 
 // unary runs a handler once the term may serve: it waits for the verdict on the master's directory
-// and refuses the call if that is stale.
+// and refuses the call if that is stale, or if a restore is pending.
 func unary[Q, R any](ctx context.Context, m *Master, req Q, handle func(*term, context.Context, Q) (*R, error)) (reply *R, err error) {
 	err = inTerm(m, func(t *term) error {
 		if err := t.freshness.Await(ctx); err != nil {
@@ -75,6 +76,13 @@ func unary[Q, R any](ctx context.Context, m *Master, req Q, handle func(*term, c
 			if reason := t.freshness.StaleReason(); reason != "" && t.sessions.IsWelcomed(sessionOf(req)) {
 				return proto.E(proto.WrongCluster, "", "", reason)
 			}
+			return err
+		}
+		refusal := proto.Unavailable // programs wait, as for a master that is down
+		if _, byOperator := any(req).(*pb.OperateRequest); byOperator {
+			refusal = proto.Busy
+		}
+		if err := t.reconciler.Check(refusal); err != nil {
 			return err
 		}
 		if reply, err = handle(t, ctx, req); err != nil {

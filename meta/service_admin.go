@@ -3,10 +3,12 @@ package meta
 import (
 	"context"
 
+	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/admin"
 	"github.com/distrifs/distrifs/meta/internal/datanode"
 	"github.com/distrifs/distrifs/meta/internal/feature"
 	"github.com/distrifs/distrifs/meta/internal/freshness"
+	"github.com/distrifs/distrifs/meta/internal/reconcile"
 	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
@@ -16,11 +18,13 @@ import (
 // adminService answers operators.
 type adminService struct {
 	*requests
-	tasks     *task.Group
-	admin     *admin.Service
-	freshness *freshness.Guard
-	levels    *feature.Levels
-	datanodes *datanode.Service
+	tasks      *task.Group
+	admin      *admin.Service
+	freshness  *freshness.Guard
+	levels     *feature.Levels
+	datanodes  *datanode.Service
+	reconciler *reconcile.Reconciler
+	schedule   *backup.Schedule
 }
 
 func (s *adminService) Status() (*pb.StatusReply, error) {
@@ -31,6 +35,7 @@ func (s *adminService) Status() (*pb.StatusReply, error) {
 	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), s.freshness.StaleReason()
 	s.store.Read(func(st *state.State) { reply.Sessions = s.sessions.Status(st) })
 	s.levels.AddStatus(reply)
+	reply.Backup, reply.Restore = s.schedule.Status(), s.reconciler.Status()
 	stats := s.leases.Stats()
 	reply.Leases, reply.Claims, reply.Recalls = uint64(stats.Held), uint64(stats.Waiting), stats.Recalls
 	return reply, nil

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/admin"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
@@ -14,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/feature"
 	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/gc"
+	"github.com/distrifs/distrifs/meta/internal/reconcile"
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store"
@@ -48,6 +50,7 @@ type term struct {
 	commands   *command.Sender
 	chunkLocks chunklock.Table
 	safeMode   *datanode.SafeMode
+	reconciler *reconcile.Reconciler
 	capacity   *datanode.Capacity
 	repairWake chan struct{}
 	collector  *gc.Collector
@@ -59,6 +62,7 @@ type term struct {
 	reflinks   session.Reflinks
 	reaper     *gc.Reaper
 	repairs    *repair.Scheduler
+	schedule   *backup.Schedule
 
 	// The RPC handlers, by topic.
 	lookupService
@@ -69,6 +73,7 @@ type term struct {
 	coherenceService
 	sessionService
 	adminService
+	backupService
 }
 
 // newTerm logs a new epoch, rebuilds the soft state and starts the background loops.
@@ -76,7 +81,7 @@ func newTerm(st *store.Store, cfg *Config) (*term, error) {
 	t := &term{store: st, tasks: task.NewGroup(), repairWake: make(chan struct{}, 1)}
 	var err error
 	t.freshness, err = freshness.Begin(st, t.tasks, freshness.Config{
-		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, AcceptStale: cfg.AcceptStaleDir,
+		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger,
 		Wait: min(chunkserverWait, cfg.DeadAfter/2, cfg.SessionTimeout/2),
 	})
 	if err != nil {
@@ -93,6 +98,7 @@ func newTerm(st *store.Store, cfg *Config) (*term, error) {
 	st.Observe(t.applied)
 	for _, loop := range []func(context.Context){
 		t.expireSessions, t.datanodes.Run, t.chains.Run, t.collector.Run, t.reaper.Run, t.repairs.Run,
+		t.reconciler.Run, t.schedule.Run,
 	} {
 		t.tasks.Go(loop)
 	}
@@ -135,6 +141,14 @@ func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r
 	}
 }
 
+// inSafeMode reports whether repair and deletion must wait for reports.
+func (t *term) inSafeMode() bool {
+	if active, applies := t.reconciler.SafeMode(); applies {
+		return active
+	}
+	return t.safeMode.Active()
+}
+
 // buildPeers loads the logged sessions and chunkservers. None has been heard from yet.
 func (t *term) buildPeers(cfg *Config, cluster state.Config) {
 	clock := session.NewClock(cfg.Now)
@@ -153,10 +167,14 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 		Nodes: t.nodes, Cluster: cluster, Log: cfg.Logger, Timeout: cfg.OrderTimeout, CopyTimeout: cfg.CopyTimeout,
 	}
 	t.safeMode = datanode.NewSafeMode(t.store, t.nodes, cfg.Logger, cfg.Now, cfg.SafeMode)
+	t.reconciler = reconcile.New(reconcile.Config{
+		Store: t.store, Nodes: t.nodes, Locks: &t.chunkLocks, Log: cfg.Logger, Now: cfg.Now,
+		Stale: t.freshness.StaleReason, Settle: max(cfg.DeadAfter, cfg.LeaseTime), SafeMode: cfg.SafeMode,
+	})
 	t.capacity = datanode.NewCapacity(t.nodes, cluster)
 	t.collector = gc.New(gc.Config{
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Sessions: t.sessions,
-		Log: cfg.Logger, Done: t.tasks.Done(), InSafeMode: t.safeMode.Active, Confirmed: t.freshness.IsConfirmed,
+		Log: cfg.Logger, Done: t.tasks.Done(), InSafeMode: t.inSafeMode, Confirmed: t.freshness.IsConfirmed,
 		UpdateCapacity: t.capacity.Update, SurplusEvery: cfg.RepairEvery,
 	})
 	t.chains = chain.New(chain.Config{
@@ -165,12 +183,14 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 		RepairWake: t.repairWake, LengthRecovered: t.tombstones.NoteLengthRecovery,
 		DeadAfter: cfg.DeadAfter, RepairDelay: cfg.RepairDelay, RetryEvery: cfg.RepairEvery,
 	})
-	if t.tombstones.Inherited() { // the previous term may not have fenced their writes
+	// The previous term may not have fenced the writes of expired sessions, and a restore ends
+	// sessions without fencing them.
+	if t.tombstones.Inherited() || t.store.LastRestore().Epoch.FencesWriters(cfg.Now()) {
 		t.chains.SuspectAllFiles()
 	}
 	t.datanodes = datanode.New(datanode.Config{
 		Store: t.store, Tasks: t.tasks, Nodes: t.nodes, Commands: t.commands, Capacity: t.capacity,
-		Freshness: t.freshness, Levels: t.levels, Log: cfg.Logger, Now: cfg.Now, Dial: cfg.Dial,
+		Freshness: t.freshness, Reconciler: t.reconciler, Levels: t.levels, Log: cfg.Logger, Now: cfg.Now, Dial: cfg.Dial,
 		Orphaned: t.collector.Orphaned, RepairWake: t.repairWake,
 		Heartbeat: cfg.Heartbeat, Report: cfg.Report, DeadAfter: cfg.DeadAfter,
 	})
@@ -192,7 +212,7 @@ func (t *term) buildMaintenance(cfg *Config) {
 	t.repairs = repair.New(repair.Config{
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,
 		Log: cfg.Logger, Now: cfg.Now, Wake: t.repairWake,
-		InSafeMode: t.safeMode.Active, IsOpen: t.sessions.IsOpen, Recall: t.leases.Recall,
+		InSafeMode: t.inSafeMode, IsOpen: t.sessions.IsOpen, Recall: t.leases.Recall,
 		ScanEvery: cfg.RepairEvery, DeadAfter: cfg.DeadAfter, Delay: cfg.RepairDelay, Quiet: cfg.Quiet,
 		Heartbeat: cfg.Heartbeat, Streams: cfg.RepairStreams, Rate: cfg.RepairRate,
 	})
@@ -215,13 +235,19 @@ func (t *term) buildServices(cfg *Config, cluster state.Config) {
 		tombstones: t.tombstones, locks: t.locks, writeback: t.writeback, chains: t.chains,
 		freshness: t.freshness, levels: t.levels, capacity: t.capacity,
 	}
+	t.backupService = newBackupService(t.store, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
+	t.schedule = backup.NewSchedule(backup.ScheduleConfig{
+		FS: cfg.FS, Dir: cfg.BackupDir, Every: cfg.BackupEvery, Keep: cfg.BackupKeep, Cluster: cluster.Cluster,
+		Log: cfg.Logger, Now: cfg.Now, Write: t.writeBackup,
+	})
 	t.adminService = adminService{
+		reconciler: t.reconciler, schedule: t.schedule,
 		requests: clients, tasks: t.tasks, freshness: t.freshness, levels: t.levels, datanodes: t.datanodes,
 		admin: admin.New(admin.Config{
 			Store: t.store, Nodes: t.nodes, Locks: &t.chunkLocks, Chains: t.chains, Repair: t.repairs,
 			Collector: t.collector, Log: cfg.Logger, Now: cfg.Now, RepairWake: t.repairWake,
-			AcceptedStale: t.freshness.AcceptedStale(), InSafeMode: t.safeMode.Active,
-			IsOpen: t.sessions.IsOpen, Recall: t.leases.Recall,
+			InSafeMode: t.inSafeMode,
+			IsOpen:     t.sessions.IsOpen, Recall: t.leases.Recall,
 		}),
 	}
 }

@@ -1,5 +1,7 @@
 package proto
 
+import "time"
+
 // Incarnation is one start of a chunkserver: above incarnationRandom bits the number of
 // the start, which is durable in its data folders before it is used, below them chance.
 // So two starts from one state of the folders differ: who starts from an older copy of
@@ -28,8 +30,23 @@ type Epoch uint64
 // Next is a start behind one, made different from others by chance.
 func (e Epoch) Next(chance uint32) Epoch { return Epoch(Incarnation(e).Next(chance)) }
 
+// Skip is Next with a start number of at least start.
+func (e Epoch) Skip(start uint64, chance uint32) Epoch {
+	return max(e, Epoch(max(start, 1)-1)<<incarnationRandom).Next(chance)
+}
+
 // Start is the number of the start, from 1.
 func (e Epoch) Start() uint64 { return Incarnation(e).Start() }
 
 // Chance is what tells two starts of the same number apart.
 func (e Epoch) Chance() uint32 { return uint32(e % (1 << incarnationRandom)) }
+
+// RestoredAt returns the time of a restore from its epoch, whose start number counts milliseconds.
+func (e Epoch) RestoredAt() time.Time { return time.UnixMilli(int64(e.Start())) }
+
+// FencesWriters reports whether clients from before the restore of this epoch may still try to
+// write. Chunkservers then refuse writes to a restored chunk until its version is raised, which the
+// master does when the file is opened for writing.
+func (e Epoch) FencesWriters(now time.Time) bool {
+	return e != 0 && now.Sub(e.RestoredAt()) < 24*time.Hour
+}

@@ -41,7 +41,9 @@ type options struct {
 	every     time.Duration
 	bytes     *cli.Size
 	level     uint32
-	stale     uint64
+	backups   string
+	interval  time.Duration
+	keep      int
 	logging   *cli.Logging
 }
 
@@ -79,7 +81,9 @@ distrifs-master --dir /data/master --listen 10.0.0.1:9420 --replicas 3 --chunk-s
 	o.flags.DurationVar(&o.every, "checkpoint-every", 10*time.Minute, "maximum time between checkpoints")
 	o.bytes = cli.SizeFlag(o.flags, "checkpoint-bytes", 64<<20, "maximum log growth between checkpoints")
 	o.flags.Uint32Var(&o.level, "initial-feature-level", uint32(proto.SupportedLevels().Max), "feature level of a new cluster; 'distrifs feature-level' raises that of an existing one")
-	o.flags.Uint64Var(&o.stale, "accept-stale-dir", 0, "start from a directory that was refused as an older copy and LOSE all later changes; pass the `number` given in the refusal")
+	o.flags.StringVar(&o.backups, "backup-dir", "", "take scheduled backups of the metadata into this `directory`, which should be on another disk")
+	o.flags.DurationVar(&o.interval, "backup-every", time.Hour, "time between scheduled backups")
+	o.flags.IntVar(&o.keep, "backup-keep", 24, "number of scheduled backups to keep")
 	o.logging = cli.LogFlags(o.flags)
 	cmd.RunE = func(c *cobra.Command, _ []string) error { return o.run(c.Context()) }
 	return cmd
@@ -91,6 +95,12 @@ func (o *options) run(ctx context.Context) error {
 	}
 	if o.streams < 1 {
 		return cli.Usagef("--repair-streams must be positive")
+	}
+	if o.keep < 1 || o.interval < time.Second {
+		return cli.Usagef("--backup-keep must be positive and --backup-every at least 1s")
+	}
+	if o.backups == "" && (o.flags.Changed("backup-every") || o.flags.Changed("backup-keep")) {
+		return cli.Usagef("--backup-every and --backup-keep need --backup-dir")
 	}
 	if os.Getenv("GOGC") == "" { // GOMEMLIMIT is heeded by the runtime
 		debug.SetGCPercent(gcPercent)
@@ -126,7 +136,8 @@ func (o *options) config(log *slog.Logger) meta.Config {
 		SessionTimeout: o.session, LeaseTime: o.lease, ReclaimTime: o.reclaim, DeadAfter: o.dead, RepairDelay: o.delay, RepairRate: uint64(*o.rate), RepairStreams: o.streams,
 		Heartbeat:       min(3*time.Second, o.dead/3),
 		CheckpointEvery: o.every, CheckpointBytes: int64(*o.bytes),
-		InitialFeatureLevel: proto.FeatureLevel(o.level), AcceptStaleDir: proto.Epoch(o.stale),
+		InitialFeatureLevel: proto.FeatureLevel(o.level),
+		BackupDir:           o.backups, BackupEvery: o.interval, BackupKeep: o.keep,
 		RootUID: uint32(os.Geteuid()), RootGID: uint32(os.Getegid()),
 	}
 	if o.flags.Changed("chunk-size") {

@@ -25,7 +25,7 @@ change it, so every process can be rolled back. Raising it cannot be undone: old
 then refuse the metadata directory. If a chunkserver or client does not support LEVEL, the
 command fails and lists those peers.`,
 		Example: `distrifs feature-level
-distrifs feature-level 2`,
+distrifs feature-level 3`,
 	}
 	c.RunE = cli.Run(func(ctx context.Context, args []string) (err error) {
 		var level uint64

@@ -38,6 +38,7 @@ distrifs down`,
 	group("Local Cluster Commands:", upCommand(), downCommand())
 	group("Administration Commands:", statusCommand(master), dfCommand(master), fsckCommand(master),
 		decommissionCommand(master), maintenanceCommand(master), rebalanceCommand(master), featureLevelCommand(master))
+	group("Backup Commands:", backupCommand(master), restoreCommand(), writeOffCommand(master), quarantineCommand(master))
 	group("File Commands:", copyCommand(master), listCommand(master), catCommand(master),
 		removeCommand(master), mkdirCommand(master), moveCommand(master), statCommand(master))
 	return root

@@ -102,10 +102,18 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 	if s.StaleDirectory != "" {
 		row("master", "REFUSES TO SERVE: %s", printable(s.StaleDirectory))
 	}
+	if pending := s.Restore.GetPending(); pending != "" {
+		row("restore", "NOT SERVING YET: %s", printable(pending))
+	} else if at := s.Restore.GetTime(); at != 0 {
+		row("restore", "restored from a backup on %s", time.Unix(at, 0).Format(time.DateTime))
+	}
 	row("feature level", "%s", featureLevelText(s))
 	row("log", "at record %s, checkpoint at %s", count(s.LogIndex), count(s.CheckpointIndex))
 	if s.LogFault != "" {
 		row("log", "NOT ACCEPTING CHANGES: %s", s.LogFault)
+	}
+	if s.Backup.GetDir() != "" {
+		row("backup", "%s", backupText(s.Backup))
 	}
 	if s.SafeMode {
 		row("safe mode", "on: repair and deletion are paused until enough chunks have been reported")
@@ -131,6 +139,9 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 	}
 	row("  being written", "%s new or preallocated", count(chunks.Assigned))
 	row("  being deleted", "%s", count(chunks.ToDelete))
+	if n := quarantined(s.Nodes...); n > 0 {
+		row("  quarantined", "%s replicas; see 'distrifs quarantine'", count(n))
+	}
 	row("leases", "%s held, %s recalls sent, %s requests waiting", count(s.Leases), count(s.Recalls), count(s.Claims))
 	if err := head.Flush(); err != nil {
 		return err
@@ -142,6 +153,17 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 		fmt.Fprintf(w, "chunkserver on %s REFUSED: %s\n", printable(r.Address), printable(r.Reason))
 	}
 	return printSessions(w, s.Sessions)
+}
+
+func backupText(b *pb.BackupStatus) string {
+	text := "none yet in " + printable(b.Dir)
+	if b.File != "" {
+		text = fmt.Sprintf("%s, %v old", printable(b.File), time.Duration(b.AgeSeconds)*time.Second)
+	}
+	if b.Fault != "" {
+		text += fmt.Sprintf("; FAILED: %s  <---", printable(b.Fault))
+	}
+	return text
 }
 
 func printSessions(w io.Writer, sessions []*pb.SessionStatus) error {

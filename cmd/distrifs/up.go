@@ -46,7 +46,6 @@ type upOptions struct {
 	chunkSize    *cli.Size
 	detach       bool
 	noRestart    bool
-	acceptStale  uint64
 }
 
 func upCommand() *cobra.Command {
@@ -73,7 +72,6 @@ distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`,
 	o.flags.IntVar(&o.port, "port", defaultPort, "master port on 127.0.0.1; chunkservers use the following ports")
 	o.flags.BoolVar(&o.detach, "detach", false, "run in the background; return once the cluster is ready")
 	o.flags.BoolVar(&o.noRestart, "no-restart", false, "do not restart processes that exit")
-	o.flags.Uint64Var(&o.acceptStale, "accept-stale-dir", 0, "start from a master directory that was refused as an older copy and LOSE all later changes; pass the `number` given in the refusal")
 	o.logging = cli.LogFlags(o.flags)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error { return o.run(ctx) })
 	return c
@@ -274,9 +272,6 @@ func (o *upOptions) children(s settings) ([]*child, error) {
 	masterArgs := []string{
 		"--dir", filepath.Join(o.dir, "master"), "--listen", s.address(0),
 		"--replicas", strconv.Itoa(s.Replicas), "--min-replicas", strconv.Itoa(s.minReplicas()), "--chunk-size", s.ChunkSize.String(),
-	}
-	if o.acceptStale != 0 {
-		masterArgs = append(masterArgs, "--accept-stale-dir", strconv.FormatUint(o.acceptStale, 10))
 	}
 	add(roleMaster, 0, s.address(0), "distrifs-master", masterArgs...)
 	for n := range s.Chunkservers {

@@ -93,13 +93,35 @@ func lock(open openFunc, name string) (io.Closer, error) {
 	return f, nil
 }
 
-func lockFile(f *os.File) error {
-	err := osFile{f}.control("flock", func(fd int) error { return unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) })
+// LockShared excludes Lock on an existing file without changing it. Like Lock, it does not wait.
+func LockShared(fsys FS, name string) (io.Closer, error) {
+	f, err := fsys.OpenFile(name, os.O_RDONLY, 0)
+	if err != nil {
+		return nil, err
+	}
+	real, ok := f.(osFile)
+	if !ok { // the lock of a test double leaves its file unchanged
+		defer f.Close()
+		return fsys.Lock(name)
+	}
+	if err := flock(real.File, unix.LOCK_SH); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+func flock(f *os.File, how int) error {
+	err := osFile{f}.control("flock", func(fd int) error { return unix.Flock(fd, how|unix.LOCK_NB) })
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		pid := make([]byte, 32)
 		n, _ := f.ReadAt(pid, 0) // EOF is the normal end; an unreadable pid is an unknown one
 		return inUse(f.Name(), strings.TrimSpace(string(pid[:n])))
 	}
+	return err
+}
+
+func lockFile(f *os.File) error {
+	err := flock(f, unix.LOCK_EX)
 	if err != nil {
 		return err
 	}

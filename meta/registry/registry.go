@@ -159,6 +159,20 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 	return nil
 }
 
+// Expect notes a logged chunkserver that cannot register yet. Its silence counts from now.
+func (r *Registry) Expect(info state.NodeInfo) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n := r.nodes[info.ID]
+	if n == nil {
+		n = r.add(info.ID, info.Instance.String(), info.Address)
+	}
+	if !n.alive {
+		r.setAddress(n, info.Address)
+		n.heard = r.opts.Now()
+	}
+}
+
 // Arrivals counts the starts of chunkservers that have registered.
 func (r *Registry) Arrivals() uint64 {
 	r.mu.Lock()

@@ -14,7 +14,7 @@ import (
 // A checkpoint is the whole state in a stream of bytes. Parts are written as in
 // codec.go (little-endian, nothing padded); name is u8 length and so many bytes.
 //
-//	header  8 bytes "DFSCHECK", u32 format (7), u64 log index applied last,
+//	header  8 bytes "DFSCHECK", u32 format (8), u64 log index applied last,
 //	        u32 CRC-32C of the 20 bytes before
 //	block   u8 section, u32 length (1 to 2^20), u32 CRC-32C of the 5 bytes before and
 //	        the payload, payload
@@ -51,6 +51,7 @@ import (
 //	               with the incarnation of its start that registered last
 //	12 epochs      in order: u64 epoch, of the last starts of the master
 //	13 growing      in order: u32 slot of a file whose end its last replicas tell
+//	14 restore     at most one record: u64 epoch, u32 generation, flag pending
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -58,12 +59,13 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
-// Format 6 is the same without the feature level. It is written while the cluster is at level 1.
+// Format 7 is the same without section 14, and 6 also without the feature level. They are written
+// while the cluster is at level 2 and 1.
 // Older formats are still read: 5 is the same without section 13, 4 is the same without section 12, 3 also without move 4, 2 also without form 3 of inodes, 1 also
 // without forms 3 and 4 of chunks.
 const (
 	checkpointMagic  = "DFSCHECK"
-	checkpointFormat = 7
+	checkpointFormat = 8
 	checkpointHead   = 8 + 4 + 8 + 4
 	blockHeader      = 1 + 4 + 4
 	maxBlockPayload  = 1 << 20
@@ -72,6 +74,7 @@ const (
 	blockTarget = 1 << 18
 
 	checkpointFormatLevel1 = 6
+	checkpointFormatLevel2 = 7
 )
 
 const (
@@ -88,6 +91,7 @@ const (
 	sectionMoves
 	sectionEpochs
 	sectionGrowing
+	sectionRestore
 	sectionEnd uint8 = 255
 )
 
@@ -117,6 +121,11 @@ type Snapshot struct {
 // Snapshot freezes the state as it is, in time proportional to the number of pages.
 // The caller holds off Apply meanwhile.
 func (s *State) Snapshot() *Snapshot { return &Snapshot{tables: s.freeze()} }
+
+// Describe returns the last applied log index, the configuration and the feature level.
+func (sn *Snapshot) Describe() (applied uint64, config Config, level proto.FeatureLevel) {
+	return sn.applied, sn.config, sn.level
+}
 
 // Release lets go of the pages; it may be called more than once.
 func (sn *Snapshot) Release() { sn.thaw() }
@@ -246,6 +255,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.moves(t)
 	w.epochs(t)
 	w.growing(t)
+	w.restore(t)
 }
 
 func (w *checkpointWriter) growing(t *tables) {

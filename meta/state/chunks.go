@@ -44,7 +44,7 @@ func (t *tables) looseChunk(inode uint32, index uint64, chain []proto.NodeID) ui
 	slot := t.chunks.alloc()
 	c := t.chunks.mut(slot)
 	*c = chunk{
-		generation: c.generation, inode: inode, version: 1,
+		generation: max(c.generation, t.restore.Generation), inode: inode, version: 1,
 		indexLow: uint32(index), word: uint16(index>>32) | chunkLive,
 	}
 	t.setChain(slot, chain)

@@ -51,6 +51,8 @@ import (
 //	27 CommitGrowing like Commit
 //	28 Privileged    u8 privileges (not 0), u8 code of a command with a header, its payload
 //	29 RaiseFeatureLevel  u32 level
+//	30 Restore       u64 epoch, u32 generation, flag pending
+//	31 RestoreNode   u32 node, uuid instance, bytes address
 //
 // An answer that a session's slot keeps:
 //
@@ -526,6 +528,10 @@ func decode(op Op, t *take) Command {
 		return &Access{Reads: t.reads()}
 	case OpRaiseFeatureLevel:
 		return decodeRaiseFeatureLevel(t)
+	case OpRestore:
+		return t.restoreRecord()
+	case OpRestoreNode:
+		return &RestoreNode{Node: proto.NodeID(t.u32()), Instance: t.uuid(), Address: string(t.bytes())}
 	case OpOperate:
 		return &Operate{Node: proto.NodeID(t.u32()), Move: Move(t.u8()), On: t.flag(), Until: t.time()}
 	case OpTakeClone:

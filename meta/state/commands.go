@@ -42,6 +42,8 @@ const (
 	OpCommitGrowing // a Commit of a file that goes on growing
 	OpPrivileged    // wraps a command whose caller has privileges, see Record
 	OpRaiseFeatureLevel
+	OpRestore
+	OpRestoreNode
 	opEnd
 )
 

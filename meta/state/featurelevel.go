@@ -38,8 +38,11 @@ func (s *State) raiseFeatureLevel(c *RaiseFeatureLevel) Result {
 
 // checkpointFormatAt returns the newest format that every master supporting level can read.
 func checkpointFormatAt(level proto.FeatureLevel) uint32 {
-	if level == proto.FeatureLevel1 {
+	switch level {
+	case proto.FeatureLevel1:
 		return checkpointFormatLevel1
+	case proto.FeatureLevel2:
+		return checkpointFormatLevel2
 	}
 	return checkpointFormat
 }

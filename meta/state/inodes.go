@@ -74,7 +74,7 @@ func (t *tables) inodeID(slot uint32) proto.InodeID {
 func (t *tables) newInode(mode, uid, gid uint32, now Time) uint32 {
 	slot := t.inodes.alloc()
 	n := t.inodes.mut(slot)
-	*n = inode{generation: n.generation, mode: uint16(mode), change: 1}
+	*n = inode{generation: max(n.generation, t.restore.Generation), mode: uint16(mode), change: 1}
 	t.putTimes(slot, times{atime: now, mtime: now, ctime: now, btime: now})
 	t.putOwner(slot, uid, gid)
 	t.counts.add(n.kind(), 1)

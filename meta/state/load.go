@@ -43,6 +43,7 @@ func Load(r io.Reader) (*State, error) {
 	l.each(sectionMoves, l.loadMove)
 	l.each(sectionEpochs, l.loadEpoch)
 	l.each(sectionGrowing, l.loadGrowing)
+	l.each(sectionRestore, l.loadRestore)
 	l.end()
 	if l.err != nil {
 		return nil, l.err

@@ -66,6 +66,8 @@ func (s *State) execute(c Command) Result {
 		return s.beginEpoch(c)
 	case *RaiseFeatureLevel:
 		return s.raiseFeatureLevel(c)
+	case *Restore:
+		return s.applyRestore(c)
 	case *EndSession:
 		return s.endSession(c)
 	case *Unlink:
@@ -112,6 +114,8 @@ func (s *State) executeGrowing(c Command) Result {
 		return s.openSession(c)
 	case *RegisterNode:
 		return s.registerNode(c)
+	case *RestoreNode:
+		return s.restoreNode(c)
 	case *Make:
 		return s.make(c)
 	case *MakeUnnamed:

@@ -12,6 +12,7 @@ type tables struct {
 	counts      counts
 	rebalancing bool
 	epochs      []proto.Epoch // the last ones, ascending; see epochs.go
+	restore     Restore
 
 	inodes   slab[inode, *inode]
 	owners   owners

@@ -138,8 +138,13 @@ func encodeCheckpointHeader(index, term uint64, length int64) []byte {
 // writeCheckpoint makes a checkpoint that is durable under its name when it
 // returns, with the length of its content. After an error there is none.
 func writeCheckpoint(fsys disk.FS, dir string, index, term uint64, content io.WriterTo, pace func(int)) (int64, error) {
-	name := filepath.Join(dir, checkpointName(index))
-	f, err := fsys.OpenFile(name+temporary, os.O_RDWR|os.O_CREATE|os.O_TRUNC, disk.PrivateFile)
+	return writeCheckpointVia(fsys, filepath.Join(dir, checkpointName(index)+temporary), index, term, content, pace)
+}
+
+// writeCheckpointVia is writeCheckpoint with a given temporary file in the same directory.
+func writeCheckpointVia(fsys disk.FS, draft string, index, term uint64, content io.WriterTo, pace func(int)) (int64, error) {
+	dir := filepath.Dir(draft)
+	f, err := fsys.OpenFile(draft, os.O_RDWR|os.O_CREATE|os.O_TRUNC, disk.PrivateFile)
 	if err != nil {
 		return 0, err
 	}
@@ -149,11 +154,11 @@ func writeCheckpoint(fsys disk.FS, dir string, index, term uint64, content io.Wr
 		err = w.finish(index, term)
 	}
 	if err = errors.Join(err, f.Close()); err == nil {
-		err = fsys.Rename(name+temporary, name)
+		err = fsys.Rename(draft, filepath.Join(dir, checkpointName(index)))
 	}
 	if err != nil {
 		// Should the removal fail as well, the next start removes it.
-		_ = fsys.Remove(name + temporary)
+		_ = fsys.Remove(draft)
 		return 0, err
 	}
 	return w.length, fsys.SyncDir(dir)

@@ -40,6 +40,7 @@ type folder struct {
 	segments    []uint64
 	checkpoints []uint64
 	leftovers   []string // of writes that a crash cut short
+	unfinished  bool     // Create was interrupted
 }
 
 func listFolder(fsys disk.FS, dir string) (folder, error) {
@@ -55,6 +56,8 @@ func listFolder(fsys disk.FS, dir string) (folder, error) {
 		switch {
 		case isTemporary && (isSegment || isCheckpoint):
 			f.leftovers = append(f.leftovers, e.Name())
+		case e.Name() == creatingName:
+			f.unfinished = true
 		case isSegment:
 			f.segments = append(f.segments, segment)
 		case isCheckpoint:

@@ -40,6 +40,9 @@ func (r *recovery) run() error {
 	if r.found, err = listFolder(r.opts.FS, r.opts.Dir); err != nil {
 		return err
 	}
+	if r.found.unfinished {
+		return proto.E(proto.Invalid, "recover", r.opts.Dir, "a restore into this directory did not finish; run it again")
+	}
 	began := time.Now()
 	var took [3]time.Duration
 	for i, step := range []func() error{r.restore, r.replay, r.settle} {

@@ -5703,6 +5703,8 @@ type StatusReply struct {
 	FeatureLevel    uint32                 `protobuf:"varint,28,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`      // of the cluster; 0 means 1
 	Levels          *LevelRange            `protobuf:"bytes,29,opt,name=levels,proto3" json:"levels,omitempty"`                                       // of the master
 	StaleDirectory  string                 `protobuf:"bytes,30,opt,name=stale_directory,json=staleDirectory,proto3" json:"stale_directory,omitempty"` // why the master refuses to serve; empty: it serves
+	Backup          *BackupStatus          `protobuf:"bytes,31,opt,name=backup,proto3" json:"backup,omitempty"`
+	Restore         *RestoreStatus         `protobuf:"bytes,32,opt,name=restore,proto3" json:"restore,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -5947,6 +5949,150 @@ func (x *StatusReply) GetStaleDirectory() string {
 	return ""
 }
 
+func (x *StatusReply) GetBackup() *BackupStatus {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+func (x *StatusReply) GetRestore() *RestoreStatus {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
+}
+
+// BackupStatus describes the master's scheduled backups.
+type BackupStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Dir           string                 `protobuf:"bytes,1,opt,name=dir,proto3" json:"dir,omitempty"`                                  // empty: none are scheduled
+	File          string                 `protobuf:"bytes,2,opt,name=file,proto3" json:"file,omitempty"`                                // the newest backup; empty: there is none
+	AgeSeconds    uint64                 `protobuf:"varint,3,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"` // of that file
+	Fault         string                 `protobuf:"bytes,4,opt,name=fault,proto3" json:"fault,omitempty"`                              // why the last attempt failed; empty: it did not
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupStatus) Reset() {
+	*x = BackupStatus{}
+	mi := &file_master_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupStatus) ProtoMessage() {}
+
+func (x *BackupStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
+func (*BackupStatus) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *BackupStatus) GetDir() string {
+	if x != nil {
+		return x.Dir
+	}
+	return ""
+}
+
+func (x *BackupStatus) GetFile() string {
+	if x != nil {
+		return x.File
+	}
+	return ""
+}
+
+func (x *BackupStatus) GetAgeSeconds() uint64 {
+	if x != nil {
+		return x.AgeSeconds
+	}
+	return 0
+}
+
+func (x *BackupStatus) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
+}
+
+// RestoreStatus describes the latest restore from a backup.
+type RestoreStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Time          int64                  `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"`              // in seconds since 1970; 0: the cluster was never restored
+	Pending       string                 `protobuf:"bytes,2,opt,name=pending,proto3" json:"pending,omitempty"`         // why the master does not serve yet; empty: it does
+	Waiting       []uint32               `protobuf:"varint,3,rep,packed,name=waiting,proto3" json:"waiting,omitempty"` // chunkservers that have neither reported nor been written off
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreStatus) Reset() {
+	*x = RestoreStatus{}
+	mi := &file_master_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreStatus) ProtoMessage() {}
+
+func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
+func (*RestoreStatus) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{73}
+}
+
+func (x *RestoreStatus) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *RestoreStatus) GetPending() string {
+	if x != nil {
+		return x.Pending
+	}
+	return ""
+}
+
+func (x *RestoreStatus) GetWaiting() []uint32 {
+	if x != nil {
+		return x.Waiting
+	}
+	return nil
+}
+
 // RefusedNode is a chunkserver that wants to register, and may not.
 type RefusedNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5958,7 +6104,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5970,7 +6116,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5983,7 +6129,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{72}
+	return file_master_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -6018,7 +6164,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6030,7 +6176,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6043,7 +6189,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{73}
+	return file_master_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -6131,7 +6277,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6143,7 +6289,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6156,7 +6302,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{74}
+	return file_master_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -6266,7 +6412,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6278,7 +6424,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6291,7 +6437,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{75}
+	return file_master_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -6318,7 +6464,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6330,7 +6476,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6343,7 +6489,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{76}
+	return file_master_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -6419,7 +6565,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6431,7 +6577,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6444,7 +6590,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{77}
+	return file_master_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -6524,7 +6670,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6536,7 +6682,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6549,7 +6695,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{78}
+	return file_master_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -6598,7 +6744,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6610,7 +6756,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6623,7 +6769,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{79}
+	return file_master_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -6662,7 +6808,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6674,7 +6820,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6687,7 +6833,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{80}
+	return file_master_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -6752,7 +6898,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6764,7 +6910,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6777,7 +6923,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{81}
+	return file_master_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -6830,13 +6976,14 @@ type DiskStatus struct {
 	FreeInodes    uint64                 `protobuf:"varint,11,opt,name=free_inodes,json=freeInodes,proto3" json:"free_inodes,omitempty"`
 	Filesystem    string                 `protobuf:"bytes,12,opt,name=filesystem,proto3" json:"filesystem,omitempty"`                    // equal for data directories that share their free space; empty: unknown
 	CanReclaim    bool                   `protobuf:"varint,13,opt,name=can_reclaim,json=canReclaim,proto3" json:"can_reclaim,omitempty"` // the chunkserver honours DeleteFreed.reclaim
+	Quarantined   uint64                 `protobuf:"varint,14,opt,name=quarantined,proto3" json:"quarantined,omitempty"`                 // files in its quarantine directory
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6848,7 +6995,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6861,7 +7008,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{82}
+	return file_master_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -6955,6 +7102,13 @@ func (x *DiskStatus) GetCanReclaim() bool {
 	return false
 }
 
+func (x *DiskStatus) GetQuarantined() uint64 {
+	if x != nil {
+		return x.Quarantined
+	}
+	return 0
+}
+
 // CopyRangeRequest has whole chunks of one file, or of another place in the same file,
 // stand in `to` as well: they are shared from then on. The caller has written back
 // what it had of both files, and made zero what a greater size brings to light; it
@@ -6977,7 +7131,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6989,7 +7143,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7002,7 +7156,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{83}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -7072,7 +7226,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7084,7 +7238,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7097,7 +7251,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -7142,7 +7296,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7154,7 +7308,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7167,7 +7321,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -7256,7 +7410,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7268,7 +7422,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7281,7 +7435,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -7749,7 +7903,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\x8f\b\n" +
+	"\rStatusRequest\"\xf2\b\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -7784,7 +7938,19 @@ const file_master_proto_rawDesc = "" +
 	"\arefused\x18\x1b \x03(\v2\x15.distrifs.RefusedNodeR\arefused\x12#\n" +
 	"\rfeature_level\x18\x1c \x01(\rR\ffeatureLevel\x12,\n" +
 	"\x06levels\x18\x1d \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12'\n" +
-	"\x0fstale_directory\x18\x1e \x01(\tR\x0estaleDirectory\"?\n" +
+	"\x0fstale_directory\x18\x1e \x01(\tR\x0estaleDirectory\x12.\n" +
+	"\x06backup\x18\x1f \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x121\n" +
+	"\arestore\x18  \x01(\v2\x17.distrifs.RestoreStatusR\arestore\"k\n" +
+	"\fBackupStatus\x12\x10\n" +
+	"\x03dir\x18\x01 \x01(\tR\x03dir\x12\x12\n" +
+	"\x04file\x18\x02 \x01(\tR\x04file\x12\x1f\n" +
+	"\vage_seconds\x18\x03 \x01(\x04R\n" +
+	"ageSeconds\x12\x14\n" +
+	"\x05fault\x18\x04 \x01(\tR\x05fault\"W\n" +
+	"\rRestoreStatus\x12\x12\n" +
+	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x18\n" +
+	"\apending\x18\x02 \x01(\tR\apending\x12\x18\n" +
+	"\awaiting\x18\x03 \x03(\rR\awaiting\"?\n" +
 	"\vRefusedNode\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x90\x02\n" +
@@ -7864,7 +8030,7 @@ const file_master_proto_rawDesc = "" +
 	"\rlast_heard_ms\x18\x03 \x01(\x04R\vlastHeardMs\x12\x1d\n" +
 	"\n" +
 	"open_files\x18\x04 \x01(\rR\topenFiles\x12,\n" +
-	"\x06levels\x18\x05 \x01(\v2\x14.distrifs.LevelRangeR\x06levels\"\x95\x03\n" +
+	"\x06levels\x18\x05 \x01(\v2\x14.distrifs.LevelRangeR\x06levels\"\xb7\x03\n" +
 	"\n" +
 	"DiskStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -7889,7 +8055,8 @@ const file_master_proto_rawDesc = "" +
 	"filesystem\x18\f \x01(\tR\n" +
 	"filesystem\x12\x1f\n" +
 	"\vcan_reclaim\x18\r \x01(\bR\n" +
-	"canReclaim\"\xe5\x01\n" +
+	"canReclaim\x12 \n" +
+	"\vquarantined\x18\x0e \x01(\x04R\vquarantined\"\xe5\x01\n" +
 	"\x10CopyRangeRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
@@ -7998,7 +8165,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 87)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 89)
 var file_master_proto_goTypes = []any{
 	(LeaseMode)(0),                    // 0: distrifs.LeaseMode
 	(LockMode)(0),                     // 1: distrifs.LockMode
@@ -8077,25 +8244,27 @@ var file_master_proto_goTypes = []any{
 	(*ReportCorruptReply)(nil),        // 74: distrifs.ReportCorruptReply
 	(*StatusRequest)(nil),             // 75: distrifs.StatusRequest
 	(*StatusReply)(nil),               // 76: distrifs.StatusReply
-	(*RefusedNode)(nil),               // 77: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 78: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 79: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 80: distrifs.FsckRequest
-	(*FsckFinding)(nil),               // 81: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 82: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 83: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 84: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 85: distrifs.ChunkStatus
-	(*SessionStatus)(nil),             // 86: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 87: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 88: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 89: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 90: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 91: distrifs.ReclaimReply
-	(*Caller)(nil),                    // 92: distrifs.Caller
-	(*Attr)(nil),                      // 93: distrifs.Attr
-	(*ChunkLocation)(nil),             // 94: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 95: distrifs.Replica
+	(*BackupStatus)(nil),              // 77: distrifs.BackupStatus
+	(*RestoreStatus)(nil),             // 78: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 79: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 80: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 81: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 82: distrifs.FsckRequest
+	(*FsckFinding)(nil),               // 83: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 84: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 85: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 86: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 87: distrifs.ChunkStatus
+	(*SessionStatus)(nil),             // 88: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 89: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 90: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 91: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 92: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 93: distrifs.ReclaimReply
+	(*Caller)(nil),                    // 94: distrifs.Caller
+	(*Attr)(nil),                      // 95: distrifs.Attr
+	(*ChunkLocation)(nil),             // 96: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 97: distrifs.Replica
 }
 var file_master_proto_depIdxs = []int32{
 	6,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -8112,173 +8281,175 @@ var file_master_proto_depIdxs = []int32{
 	8,   // 11: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
 	0,   // 12: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	0,   // 13: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	92,  // 14: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	94,  // 14: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	0,   // 15: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	93,  // 16: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	95,  // 16: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	16,  // 17: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	92,  // 18: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	94,  // 19: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	94,  // 18: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	96,  // 19: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	16,  // 20: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	24,  // 21: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	4,   // 22: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
 	30,  // 23: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
 	30,  // 24: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	92,  // 25: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	92,  // 26: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	93,  // 27: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	94,  // 25: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	94,  // 26: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	95,  // 27: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	16,  // 28: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	94,  // 29: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	92,  // 30: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	96,  // 29: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	94,  // 30: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
 	30,  // 31: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
 	30,  // 32: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	92,  // 33: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	94,  // 33: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
 	33,  // 34: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
 	16,  // 35: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
 	34,  // 36: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
 	32,  // 37: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	95,  // 38: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	92,  // 39: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	97,  // 38: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	94,  // 39: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
 	16,  // 40: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	92,  // 41: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	92,  // 42: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	93,  // 43: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	94,  // 44: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	94,  // 41: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	94,  // 42: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	95,  // 43: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	96,  // 44: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
 	16,  // 45: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	92,  // 46: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	92,  // 47: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	92,  // 48: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	92,  // 49: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	92,  // 50: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	92,  // 51: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	92,  // 52: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	92,  // 53: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	92,  // 54: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	92,  // 55: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	92,  // 56: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	93,  // 57: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	94,  // 58: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	94,  // 46: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	94,  // 47: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	94,  // 48: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	94,  // 49: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	94,  // 50: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	94,  // 51: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	94,  // 52: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	94,  // 53: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	94,  // 54: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	94,  // 55: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	94,  // 56: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	95,  // 57: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	96,  // 58: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
 	16,  // 59: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	92,  // 60: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	94,  // 60: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
 	9,   // 61: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
 	58,  // 62: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
 	1,   // 63: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	92,  // 64: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	94,  // 64: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
 	60,  // 65: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	93,  // 66: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	92,  // 67: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	95,  // 66: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	94,  // 67: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
 	60,  // 68: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	92,  // 69: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	94,  // 69: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
 	60,  // 70: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
 	60,  // 71: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	92,  // 72: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	94,  // 73: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	94,  // 72: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	96,  // 73: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
 	16,  // 74: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	92,  // 75: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	92,  // 76: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	94,  // 75: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	94,  // 76: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
 	30,  // 77: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	92,  // 78: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	92,  // 79: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	92,  // 80: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	79,  // 81: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	85,  // 82: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	86,  // 83: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	78,  // 84: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	77,  // 85: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	94,  // 78: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	94,  // 79: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	94,  // 80: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	81,  // 81: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	87,  // 82: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	88,  // 83: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	80,  // 84: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	79,  // 85: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
 	7,   // 86: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	87,  // 87: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	7,   // 88: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	2,   // 89: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	82,  // 90: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	3,   // 91: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	7,   // 92: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	92,  // 93: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	93,  // 94: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	93,  // 95: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	16,  // 96: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	92,  // 97: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	5,   // 98: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	26,  // 99: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	27,  // 100: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	29,  // 101: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	31,  // 102: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	35,  // 103: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	37,  // 104: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	38,  // 105: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	40,  // 106: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	41,  // 107: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	42,  // 108: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	43,  // 109: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	44,  // 110: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	44,  // 111: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	46,  // 112: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	48,  // 113: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	27,  // 114: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	51,  // 115: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	52,  // 116: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	53,  // 117: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	55,  // 118: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	57,  // 119: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	61,  // 120: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	65,  // 121: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	63,  // 122: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	19,  // 123: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	21,  // 124: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	23,  // 125: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	67,  // 126: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	69,  // 127: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	70,  // 128: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	71,  // 129: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	72,  // 130: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	73,  // 131: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	75,  // 132: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	83,  // 133: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	80,  // 134: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	88,  // 135: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	90,  // 136: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	11,  // 137: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	28,  // 138: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	28,  // 139: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	28,  // 140: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	32,  // 141: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	36,  // 142: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	39,  // 143: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	39,  // 144: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	28,  // 145: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	28,  // 146: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	28,  // 147: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	28,  // 148: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	45,  // 149: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	45,  // 150: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	47,  // 151: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	49,  // 152: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	50,  // 153: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	28,  // 154: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	28,  // 155: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	54,  // 156: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	56,  // 157: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	59,  // 158: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	62,  // 159: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	66,  // 160: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	64,  // 161: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	20,  // 162: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	22,  // 163: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	25,  // 164: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	68,  // 165: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	68,  // 166: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	28,  // 167: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	28,  // 168: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	94,  // 169: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	74,  // 170: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	76,  // 171: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	84,  // 172: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	81,  // 173: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	89,  // 174: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	91,  // 175: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	137, // [137:176] is the sub-list for method output_type
-	98,  // [98:137] is the sub-list for method input_type
-	98,  // [98:98] is the sub-list for extension type_name
-	98,  // [98:98] is the sub-list for extension extendee
-	0,   // [0:98] is the sub-list for field type_name
+	77,  // 87: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	78,  // 88: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	89,  // 89: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	7,   // 90: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	2,   // 91: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	84,  // 92: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	3,   // 93: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	7,   // 94: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	94,  // 95: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	95,  // 96: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	95,  // 97: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	16,  // 98: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	94,  // 99: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	5,   // 100: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	26,  // 101: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	27,  // 102: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	29,  // 103: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	31,  // 104: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	35,  // 105: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	37,  // 106: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	38,  // 107: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	40,  // 108: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	41,  // 109: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	42,  // 110: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	43,  // 111: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	44,  // 112: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	44,  // 113: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	46,  // 114: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	48,  // 115: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	27,  // 116: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	51,  // 117: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	52,  // 118: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	53,  // 119: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	55,  // 120: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	57,  // 121: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	61,  // 122: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	65,  // 123: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	63,  // 124: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	19,  // 125: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	21,  // 126: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	23,  // 127: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	67,  // 128: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	69,  // 129: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	70,  // 130: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	71,  // 131: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	72,  // 132: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	73,  // 133: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	75,  // 134: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	85,  // 135: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	82,  // 136: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	90,  // 137: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	92,  // 138: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	11,  // 139: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	28,  // 140: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	28,  // 141: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	28,  // 142: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	32,  // 143: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	36,  // 144: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	39,  // 145: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	39,  // 146: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	28,  // 147: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	28,  // 148: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	28,  // 149: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	28,  // 150: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	45,  // 151: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	45,  // 152: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	47,  // 153: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	49,  // 154: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	50,  // 155: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	28,  // 156: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	28,  // 157: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	54,  // 158: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	56,  // 159: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	59,  // 160: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	62,  // 161: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	66,  // 162: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	64,  // 163: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	20,  // 164: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	22,  // 165: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	25,  // 166: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	68,  // 167: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	68,  // 168: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	28,  // 169: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	28,  // 170: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	96,  // 171: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	74,  // 172: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	76,  // 173: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	86,  // 174: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	83,  // 175: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	91,  // 176: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	93,  // 177: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	139, // [139:178] is the sub-list for method output_type
+	100, // [100:139] is the sub-list for method input_type
+	100, // [100:100] is the sub-list for extension type_name
+	100, // [100:100] is the sub-list for extension extendee
+	0,   // [0:100] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -8308,7 +8479,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   87,
+			NumMessages:   89,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -23,6 +23,55 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type Reconciliation_Step int32
+
+const (
+	Reconciliation_WAIT       Reconciliation_Step = 0 // for other chunkservers to report
+	Reconciliation_REPORT     Reconciliation_Step = 1 // change nothing
+	Reconciliation_QUARANTINE Reconciliation_Step = 2 // quarantine the replicas that the replies name, then store the mark
+)
+
+// Enum value maps for Reconciliation_Step.
+var (
+	Reconciliation_Step_name = map[int32]string{
+		0: "WAIT",
+		1: "REPORT",
+		2: "QUARANTINE",
+	}
+	Reconciliation_Step_value = map[string]int32{
+		"WAIT":       0,
+		"REPORT":     1,
+		"QUARANTINE": 2,
+	}
+)
+
+func (x Reconciliation_Step) Enum() *Reconciliation_Step {
+	p := new(Reconciliation_Step)
+	*p = x
+	return p
+}
+
+func (x Reconciliation_Step) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Reconciliation_Step) Descriptor() protoreflect.EnumDescriptor {
+	return file_node_proto_enumTypes[0].Descriptor()
+}
+
+func (Reconciliation_Step) Type() protoreflect.EnumType {
+	return &file_node_proto_enumTypes[0]
+}
+
+func (x Reconciliation_Step) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Reconciliation_Step.Descriptor instead.
+func (Reconciliation_Step) EnumDescriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{3, 0}
+}
+
 type RegisterDataNodeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`          // UUID; empty: a new, empty chunkserver
@@ -37,8 +86,9 @@ type RegisterDataNodeRequest struct {
 	Levels        *LevelRange            `protobuf:"bytes,10,opt,name=levels,proto3" json:"levels,omitempty"`
 	Position      *LogPosition           `protobuf:"bytes,11,opt,name=position,proto3" json:"position,omitempty"`                                     // the newest that a master announced
 	NewestChunks  []uint64               `protobuf:"varint,12,rep,packed,name=newest_chunks,json=newestChunks,proto3" json:"newest_chunks,omitempty"` // a sample of the most recently issued ids that it holds
-	Reconcile     []uint64               `protobuf:"varint,13,rep,packed,name=reconcile,proto3" json:"reconcile,omitempty"`                           // a page of all the ids that it holds; see Reconciliation
 	Starts        []uint64               `protobuf:"varint,14,rep,packed,name=starts,proto3" json:"starts,omitempty"`                                 // its incarnations since it last registered: the first, then the latest
+	Restored      *RestoreMark           `protobuf:"bytes,15,opt,name=restored,proto3" json:"restored,omitempty"`                                     // the oldest epoch and the highest generation in its data directories
+	Inventory     *Inventory             `protobuf:"bytes,16,opt,name=inventory,proto3" json:"inventory,omitempty"`                                   // see Reconciliation
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -157,16 +207,23 @@ func (x *RegisterDataNodeRequest) GetNewestChunks() []uint64 {
 	return nil
 }
 
-func (x *RegisterDataNodeRequest) GetReconcile() []uint64 {
+func (x *RegisterDataNodeRequest) GetStarts() []uint64 {
 	if x != nil {
-		return x.Reconcile
+		return x.Starts
 	}
 	return nil
 }
 
-func (x *RegisterDataNodeRequest) GetStarts() []uint64 {
+func (x *RegisterDataNodeRequest) GetRestored() *RestoreMark {
 	if x != nil {
-		return x.Starts
+		return x.Restored
+	}
+	return nil
+}
+
+func (x *RegisterDataNodeRequest) GetInventory() *Inventory {
+	if x != nil {
+		return x.Inventory
 	}
 	return nil
 }
@@ -185,6 +242,7 @@ type RegisterDataNodeReply struct {
 	// all they hold, begins a later one, and registers again
 	FeatureLevel   uint32          `protobuf:"varint,10,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"` // of the cluster; 0 means 1
 	Reconciliation *Reconciliation `protobuf:"bytes,11,opt,name=reconciliation,proto3" json:"reconciliation,omitempty"`                  // present: not registered
+	Restored       *RestoreMark    `protobuf:"bytes,12,opt,name=restored,proto3" json:"restored,omitempty"`                              // to be stored in every data directory; absent: never restored
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -296,20 +354,82 @@ func (x *RegisterDataNodeReply) GetReconciliation() *Reconciliation {
 	return nil
 }
 
-// Reconciliation is required after an operator has accepted a stale master directory. The
-// chunkserver lists its replicas in further registration requests, quarantines those that the
-// replies name, stores the position and registers again.
+func (x *RegisterDataNodeReply) GetRestored() *RestoreMark {
+	if x != nil {
+		return x.Restored
+	}
+	return nil
+}
+
+// RestoreMark says that a data directory was reconciled with a restored master.
+type RestoreMark struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`           // of the restore
+	Generation    uint32                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // the lowest of the ids issued since
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreMark) Reset() {
+	*x = RestoreMark{}
+	mi := &file_node_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreMark) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreMark) ProtoMessage() {}
+
+func (x *RestoreMark) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreMark.ProtoReflect.Descriptor instead.
+func (*RestoreMark) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RestoreMark) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *RestoreMark) GetGeneration() uint32 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+// Reconciliation is required after the master was restored from a backup. In each step except
+// WAIT, the chunkserver lists its replicas in further registration requests. Then it starts over.
 type Reconciliation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Quarantine    []uint64               `protobuf:"varint,1,rep,packed,name=quarantine,proto3" json:"quarantine,omitempty"`
-	Position      *LogPosition           `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	Step          Reconciliation_Step    `protobuf:"varint,3,opt,name=step,proto3,enum=distrifs.Reconciliation_Step" json:"step,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"` // of the master
+	Mark          *RestoreMark           `protobuf:"bytes,5,opt,name=mark,proto3" json:"mark,omitempty"`
+	Doubt         bool                   `protobuf:"varint,6,opt,name=doubt,proto3" json:"doubt,omitempty"` // before storing the mark, flag the remaining replicas as unclean
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Reconciliation) Reset() {
 	*x = Reconciliation{}
-	mi := &file_node_proto_msgTypes[2]
+	mi := &file_node_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -321,7 +441,7 @@ func (x *Reconciliation) String() string {
 func (*Reconciliation) ProtoMessage() {}
 
 func (x *Reconciliation) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[2]
+	mi := &file_node_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -334,7 +454,7 @@ func (x *Reconciliation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconciliation.ProtoReflect.Descriptor instead.
 func (*Reconciliation) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{2}
+	return file_node_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Reconciliation) GetQuarantine() []uint64 {
@@ -344,11 +464,101 @@ func (x *Reconciliation) GetQuarantine() []uint64 {
 	return nil
 }
 
-func (x *Reconciliation) GetPosition() *LogPosition {
+func (x *Reconciliation) GetStep() Reconciliation_Step {
 	if x != nil {
-		return x.Position
+		return x.Step
+	}
+	return Reconciliation_WAIT
+}
+
+func (x *Reconciliation) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Reconciliation) GetMark() *RestoreMark {
+	if x != nil {
+		return x.Mark
 	}
 	return nil
+}
+
+func (x *Reconciliation) GetDoubt() bool {
+	if x != nil {
+		return x.Doubt
+	}
+	return false
+}
+
+// Inventory is a page of the replicas in the data directories that lack the restore's mark.
+type Inventory struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Step          Reconciliation_Step    `protobuf:"varint,1,opt,name=step,proto3,enum=distrifs.Reconciliation_Step" json:"step,omitempty"` // that asked for it
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`                                 // likewise
+	Replicas      []*ReplicaState        `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	Last          bool                   `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Inventory) Reset() {
+	*x = Inventory{}
+	mi := &file_node_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Inventory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Inventory) ProtoMessage() {}
+
+func (x *Inventory) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Inventory.ProtoReflect.Descriptor instead.
+func (*Inventory) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Inventory) GetStep() Reconciliation_Step {
+	if x != nil {
+		return x.Step
+	}
+	return Reconciliation_WAIT
+}
+
+func (x *Inventory) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Inventory) GetReplicas() []*ReplicaState {
+	if x != nil {
+		return x.Replicas
+	}
+	return nil
+}
+
+func (x *Inventory) GetLast() bool {
+	if x != nil {
+		return x.Last
+	}
+	return false
 }
 
 type HeartbeatRequest struct {
@@ -369,7 +579,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_node_proto_msgTypes[3]
+	mi := &file_node_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -381,7 +591,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[3]
+	mi := &file_node_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -394,7 +604,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{3}
+	return file_node_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HeartbeatRequest) GetNode() uint32 {
@@ -485,7 +695,7 @@ type ReplicaState struct {
 
 func (x *ReplicaState) Reset() {
 	*x = ReplicaState{}
-	mi := &file_node_proto_msgTypes[4]
+	mi := &file_node_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -497,7 +707,7 @@ func (x *ReplicaState) String() string {
 func (*ReplicaState) ProtoMessage() {}
 
 func (x *ReplicaState) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[4]
+	mi := &file_node_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -510,7 +720,7 @@ func (x *ReplicaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaState.ProtoReflect.Descriptor instead.
 func (*ReplicaState) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{4}
+	return file_node_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReplicaState) GetChunk() uint64 {
@@ -590,6 +800,7 @@ type NodeCommand struct {
 	//	*NodeCommand_Mend
 	//	*NodeCommand_DeleteFreed
 	//	*NodeCommand_Position
+	//	*NodeCommand_DeleteQuarantined
 	Command       isNodeCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -597,7 +808,7 @@ type NodeCommand struct {
 
 func (x *NodeCommand) Reset() {
 	*x = NodeCommand{}
-	mi := &file_node_proto_msgTypes[5]
+	mi := &file_node_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -609,7 +820,7 @@ func (x *NodeCommand) String() string {
 func (*NodeCommand) ProtoMessage() {}
 
 func (x *NodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[5]
+	mi := &file_node_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -622,7 +833,7 @@ func (x *NodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCommand.ProtoReflect.Descriptor instead.
 func (*NodeCommand) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{5}
+	return file_node_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NodeCommand) GetId() uint64 {
@@ -718,6 +929,15 @@ func (x *NodeCommand) GetPosition() *LogPosition {
 	return nil
 }
 
+func (x *NodeCommand) GetDeleteQuarantined() *DeleteQuarantined {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_DeleteQuarantined); ok {
+			return x.DeleteQuarantined
+		}
+	}
+	return nil
+}
+
 type isNodeCommand_Command interface {
 	isNodeCommand_Command()
 }
@@ -754,6 +974,10 @@ type NodeCommand_Position struct {
 	Position *LogPosition `protobuf:"bytes,10,opt,name=position,proto3,oneof"` // not answered; only if the registration stated levels
 }
 
+type NodeCommand_DeleteQuarantined struct {
+	DeleteQuarantined *DeleteQuarantined `protobuf:"bytes,11,opt,name=delete_quarantined,json=deleteQuarantined,proto3,oneof"`
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -770,6 +994,8 @@ func (*NodeCommand_DeleteFreed) isNodeCommand_Command() {}
 
 func (*NodeCommand_Position) isNodeCommand_Command() {}
 
+func (*NodeCommand_DeleteQuarantined) isNodeCommand_Command() {}
+
 // SetVersion fences the replica: from now on requests of other versions are refused.
 type SetVersion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -785,7 +1011,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[6]
+	mi := &file_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -797,7 +1023,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[6]
+	mi := &file_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -810,7 +1036,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{6}
+	return file_node_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -874,7 +1100,7 @@ type CopyChunk struct {
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -886,7 +1112,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -899,7 +1125,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{7}
+	return file_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -964,7 +1190,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -976,7 +1202,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -989,7 +1215,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{8}
+	return file_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -1025,7 +1251,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1037,7 +1263,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1050,7 +1276,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{9}
+	return file_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -1089,7 +1315,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1101,7 +1327,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1114,7 +1340,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{10}
+	return file_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -1138,6 +1364,43 @@ func (x *DeleteFreed) GetReclaim() bool {
 	return false
 }
 
+// DeleteQuarantined empties the quarantine directories, at an operator's request.
+type DeleteQuarantined struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteQuarantined) Reset() {
+	*x = DeleteQuarantined{}
+	mi := &file_node_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteQuarantined) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteQuarantined) ProtoMessage() {}
+
+func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
+func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{13}
+}
+
 type Acknowledge struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	TypicalLatencyUs uint64                 `protobuf:"varint,1,opt,name=typical_latency_us,json=typicalLatencyUs,proto3" json:"typical_latency_us,omitempty"` // what DiskStatus.latency_us is like in this cluster; 0: not known
@@ -1147,7 +1410,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1159,7 +1422,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1172,7 +1435,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{11}
+	return file_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -1190,7 +1453,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1202,7 +1465,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1215,7 +1478,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{12}
+	return file_node_proto_rawDescGZIP(), []int{15}
 }
 
 type CommandResult struct {
@@ -1229,7 +1492,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1241,7 +1504,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1254,7 +1517,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{13}
+	return file_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -1291,7 +1554,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1303,7 +1566,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1316,7 +1579,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{14}
+	return file_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -1364,7 +1627,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1376,7 +1639,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1389,7 +1652,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{15}
+	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -1415,7 +1678,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1427,7 +1690,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1440,7 +1703,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{16}
+	return file_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -1460,7 +1723,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1472,7 +1735,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1485,7 +1748,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{8, 0}
+	return file_node_proto_rawDescGZIP(), []int{10, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -1507,7 +1770,7 @@ var File_node_proto protoreflect.FileDescriptor
 const file_node_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\xcf\x03\n" +
+	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\x9d\x04\n" +
 	"\x17RegisterDataNodeRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12 \n" +
@@ -1521,9 +1784,10 @@ const file_node_proto_rawDesc = "" +
 	"\x06levels\x18\n" +
 	" \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x121\n" +
 	"\bposition\x18\v \x01(\v2\x15.distrifs.LogPositionR\bposition\x12#\n" +
-	"\rnewest_chunks\x18\f \x03(\x04R\fnewestChunks\x12\x1c\n" +
-	"\treconcile\x18\r \x03(\x04R\treconcile\x12\x16\n" +
-	"\x06starts\x18\x0e \x03(\x04R\x06starts\"\xf7\x02\n" +
+	"\rnewest_chunks\x18\f \x03(\x04R\fnewestChunks\x12\x16\n" +
+	"\x06starts\x18\x0e \x03(\x04R\x06starts\x121\n" +
+	"\brestored\x18\x0f \x01(\v2\x15.distrifs.RestoreMarkR\brestored\x121\n" +
+	"\tinventory\x18\x10 \x01(\v2\x13.distrifs.InventoryR\tinventoryJ\x04\b\r\x10\x0e\"\xaa\x03\n" +
 	"\x15RegisterDataNodeReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x14\n" +
@@ -1537,12 +1801,32 @@ const file_node_proto_rawDesc = "" +
 	"\x06newest\x18\t \x01(\x04R\x06newest\x12#\n" +
 	"\rfeature_level\x18\n" +
 	" \x01(\rR\ffeatureLevel\x12@\n" +
-	"\x0ereconciliation\x18\v \x01(\v2\x18.distrifs.ReconciliationR\x0ereconciliation\"c\n" +
+	"\x0ereconciliation\x18\v \x01(\v2\x18.distrifs.ReconciliationR\x0ereconciliation\x121\n" +
+	"\brestored\x18\f \x01(\v2\x15.distrifs.RestoreMarkR\brestored\"C\n" +
+	"\vRestoreMark\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\rR\n" +
+	"generation\"\xee\x01\n" +
 	"\x0eReconciliation\x12\x1e\n" +
 	"\n" +
 	"quarantine\x18\x01 \x03(\x04R\n" +
 	"quarantine\x121\n" +
-	"\bposition\x18\x02 \x01(\v2\x15.distrifs.LogPositionR\bposition\"\xe8\x02\n" +
+	"\x04step\x18\x03 \x01(\x0e2\x1d.distrifs.Reconciliation.StepR\x04step\x12\x14\n" +
+	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12)\n" +
+	"\x04mark\x18\x05 \x01(\v2\x15.distrifs.RestoreMarkR\x04mark\x12\x14\n" +
+	"\x05doubt\x18\x06 \x01(\bR\x05doubt\",\n" +
+	"\x04Step\x12\b\n" +
+	"\x04WAIT\x10\x00\x12\n" +
+	"\n" +
+	"\x06REPORT\x10\x01\x12\x0e\n" +
+	"\n" +
+	"QUARANTINE\x10\x02J\x04\b\x02\x10\x03\"\x9c\x01\n" +
+	"\tInventory\x121\n" +
+	"\x04step\x18\x01 \x01(\x0e2\x1d.distrifs.Reconciliation.StepR\x04step\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x122\n" +
+	"\breplicas\x18\x03 \x03(\v2\x16.distrifs.ReplicaStateR\breplicas\x12\x12\n" +
+	"\x04last\x18\x04 \x01(\bR\x04last\"\xe8\x02\n" +
 	"\x10HeartbeatRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -1563,7 +1847,7 @@ const file_node_proto_rawDesc = "" +
 	"\bcomplete\x18\x06 \x01(\bR\bcomplete\x12\x16\n" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
-	"\afailing\x18\t \x01(\bR\afailing\"\xe1\x03\n" +
+	"\afailing\x18\t \x01(\bR\afailing\"\xaf\x04\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -1576,7 +1860,8 @@ const file_node_proto_rawDesc = "" +
 	"\x04mend\x18\b \x01(\v2\x13.distrifs.MendChunkH\x00R\x04mend\x12:\n" +
 	"\fdelete_freed\x18\t \x01(\v2\x15.distrifs.DeleteFreedH\x00R\vdeleteFreed\x123\n" +
 	"\bposition\x18\n" +
-	" \x01(\v2\x15.distrifs.LogPositionH\x00R\bpositionB\t\n" +
+	" \x01(\v2\x15.distrifs.LogPositionH\x00R\bposition\x12L\n" +
+	"\x12delete_quarantined\x18\v \x01(\v2\x1b.distrifs.DeleteQuarantinedH\x00R\x11deleteQuarantinedB\t\n" +
 	"\acommand\"\x9e\x01\n" +
 	"\n" +
 	"SetVersion\x12\x14\n" +
@@ -1609,7 +1894,8 @@ const file_node_proto_rawDesc = "" +
 	"\vDeleteFreed\x12\x16\n" +
 	"\x06chunks\x18\x01 \x03(\x04R\x06chunks\x12\x1a\n" +
 	"\bversions\x18\x02 \x03(\x04R\bversions\x12\x18\n" +
-	"\areclaim\x18\x03 \x01(\bR\areclaim\";\n" +
+	"\areclaim\x18\x03 \x01(\bR\areclaim\"\x13\n" +
+	"\x11DeleteQuarantined\";\n" +
 	"\vAcknowledge\x12,\n" +
 	"\x12typical_latency_us\x18\x01 \x01(\x04R\x10typicalLatencyUs\"\x0f\n" +
 	"\rRegisterAgain\"z\n" +
@@ -1645,67 +1931,79 @@ func file_node_proto_rawDescGZIP() []byte {
 	return file_node_proto_rawDescData
 }
 
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_node_proto_goTypes = []any{
-	(*RegisterDataNodeRequest)(nil), // 0: distrifs.RegisterDataNodeRequest
-	(*RegisterDataNodeReply)(nil),   // 1: distrifs.RegisterDataNodeReply
-	(*Reconciliation)(nil),          // 2: distrifs.Reconciliation
-	(*HeartbeatRequest)(nil),        // 3: distrifs.HeartbeatRequest
-	(*ReplicaState)(nil),            // 4: distrifs.ReplicaState
-	(*NodeCommand)(nil),             // 5: distrifs.NodeCommand
-	(*SetVersion)(nil),              // 6: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 7: distrifs.CopyChunk
-	(*MendChunk)(nil),               // 8: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 9: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 10: distrifs.DeleteFreed
-	(*Acknowledge)(nil),             // 11: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 12: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 13: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 14: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 15: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 16: distrifs.BlockReportReply
-	(*MendChunk_Holder)(nil),        // 17: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 18: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 19: distrifs.LevelRange
-	(*LogPosition)(nil),             // 20: distrifs.LogPosition
-	(*Replica)(nil),                 // 21: distrifs.Replica
-	(*Failure)(nil),                 // 22: distrifs.Failure
+	(Reconciliation_Step)(0),        // 0: distrifs.Reconciliation.Step
+	(*RegisterDataNodeRequest)(nil), // 1: distrifs.RegisterDataNodeRequest
+	(*RegisterDataNodeReply)(nil),   // 2: distrifs.RegisterDataNodeReply
+	(*RestoreMark)(nil),             // 3: distrifs.RestoreMark
+	(*Reconciliation)(nil),          // 4: distrifs.Reconciliation
+	(*Inventory)(nil),               // 5: distrifs.Inventory
+	(*HeartbeatRequest)(nil),        // 6: distrifs.HeartbeatRequest
+	(*ReplicaState)(nil),            // 7: distrifs.ReplicaState
+	(*NodeCommand)(nil),             // 8: distrifs.NodeCommand
+	(*SetVersion)(nil),              // 9: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 10: distrifs.CopyChunk
+	(*MendChunk)(nil),               // 11: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 12: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 13: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 14: distrifs.DeleteQuarantined
+	(*Acknowledge)(nil),             // 15: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 16: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 17: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 18: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 19: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 20: distrifs.BlockReportReply
+	(*MendChunk_Holder)(nil),        // 21: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 22: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 23: distrifs.LevelRange
+	(*LogPosition)(nil),             // 24: distrifs.LogPosition
+	(*Replica)(nil),                 // 25: distrifs.Replica
+	(*Failure)(nil),                 // 26: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	18, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	19, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	20, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
-	2,  // 3: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
-	20, // 4: distrifs.Reconciliation.position:type_name -> distrifs.LogPosition
-	18, // 5: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
-	4,  // 6: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	13, // 7: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	6,  // 8: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	7,  // 9: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	9,  // 10: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	11, // 11: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	12, // 12: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	8,  // 13: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	10, // 14: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	20, // 15: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	21, // 16: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	17, // 17: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	22, // 18: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	4,  // 19: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	15, // 20: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	4,  // 21: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	21, // 22: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	0,  // 23: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	3,  // 24: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	14, // 25: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	1,  // 26: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	5,  // 27: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	16, // 28: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	26, // [26:29] is the sub-list for method output_type
-	23, // [23:26] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	22, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	23, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	24, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	3,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
+	5,  // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
+	4,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
+	3,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
+	0,  // 7: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
+	3,  // 8: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
+	0,  // 9: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
+	7,  // 10: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
+	22, // 11: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	7,  // 12: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
+	17, // 13: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	9,  // 14: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	10, // 15: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	12, // 16: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	15, // 17: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	16, // 18: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	11, // 19: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	13, // 20: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	24, // 21: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	14, // 22: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	25, // 23: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	21, // 24: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	26, // 25: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	7,  // 26: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	19, // 27: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	7,  // 28: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	25, // 29: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	1,  // 30: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	6,  // 31: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	18, // 32: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	2,  // 33: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	8,  // 34: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	20, // 35: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	33, // [33:36] is the sub-list for method output_type
+	30, // [30:33] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -1715,7 +2013,7 @@ func file_node_proto_init() {
 	}
 	file_common_proto_init()
 	file_master_proto_init()
-	file_node_proto_msgTypes[5].OneofWrappers = []any{
+	file_node_proto_msgTypes[7].OneofWrappers = []any{
 		(*NodeCommand_SetVersion)(nil),
 		(*NodeCommand_Copy)(nil),
 		(*NodeCommand_Delete)(nil),
@@ -1724,19 +2022,21 @@ func file_node_proto_init() {
 		(*NodeCommand_Mend)(nil),
 		(*NodeCommand_DeleteFreed)(nil),
 		(*NodeCommand_Position)(nil),
+		(*NodeCommand_DeleteQuarantined)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   18,
+			NumEnums:      1,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_node_proto_goTypes,
 		DependencyIndexes: file_node_proto_depIdxs,
+		EnumInfos:         file_node_proto_enumTypes,
 		MessageInfos:      file_node_proto_msgTypes,
 	}.Build()
 	File_node_proto = out.File

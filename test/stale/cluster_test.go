@@ -19,6 +19,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta"
+	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -32,7 +33,8 @@ type cluster struct {
 
 	master     *meta.Master
 	masterDisk *disk.Mem
-	accept     proto.Epoch
+	noLeases   bool
+	dirs       []string // of each chunkserver
 	servers    [3]*chunk.Server
 	disks      [3]*disk.Mem
 }
@@ -40,7 +42,7 @@ type cluster struct {
 // inCluster runs a test on a cluster that holds the files /old and /doomed.
 func inCluster(t *testing.T, test func(c *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{T: t, log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError}))}
+		c := &cluster{T: t, dirs: []string{"/c"}, log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError}))}
 		t.Cleanup(func() {
 			c.stopServers(0, 1, 2)
 			c.check(c.master.Close())
@@ -87,9 +89,13 @@ func (c *cluster) startMaster(on *disk.Mem) {
 	if c.master != nil {
 		c.check(c.master.Close())
 	}
+	leaseTime := 10 * time.Second
+	if c.noLeases {
+		leaseTime = 0
+	}
 	master, err := meta.Open(meta.Config{
 		Dir: "/m", FS: on, Dial: c.dial, Logger: c.log, ChunkSize: proto.MinChunkSize,
-		LeaseTime: 10 * time.Second, AcceptStaleDir: c.accept,
+		LeaseTime: leaseTime,
 	})
 	c.check(err)
 	c.master, c.masterDisk = master, on
@@ -97,12 +103,22 @@ func (c *cluster) startMaster(on *disk.Mem) {
 	settle()
 }
 
+// restore returns a new disk with a restore of the master's directory on another.
+func (c *cluster) restore(from *disk.Mem) *disk.Mem {
+	c.Helper()
+	to := from.CrashClone(0)
+	c.check(to.Rename("/m", "/copy"))
+	_, err := backup.Restore(backup.RestoreOptions{FS: to, Source: "/copy", Dir: "/m", Now: time.Now()})
+	c.check(err)
+	return to
+}
+
 func (c *cluster) startServers(which ...int) {
 	c.Helper()
 	for _, i := range which {
 		address := fmt.Sprintf("server-%d:1", i)
 		server, err := chunk.Open(chunk.Config{
-			Dirs: []string{"/c"}, FS: c.disks[i], Master: masterAddress, Advertise: address,
+			Dirs: c.dirs, FS: c.disks[i], Master: masterAddress, Advertise: address,
 			Dial: c.dial, Logger: c.log, ScrubPeriod: -1,
 		})
 		c.check(err)

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/meta"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -206,29 +205,27 @@ func TestCurrentCopyIsAccepted(t *testing.T) {
 	})
 }
 
-func TestAcceptedStaleCopyMixesNoFiles(t *testing.T) {
+func TestRestoredStaleCopyMixesNoFiles(t *testing.T) {
 	for _, makeCopy := range []func(*cluster) *disk.Mem{copyCheckpoint, copyStopped} {
 		inCluster(t, func(c *cluster) {
 			backup := makeCopy(c)
-			other := backup.CrashClone(0)
 			c.write("/secret", 0, "secret")
 			earlier := c.connect()
 			defer earlier.Close()
 			c.stopServers(2)
 			c.startMaster(backup)
 			c.wantRefused()
-			status, _ := c.status()
-			_, option, _ := strings.Cut(status.StaleDirectory, "--accept-stale-dir")
-			_, err := fmt.Sscan(option, &c.accept)
-			c.check(err)
-			if _, err := meta.Open(meta.Config{Dir: "/m", FS: other, AcceptStaleDir: c.accept}); proto.KindOf(err) != proto.Invalid {
-				c.Fatalf("the same option with another copy: %v", err)
-			}
+			backup = c.restore(backup)
 			c.startMaster(backup)
-			c.write("/new", 3, "x") // reuses the chunk id of /secret
+			operator := c.connect()
+			status, _ := c.status()
+			c.check(operator.WriteOff(c.Context(), status.Restore.Waiting...))
+			c.check(operator.Close())
+			time.Sleep(10 * time.Second)
+			c.write("/new", 3, "x") // reuses the chunk slot of /secret
 			later := c.connect()
 			defer later.Close()
-			c.startMaster(backup) // the option has no further effect
+			c.startMaster(backup) // the restore has no further effect
 			c.check(later.MkdirAll(c.Context(), "/later", 0o755))
 			c.startServers(2)
 			if err := earlier.MkdirAll(c.Context(), "/earlier", 0o755); err == nil {

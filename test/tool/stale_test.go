@@ -10,7 +10,8 @@ import (
 )
 
 func TestUpWithStaleMasterDirectory(t *testing.T) {
-	t.Setenv("DISTRIFS_LEASE_TIME", "1s") // a master that accepts a copy waits for old leases
+	t.Setenv("DISTRIFS_LEASE_TIME", "1s") // a restored master waits for both
+	t.Setenv("DISTRIFS_DEAD_AFTER", "3s")
 	l := newLocal(t)
 	up := []string{"up", "--detach", "--dir", l.dir, "--port", strconv.Itoa(l.port), "--chunkservers", "1"}
 	master, backup := filepath.Join(l.dir, "master"), filepath.Join(l.Dir, "backup")
@@ -31,12 +32,13 @@ func TestUpWithStaleMasterDirectory(t *testing.T) {
 	check(os.Rename(backup, master))
 
 	out, err := l.distrifs(up...)
-	advice := regexp.MustCompile(`^distrifs: the master refuses to serve: .*(--accept-stale-dir) (\d+)`).FindStringSubmatch(out)
-	if err == nil || advice == nil {
+	if err == nil || !regexp.MustCompile(`^distrifs: the master refuses to serve: .*'distrifs restore'`).MatchString(out) {
 		t.Fatalf("%v: %s", err, out)
 	}
-	l.must(append(up, advice[1:]...)...)
+	check(os.Rename(master, backup))
+	l.must("restore", backup, "--dir", master)
+	l.must(up...)
 	if out := l.must("ls"); !strings.Contains(out, "early") || strings.Contains(out, "late") {
-		t.Errorf("the accepted copy holds %q", out)
+		t.Errorf("the restored copy holds %q", out)
 	}
 }

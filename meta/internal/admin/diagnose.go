@@ -126,12 +126,14 @@ func (f *fsck) addLost(h health.Chain) {
 	switch {
 	case newer:
 		remedy = "the master's directory is an older copy that lacks a later repair or write; the data is in the files " + name + " on those chunkservers" + keep
+	case down && f.tree.LastRestore().Epoch != 0:
+		remedy = "bring back a chunkserver that is down; it has the chunk unless that was deleted or moved after the backup"
 	case down:
 		remedy = "bring back a chunkserver that is down; then nothing is lost"
 	case remains:
 		remedy = "the remaining data is in the files " + name + " on those chunkservers" + keep
-	case f.cfg.AcceptedStale:
-		remedy = "the master's directory is an older copy, and the chunk may have been moved or deleted since; look for " +
+	case f.tree.LastRestore().Epoch != 0:
+		remedy = "the master was restored, and the chunk may have been deleted after the backup; look for " +
 			name + " on all chunkservers, also in quarantine/" + keep
 	default:
 		remedy = "bring its disks back, or look for " + name + " on all chunkservers" + keep

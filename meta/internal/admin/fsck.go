@@ -75,10 +75,7 @@ func (s *Service) Fsck(ctx context.Context, repair bool, send func(*pb.FsckFindi
 
 // reload returns a copy of the state that has passed all checks of a start.
 func (s *Service) reload() (*state.State, error) {
-	snapshot, err := s.cfg.Store.Snapshot()
-	if err != nil {
-		return nil, err
-	}
+	snapshot := s.cfg.Store.Snapshot()
 	r, w := io.Pipe()
 	go func() {
 		_, err := snapshot.WriteTo(w)

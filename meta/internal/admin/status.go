@@ -39,8 +39,6 @@ type Config struct {
 	IsOpen     func(proto.InodeID) bool // called inside Store.Read
 	// Recall asks for the leases on the inodes without waiting. It returns those that have none.
 	Recall func([]proto.InodeID) (unleased []proto.InodeID)
-	// AcceptedStale says that an operator once accepted an older copy of the master's directory.
-	AcceptedStale bool
 }
 
 // Service answers operators.

@@ -149,3 +149,10 @@ func (s *Sender) DeleteFreed(ctx context.Context, node proto.NodeID, batch *pb.D
 	_, err := s.send(ctx, s.Timeout, node, 0, &pb.NodeCommand{Command: &pb.NodeCommand_DeleteFreed{DeleteFreed: batch}})
 	return err
 }
+
+// DeleteQuarantined has a node empty its quarantine directories.
+func (s *Sender) DeleteQuarantined(ctx context.Context, node proto.NodeID) error {
+	command := &pb.NodeCommand_DeleteQuarantined{DeleteQuarantined: &pb.DeleteQuarantined{}}
+	_, err := s.send(ctx, s.CopyTimeout, node, 0, &pb.NodeCommand{Command: command})
+	return err
+}

@@ -24,16 +24,19 @@ type permissive struct {
 }
 
 func (permissive) CheckChunkserver(context.Context, *pb.RegisterDataNodeRequest) error { return nil }
-func (permissive) MustReconcile(*pb.RegisterDataNodeRequest) bool                      { return false }
-func (permissive) EpochToStore(*pb.RegisterDataNodeRequest) uint64                     { return 1 }
-func (permissive) Check(string, string, *pb.LevelRange) error                          { return nil }
-func (permissive) SetNode(proto.NodeID, *pb.LevelRange)                                {}
+func (permissive) Reconcile(*pb.RegisterDataNodeRequest, bool) (*pb.Reconciliation, error) {
+	return nil, nil
+}
+func (permissive) Mark() *pb.RestoreMark                           { return nil }
+func (permissive) EpochToStore(*pb.RegisterDataNodeRequest) uint64 { return 1 }
+func (permissive) Check(string, string, *pb.LevelRange) error      { return nil }
+func (permissive) SetNode(proto.NodeID, *pb.LevelRange)            {}
 
 // newService returns a Service for which every dial fails with dialErr.
 func newService(c *nodetest.Cluster, dialErr error) *Service {
 	return New(Config{
 		Store: c.Store, Tasks: c.Tasks, Nodes: c.Nodes, Commands: c.Commands, Freshness: permissive{}, Levels: permissive{},
-		Log: c.Log, Now: time.Now, DeadAfter: nodetest.DeadAfter,
+		Reconciler: permissive{}, Log: c.Log, Now: time.Now, DeadAfter: nodetest.DeadAfter,
 		Dial: func(context.Context, string) (net.Conn, error) { return nil, dialErr },
 	})
 }

@@ -59,8 +59,14 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 	if err := s.cfg.Levels.Check(opRegister, p.address, req.Levels); err != nil {
 		return nil, err
 	}
-	if s.cfg.Freshness.MustReconcile(req) {
-		return s.cfg.Freshness.Reconcile(req)
+	known, _ := s.findNode(func(n state.NodeInfo) bool { return n.Instance == instance })
+	if step, err := s.cfg.Reconciler.Reconcile(req, descendsFrom(req, proto.Incarnation(known.Incarnation))); err != nil {
+		return nil, err
+	} else if step != nil {
+		return &pb.RegisterDataNodeReply{Reconciliation: step}, nil
+	}
+	if known, ok := s.nodeByID(req.Node); req.Node != 0 && (!ok || known.Instance != instance) {
+		return nil, p.refusal(proto.WrongCluster, "it is not chunkserver %d of this cluster, as it claims", req.Node)
 	}
 	if !s.registering.tryLock(instance) {
 		return nil, p.refusal(proto.Unavailable, "another registration of this chunkserver is in progress")
@@ -69,7 +75,7 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 	if err := s.checkAddress(ctx, p); err != nil {
 		return nil, err
 	}
-	known, _ := s.findNode(func(n state.NodeInfo) bool { return n.Instance == instance })
+	known, _ = s.findNode(func(n state.NodeInfo) bool { return n.Instance == instance })
 	logged := known.Address == p.address && known.Incarnation == p.incarnation
 	if known.ID != 0 && !logged {
 		if err := s.checkIdentity(ctx, p, known); err != nil {
@@ -107,7 +113,7 @@ func (s *Service) admit(node proto.NodeID, req *pb.RegisterDataNodeRequest) (*pb
 		Cluster: s.cluster.Cluster.String(), Node: uint32(node), ChunkSize: s.cluster.ChunkSize, Buckets: registry.Buckets,
 		Epoch: s.cfg.Freshness.EpochToStore(req), FeatureLevel: uint32(s.cfg.Store.FeatureLevel()),
 		HeartbeatMs: uint32(s.cfg.Heartbeat.Milliseconds()), ReportMs: uint32(s.cfg.Report.Milliseconds()),
-		DeadAfterMs: uint32(s.cfg.DeadAfter.Milliseconds()),
+		DeadAfterMs: uint32(s.cfg.DeadAfter.Milliseconds()), Restored: s.cfg.Reconciler.Mark(),
 	}, nil
 }
 
@@ -149,10 +155,7 @@ func (s *Service) checkCluster(p process, req *pb.RegisterDataNodeRequest) error
 	case cluster != (proto.ClusterID{}) && cluster != s.cluster.Cluster:
 		return p.refusal(proto.WrongCluster, "it belongs to cluster %v and this master to %v: "+
 			"point it to its own master, or start the master with that cluster's directory", cluster, s.cluster.Cluster)
-	case req.Node == 0:
-		return nil
-	}
-	if known, ok := s.nodeByID(req.Node); !ok || known.Instance != p.instance {
+	case cluster == (proto.ClusterID{}) && req.Node != 0:
 		return p.refusal(proto.WrongCluster, "it is not chunkserver %d of this cluster, as it claims", req.Node)
 	}
 	return nil

@@ -27,14 +27,19 @@ import (
 type Freshness interface {
 	// CheckChunkserver waits until the master may serve, and refuses a diverging history.
 	CheckChunkserver(context.Context, *pb.RegisterDataNodeRequest) error
-	// MustReconcile reports whether the chunkserver must quarantine replicas before it registers.
-	MustReconcile(*pb.RegisterDataNodeRequest) bool
-	Reconcile(*pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error)
 	EpochToStore(*pb.RegisterDataNodeRequest) uint64
 	// Subscribe signals when Position is to be sent. Session 0 stands for all changes.
 	Subscribe(proto.SessionID, *pb.LevelRange) (due <-chan struct{}, cancel func())
 	Position() *pb.LogPosition
 	IsConfirmed() bool
+}
+
+// Reconciler prepares chunkservers for a master that was restored from a backup.
+type Reconciler interface {
+	// Reconcile returns nil if the chunkserver may register. current is false if its directories
+	// are older than the log says.
+	Reconcile(req *pb.RegisterDataNodeRequest, current bool) (*pb.Reconciliation, error)
+	Mark() *pb.RestoreMark
 }
 
 // Levels records the feature levels that chunkservers support.
@@ -52,6 +57,7 @@ type Config struct {
 	Commands   *command.Sender
 	Capacity   *Capacity
 	Freshness  Freshness
+	Reconciler Reconciler
 	Levels     Levels
 	Log        *slog.Logger
 	Now        func() time.Time

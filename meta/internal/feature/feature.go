@@ -50,8 +50,8 @@ func New(st *store.Store, nodes Nodes, sessions Sessions, log *slog.Logger) *Lev
 	return &Levels{store: st, nodes: nodes, sessions: sessions, log: log, stated: map[proto.NodeID]*pb.LevelRange{}}
 }
 
-// Check refuses a peer that cannot work at the cluster's level. Level 2 changes only the master's
-// own files, so programs built for level 1 remain welcome.
+// Check refuses a peer that cannot work at the cluster's level. Levels 2 and 3 change only the
+// master's own files, so programs built for level 1 remain welcome.
 func (l *Levels) Check(op, peer string, stated *pb.LevelRange) error {
 	level, supported := l.store.FeatureLevel(), proto.LevelRangeOf(stated)
 	if supported.Overlaps(proto.LevelRange{Min: proto.FeatureLevel1, Max: level}) {

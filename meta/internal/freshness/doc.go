@@ -12,10 +12,9 @@
 //   - confirmed: a majority knew nothing newer, or file data now depends on this log.
 //   - stale: a peer knew something newer. The master serves only Status until it is stopped.
 //
-// An operator who has lost the newest directory can accept a stale one (Config.AcceptStale). The
-// master then reissues ids that the lost records had issued. To keep files from mixing, earlier
-// clients are refused, and each chunkserver first quarantines the replicas that the accepted state
-// does not place on it.
+// An operator who has lost the newest directory restores an older one (meta/backup). That begins
+// an epoch above all earlier ones. What peers know of those is then no evidence: such clients are
+// refused, and such chunkservers are left to package reconcile.
 //
 // # Locks
 //

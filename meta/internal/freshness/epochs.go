@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"slices"
 
 	"github.com/google/uuid"
 
@@ -16,8 +15,8 @@ import (
 )
 
 // The file "epochs" records where in the log each epoch began. It is a wordfile with three words
-// per epoch, oldest first: the epoch, the index of its BeginEpoch record, and 1 if it accepted a
-// stale directory, else 0. It is separate from the checkpoint because level 1 fixes that format.
+// per epoch, oldest first: the epoch, the index of its BeginEpoch record, and a word that is written as
+// 0 and ignored. It is separate from the checkpoint because level 1 fixes that format.
 //
 // Entries may be missing, for example after a rollback. That overestimates where the preceding
 // epoch ended, which never causes a current directory to be refused.
@@ -28,9 +27,8 @@ const (
 )
 
 type epochStart struct {
-	epoch         proto.Epoch
-	index         uint64
-	acceptedStale bool
+	epoch proto.Epoch
+	index uint64
 }
 
 // epochHistory is in ascending order and does not change during a term.
@@ -46,24 +44,10 @@ func (h epochHistory) end(epoch proto.Epoch, newest uint64) uint64 {
 	return newest
 }
 
-// lastAccepted returns the last epoch that accepted a stale directory, or 0.
-func (h epochHistory) lastAccepted() proto.Epoch {
-	for _, start := range slices.Backward(h) {
-		if start.acceptedStale {
-			return start.epoch
-		}
-	}
-	return 0
-}
-
 func (h epochHistory) encode() []byte {
 	var words []uint64
 	for _, start := range h {
-		var accepted uint64
-		if start.acceptedStale {
-			accepted = 1
-		}
-		words = append(words, uint64(start.epoch), start.index, accepted)
+		words = append(words, uint64(start.epoch), start.index, 0)
 	}
 	return wordfile.Encode(epochsMagic, words...)
 }
@@ -79,32 +63,21 @@ func (g *Guard) loadHistory(path string) (history epochHistory) {
 	}
 	for _, r := range records {
 		if g.remembers(r[0]) { // the file is written first, so it may be ahead of the log
-			history = append(history, epochStart{proto.Epoch(r[0]), r[1], r[2] != 0})
+			history = append(history, epochStart{proto.Epoch(r[0]), r[1]})
 		}
 	}
 	return history
 }
 
-// lostEpochs advances an epoch by 65,536 starts, past those of the lost directory: chunkservers
-// obey no lower epoch than they have seen.
-const lostEpochs proto.Epoch = 1 << 36
-
 // beginEpoch records a new epoch in the history and then in the log.
 func (g *Guard) beginEpoch() error {
 	path := filepath.Join(g.cfg.Dir, epochsName)
 	history := g.loadHistory(path)
-	accept, err := g.acceptsStale(history)
-	if err != nil {
-		return err
-	}
 	g.epoch = g.store.Config().Epoch.Next(uuid.New().ID())
-	if accept {
-		g.epoch += lostEpochs
-	}
-	history = append(history, epochStart{g.epoch, g.store.Applied() + 1, accept})
+	history = append(history, epochStart{g.epoch, g.store.Applied() + 1})
 	g.history = history[max(0, len(history)-state.MaxEpochs):]
-	err = disk.ReplaceFile(g.cfg.FS, path, g.history.encode(), 0o600)
-	if disk.IsFull(err) && !accept {
+	err := disk.ReplaceFile(g.cfg.FS, path, g.history.encode(), 0o600)
+	if disk.IsFull(err) {
 		g.cfg.Logger.Warn("no space to update the epoch history", "file", path, "error", err)
 	} else if err != nil {
 		return fmt.Errorf("update the epoch history: %w", err)
@@ -115,35 +88,11 @@ func (g *Guard) beginEpoch() error {
 	return nil
 }
 
-// acceptsStale reports whether this epoch accepts the directory. The option names an epoch of the
-// refused directory, so one left in a unit file cannot accept another copy later.
-func (g *Guard) acceptsStale(history epochHistory) (bool, error) {
-	named := g.cfg.AcceptStale
-	if named == 0 {
-		return false, nil
-	}
-	if !slices.ContainsFunc(history, func(s epochStart) bool { return s.epoch == named }) {
-		return false, proto.E(proto.Invalid, "start master", g.cfg.Dir, fmt.Sprintf(
-			"--accept-stale-dir %d does not name this directory: start without it and see 'distrifs status'", named))
-	}
-	if named < history.lastAccepted() {
-		return false, nil
-	}
-	g.cfg.Logger.Warn("accepting a stale directory: all later changes are lost; run 'distrifs fsck'",
-		"dir", g.cfg.Dir, "last_record", g.store.Applied())
-	return true, nil
-}
-
 // remembers reports whether the log contains an epoch.
 func (g *Guard) remembers(epoch uint64) (known bool) {
 	g.store.Read(func(st *state.State) { known = st.Remembers(proto.Epoch(epoch)) })
 	return known
 }
 
-// abandoned reports whether an epoch precedes the acceptance of a stale directory.
-func (g *Guard) abandoned(epoch uint64) bool {
-	return epoch != 0 && proto.Epoch(epoch) < g.history.lastAccepted()
-}
-
-// AcceptedStale reports whether a stale directory has been accepted in the recorded history.
-func (g *Guard) AcceptedStale() bool { return g.history.lastAccepted() != 0 }
+// abandoned reports whether an epoch precedes the latest restore.
+func (g *Guard) abandoned(epoch uint64) bool { return epoch != 0 && proto.Epoch(epoch) < g.restored }

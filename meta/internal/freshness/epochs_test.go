@@ -3,12 +3,21 @@ package freshness
 import (
 	"bytes"
 	"os"
+	"slices"
 	"testing"
+
+	"github.com/distrifs/distrifs/internal/wordfile"
 )
 
 func TestGoldenEpochHistory(t *testing.T) {
-	got := epochHistory{{1<<20 | 7, 3, false}, {2<<20 | 9, 40, true}}.encode()
-	if want, err := os.ReadFile("testdata/epochs"); !bytes.Equal(got, want) {
-		t.Errorf("encoded %x, want %x (%v)", got, want, err)
+	data, _ := os.ReadFile("testdata/epochs")
+	records, err := wordfile.Decode(epochsMagic, epochsWidth, data)
+	if err != nil {
+		t.Fatal(err)
+	}
+	records[1][2] = 0 // the word that is now ignored
+	got := epochHistory{{1<<20 | 7, 3}, {2<<20 | 9, 40}}.encode()
+	if want := wordfile.Encode(epochsMagic, slices.Concat(records...)...); !bytes.Equal(got, want) {
+		t.Errorf("encoded %x, want %x", got, want)
 	}
 }

@@ -21,8 +21,6 @@ type Config struct {
 	FS     disk.FS
 	Dir    string // the master's directory
 	Logger *slog.Logger
-	// AcceptStale is the epoch of a start that was refused as stale, or 0.
-	AcceptStale proto.Epoch
 	// Wait bounds the wait for absent chunkservers. One that arrives later is still checked.
 	Wait time.Duration
 }
@@ -33,6 +31,7 @@ type Guard struct {
 	store     *store.Store
 	stopping  <-chan struct{}
 	epoch     proto.Epoch
+	restored  proto.Epoch // of the latest restore, or 0
 	history   epochHistory
 	announcer *announcer
 
@@ -47,7 +46,7 @@ type Guard struct {
 // Begin logs a new epoch and returns its guard, whose goroutines run in tasks.
 func Begin(st *store.Store, tasks *task.Group, cfg Config) (*Guard, error) {
 	g := &Guard{
-		cfg: cfg, store: st, stopping: tasks.Done(), announcer: newAnnouncer(),
+		cfg: cfg, store: st, stopping: tasks.Done(), announcer: newAnnouncer(), restored: st.LastRestore().Epoch,
 		ready: make(chan struct{}), voters: map[proto.NodeID]bool{},
 	}
 	if err := g.beginEpoch(); err != nil {
@@ -61,9 +60,6 @@ func Begin(st *store.Store, tasks *task.Group, cfg Config) (*Guard, error) {
 		}
 	})
 	g.decide(false)
-	if g.history.lastAccepted() == g.epoch {
-		g.confirmed.Store(true)
-	}
 	tasks.Go(g.announcer.run)
 	tasks.Go(func(ctx context.Context) {
 		select {
@@ -123,8 +119,8 @@ func (g *Guard) stopWaiting() {
 // markStale keeps the first reason.
 func (g *Guard) markStale(peer, evidence string) {
 	reason := fmt.Sprintf("this master was started with an older copy of its directory (%s %s): "+
-		"stop it and start it with the newest. If that is lost, stop all mounts and start with "+
-		"--accept-stale-dir %d to give up all later changes", peer, evidence, g.epoch)
+		"stop it and start it with the newest. If that is lost, use 'distrifs restore' on this "+
+		"directory or a backup to give up all later changes", peer, evidence)
 	if g.stale.CompareAndSwap(nil, &reason) {
 		g.cfg.Logger.Error("refusing to serve", "dir", g.cfg.Dir, "reason", reason)
 	}
@@ -164,6 +160,9 @@ func (g *Guard) Await(ctx context.Context) error {
 // half of its chunkservers continue.
 func (g *Guard) Applied(c state.Command, r *state.Result) {
 	if len(r.Chunks) > 0 && state.SessionOf(c) != 0 {
+		g.confirmed.Store(true)
+	}
+	if c.Op() == state.OpRestore { // every chunkserver has agreed or was written off
 		g.confirmed.Store(true)
 	}
 	if c, ok := c.(*state.Operate); ok && r.Kind == proto.OK && c.Move == state.Decommission && c.On {

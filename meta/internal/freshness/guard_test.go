@@ -63,7 +63,7 @@ func TestOnlyAMajorityConfirms(t *testing.T) {
 	})
 }
 
-func TestNewerPositionMakesTheDirectoryStaleUntilAccepted(t *testing.T) {
+func TestNewerPositionMakesTheDirectoryStaleUntilRestored(t *testing.T) {
 	withCluster(t, func(c *cluster) {
 		seen := c.begin().Position()
 		seen.Index++ // the index that the next epoch's first record will reuse
@@ -72,16 +72,20 @@ func TestNewerPositionMakesTheDirectoryStaleUntilAccepted(t *testing.T) {
 			t.Fatalf("a newer position was accepted: %v", err)
 		}
 
-		c.cfg.AcceptStale = proto.Epoch(g.Position().Epoch)
+		epoch := c.store.Config().Epoch.Skip(1000, 1)
+		storetest.Apply(t, c.store, &state.BeginEpoch{Epoch: epoch})
+		storetest.Apply(t, c.store, &state.Restore{Epoch: epoch, Pending: true})
 		g = c.begin()
-		if !g.IsConfirmed() || !g.AcceptedStale() || !g.MustReconcile(c.registration(1, seen)) {
-			t.Error("an accepted directory must be confirmed and reconcile old chunkservers")
+		if err := g.CheckChunkserver(c.t.Context(), c.registration(1, seen)); err != nil {
+			t.Errorf("a chunkserver of the lost directory: %v", err)
 		}
 		if err := g.CheckClient(&pb.Hello{Epoch: seen.Epoch}); proto.KindOf(err) != proto.WrongCluster {
 			t.Errorf("a client of the lost directory: %v", err)
 		}
-		if current := g.Position(); c.begin().MustReconcile(c.registration(1, current)) {
-			t.Error("the option accepted the directory a second time")
+		later := c.registration(2, seen)
+		later.Restored = &pb.RestoreMark{Epoch: uint64(epoch.Skip(2000, 1))}
+		if err := g.CheckChunkserver(c.t.Context(), later); err == nil || g.StaleReason() == "" {
+			t.Errorf("a later restore did not make this one stale: %v", err)
 		}
 	})
 }

@@ -3,7 +3,6 @@ package freshness
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -35,7 +34,7 @@ func (g *Guard) CheckClient(hello *pb.Hello) error {
 	}
 	switch {
 	case g.abandoned(hello.Epoch):
-		return refuse("the master has accepted an older copy of its directory since: mount again")
+		return refuse("the master has been restored from a backup: mount again")
 	case !g.checkPosition("a client", hello.Epoch, hello.LogIndex):
 		return refuse("the client " + unknownEpoch +
 			": if this is an older copy, start the master with the newest; otherwise mount again")
@@ -52,14 +51,14 @@ func (g *Guard) CheckChunkserver(ctx context.Context, req *pb.RegisterDataNodeRe
 	}
 	peer := fmt.Sprintf("chunkserver %d", req.Node)
 	known := g.checkPosition(peer, req.Position.GetEpoch(), req.Position.GetIndex()) &&
-		g.checkPosition(peer, req.Epoch, 0)
+		g.checkPosition(peer, req.Epoch, 0) && g.checkPosition(peer, req.Restored.GetEpoch(), 0)
 	switch confirmed := g.IsConfirmed(); {
 	case !known && confirmed:
 		return proto.E(proto.WrongCluster, "register chunkserver", req.Address,
 			"it "+unknownEpoch+": one of the two masters used an older copy")
 	case !known:
 		g.markStale(peer, unknownEpoch)
-	case !confirmed && !g.MustReconcile(req):
+	case !confirmed && proto.Epoch(req.Restored.GetEpoch()) >= g.restored:
 		// The position may lag behind the replicas: after a power cut, or right after an upgrade.
 		for _, id := range req.NewestChunks {
 			if chunk := proto.ChunkID(id); g.store.Fate(chunk) == state.NeverIssued {
@@ -79,28 +78,6 @@ func (g *Guard) EpochToStore(req *pb.RegisterDataNodeRequest) uint64 {
 		return req.Epoch
 	}
 	return uint64(g.epoch)
-}
-
-// MustReconcile reports whether a chunkserver last registered before a stale directory was
-// accepted.
-func (g *Guard) MustReconcile(req *pb.RegisterDataNodeRequest) bool {
-	return g.abandoned(max(req.Epoch, req.Position.GetEpoch()))
-}
-
-// Reconcile names the replicas that a chunkserver must quarantine before it registers. This is
-// exact however late it arrives: no chunk is placed on it until then.
-func (g *Guard) Reconcile(req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {
-	if req.Levels == nil {
-		return nil, proto.E(proto.Unavailable, "register chunkserver", req.Address,
-			"the master has accepted a stale directory, which this chunkserver's version cannot handle: upgrade it")
-	}
-	quarantine := slices.DeleteFunc(req.Reconcile, func(id uint64) bool {
-		chunk, live := g.store.Chunk(proto.ChunkID(id))
-		return live && slices.Contains(chunk.Chain, proto.NodeID(req.Node))
-	})
-	return &pb.RegisterDataNodeReply{
-		Reconciliation: &pb.Reconciliation{Quarantine: quarantine, Position: g.Position()},
-	}, nil
 }
 
 // Position returns the log position to announce. Chunkservers must not be sent it before

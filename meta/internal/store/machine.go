@@ -57,10 +57,12 @@ func chunksOf(st *state.State, command state.Command) (chunks []state.Chunk) {
 	return chunks
 }
 
-func (m *machine) Snapshot() (wal.Snapshot, error) {
+func (m *machine) Snapshot() (wal.Snapshot, error) { return m.freeze(), nil }
+
+func (m *machine) freeze() *state.Snapshot {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.st.Snapshot(), nil
+	return m.st.Snapshot()
 }
 
 func (m *machine) Restore(r io.Reader) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
@@ -24,6 +25,14 @@ func Open(opts wal.Options) (*Store, error) {
 	}
 	s.log = log
 	return s, nil
+}
+
+// Load returns the state in a master's directory without changing anything there. Its errors are
+// those of wal.Replay.
+func Load(fsys disk.FS, dir string) (*state.State, error) {
+	m := &machine{st: state.New()}
+	err := wal.Replay(wal.Options{FS: fsys, Dir: dir}, m)
+	return m.st, err
 }
 
 // Close applies what was proposed, takes a checkpoint and unlocks the directory.
@@ -174,4 +183,10 @@ func (s *Store) EachChunk(ctx context.Context, fn func(*state.State, state.Chunk
 }
 
 // Snapshot returns a copy-on-write view of the state. The caller must release it.
-func (s *Store) Snapshot() (wal.Snapshot, error) { return s.machine.Snapshot() }
+func (s *Store) Snapshot() *state.Snapshot { return s.machine.freeze() }
+
+// LastRestore returns the zero value if the cluster was never restored.
+func (s *Store) LastRestore() (r state.Restore) {
+	s.Read(func(st *state.State) { r = st.LastRestore() })
+	return r
+}

@@ -1,0 +1,100 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/backup"
+	"github.com/distrifs/distrifs/proto"
+)
+
+func backupCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "backup FILE",
+		Short: "Save a copy of the metadata",
+		Args:  cli.Args(1, 1),
+		Long: `Save a consistent copy of the metadata to a local FILE while the master keeps serving. It
+holds names, attributes and chunk locations, but no file data.
+
+FILE appears only when it is complete and verified, and is readable only by its owner. An
+existing FILE is replaced only if it is a backup of the same cluster. For scheduled backups,
+see --backup-dir of distrifs-master.`,
+		Example: `distrifs backup /backups/monday.backup
+distrifs backup --json /backups/monday.backup`,
+	}
+	asJSON := c.Flags().Bool("json", false, "print JSON")
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
+		if args[0] == "" || args[0] == "-" {
+			return cli.Usagef("FILE must name a local file")
+		}
+		return withRemotes(ctx, "backup", []string{":/"}, *master, func(c *client.Client, _ location) error {
+			info, err := backup.Save(disk.OS, args[0], func(w io.Writer) error { return c.Backup(ctx, w) })
+			if err != nil {
+				return err
+			}
+			if *asJSON {
+				return json.NewEncoder(os.Stdout).Encode(map[string]any{
+					"file": args[0], "bytes": info.Size, "cluster": info.Cluster.String(),
+					"log_index": info.Index, "feature_level": info.Level, "time": info.Taken.Unix(),
+				})
+			}
+			_, err = fmt.Printf("saved %s (%s): %s\n", printable(args[0]), humanize.IBytes(uint64(info.Size)), describeBackup(info))
+			return err
+		})
+	})
+	return c
+}
+
+func describeBackup(info backup.Info) string {
+	text := fmt.Sprintf("cluster %v at log record %s", info.Cluster, count(info.Index))
+	if !info.Taken.IsZero() {
+		text += ", taken " + info.Taken.Format(time.DateTime)
+	}
+	return text
+}
+
+func restoreCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "restore SOURCE --dir NEWDIR",
+		Short: "Create a master directory from a backup",
+		Args:  cli.Args(1, 1),
+		Long: `Create a master's directory from SOURCE, which is a backup or a copy of a master's directory.
+SOURCE is not changed and no server is contacted, so this also tests a backup.
+
+Then stop the old master and all mounts, and start a master on NEWDIR at the same address.
+That LOSES all metadata changes made after SOURCE. The master serves once every chunkserver
+has reported or is written off; see 'distrifs status'. Afterwards 'distrifs fsck' lists the
+files that lost data.`,
+		Example: `distrifs restore /backups/monday.backup --dir /var/lib/distrifs/restored`,
+	}
+	dir := c.Flags().String("dir", "", "new master `directory`, which must be absent or empty (required)")
+	cluster := c.Flags().String("cluster", "", "refuse a SOURCE that does not belong to the cluster with this `id`")
+	c.RunE = cli.Run(func(_ context.Context, args []string) error {
+		if *dir == "" {
+			return cli.Usagef("--dir is required")
+		}
+		id, err := proto.ParseClusterID(*cluster)
+		if err != nil {
+			return cli.Usagef("invalid --cluster %q: expected a UUID", *cluster)
+		}
+		info, err := backup.Restore(backup.RestoreOptions{FS: disk.OS, Source: args[0], Dir: *dir, Cluster: id, Now: time.Now()})
+		if err != nil {
+			return err
+		}
+		_, err = fmt.Printf("restored %s\nstop the old master and all mounts, then start a master with --dir %s\n", describeBackup(info), printable(*dir))
+		return err
+	})
+	return c
+}

@@ -1,0 +1,115 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// withNodes calls fn with the cluster's chunkservers and the numbers of the named ones.
+func withNodes(ctx context.Context, verb, master string, names []string, fn func(c *client.Client, all []*pb.NodeStatus, named []uint32) error) error {
+	return withRemotes(ctx, verb, []string{":/"}, master, func(c *client.Client, _ location) error {
+		status, err := c.Status(ctx)
+		if err != nil {
+			return err
+		}
+		named := make([]uint32, len(names))
+		for i, name := range names {
+			if named[i], err = findNode(status.Nodes, name); err != nil {
+				return err
+			}
+		}
+		return fn(c, status.Nodes, named)
+	})
+}
+
+func writeOffCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "write-off NODE...",
+		Short: "Finish a restore without some chunkservers",
+		Args:  cli.Args(1, -1),
+		Long: `Let a restored master serve without reports from the given chunkservers. NODE is a number or
+an address, as shown by 'distrifs status'.
+
+Data that only they hold is unavailable. They may return later, but replicas that were moved
+to them after the backup are then quarantined instead of used.`,
+		Example: `distrifs write-off 3 7`,
+	}
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
+		return withNodes(ctx, "write-off", *master, args, func(c *client.Client, _ []*pb.NodeStatus, named []uint32) error {
+			if err := c.WriteOff(ctx, named...); err != nil {
+				return err
+			}
+			_, err := fmt.Println("written off; 'distrifs status' shows when the restore is complete")
+			return err
+		})
+	})
+	return c
+}
+
+func quarantineCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "quarantine [--purge NODE...]",
+		Short: "Show or delete quarantined replicas",
+		Args:  cli.Args(0, -1),
+		Long: `Show the directories that hold quarantined replicas. After a restore, these contain the data
+of files that were created after the backup. Nothing deletes them automatically.
+
+--purge permanently deletes those of the given chunkservers.`,
+		Example: `distrifs quarantine
+distrifs quarantine --purge 1 2 3`,
+	}
+	purge := c.Flags().Bool("purge", false, "permanently delete the quarantined replicas of each NODE")
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
+		if *purge != (len(args) > 0) {
+			return cli.Usagef("give both --purge and a NODE, or neither")
+		}
+		return withNodes(ctx, "quarantine", *master, args, func(c *client.Client, all []*pb.NodeStatus, named []uint32) error {
+			if !*purge {
+				return printQuarantine(all)
+			}
+			for _, node := range named {
+				if err := c.PurgeQuarantine(ctx, node); err != nil {
+					return fmt.Errorf("purge the quarantine of chunkserver %d: %w", node, err)
+				}
+				fmt.Printf("emptied the quarantine of chunkserver %d\n", node)
+			}
+			return nil
+		})
+	})
+	return c
+}
+
+func quarantined(nodes ...*pb.NodeStatus) (replicas uint64) {
+	for _, n := range nodes {
+		for _, d := range n.Disks {
+			replicas += d.Quarantined
+		}
+	}
+	return replicas
+}
+
+func printQuarantine(nodes []*pb.NodeStatus) error {
+	if quarantined(nodes...) == 0 {
+		_, err := fmt.Println("no chunkserver has reported quarantined replicas")
+		return err
+	}
+	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
+	fmt.Fprint(table, "node\taddress\treplicas\tdirectory\n")
+	for _, n := range nodes {
+		for _, d := range n.Disks {
+			if d.Quarantined > 0 {
+				fmt.Fprintf(table, "%d\t%s\t%s\t%s\n", n.Node, printable(n.Address), count(d.Quarantined), printable(path.Join(d.Path, "quarantine")))
+			}
+		}
+	}
+	return table.Flush()
+}

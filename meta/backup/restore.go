@@ -1,0 +1,118 @@
+package backup
+
+import (
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"path/filepath"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/wal"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// RestoreOptions are the arguments of Restore.
+type RestoreOptions struct {
+	FS      disk.FS
+	Source  string          // a backup, or a copy of a master's directory
+	Dir     string          // the new master directory; absent or empty
+	Cluster proto.ClusterID // that the source must belong to; zero: any
+	Now     time.Time
+}
+
+// Restore creates a master's directory from a source and describes that source. The new directory
+// is at feature level 3 or above, and its master waits for the chunkservers' reports.
+func Restore(o RestoreOptions) (Info, error) {
+	info, err := restore(o)
+	if err != nil {
+		return Info{}, fmt.Errorf("restore %s: %w", o.Source, err)
+	}
+	return info, nil
+}
+
+func restore(o RestoreOptions) (Info, error) {
+	if inside(o.Dir, o.Source) {
+		return Info{}, refusal(proto.Invalid, "the new directory must be outside the source")
+	}
+	if err := wal.CheckEmpty(o.FS, o.Dir); err != nil { // before the slow part
+		return Info{}, err
+	}
+	st, info, err := readSource(o.FS, o.Source)
+	switch {
+	case err != nil:
+		return Info{}, err
+	case info.Cluster == proto.ClusterID{} || info.Index == 0:
+		return Info{}, refusal(proto.Invalid, "it holds no master's log or checkpoint")
+	case o.Cluster != proto.ClusterID{} && o.Cluster != info.Cluster:
+		return Info{}, refusal(proto.WrongCluster, "it belongs to cluster %v, not %v", info.Cluster, o.Cluster)
+	}
+	for _, c := range restoreCommands(st, o.Now) {
+		if r := st.Apply(0, c); r.Kind != proto.OK {
+			return Info{}, refusal(proto.Damaged, "its state refuses operation %d: %v", c.Op(), r.Kind)
+		}
+	}
+	snapshot := st.Snapshot()
+	defer snapshot.Release()
+	return info, wal.Create(o.FS, o.Dir, info.Index, snapshot)
+}
+
+func inside(path, dir string) bool {
+	path, _ = filepath.Abs(path) // without a working directory, opening them fails
+	dir, _ = filepath.Abs(dir)
+	rel, err := filepath.Rel(dir, path)
+	return err == nil && filepath.IsLocal(rel)
+}
+
+func readSource(fsys disk.FS, source string) (st *state.State, info Info, err error) {
+	if stat, err := fsys.Stat(source); err == nil && stat.IsDir() {
+		if st, err = store.Load(fsys, source); err != nil {
+			return nil, Info{}, err
+		}
+		return st, Info{Cluster: st.Config().Cluster, Level: st.FeatureLevel(), Index: st.Applied()}, nil
+	}
+	info, err = inspect(fsys, source, func(r *io.SectionReader) (info Info, err error) {
+		st, info, err = load(r)
+		return info, err
+	})
+	return st, info, err
+}
+
+// restoreCommands end everything that was in progress and begin the restore.
+func restoreCommands(st *state.State, now time.Time) (commands []state.Command) {
+	for _, s := range st.Sessions() {
+		commands = append(commands, &state.EndSession{Session: s.ID, Now: store.Time(now)})
+	}
+	st.EachChunk(1, func(c state.Chunk) bool {
+		if !c.Committed {
+			commands = append(commands, &state.DropAssigned{Inode: c.Inode, Chunks: []proto.ChunkID{c.ID}})
+		}
+		return true
+	})
+	st.EachOrphan(func(ino proto.InodeID) bool {
+		commands = append(commands, &state.Reap{Inodes: []proto.InodeID{ino}})
+		return true
+	})
+	epoch := restoreEpoch(st.Config().Epoch, now)
+	return append(commands,
+		&state.RaiseFeatureLevel{Level: max(st.FeatureLevel(), proto.FeatureLevel3)},
+		&state.BeginEpoch{Epoch: epoch},
+		&state.Restore{Epoch: epoch, Generation: st.LastRestore().Generation, Pending: true},
+	)
+}
+
+// lostStarts is how many starts may have followed a backup whose epoch is ahead of the clock.
+const lostStarts = 1 << 16
+
+// restoreEpoch must exceed every epoch that peers have seen. That includes those of other restores,
+// which the backup does not know, so it counts milliseconds since 1970. If the clock is wrong, peers
+// show the master to be stale and nothing is harmed.
+func restoreEpoch(last proto.Epoch, now time.Time) proto.Epoch {
+	start := uint64(max(now.UnixMilli(), 0))
+	if start <= max(last.Start(), lostStarts) {
+		start = last.Start() + lostStarts
+	}
+	return last.Skip(start, rand.Uint32())
+}

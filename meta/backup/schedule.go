@@ -1,0 +1,182 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	// A scheduled backup is named "distrifs-CLUSTER-" and this layout, in UTC.
+	nameLayout = "20060102T150405Z.backup"
+	// retryAfter bounds the wait after a failed attempt.
+	retryAfter = time.Minute
+)
+
+// ScheduleConfig holds the settings of a Schedule.
+type ScheduleConfig struct {
+	FS      disk.FS
+	Dir     string // empty: take no backups
+	Every   time.Duration
+	Keep    int
+	Cluster proto.ClusterID
+	Log     *slog.Logger
+	Now     func() time.Time
+	Write   func(context.Context, io.Writer) error // produces a backup
+}
+
+// Schedule takes backups at intervals and keeps the newest ones.
+type Schedule struct {
+	cfg    ScheduleConfig
+	prefix string
+
+	mu    sync.Mutex
+	file  string // the newest backup
+	taken time.Time
+	fault error // of the last attempt
+}
+
+// NewSchedule returns a Schedule that does nothing until Run is called.
+func NewSchedule(cfg ScheduleConfig) *Schedule {
+	return &Schedule{cfg: cfg, prefix: fmt.Sprintf("distrifs-%v-", cfg.Cluster)}
+}
+
+// Run takes backups until ctx ends. It continues the schedule that it finds in the directory, so
+// that frequent restarts do not push out the older backups.
+func (s *Schedule) Run(ctx context.Context) {
+	if s.cfg.Dir == "" {
+		return
+	}
+	var wait time.Duration
+	backups, _, _ := s.list() // the first attempt reports a bad directory
+	for _, path := range backups {
+		if info, ok := s.verified(ctx, path); ok {
+			s.record(path, info.Taken, nil)
+			wait = min(s.cfg.Every, s.cfg.Every-s.cfg.Now().Sub(info.Taken))
+			break
+		}
+	}
+	for {
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return
+		}
+		wait = s.cfg.Every
+		if saved, err := s.take(ctx); err != nil && ctx.Err() == nil {
+			s.cfg.Log.Error("scheduled backup failed", "dir", s.cfg.Dir, "error", err)
+			s.record("", time.Time{}, err)
+			if !saved {
+				wait = min(wait, retryAfter)
+			}
+		}
+	}
+}
+
+// take saves a backup and then prunes.
+func (s *Schedule) take(ctx context.Context) (saved bool, err error) {
+	// Missing parents are not created: they are more likely a disk that is not mounted.
+	if err = s.cfg.FS.Mkdir(s.cfg.Dir, disk.PrivateDir); err == nil {
+		err = s.cfg.FS.SyncDir(filepath.Dir(s.cfg.Dir))
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return false, err
+	}
+	older, drafts, err := s.list()
+	if err != nil {
+		return false, err
+	}
+	for _, path := range drafts {
+		_ = s.cfg.FS.Remove(path) // the next attempt tries again
+	}
+	path := filepath.Join(s.cfg.Dir, s.prefix+s.cfg.Now().UTC().Format(nameLayout))
+	info, err := Save(s.cfg.FS, path, func(w io.Writer) error { return s.cfg.Write(ctx, w) })
+	if err != nil {
+		return false, err
+	}
+	s.record(path, info.Taken, nil)
+	s.cfg.Log.Info("backup taken", "file", path, "bytes", info.Size, "record", info.Index)
+	return true, s.prune(ctx, slices.DeleteFunc(older, func(other string) bool { return other == path }))
+}
+
+// prune deletes the older backups beyond the limit. A damaged one neither counts nor is deleted.
+func (s *Schedule) prune(ctx context.Context, older []string) error {
+	if len(older) < s.cfg.Keep {
+		return nil
+	}
+	kept := 1
+	for _, path := range older {
+		if _, ok := s.verified(ctx, path); !ok {
+			continue
+		}
+		if kept++; kept > s.cfg.Keep {
+			if err := s.cfg.FS.Remove(path); err != nil {
+				return fmt.Errorf("prune old backups: %w", err)
+			}
+		}
+	}
+	return nil
+}
+
+// list returns the files that have this schedule's names: backups, newest first, and unfinished ones.
+func (s *Schedule) list() (backups, drafts []string, err error) {
+	entries, err := s.cfg.FS.ReadDir(s.cfg.Dir)
+	for _, e := range slices.Backward(entries) {
+		rest, ours := strings.CutPrefix(e.Name(), s.prefix)
+		stamp, _, isDraft := strings.Cut(rest, partial)
+		if _, err := time.Parse(nameLayout, stamp); err != nil || !ours || !e.Type().IsRegular() {
+			continue
+		}
+		if path := filepath.Join(s.cfg.Dir, e.Name()); isDraft {
+			drafts = append(drafts, path)
+		} else {
+			backups = append(backups, path)
+		}
+	}
+	return backups, drafts, err
+}
+
+func (s *Schedule) verified(ctx context.Context, path string) (Info, bool) {
+	if ctx.Err() != nil {
+		return Info{}, false
+	}
+	info, err := inspect(s.cfg.FS, path, verify)
+	if err != nil {
+		s.cfg.Log.Warn("ignoring a backup that cannot be verified", "file", path, "error", err)
+	}
+	return info, err == nil && info.Cluster == s.cfg.Cluster
+}
+
+func (s *Schedule) record(file string, taken time.Time, fault error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.fault = fault; file != "" {
+		s.file, s.taken = file, taken
+	}
+}
+
+// Status describes the newest backup and the last attempt.
+func (s *Schedule) Status() *pb.BackupStatus {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	status := &pb.BackupStatus{Dir: s.cfg.Dir, File: s.file}
+	if s.file != "" {
+		status.AgeSeconds = uint64(max(s.cfg.Now().Sub(s.taken), 0) / time.Second)
+	}
+	if s.fault != nil {
+		status.Fault = s.fault.Error()
+	}
+	return status
+}

@@ -1,0 +1,160 @@
+package reconcile
+
+import (
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/distrifs/distrifs/meta/internal/health"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	// generationGap is how often the lost history may have reused a slot beyond what the backup and
+	// the reports show. Inodes and deleted chunks leave no trace on chunkservers.
+	generationGap = 1 << 24
+	// maxGeneration leaves every slot some generations to use.
+	maxGeneration = math.MaxUint32 - generationGap
+)
+
+// report is what one start of a chunkserver has said in step 1.
+type report struct {
+	incarnation uint64
+	epoch       proto.Epoch // the newest that it has seen
+	generation  uint32      // the highest that it has seen
+	newer       map[proto.ChunkID]proto.Version
+	complete    bool
+}
+
+func (p *report) isComplete() bool { return p != nil && p.complete }
+
+// report records a page of step 1 and returns what the chunkserver is to do.
+func (r *Reconciler) report(req *pb.RegisterDataNodeRequest) pb.Reconciliation_Step {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	node := proto.NodeID(req.Node)
+	p, page := r.reports[node], r.page(req, pb.Reconciliation_REPORT)
+	same := p != nil && p.incarnation == req.Incarnation
+	switch {
+	case r.closed || same && p.complete || !same && page != nil:
+		return pb.Reconciliation_WAIT
+	case page == nil:
+		r.reports[node] = &report{
+			incarnation: req.Incarnation, epoch: seenEpoch(req), generation: req.Restored.GetGeneration(),
+			newer: map[proto.ChunkID]proto.Version{},
+		}
+		return pb.Reconciliation_REPORT
+	}
+	r.cfg.Store.Read(func(st *state.State) {
+		var c state.Chunk
+		for _, replica := range page.Replicas {
+			id := proto.ChunkID(replica.Chunk)
+			p.generation = max(p.generation, id.Generation())
+			if st.ChunkInto(id, &c) && isNewer(replica, c) {
+				p.newer[id] = proto.Version(replica.Version)
+			}
+		}
+	})
+	if p.complete = page.Last; p.complete {
+		r.cfg.Log.Info("chunkserver has reported for the restore", "node", node, "newer_replicas", len(p.newer))
+	}
+	return pb.Reconciliation_REPORT
+}
+
+func isNewer(replica *pb.ReplicaState, c state.Chunk) bool {
+	return !replica.Corrupt && replica.Version > uint64(c.Version) && replica.Version <= math.MaxUint32
+}
+
+// finish is step 2. It may be repeated after an error.
+func (r *Reconciler) finish() error {
+	var generation uint32
+	r.cfg.Store.Read(func(st *state.State) { generation = st.HighestGeneration() })
+	type newest struct {
+		version proto.Version
+		holders []proto.NodeID
+	}
+	chunks := map[proto.ChunkID]newest{}
+	for _, node := range slices.Sorted(maps.Keys(r.reports)) {
+		p := r.reports[node]
+		if generation = max(generation, p.generation); !p.complete {
+			continue
+		}
+		for id, version := range p.newer {
+			if best := chunks[id]; version > best.version {
+				chunks[id] = newest{version, []proto.NodeID{node}}
+			} else if version == best.version {
+				chunks[id] = newest{version, append(best.holders, node)}
+			}
+		}
+	}
+	for id, best := range chunks {
+		if c, _ := r.cfg.Store.Chunk(id); best.version > c.Version {
+			// If the log fails, so does the proposal below.
+			if err := r.cfg.Store.Submit(r.adoption(c, best.version, best.holders), func(state.Result, error) {}); err != nil {
+				return err
+			}
+		}
+	}
+	// The random part separates two restores of one backup that no chunkserver has both seen.
+	next := min(uint64(generation)+generationGap+uint64(r.restored.Epoch.Chance()), maxGeneration)
+	if _, err := r.cfg.Store.Propose(&state.Restore{Epoch: r.restored.Epoch, Generation: uint32(next)}); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, p := range r.reports {
+		p.newer = nil
+	}
+	r.finished = r.cfg.Now()
+	r.pending.Store(false)
+	r.cfg.Log.Info("the restore is complete; 'distrifs fsck' lists the files that lost data", "adopted_chunks", len(chunks))
+	return nil
+}
+
+// adoption moves a chunk to a newer version. Former members fill the chain, and repair gives them
+// the data.
+func (r *Reconciler) adoption(c state.Chunk, version proto.Version, holders []proto.NodeID) *state.SetChain {
+	size := min(max(len(holders), int(r.cfg.Store.Config().Replicas)), health.MaxReplicas)
+	chain := append(holders, health.Without(c.Chain, holders...)...)
+	return &state.SetChain{Chunk: c.ID, From: c.Version, To: version, Chain: chain[:min(len(chain), size)]}
+}
+
+// trusts reports whether a chunkserver's replicas are known to be of the history that step 2 adopted.
+func (r *Reconciler) trusts(req *pb.RegisterDataNodeRequest) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p := r.reports[proto.NodeID(req.Node)]
+	if !p.isComplete() || p.incarnation != req.Incarnation {
+		return false
+	}
+	for _, other := range r.reports {
+		if other.epoch > p.epoch {
+			return false
+		}
+	}
+	return true
+}
+
+// keeps decides on a replica in step 3. A newer one is adopted only if the chunk cannot have been
+// written since the restore, because this member was absent, and cannot be read without it.
+func (r *Reconciler) keeps(node proto.NodeID, replica *pb.ReplicaState, absent bool) (bool, error) {
+	id := proto.ChunkID(replica.Chunk)
+	c, live := r.cfg.Store.Chunk(id)
+	switch {
+	case !live || !slices.Contains(c.Chain, node):
+		return false, nil
+	case replica.Version <= uint64(c.Version):
+		return true, nil
+	case !absent || !isNewer(replica, c) || r.cfg.Nodes.Good(c) > 0:
+		return false, nil
+	}
+	unlock, ok := r.cfg.Locks.TryLock(id)
+	if !ok {
+		return false, proto.Busy
+	}
+	defer unlock()
+	_, err := r.cfg.Store.Propose(r.adoption(c, proto.Version(replica.Version), []proto.NodeID{node}))
+	return err == nil, err
+}
