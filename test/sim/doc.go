@@ -12,6 +12,8 @@
 //   - A client that was away overwrites nothing newer, cannot write under a lost lock, and loses
 //     no write to a file that nobody else changed (pausescripts.go).
 //   - A server started from a copied directory serves no old data and harms nothing (copies.go).
+//   - A restore from a backup mixes no files and keeps untouched ones whole (restore_test.go). It
+//     loses acknowledged changes, so it has its own runs: go test ./test/sim -run Restore -restores N
 //   - The cluster heals after each round. Repair ends with replicas on distinct hosts, and
 //     rebalancing keeps them there (placement.go).
 //

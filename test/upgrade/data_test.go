@@ -98,3 +98,26 @@ func TestReleasedDataOpensWhole(t *testing.T) {
 		})
 	}
 }
+
+func TestReleasedDirectoryRestores(t *testing.T) {
+	for _, archive := range []string{"609711c-clean.tar.gz", "609711c-killed.tar.gz"} {
+		t.Run(archive, func(t *testing.T) {
+			t.Parallel()
+			c := blankCluster(t)
+			c.Command(".", "tar", "-xzf", filepath.Join("testdata", archive), "-C", c.Dir).Must()
+			want, err := os.ReadFile(filepath.Join(c.Dir, "manifest"))
+			check(t, err)
+			const hashes = "sha256sum copy/*"
+			before := c.Shell(c.Dir, "mv master copy && "+hashes)
+			c.Tool("restore", filepath.Join(c.Dir, "copy"), "--dir", c.Master.Dir).Must()
+			if after := c.Shell(c.Dir, hashes); after != before {
+				t.Errorf("the source changed from\n%s\nto\n%s", before, after)
+			}
+			c.Master.Args = append(c.Master.Args, "--lease-time", "2s", "--dead-after", "3s")
+			c.Restart()
+			wantLevel(t, c, 3)
+			wantManifest(t, c, c.Mount(), string(want))
+			untilSuccess(t, c, "fsck")
+		})
+	}
+}

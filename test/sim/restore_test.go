@@ -1,0 +1,393 @@
+package sim
+
+import (
+	"bytes"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/backup"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+var restoresFlag = flag.Int("restores", 8, "so many seeds of TestRestore")
+
+// Every byte that is written to a file is its tag, or after the backup its tag plus later.
+const later = 0x80
+
+type taggedFile struct {
+	name    string
+	ino     proto.InodeID
+	tag     byte
+	data    []byte // when it was created
+	touched bool   // after the backup
+	deleted bool
+}
+
+// disaster is a cluster that loses its master's disk.
+type disaster struct {
+	*scene
+	random *rand.Rand
+	tags   byte
+	files  []*taggedFile   // in the backup
+	issued map[uint64]bool // inode ids of all histories
+	source *disk.Mem       // has the backup at /source
+}
+
+func newDisaster(s *scene, seed uint64) *disaster {
+	return &disaster{scene: s, random: rand.New(rand.NewPCG(seed, 3)), issued: map[uint64]bool{}}
+}
+
+// visit runs use with a client of its own.
+func (d *disaster) visit(use func(m *mount)) {
+	d.Helper()
+	m, err := d.c.visitor("visitor")
+	d.must(err)
+	defer m.close()
+	use(m)
+}
+
+func (d *disaster) await(what string, done func(*pb.StatusReply) bool) (status *pb.StatusReply) {
+	d.Helper()
+	d.visit(func(m *mount) {
+		for began := time.Now(); ; time.Sleep(time.Second) {
+			var err error
+			status, err = m.client.Status(d.Context())
+			if d.must(err); done(status) {
+				return
+			} else if time.Since(began) > healTime {
+				d.Fatalf("not %s: %v", what, status)
+			}
+		}
+	})
+	return status
+}
+
+// awaitHealed waits until so many chunkservers are alive and repair has nothing to do.
+func (d *disaster) awaitHealed(servers int) *pb.StatusReply {
+	d.Helper()
+	time.Sleep(2 * leaseTime)
+	return d.await("healed", func(s *pb.StatusReply) bool {
+		alive := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *pb.NodeStatus) bool { return !n.Alive || n.Reporting || n.ToMove > 0 })
+		return len(alive) == servers && !s.SafeMode && s.Chunks.UnderReplicated+s.Repair.GetWaiting()+s.Repair.GetActive() == 0
+	})
+}
+
+func (d *disaster) create(m *mount) *taggedFile {
+	d.Helper()
+	d.tags++
+	file := &taggedFile{name: fmt.Sprint("f", d.tags), tag: d.tags}
+	f, err := m.client.CreateInode(d.Context(), root, proto.RootInode, file.name, 0o666, unix.O_RDWR)
+	d.must(err)
+	if file.ino = f.Inode(); d.issued[uint64(file.ino)] {
+		d.Errorf("inode %v was issued again", file.ino)
+	}
+	d.issued[uint64(file.ino)] = true
+	for _, off := range oneOf(d.random, []int{0}, []int{0}, []int{0, chunkSize}) {
+		n := 1000 + d.random.IntN(9000)
+		d.write(f, file.tag, n, int64(off))
+		file.data = slices.Concat(file.data, make([]byte, off-len(file.data)), bytes.Repeat([]byte{file.tag}, n))
+	}
+	d.must(errors.Join(f.Sync(d.Context()), f.Close(), m.client.SyncDir(d.Context(), proto.RootInode)))
+	return file
+}
+
+func (d *disaster) backUp(m *mount) {
+	d.Helper()
+	if d.random.IntN(2) == 0 {
+		d.source = d.c.master.copyDisk(d.random.Uint64())
+		d.must(d.source.Rename("/master", "/source"))
+		d.must(d.source.SyncDir("/"))
+		return
+	}
+	d.source = disk.NewMem()
+	_, err := backup.Save(d.source, "/source", func(w io.Writer) error { return m.client.Backup(d.Context(), w) })
+	d.must(err)
+}
+
+// change touches a file of the backup.
+func (d *disaster) change(m *mount, file *taggedFile) {
+	d.Helper()
+	if file.touched = true; file.deleted {
+		return
+	}
+	f := d.open(m, file.ino)
+	switch d.random.IntN(4) {
+	case 0:
+		d.write(f, file.tag+later, 500, 100)
+	case 1:
+		d.write(f, file.tag+later, 5000, int64(len(file.data)))
+	case 2:
+		d.truncate(m, f, oneOf[uint64](d.random, 0, 500))
+	case 3:
+		d.must(m.client.Unlink(d.Context(), root, proto.RootInode, file.name))
+		file.deleted = true
+	}
+	d.must(errors.Join(f.Sync(d.Context()), f.Close()))
+}
+
+// restore replaces the master's disk, which it returns.
+func (d *disaster) restore() (replaced *disk.Mem) {
+	d.Helper()
+	fresh := d.source.CrashClone(0)
+	_, err := backup.Restore(backup.RestoreOptions{FS: fresh, Source: "/source", Dir: "/master", Now: time.Now()})
+	d.must(err)
+	replaced = d.c.master.copyDisk(0)
+	d.c.master.restoreDisk(fresh.CrashClone(d.random.Uint64()))
+	return replaced
+}
+
+// finishRestore writes off as many chunkservers as are absent.
+func (d *disaster) finishRestore(absent int) {
+	d.Helper()
+	d.visit(func(m *mount) {
+		d.await("restored", func(s *pb.StatusReply) bool {
+			if waiting := s.Restore.Waiting; len(waiting) == absent && absent > 0 && s.UptimeSeconds > 15 {
+				d.must(m.client.WriteOff(d.Context(), waiting...))
+			}
+			return s.Restore.Pending == ""
+		})
+	})
+}
+
+// check reads every file of the backup, and those that were created after the restore.
+func (d *disaster) check(created []*taggedFile) {
+	d.Helper()
+	d.visit(func(m *mount) {
+		lost := map[string]bool{}
+		_, err := m.client.Fsck(d.Context(), false, func(f *pb.FsckFinding) {
+			if lost[strings.TrimPrefix(f.Path, "/")] = true; f.Kind != pb.FsckKind_FSCK_LOST {
+				d.Errorf("fsck: %v", f)
+			}
+		})
+		d.must(err)
+		entries, err := m.client.List(d.Context(), "/")
+		if d.must(err); len(entries) != len(d.files)+len(created) {
+			d.Errorf("%d names, want %d and %d", len(entries), len(d.files), len(created))
+		}
+		for _, file := range slices.Concat(d.files, created) {
+			if lost[file.name] {
+				if !file.touched {
+					d.Errorf("the untouched %s is lost", file.name)
+				}
+				continue
+			}
+			got := make([]byte, len(file.data)+1)
+			d.must(m.with(file.ino, unix.O_RDONLY, func(f *client.File) error {
+				n, err := f.ReadAt(got, 0)
+				if got = got[:n]; err != io.EOF {
+					return fmt.Errorf("%s is not listed as lost: read %d bytes: %v", file.name, n, err)
+				}
+				return nil
+			}))
+			own := bytes.Count(got, []byte{0}) + bytes.Count(got, []byte{file.tag}) + bytes.Count(got, []byte{file.tag + later})
+			if own != len(file.data) || !file.touched && !bytes.Equal(got, file.data) {
+				d.Errorf("%s (touched: %v) has %d bytes, %d of them its own; want %d", file.name, file.touched, len(got), own, len(file.data))
+			}
+		}
+	})
+}
+
+// replicaNames adds the replicas in a machine's subdirectories to names, in service or quarantined.
+func (d *disaster) replicaNames(m *machine, names map[string]bool) {
+	d.Helper()
+	on := m.view(nil).disk
+	dirs, err := on.ReadDir("/disk")
+	d.must(err)
+	for _, dir := range dirs {
+		files, _ := on.ReadDir("/disk/" + dir.Name()) // some are not directories
+		for _, f := range files {
+			if name, _, suffixed := strings.Cut(f.Name(), "."); !suffixed || dir.Name() == "quarantine" {
+				names[name] = true
+			}
+		}
+	}
+}
+
+func (d *disaster) allReplicaNames() map[string]bool {
+	names := map[string]bool{}
+	for _, m := range d.c.chunks {
+		d.replicaNames(m, names)
+	}
+	return names
+}
+
+// moveOn changes files and their placement after the backup.
+func (d *disaster) moveOn(m *mount) {
+	d.Helper()
+	newcomer := d.c.machine("chunk9", d.c.openChunkServer)
+	d.c.chunks = append(d.c.chunks, newcomer)
+	newcomer.start()
+	dead := oneOf(d.random, d.c.chunks[:chunkServers]...)
+	dead.kill()
+	for range 6 {
+		d.change(m, oneOf(d.random, d.files...))
+		d.create(m)
+	}
+	d.awaitHealed(chunkServers)
+	dead.start()
+	time.Sleep(time.Second)
+	for _, node := range d.random.Perm(chunkServers)[:d.random.IntN(4)] {
+		_, err := m.client.Operate(d.Context(), &pb.OperateRequest{Move: pb.Move_MOVE_DECOMMISSION, Node: uint32(node + 1), On: true})
+		d.must(err)
+	}
+	time.Sleep(oneOf(d.random, upTo(d.random, time.Second), time.Minute)) // moves may be in progress
+	d.create(m)
+}
+
+// cutPower hits the master and chunkservers around the steps of the reconciliation.
+func (d *disaster) cutPower(servers []*machine) {
+	for range d.random.IntN(3) {
+		time.Sleep(oneOf(d.random, 0, leaseTime) + upTo(d.random, 400*time.Millisecond))
+		m := oneOf(d.random, d.c.master, oneOf(d.random, servers...))
+		m.lose(d.random.Uint64())
+		m.power(d.random)
+	}
+}
+
+// G1, G10: a restore keeps untouched files whole, mixes no files and deletes nothing.
+func TestRestore(t *testing.T) {
+	for i := range uint64(*restoresFlag) {
+		seed := max(*seedFlag, 1) + i
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { stage(t, func(s *scene) { newDisaster(s, seed).run() }) })
+	}
+}
+
+func (d *disaster) run() {
+	user := d.mount()
+	for range 12 {
+		d.files = append(d.files, d.create(user))
+	}
+	d.backUp(user)
+	d.moveOn(user)
+	for _, m := range d.c.mounts {
+		m.lose(d.c)
+	}
+
+	var replaced *disk.Mem
+	for range 1 + d.random.IntN(2) {
+		servers, absent := slices.Clone(d.c.chunks), d.random.IntN(2)
+		d.random.Shuffle(chunkServers, func(i, j int) { servers[i], servers[j] = servers[j], servers[i] })
+		for _, m := range servers[:absent] {
+			m.kill()
+		}
+		replaced = d.restore()
+		time.Sleep(time.Second) // for the last commands of the lost master
+		before := d.allReplicaNames()
+		d.cutPower(servers[absent:])
+		d.finishRestore(absent)
+		d.awaitHealed(len(servers) - absent)
+		restored := d.allReplicaNames()
+
+		var created []*taggedFile
+		d.visit(func(m *mount) {
+			for range 4 {
+				created = append(created, d.create(m))
+			}
+		})
+		d.check(created)
+		for _, m := range servers[:absent] {
+			m.start()
+		}
+		d.awaitHealed(len(servers))
+		d.check(created)
+		after, fresh := d.allReplicaNames(), 0
+		for name := range before {
+			if !after[name] {
+				d.Errorf("the last replica of %s was deleted", name)
+			}
+		}
+		for _, file := range created {
+			fresh += 1 + len(file.data)/chunkSize
+		}
+		if len(after) != len(restored)+fresh {
+			d.Errorf("%d new chunks got %d new ids", fresh, len(after)-len(restored))
+		}
+	}
+
+	d.c.master.restoreDisk(replaced)
+	d.await("refused", func(s *pb.StatusReply) bool { return s.StaleDirectory != "" })
+}
+
+// A mount that outlives its master has a lease, the locations of chunks and buffered writes.
+func TestRestoreFencesOldMounts(t *testing.T) {
+	stage(t, func(s *scene) {
+		d, old := newDisaster(s, 1), s.mount()
+		d.files = []*taggedFile{d.create(old)}
+		d.backUp(old)
+		kept, gone := d.open(old, d.files[0].ino), d.open(old, d.create(old).ino)
+		d.write(kept, d.files[0].tag, 10, 0)
+		d.must(kept.Sync(d.Context()))
+		d.restore()
+		d.finishRestore(0)
+		d.awaitHealed(chunkServers)
+
+		var created []*taggedFile
+		d.visit(func(m *mount) { created = append(created, d.create(m)) })
+		_, err := kept.WriteAt([]byte("stale"), 0)
+		if errors.Join(err, kept.Sync(d.Context())) == nil {
+			t.Error("the old mount has written")
+		}
+		if n, _ := gone.ReadAt(make([]byte, 10), 0); n > 0 {
+			t.Error("the old mount has read a file that the backup lacks")
+		}
+		d.check(created)
+	})
+}
+
+// The only replicas of a chunk are newer than the backup and return after they were written off.
+func TestRestoreAdoptsLateReplicas(t *testing.T) {
+	stage(t, func(s *scene) {
+		d, user := newDisaster(s, 1), s.mount()
+		for range 8 {
+			d.files = append(d.files, d.create(user))
+		}
+		d.backUp(user)
+		s.c.chunks[0].kill()
+		d.awaitHealed(chunkServers - 1)
+		for _, m := range s.c.chunks[1:] {
+			m.kill()
+		}
+		d.restore()
+		d.finishRestore(chunkServers)
+		for _, m := range s.c.chunks[1:] {
+			m.start()
+		}
+		d.awaitHealed(chunkServers - 1)
+		d.check(nil)
+	})
+}
+
+// Bytes that were appended after the backup stay in the replicas, beyond the restored size.
+func TestRestoredFileGrowsWithZeros(t *testing.T) {
+	stage(t, func(s *scene) {
+		d, user := newDisaster(s, 1), s.mount()
+		f := s.log(user, 0)
+		d.must(f.Close())
+		d.backUp(user)
+		f = s.open(user, f.Inode())
+		s.append(f, 1000, 5)
+		d.must(f.Close())
+		d.restore()
+		d.finishRestore(0)
+		d.visit(func(m *mount) {
+			f := s.open(m, f.Inode())
+			s.want(f, "1000a")
+			s.truncate(m, f, 1200)
+			s.write(f, 'b', 10, 1300)
+			d.must(f.Sync(d.Context()))
+			s.want(f, "1000a 300. 10b")
+		})
+	})
+}

@@ -1,0 +1,77 @@
+package stale
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"testing"
+	"time"
+)
+
+func (c *cluster) startRestored() {
+	c.startMaster(c.restore(copyRunning(c)))
+	time.Sleep(15 * time.Second)
+}
+
+// Without leases, a client sends its writes without asking the master.
+func TestClientWithoutLeasesCannotWriteAfterARestore(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.noLeases = true
+		c.startMaster(c.masterDisk)
+		earlier := c.connect()
+		defer earlier.Close()
+		f, err := earlier.OpenFile(c.Context(), "/old", os.O_RDWR, 0)
+		c.check(err)
+		_, err = f.WriteAt([]byte("old"), 0)
+		c.check(errors.Join(err, f.Sync(c.Context())))
+		c.startRestored()
+		if _, err = f.WriteAt([]byte("bad"), 0); errors.Join(err, f.Sync(c.Context())) == nil {
+			c.Error("the write succeeded")
+		}
+		c.wantFile("/old", "old")
+
+		later := c.connect()
+		defer later.Close()
+		f, err = later.OpenFile(c.Context(), "/old", os.O_RDWR, 0)
+		c.check(err)
+		for _, text := range []string{"one", "two"} { // a restart repeats the fence
+			_, err = f.WriteAt([]byte(text), 0)
+			c.check(errors.Join(err, f.Sync(c.Context())))
+			c.wantFile("/old", text)
+			c.stopServers(0, 1, 2)
+			c.startServers(0, 1, 2)
+		}
+	})
+}
+
+// The master takes the ids of the lost history for freed ones once it has reused their slots.
+func TestDiskThatMissedARestoreIsReconciled(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		restart := func(dirs ...string) {
+			c.stopServers(0, 1, 2)
+			c.dirs = dirs
+			c.startServers(0, 1, 2)
+		}
+		restart("/c", "/d")
+		backup := copyRunning(c)
+		restart("/c")
+		c.write("/secret", 0, "secret")
+		restart("/d")
+		c.startMaster(c.restore(backup))
+		time.Sleep(15 * time.Second)
+		for i := range 3 {
+			c.write(fmt.Sprint("/new", i), 0, "new")
+		}
+		for range 2 {
+			restart("/c", "/d")
+			time.Sleep(time.Minute)
+			c.wantHealthy()
+			c.wantFile("/new0", "new")
+			for i, d := range c.disks {
+				if files, err := d.ReadDir("/c/quarantine"); len(files) != 1 {
+					c.Errorf("chunkserver %d quarantined %d files (%v)", i, len(files), err)
+				}
+			}
+		}
+	})
+}
