@@ -41,4 +41,8 @@ func TestUpWithStaleMasterDirectory(t *testing.T) {
 	if out := l.must("ls"); !strings.Contains(out, "early") || strings.Contains(out, "late") {
 		t.Errorf("the restored copy holds %q", out)
 	}
+	l.must("down", "--dir", l.dir, "--purge")
+	if left, _ := filepath.Glob(filepath.Join(l.dir, "*", "*")); len(left) > 0 {
+		t.Errorf("the purge left %v", left)
+	}
 }
