@@ -70,6 +70,8 @@ func newFixture(t *testing.T) *fixture { return newFixtureOn(t, newMemory()) }
 
 func newFixtureOn(t *testing.T, m *memory) *fixture {
 	f := &fixture{fileSystem: newFileSystem(m, slog.New(slog.DiscardHandler)), m: m, kernel: &fakeKernel{}, t: t}
+	start := time.Now()
+	f.now = func() time.Time { return start } // nothing expires on a slow machine unless a test says so
 	f.attach(f.kernel)
 	return f
 }
