@@ -15,13 +15,14 @@ const (
 	FeatureLevel1 FeatureLevel = 1 + iota // the first release, which states no level
 	FeatureLevel2                         // log op codes above 27 and checkpoint format 7
 	FeatureLevel3                         // restores: log op codes 30 and 31, and checkpoint format 8
+	FeatureLevel4                         // several masters
 )
 
 // LevelRange is the range of feature levels that a program supports, both ends included.
 type LevelRange struct{ Min, Max FeatureLevel }
 
 // SupportedLevels returns the range of this software.
-func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel3} }
+func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel4} }
 
 // LevelRangeOf decodes a peer's range. A peer that states none supports level 1 only.
 func LevelRangeOf(wire *pb.LevelRange) LevelRange {

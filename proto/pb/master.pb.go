@@ -5705,6 +5705,7 @@ type StatusReply struct {
 	StaleDirectory  string                 `protobuf:"bytes,30,opt,name=stale_directory,json=staleDirectory,proto3" json:"stale_directory,omitempty"` // why the master refuses to serve; empty: it serves
 	Backup          *BackupStatus          `protobuf:"bytes,31,opt,name=backup,proto3" json:"backup,omitempty"`
 	Restore         *RestoreStatus         `protobuf:"bytes,32,opt,name=restore,proto3" json:"restore,omitempty"`
+	Masters         []*MasterStatus        `protobuf:"bytes,33,rep,name=masters,proto3" json:"masters,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -5963,6 +5964,114 @@ func (x *StatusReply) GetRestore() *RestoreStatus {
 	return nil
 }
 
+func (x *StatusReply) GetMasters() []*MasterStatus {
+	if x != nil {
+		return x.Masters
+	}
+	return nil
+}
+
+// MasterStatus describes one member of the group of masters.
+type MasterStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"` // "leader", "follower" or "learner"
+	Lag           uint64                 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`  // log records that it lacks
+	Reachable     bool                   `protobuf:"varint,4,opt,name=reachable,proto3" json:"reachable,omitempty"`
+	LastHeardMs   uint64                 `protobuf:"varint,5,opt,name=last_heard_ms,json=lastHeardMs,proto3" json:"last_heard_ms,omitempty"`
+	Fault         string                 `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"` // a full or hanging disk, or a state that differs; empty: none
+	Version       string                 `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
+	Levels        *LevelRange            `protobuf:"bytes,8,opt,name=levels,proto3" json:"levels,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MasterStatus) Reset() {
+	*x = MasterStatus{}
+	mi := &file_master_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MasterStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MasterStatus) ProtoMessage() {}
+
+func (x *MasterStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
+func (*MasterStatus) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *MasterStatus) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *MasterStatus) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *MasterStatus) GetLag() uint64 {
+	if x != nil {
+		return x.Lag
+	}
+	return 0
+}
+
+func (x *MasterStatus) GetReachable() bool {
+	if x != nil {
+		return x.Reachable
+	}
+	return false
+}
+
+func (x *MasterStatus) GetLastHeardMs() uint64 {
+	if x != nil {
+		return x.LastHeardMs
+	}
+	return 0
+}
+
+func (x *MasterStatus) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
+}
+
+func (x *MasterStatus) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *MasterStatus) GetLevels() *LevelRange {
+	if x != nil {
+		return x.Levels
+	}
+	return nil
+}
+
 // BackupStatus describes the master's scheduled backups.
 type BackupStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5976,7 +6085,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5988,7 +6097,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6001,7 +6110,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{72}
+	return file_master_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -6044,7 +6153,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6056,7 +6165,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6069,7 +6178,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{73}
+	return file_master_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -6104,7 +6213,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6116,7 +6225,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6129,7 +6238,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{74}
+	return file_master_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -6164,7 +6273,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6176,7 +6285,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6189,7 +6298,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{75}
+	return file_master_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -6277,7 +6386,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6289,7 +6398,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6302,7 +6411,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{76}
+	return file_master_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -6412,7 +6521,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6424,7 +6533,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6437,7 +6546,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{77}
+	return file_master_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -6464,7 +6573,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6476,7 +6585,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6489,7 +6598,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{78}
+	return file_master_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -6565,7 +6674,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6577,7 +6686,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6590,7 +6699,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{79}
+	return file_master_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -6670,7 +6779,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6682,7 +6791,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6695,7 +6804,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{80}
+	return file_master_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -6744,7 +6853,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6756,7 +6865,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6769,7 +6878,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{81}
+	return file_master_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -6808,7 +6917,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6820,7 +6929,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6833,7 +6942,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{82}
+	return file_master_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -6898,7 +7007,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6910,7 +7019,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6923,7 +7032,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{83}
+	return file_master_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -6983,7 +7092,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6995,7 +7104,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7008,7 +7117,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -7131,7 +7240,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7143,7 +7252,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7156,7 +7265,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -7226,7 +7335,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7238,7 +7347,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7251,7 +7360,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -7296,7 +7405,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7308,7 +7417,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7321,7 +7430,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -7410,7 +7519,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7531,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7435,7 +7544,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -7903,7 +8012,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\xf2\b\n" +
+	"\rStatusRequest\"\xa4\t\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -7940,7 +8049,17 @@ const file_master_proto_rawDesc = "" +
 	"\x06levels\x18\x1d \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12'\n" +
 	"\x0fstale_directory\x18\x1e \x01(\tR\x0estaleDirectory\x12.\n" +
 	"\x06backup\x18\x1f \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x121\n" +
-	"\arestore\x18  \x01(\v2\x17.distrifs.RestoreStatusR\arestore\"k\n" +
+	"\arestore\x18  \x01(\v2\x17.distrifs.RestoreStatusR\arestore\x120\n" +
+	"\amasters\x18! \x03(\v2\x16.distrifs.MasterStatusR\amasters\"\xee\x01\n" +
+	"\fMasterStatus\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04role\x18\x02 \x01(\tR\x04role\x12\x10\n" +
+	"\x03lag\x18\x03 \x01(\x04R\x03lag\x12\x1c\n" +
+	"\treachable\x18\x04 \x01(\bR\treachable\x12\"\n" +
+	"\rlast_heard_ms\x18\x05 \x01(\x04R\vlastHeardMs\x12\x14\n" +
+	"\x05fault\x18\x06 \x01(\tR\x05fault\x12\x18\n" +
+	"\aversion\x18\a \x01(\tR\aversion\x12,\n" +
+	"\x06levels\x18\b \x01(\v2\x14.distrifs.LevelRangeR\x06levels\"k\n" +
 	"\fBackupStatus\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x12\x1f\n" +
@@ -8165,7 +8284,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 89)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 90)
 var file_master_proto_goTypes = []any{
 	(LeaseMode)(0),                    // 0: distrifs.LeaseMode
 	(LockMode)(0),                     // 1: distrifs.LockMode
@@ -8244,27 +8363,28 @@ var file_master_proto_goTypes = []any{
 	(*ReportCorruptReply)(nil),        // 74: distrifs.ReportCorruptReply
 	(*StatusRequest)(nil),             // 75: distrifs.StatusRequest
 	(*StatusReply)(nil),               // 76: distrifs.StatusReply
-	(*BackupStatus)(nil),              // 77: distrifs.BackupStatus
-	(*RestoreStatus)(nil),             // 78: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 79: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 80: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 81: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 82: distrifs.FsckRequest
-	(*FsckFinding)(nil),               // 83: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 84: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 85: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 86: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 87: distrifs.ChunkStatus
-	(*SessionStatus)(nil),             // 88: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 89: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 90: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 91: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 92: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 93: distrifs.ReclaimReply
-	(*Caller)(nil),                    // 94: distrifs.Caller
-	(*Attr)(nil),                      // 95: distrifs.Attr
-	(*ChunkLocation)(nil),             // 96: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 97: distrifs.Replica
+	(*MasterStatus)(nil),              // 77: distrifs.MasterStatus
+	(*BackupStatus)(nil),              // 78: distrifs.BackupStatus
+	(*RestoreStatus)(nil),             // 79: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 80: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 81: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 82: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 83: distrifs.FsckRequest
+	(*FsckFinding)(nil),               // 84: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 85: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 86: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 87: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 88: distrifs.ChunkStatus
+	(*SessionStatus)(nil),             // 89: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 90: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 91: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 92: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 93: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 94: distrifs.ReclaimReply
+	(*Caller)(nil),                    // 95: distrifs.Caller
+	(*Attr)(nil),                      // 96: distrifs.Attr
+	(*ChunkLocation)(nil),             // 97: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 98: distrifs.Replica
 }
 var file_master_proto_depIdxs = []int32{
 	6,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -8281,175 +8401,177 @@ var file_master_proto_depIdxs = []int32{
 	8,   // 11: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
 	0,   // 12: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	0,   // 13: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	94,  // 14: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	95,  // 14: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	0,   // 15: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	95,  // 16: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	96,  // 16: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	16,  // 17: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	94,  // 18: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	96,  // 19: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	95,  // 18: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	97,  // 19: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	16,  // 20: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	24,  // 21: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	4,   // 22: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
 	30,  // 23: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
 	30,  // 24: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	94,  // 25: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	94,  // 26: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	95,  // 27: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	95,  // 25: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	95,  // 26: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	96,  // 27: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	16,  // 28: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	96,  // 29: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	94,  // 30: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	97,  // 29: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	95,  // 30: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
 	30,  // 31: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
 	30,  // 32: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	94,  // 33: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	95,  // 33: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
 	33,  // 34: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
 	16,  // 35: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
 	34,  // 36: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
 	32,  // 37: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	97,  // 38: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	94,  // 39: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	98,  // 38: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	95,  // 39: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
 	16,  // 40: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	94,  // 41: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	94,  // 42: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	95,  // 43: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	96,  // 44: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	95,  // 41: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	95,  // 42: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	96,  // 43: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	97,  // 44: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
 	16,  // 45: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	94,  // 46: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	94,  // 47: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	94,  // 48: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	94,  // 49: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	94,  // 50: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	94,  // 51: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	94,  // 52: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	94,  // 53: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	94,  // 54: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	94,  // 55: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	94,  // 56: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	95,  // 57: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	96,  // 58: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	95,  // 46: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	95,  // 47: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	95,  // 48: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	95,  // 49: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	95,  // 50: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	95,  // 51: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	95,  // 52: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	95,  // 53: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	95,  // 54: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	95,  // 55: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	95,  // 56: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	96,  // 57: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	97,  // 58: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
 	16,  // 59: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	94,  // 60: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	95,  // 60: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
 	9,   // 61: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
 	58,  // 62: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
 	1,   // 63: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	94,  // 64: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	95,  // 64: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
 	60,  // 65: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	95,  // 66: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	94,  // 67: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	96,  // 66: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	95,  // 67: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
 	60,  // 68: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	94,  // 69: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	95,  // 69: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
 	60,  // 70: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
 	60,  // 71: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	94,  // 72: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	96,  // 73: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	95,  // 72: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	97,  // 73: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
 	16,  // 74: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	94,  // 75: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	94,  // 76: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	95,  // 75: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	95,  // 76: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
 	30,  // 77: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	94,  // 78: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	94,  // 79: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	94,  // 80: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	81,  // 81: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	87,  // 82: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	88,  // 83: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	80,  // 84: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	79,  // 85: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	95,  // 78: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	95,  // 79: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	95,  // 80: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	82,  // 81: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	88,  // 82: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	89,  // 83: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	81,  // 84: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	80,  // 85: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
 	7,   // 86: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	77,  // 87: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	78,  // 88: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	89,  // 89: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	7,   // 90: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	2,   // 91: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	84,  // 92: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	3,   // 93: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	7,   // 94: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	94,  // 95: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	95,  // 96: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	95,  // 97: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	16,  // 98: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	94,  // 99: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	5,   // 100: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	26,  // 101: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	27,  // 102: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	29,  // 103: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	31,  // 104: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	35,  // 105: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	37,  // 106: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	38,  // 107: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	40,  // 108: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	41,  // 109: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	42,  // 110: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	43,  // 111: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	44,  // 112: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	44,  // 113: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	46,  // 114: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	48,  // 115: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	27,  // 116: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	51,  // 117: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	52,  // 118: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	53,  // 119: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	55,  // 120: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	57,  // 121: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	61,  // 122: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	65,  // 123: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	63,  // 124: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	19,  // 125: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	21,  // 126: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	23,  // 127: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	67,  // 128: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	69,  // 129: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	70,  // 130: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	71,  // 131: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	72,  // 132: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	73,  // 133: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	75,  // 134: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	85,  // 135: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	82,  // 136: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	90,  // 137: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	92,  // 138: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	11,  // 139: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	28,  // 140: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	28,  // 141: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	28,  // 142: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	32,  // 143: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	36,  // 144: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	39,  // 145: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	39,  // 146: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	28,  // 147: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	28,  // 148: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	28,  // 149: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	28,  // 150: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	45,  // 151: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	45,  // 152: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	47,  // 153: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	49,  // 154: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	50,  // 155: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	28,  // 156: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	28,  // 157: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	54,  // 158: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	56,  // 159: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	59,  // 160: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	62,  // 161: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	66,  // 162: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	64,  // 163: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	20,  // 164: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	22,  // 165: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	25,  // 166: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	68,  // 167: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	68,  // 168: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	28,  // 169: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	28,  // 170: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	96,  // 171: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	74,  // 172: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	76,  // 173: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	86,  // 174: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	83,  // 175: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	91,  // 176: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	93,  // 177: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	139, // [139:178] is the sub-list for method output_type
-	100, // [100:139] is the sub-list for method input_type
-	100, // [100:100] is the sub-list for extension type_name
-	100, // [100:100] is the sub-list for extension extendee
-	0,   // [0:100] is the sub-list for field type_name
+	78,  // 87: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	79,  // 88: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	77,  // 89: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	7,   // 90: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	90,  // 91: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	7,   // 92: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	2,   // 93: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	85,  // 94: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	3,   // 95: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	7,   // 96: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	95,  // 97: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	96,  // 98: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	96,  // 99: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	16,  // 100: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	95,  // 101: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	5,   // 102: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	26,  // 103: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	27,  // 104: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	29,  // 105: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	31,  // 106: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	35,  // 107: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	37,  // 108: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	38,  // 109: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	40,  // 110: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	41,  // 111: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	42,  // 112: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	43,  // 113: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	44,  // 114: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	44,  // 115: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	46,  // 116: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	48,  // 117: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	27,  // 118: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	51,  // 119: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	52,  // 120: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	53,  // 121: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	55,  // 122: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	57,  // 123: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	61,  // 124: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	65,  // 125: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	63,  // 126: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	19,  // 127: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	21,  // 128: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	23,  // 129: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	67,  // 130: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	69,  // 131: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	70,  // 132: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	71,  // 133: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	72,  // 134: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	73,  // 135: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	75,  // 136: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	86,  // 137: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	83,  // 138: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	91,  // 139: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	93,  // 140: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	11,  // 141: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	28,  // 142: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	28,  // 143: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	28,  // 144: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	32,  // 145: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	36,  // 146: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	39,  // 147: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	39,  // 148: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	28,  // 149: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	28,  // 150: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	28,  // 151: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	28,  // 152: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	45,  // 153: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	45,  // 154: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	47,  // 155: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	49,  // 156: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	50,  // 157: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	28,  // 158: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	28,  // 159: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	54,  // 160: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	56,  // 161: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	59,  // 162: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	62,  // 163: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	66,  // 164: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	64,  // 165: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	20,  // 166: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	22,  // 167: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	25,  // 168: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	68,  // 169: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	68,  // 170: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	28,  // 171: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	28,  // 172: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	97,  // 173: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	74,  // 174: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	76,  // 175: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	87,  // 176: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	84,  // 177: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	92,  // 178: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	94,  // 179: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	141, // [141:180] is the sub-list for method output_type
+	102, // [102:141] is the sub-list for method input_type
+	102, // [102:102] is the sub-list for extension type_name
+	102, // [102:102] is the sub-list for extension extendee
+	0,   // [0:102] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -8479,7 +8601,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   89,
+			NumMessages:   90,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
