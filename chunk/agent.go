@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -30,7 +31,7 @@ const (
 )
 
 type agentOptions struct {
-	master  string // host:port
+	master  string // host:port, or a comma-separated list
 	address string // of the data plane, as others reach it
 	version string // of the software
 	dial    func(ctx context.Context, address string) (net.Conn, error)
@@ -71,10 +72,10 @@ func (a *agent) run(ctx context.Context) error {
 	if a.store.reused { // the master ignores numbers that the previous process has used
 		a.sequence.Store(uint64(time.Now().UnixNano()))
 	}
-	nodes := pb.NewDataNodesClient(conn)
 	retry, warn := reconnect.Start(), rate.Sometimes{Interval: warnEvery}
 	for {
-		registered, err := a.session(ctx, nodes)
+		rerouted := conn.Changed()
+		registered, err := a.session(ctx, conn)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -85,7 +86,7 @@ func (a *agent) run(ctx context.Context) error {
 			retry, warn = reconnect.Start(), rate.Sometimes{Interval: warnEvery}
 		}
 		warn.Do(func() { a.log.Warn("no session with the master; retrying", "master", a.master, "error", err) })
-		if retry.Wait(ctx) != nil {
+		if retry.WaitUnless(ctx, rerouted) != nil {
 			return nil
 		}
 	}
@@ -100,8 +101,9 @@ type terms struct {
 }
 
 // session registers and stays until something breaks; the error is never nil.
-func (a *agent) session(ctx context.Context, nodes pb.DataNodesClient) (registered bool, err error) {
-	t, err := a.register(ctx, nodes)
+func (a *agent) session(ctx context.Context, conn *leader.Conn) (registered bool, err error) {
+	nodes := pb.NewDataNodesClient(conn)
+	t, err := a.register(ctx, conn)
 	if err != nil {
 		return false, err
 	}
@@ -120,7 +122,8 @@ func (a *agent) session(ctx context.Context, nodes pb.DataNodesClient) (register
 	return true, group.Wait()
 }
 
-func (a *agent) register(ctx context.Context, nodes pb.DataNodesClient) (terms, error) {
+func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) {
+	nodes := pb.NewDataNodesClient(conn)
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if saved := a.store.savedIncarnation(); saved > a.store.incarnation {
@@ -165,8 +168,9 @@ func (a *agent) register(ctx context.Context, nodes pb.DataNodesClient) (terms, 
 	}
 	a.store.storeMark(reply.Restored)
 	a.joined = true
+	conn.SetCluster(reply.Cluster)
 	a.lease.renew(sent, time.Duration(reply.DeadAfterMs)*time.Millisecond)
-	a.log.Info("registered with the master", "master", a.master, "cluster", reply.Cluster, "node", reply.Node, "epoch", reply.Epoch)
+	a.log.Info("registered with the master", "master", conn.Target(), "cluster", reply.Cluster, "node", reply.Node, "epoch", reply.Epoch)
 	milliseconds := func(ms uint32) time.Duration { return time.Duration(ms) * time.Millisecond }
 	return terms{milliseconds(reply.HeartbeatMs), milliseconds(reply.DeadAfterMs), milliseconds(reply.ReportMs), reply.Buckets}, nil
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -22,9 +23,13 @@ const (
 var reconnect = backoff.Policy{Min: 50 * time.Millisecond, Max: 150 * time.Millisecond, Jitter: 0.5}
 
 // connect leaves the master's name to the dialer, which resolves it for every new connection.
-func (a *agent) connect() (*grpc.ClientConn, error) {
+func (a *agent) connect() (*leader.Conn, error) {
+	cluster := ""
+	if m := a.store.membership.Load(); m != nil {
+		cluster = m.cluster.String()
+	}
 	redial := grpcbackoff.Config{BaseDelay: reconnect.Min, MaxDelay: reconnect.Max, Multiplier: 1.6, Jitter: 0.2}
-	conn, err := grpc.NewClient("passthrough:///"+a.master,
+	conn, err := leader.DialCluster(cluster, a.master,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(a.dial),
 		grpc.WithStaticStreamWindowSize(proto.StreamWindow),

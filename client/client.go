@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/distrifs/distrifs/client/internal/atime"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/datarpc"
@@ -24,6 +22,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/view"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -42,7 +41,7 @@ type Client struct {
 	cred Cred // of path-based calls
 	root proto.InodeID
 
-	conn   *grpc.ClientConn
+	conn   *leader.Conn
 	master pb.MasterClient
 	data   dataPlane
 
@@ -65,14 +64,17 @@ type Client struct {
 	closed     atomic.Bool
 }
 
-// Dial connects to the master at host:port and opens a session. It fails with Unavailable if the
-// master does not reply within [Options.DialTimeout].
+// Dial connects to the master at host:port and opens a session. For a group of masters, master may
+// be a comma-separated list; one live member is enough to find the leader. Dial fails with
+// Unavailable if no master replies within [Options.DialTimeout].
 func Dial(ctx context.Context, master string, opts Options) (*Client, error) {
-	if _, _, err := net.SplitHostPort(master); err != nil && len(opts.DialOptions) == 0 { // a custom dialer may take any name
-		return nil, proto.E(proto.Invalid, "connect to master", master, "the address must be HOST:PORT, such as 10.0.0.1:9420")
+	if len(opts.DialOptions) == 0 { // a custom dialer may take any name
+		if err := checkMasters(master); err != nil {
+			return nil, err
+		}
 	}
 	opts.setDefaults()
-	conn, err := grpc.NewClient("passthrough:///"+master, opts.grpcOptions()...)
+	conn, err := leader.Dial(master, opts.grpcOptions()...)
 	if err != nil {
 		return nil, &proto.Error{Kind: proto.Invalid, Op: "connect to master", Subject: master, Err: err}
 	}
@@ -87,8 +89,24 @@ func Dial(ctx context.Context, master string, opts Options) (*Client, error) {
 	return c, nil
 }
 
+func checkMasters(list string) error {
+	addresses, err := leader.ParseAddresses(list)
+	if err != nil && list != "" {
+		return proto.E(proto.Invalid, "connect to master", list, proto.ToFailure(err).Detail)
+	}
+	if list == "" {
+		addresses = []string{""}
+	}
+	for _, address := range addresses {
+		if _, _, err := net.SplitHostPort(address); err != nil {
+			return proto.E(proto.Invalid, "connect to master", address, "the address must be HOST:PORT, such as 10.0.0.1:9420")
+		}
+	}
+	return nil
+}
+
 // newClient builds each part from earlier ones. None of them refers to the Client.
-func newClient(opts Options, conn *grpc.ClientConn) *Client {
+func newClient(opts Options, conn *leader.Conn) *Client {
 	background, stop := context.WithCancel(context.Background())
 	workers, log := new(sync.WaitGroup), opts.Logger
 	var data dataPlane = pipeline.NewClient(pipeline.ClientOptions{Dial: opts.dialData(), Logger: log, Levels: proto.SupportedLevels()})
@@ -155,6 +173,9 @@ func (c *Client) findRoot(ctx context.Context, master string) error {
 	if err != nil {
 		if ctx.Err() != nil {
 			return wire.Interrupted(ctx, "connect to master")
+		}
+		if noLeader := c.conn.Err(); noLeader != nil {
+			return proto.E(proto.Unavailable, "connect to master", master, proto.ToFailure(noLeader).Detail)
 		}
 		return session.DialError(master, c.opts.DialTimeout, err)
 	}

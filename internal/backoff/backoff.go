@@ -46,12 +46,18 @@ func (b *Backoff) Next() time.Duration {
 func (b *Backoff) Reset() { b.retries = 0 }
 
 // Wait sleeps for the next delay. It returns the context's error if that ends first.
-func (b *Backoff) Wait(ctx context.Context) error {
+func (b *Backoff) Wait(ctx context.Context) error { return b.WaitUnless(ctx, nil) }
+
+// WaitUnless is Wait, but returns at once and resets the delay when progress is closed.
+func (b *Backoff) WaitUnless(ctx context.Context, progress <-chan struct{}) error {
 	timer := time.NewTimer(b.Next())
 	defer timer.Stop()
 	select {
 	case <-timer.C:
 		return nil
+	case <-progress:
+		b.Reset()
+		return ctx.Err()
 	case <-ctx.Done():
 		return ctx.Err()
 	}

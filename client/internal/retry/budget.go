@@ -48,6 +48,11 @@ func (b *Budget) End() { b.ctx.End() }
 // Pause waits before the next attempt. It fails if the budget is exhausted first.
 func (b *Budget) Pause() error { return b.backoff.Wait(b.ctx) }
 
+// PauseUnless is Pause, but ends early when progress is closed.
+func (b *Budget) PauseUnless(progress <-chan struct{}) error {
+	return b.backoff.WaitUnless(b.ctx, progress)
+}
+
 // Exhausted returns the operation's final error, given the error of its last attempt.
 func (b *Budget) Exhausted(op, subject string, last error) error {
 	e := &proto.Error{Kind: proto.Timeout, Op: op, Subject: subject, Err: last}

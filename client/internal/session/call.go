@@ -39,6 +39,7 @@ func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject
 		if err != nil {
 			return none, budget.Exhausted(op, subject, errors.Join(last, err))
 		}
+		rerouted := m.Rerouted()
 		attempt, cancel := context.WithTimeout(budget.Context(), AttemptTimeout)
 		reply, err := send(attempt, s.caller(cred))
 		cancel()
@@ -51,7 +52,7 @@ func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject
 		if proto.KindOf(last) == proto.SessionExpired {
 			err = m.Verify(budget.Context(), s)
 		} else {
-			err = budget.Pause()
+			err = budget.PauseUnless(rerouted)
 		}
 		if err != nil {
 			return none, budget.Exhausted(op, subject, last)
@@ -84,6 +85,7 @@ func Mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subje
 		}
 		who := s.caller(cred)
 		who.Slot, who.Sequence = sl.index, sl.sequence
+		rerouted := m.Rerouted()
 		reply, err := attemptMutation(budget.Context(), who, send)
 		if err == nil {
 			return reply, s, nil
@@ -95,7 +97,7 @@ func Mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subje
 		}
 		if kind != proto.SessionExpired {
 			unknown = true
-			if budget.Pause() != nil {
+			if budget.PauseUnless(rerouted) != nil {
 				return none, s, budget.Exhausted(op, subject, last)
 			}
 			continue

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -23,10 +23,10 @@ import (
 
 // Config holds the dependencies and settings of a Manager. All fields are required.
 type Config struct {
-	Conn    grpc.ClientConnInterface // to the master
-	Name    string                   // of this client, for operators
-	Leases  bool                     // ask the master for leases
-	Timeout time.Duration            // how long a call retries
+	Conn    *leader.Conn  // to the masters
+	Name    string        // of this client, for operators
+	Leases  bool          // ask the master for leases
+	Timeout time.Duration // how long a call retries
 	// Barrier waits until the master has applied every operation that was completed locally.
 	Barrier func(context.Context) error
 	Logger  *slog.Logger
@@ -104,6 +104,10 @@ func New(cfg Config) *Manager {
 
 // Master returns the stub for the functions passed to Call and Mutate.
 func (m *Manager) Master() pb.MasterClient { return m.master }
+
+// Rerouted returns a channel that is closed when the leader changes. A retry loop takes it before
+// an attempt, so that it does not sit out a delay while a new leader is waiting.
+func (m *Manager) Rerouted() <-chan struct{} { return m.cfg.Conn.Changed() }
 
 // Cluster returns the cluster's identity. Like ChunkSize and ChunkUUID, it may be called once Await
 // has returned a session.

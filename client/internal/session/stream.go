@@ -71,6 +71,7 @@ func (m *Manager) Run(ctx context.Context, h Handler) {
 	delays, log := backoff.Reconnect.Start(), &rate.Sometimes{Interval: backoff.ReconnectLogInterval}
 	for {
 		s := &stream{m: m, Handler: h, timeout: welcomeWait, interval: welcomeWait / 3}
+		rerouted := m.Rerouted()
 		err := s.serve(ctx)
 		if m.Closing() || ctx.Err() != nil {
 			return
@@ -85,6 +86,7 @@ func (m *Manager) Run(ctx context.Context, h Handler) {
 		log.Do(func() { m.cfg.Logger.Warn("session stream broke; resuming", "error", err) })
 		select {
 		case <-time.After(delays.Next()):
+		case <-rerouted:
 		case <-m.bye: // try once more, to end the session at the master
 		case <-ctx.Done():
 		}
@@ -316,6 +318,7 @@ func (s *stream) adopt(w *pb.Welcome) error {
 	if m.cluster == "" {
 		m.clusterID, _ = proto.ParseClusterID(w.Cluster) // checkWelcome has parsed it
 		m.chunkSize = int64(w.ChunkSize)
+		m.cfg.Conn.SetCluster(w.Cluster)
 	} else if m.cluster != w.Cluster {
 		return proto.E(proto.WrongCluster, "resume session", w.Cluster, "this client belongs to "+m.cluster)
 	}

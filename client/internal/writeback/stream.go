@@ -37,6 +37,7 @@ func (q *Queue) Run(ctx context.Context, sessions *session.Manager, cache Cache,
 		if err != nil {
 			return
 		}
+		rerouted := sessions.Rerouted()
 		err = q.serve(ctx, sessions.Master(), s, cache, files)
 		if ctx.Err() != nil || sessions.Closing() { // a goodbye ends this stream too
 			return
@@ -48,7 +49,7 @@ func (q *Queue) Run(ctx context.Context, sessions *session.Manager, cache Cache,
 			delays, log = backoff.Reconnect.Start(), &rate.Sometimes{Interval: backoff.ReconnectLogInterval}
 		}
 		log.Do(func() { q.logger.Warn("metadata write-back stream broke; resending", "error", err) })
-		_ = delays.Wait(ctx) // likewise
+		_ = delays.WaitUnless(ctx, rerouted) // likewise
 	}
 }
 

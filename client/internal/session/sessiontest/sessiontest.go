@@ -13,6 +13,7 @@ import (
 	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -23,7 +24,7 @@ func Config(t testing.TB, cluster *clienttest.Cluster, extra ...grpc.DialOption)
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true)),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Dial, MinConnectTimeout: time.Second}))
-	conn, err := grpc.NewClient("passthrough:///"+clienttest.MasterAddress, append(options, extra...)...)
+	conn, err := leader.Dial(clienttest.MasterAddress, append(options, extra...)...)
 	if err != nil {
 		t.Fatal(err)
 	}

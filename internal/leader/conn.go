@@ -1,0 +1,201 @@
+package leader
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+const (
+	// MaxWait is how long a call waits for a leader. It covers the replacement of a silent one.
+	MaxWait = 2 * time.Second
+
+	// discoveryTime is how long a lone master waits to be chosen while other given addresses have
+	// not answered.
+	discoveryTime = time.Second
+)
+
+var errClosed = status.Error(codes.Canceled, "the connection to the masters is closed")
+
+// Conn is a connection to whichever master leads. It is safe for concurrent use.
+type Conn struct {
+	given    string
+	options  []grpc.DialOption
+	ctx      context.Context // ends with Close
+	stop     context.CancelFunc
+	watchers sync.WaitGroup
+	route    atomic.Pointer[route] // never nil; replaced under mu
+
+	mu         sync.Mutex
+	members    []*member // the given ones first
+	cluster    string    // empty until known
+	met        bool      // a member that is not of another cluster has answered
+	discovered bool      // discoveryTime has passed
+}
+
+// route is a period during which calls go to one member, or to none.
+type route struct {
+	member  *member // nil: no leader is known
+	refusal error   // if member is nil and waiting is futile
+	ctx     context.Context
+	end     context.CancelFunc
+}
+
+// Dial returns a connection to the masters in a comma-separated list. It does not wait for them.
+// The options apply to the connection to each member, whose name is left to the dialer to resolve.
+func Dial(addresses string, opts ...grpc.DialOption) (*Conn, error) {
+	return DialCluster("", addresses, opts...)
+}
+
+// DialCluster is Dial for a caller that knows its cluster's ID. An empty ID means any cluster.
+func DialCluster(cluster, addresses string, opts ...grpc.DialOption) (*Conn, error) {
+	given, err := ParseAddresses(addresses)
+	if addresses == "" { // gRPC accepts this with a custom dialer
+		given, err = []string{""}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	c := &Conn{given: strings.Join(given, ","), options: opts, cluster: cluster}
+	c.ctx, c.stop = context.WithCancel(context.Background())
+	c.route.Store(c.newRoute(nil, nil))
+	c.update(func() {
+		for _, address := range given {
+			if err = c.add(address, true); err != nil {
+				return
+			}
+		}
+	})
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	if len(given) > 1 {
+		c.watchers.Go(func() {
+			select {
+			case <-time.After(discoveryTime):
+				c.update(func() { c.discovered = true })
+			case <-c.ctx.Done():
+			}
+		})
+	}
+	return c, nil
+}
+
+// Close ends all calls and closes the connections. It may be repeated, and always returns nil.
+func (c *Conn) Close() error {
+	c.update(c.stop)
+	c.watchers.Wait()
+	return nil
+}
+
+// SetCluster names the cluster that the caller has joined. Until then, the first leader decides.
+func (c *Conn) SetCluster(id string) { c.update(func() { c.cluster = id }) }
+
+// Target returns the address that calls go to, or the given list while no leader is known.
+func (c *Conn) Target() string {
+	if m := c.route.Load().member; m != nil {
+		return m.address
+	}
+	return c.given
+}
+
+// Changed returns a channel that is closed when the present route ends, or when a leader is found.
+// A retry loop takes it before an attempt, and cuts its delay short when it is closed.
+func (c *Conn) Changed() <-chan struct{} { return c.route.Load().ctx.Done() }
+
+// Invoke implements grpc.ClientConnInterface.
+func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
+	r, err := c.await(ctx)
+	if err != nil {
+		return err
+	}
+	call, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(r.ctx, cancel)()
+	return c.explain(ctx, r, r.member.conn.Invoke(call, method, args, reply, opts...))
+}
+
+// NewStream implements grpc.ClientConnInterface.
+func (c *Conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	r, err := c.await(ctx)
+	if err != nil {
+		return nil, err
+	}
+	call, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(r.ctx, cancel)
+	context.AfterFunc(call, func() { stop() })
+	inner, err := r.member.conn.NewStream(call, desc, method, opts...)
+	if err != nil {
+		cancel()
+		return nil, c.explain(ctx, r, err)
+	}
+	return &stream{ClientStream: inner, conn: c, route: r, caller: ctx, release: cancel, oneReply: !desc.ServerStreams}, nil
+}
+
+// await returns a route that has a member.
+func (c *Conn) await(ctx context.Context) (*route, error) {
+	var limit <-chan time.Time
+	for {
+		r := c.route.Load()
+		switch {
+		case r.member != nil:
+			return r, nil
+		case r.refusal != nil:
+			return nil, proto.ToStatus(r.refusal)
+		case limit == nil:
+			limit = time.After(MaxWait)
+		}
+		select {
+		case <-r.ctx.Done():
+			if c.ctx.Err() != nil {
+				return nil, errClosed
+			}
+		case <-limit:
+			if err := c.Err(); err != nil {
+				return nil, proto.ToStatus(err)
+			}
+			limit = nil
+		case <-ctx.Done():
+			return nil, status.FromContextError(ctx.Err()).Err()
+		}
+	}
+}
+
+// explain replaces the cancellation that the end of a route causes with Unavailable.
+func (c *Conn) explain(caller context.Context, r *route, err error) error {
+	if err == nil || r.ctx.Err() == nil || caller.Err() != nil || c.ctx.Err() != nil || status.Code(err) != codes.Canceled {
+		return err
+	}
+	return proto.ToStatus(proto.E(proto.Unavailable, "", "", "master "+printable(r.member.address)+" is not the leader, or is unreachable"))
+}
+
+// stream is a stream that ends with its route.
+type stream struct {
+	grpc.ClientStream
+	conn     *Conn
+	route    *route
+	caller   context.Context
+	release  context.CancelFunc
+	oneReply bool
+}
+
+func (s *stream) SendMsg(message any) error {
+	return s.conn.explain(s.caller, s.route, s.ClientStream.SendMsg(message))
+}
+
+func (s *stream) RecvMsg(message any) error {
+	err := s.ClientStream.RecvMsg(message)
+	if err != nil || s.oneReply {
+		s.release()
+	}
+	return s.conn.explain(s.caller, s.route, err)
+}

@@ -1,0 +1,16 @@
+// Package leader routes gRPC calls to the leader of a group of masters.
+//
+// A Conn keeps a connection and a Masters.Watch stream to every address that it was given or that a
+// member announces. It routes to the member that serves with the highest epoch. Routing affects
+// only availability: the masters themselves refuse to answer without authority.
+//
+// Invariants:
+//   - Only the views of open Watch streams count. No epoch is remembered, because a master that is
+//     restarted from another directory may be right with a lower one.
+//   - When a route ends, its calls and streams end with Unavailable. A Conn never repeats a call.
+//   - A sole address whose member lists no others is always the route, whether or not it answers.
+//   - Apart from that, a member of another cluster is neither routed to nor learned from.
+//   - Given addresses are never dropped. Learned ones are dropped only while there is a route.
+//
+// Conn.mu is the only lock and is not held across I/O. Calls do not take it while there is a route.
+package leader

@@ -1,0 +1,65 @@
+package leader
+
+import (
+	"context"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/status"
+
+	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// member is the connection to one address.
+type member struct {
+	address string
+	given   bool
+	conn    *grpc.ClientConn
+	drop    context.CancelFunc
+
+	// Guarded by Conn.mu.
+	view  *pb.MasterView // nil unless its Watch stream is open
+	tried bool           // it has answered or failed
+}
+
+// add connects to an address. It needs c.mu.
+func (c *Conn) add(address string, given bool) error {
+	conn, err := grpc.NewClient("passthrough:///"+address, c.options...)
+	if err != nil {
+		return err
+	}
+	ctx, drop := context.WithCancel(c.ctx)
+	m := &member{address: address, given: given, conn: conn, drop: drop}
+	c.members = append(c.members, m)
+	c.watchers.Go(func() { c.follow(ctx, m) })
+	return nil
+}
+
+// follow keeps m's view current until ctx ends, and then closes its connection.
+func (c *Conn) follow(ctx context.Context, m *member) {
+	defer m.conn.Close()
+	show := func(view *pb.MasterView) { c.update(func() { m.view, m.tried = view, true }) }
+	delays := backoff.Reconnect.Start()
+	// The first attempt reports a refused connection. Later ones leave the redialing to gRPC.
+	for wait := false; ; wait = true {
+		stream, err := pb.NewMastersClient(m.conn).Watch(ctx, &pb.WatchMastersRequest{}, grpc.WaitForReady(wait))
+		for err == nil {
+			var view *pb.MasterView
+			if view, err = stream.Recv(); err == nil {
+				show(view)
+				delays.Reset()
+			}
+		}
+		if status.Code(err) == codes.Unimplemented {
+			// A master that predates groups serves alone, until it is restarted with a newer program.
+			show(&pb.MasterView{Serving: true})
+			m.conn.WaitForStateChange(ctx, connectivity.Ready)
+		}
+		show(nil)
+		if delays.Wait(ctx) != nil {
+			return
+		}
+	}
+}

@@ -1,0 +1,171 @@
+package leader
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// maxMembers bounds the connections, given and learned.
+const maxMembers = 2 * MaxAddresses
+
+// update runs change under c.mu, and then derives the members and the route from the views.
+func (c *Conn) update(change func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change()
+	if c.ctx.Err() != nil {
+		return
+	}
+	leader := c.choose()
+	if leader != nil && c.cluster == "" {
+		c.cluster = leader.view.Cluster
+	}
+	c.met = c.met || slices.ContainsFunc(c.members, c.trusts)
+	dropped := c.learn(leader)
+
+	var refusal error
+	if leader == nil {
+		leader, refusal = c.fallback()
+	}
+	if old := c.route.Load(); old.member != leader || (old.refusal == nil) != (refusal == nil) {
+		c.route.Store(c.newRoute(leader, refusal))
+		old.end()
+	}
+	for _, m := range dropped { // after the route has ended, so that its calls get Unavailable
+		m.drop()
+	}
+}
+
+func (c *Conn) newRoute(m *member, refusal error) *route {
+	ctx, end := context.WithCancel(c.ctx)
+	return &route{member: m, refusal: refusal, ctx: ctx, end: end}
+}
+
+// trusts reports whether m has a view that may be of the caller's cluster.
+func (c *Conn) trusts(m *member) bool {
+	return m.view != nil && (c.cluster == "" || m.view.Cluster == "" || m.view.Cluster == c.cluster)
+}
+
+// inGroup reports whether m has a view that lists another member.
+func (m *member) inGroup() bool {
+	return slices.ContainsFunc(m.view.GetAddresses(), func(a string) bool { return a != m.view.Address })
+}
+
+// choose returns the member that serves with the highest epoch, or nil.
+func (c *Conn) choose() (best *member) {
+	// A master that has lost its disk may come back as a new cluster of one. So a lone master of an
+	// unconfirmed cluster is chosen only if no group answers at the other addresses.
+	groupPossible := slices.ContainsFunc(c.members, func(m *member) bool {
+		return c.trusts(m) && m.inGroup() || !m.tried && !c.discovered
+	})
+	current := c.route.Load().member
+	for _, m := range c.members {
+		if !c.trusts(m) || !m.view.Serving {
+			continue
+		}
+		if confirmed := c.cluster != "" && m.view.Cluster != ""; !confirmed && !m.inGroup() && groupPossible {
+			continue
+		}
+		if best == nil || m.view.Epoch > best.view.Epoch || m.view.Epoch == best.view.Epoch && m == current {
+			best = m
+		}
+	}
+	return best
+}
+
+// learn connects to the addresses that members announce. If there is a leader, it also removes and
+// returns the learned members that are no longer announced.
+func (c *Conn) learn(leader *member) (dropped []*member) {
+	var announced []string
+	for _, m := range c.members {
+		if c.trusts(m) {
+			// Followers count too: they may know of a successor to a leader that has gone silent.
+			for _, address := range m.view.Addresses[:min(len(m.view.Addresses), MaxAddresses)] {
+				aliased := func(other *member) bool { return other.given && c.trusts(other) && other.view.Address == address }
+				if address != m.view.Address && !slices.ContainsFunc(c.members, aliased) {
+					announced = append(announced, address)
+				}
+			}
+		}
+	}
+	if leader != nil {
+		c.members = slices.DeleteFunc(c.members, func(m *member) bool {
+			obsolete := !m.given && m != leader && !slices.Contains(announced, m.address)
+			if obsolete {
+				dropped = append(dropped, m)
+			}
+			return obsolete
+		})
+	}
+	for _, address := range announced {
+		known := slices.ContainsFunc(c.members, func(m *member) bool { return m.address == address })
+		if !known && len(c.members) < maxMembers {
+			_ = c.add(address, false) // the options are valid, so only this address is unusable
+		}
+	}
+	return dropped
+}
+
+// fallback decides what calls do when no member is known to serve.
+func (c *Conn) fallback() (*member, error) {
+	switch {
+	case len(c.members) == 0: // Dial is failing
+		return nil, nil
+	case len(c.members) == 1 && (c.met || !c.members[0].inGroup()):
+		return c.members[0], nil
+	case c.met || slices.ContainsFunc(c.members, func(m *member) bool { return m.view == nil }):
+		return nil, nil
+	}
+	// Every address is another cluster's, and its followers would only answer Unavailable.
+	return nil, proto.E(proto.WrongCluster, "connect to master", c.given,
+		"it belongs to cluster "+printable(c.members[0].view.Cluster)+", not to "+c.cluster+": check the address")
+}
+
+// Err returns why there is no route, as one line with what each member says. It returns nil if
+// there is one.
+func (c *Conn) Err() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r := c.route.Load(); r.member != nil || r.refusal != nil {
+		return r.refusal
+	}
+	var reasons []string
+	addresses := map[string][]string{}
+	for _, m := range c.members {
+		reason := c.reason(m)
+		if addresses[reason] == nil {
+			reasons = append(reasons, reason)
+		}
+		addresses[reason] = append(addresses[reason], printable(m.address))
+	}
+	for i, reason := range reasons {
+		reasons[i] = strings.Join(addresses[reason], ", ") + ": " + reason
+	}
+	return proto.E(proto.Unavailable, "", "", "no master is the leader ("+strings.Join(reasons, "; ")+")")
+}
+
+func (c *Conn) reason(m *member) string {
+	switch {
+	case m.view == nil:
+		return "unreachable"
+	case !c.trusts(m):
+		return "belongs to another cluster, " + printable(m.view.Cluster)
+	case m.view.Serving:
+		return "serves alone, outside the group"
+	case m.view.Reason == "":
+		return "not serving"
+	}
+	return printable(m.view.Reason)
+}
+
+// printable quotes text from a peer if it could disturb a terminal or a log.
+func printable(text string) string {
+	if strings.ContainsFunc(text, func(r rune) bool { return !strconv.IsPrint(r) }) {
+		return strconv.Quote(text)
+	}
+	return text
+}
