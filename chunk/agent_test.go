@@ -353,7 +353,7 @@ func TestReportIsSplit(t *testing.T) {
 	for n := range count {
 		r := s.newReplica(proto.ChunkID(n), 1)
 		r.state, r.folder = whole, s.folders[0]
-		s.index[r.id] = r
+		s.index.put(r)
 	}
 	m := &reportSink{seen: map[uint64]bool{}}
 	session := &session{agent: newAgent(s, agentOptions{}), terms: terms{buckets: testBuckets}, nodes: m}

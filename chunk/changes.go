@@ -1,6 +1,7 @@
 package chunk
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -134,15 +135,15 @@ func (r *replica) describeLocked() *pb.ReplicaState {
 	}
 }
 
-// replicaStates describes every replica for which want is true, in order of ids.
-func (s *Store) replicaStates(want func(proto.ChunkID) bool) []*pb.ReplicaState {
-	chosen := s.replicas(want)
-	slices.SortFunc(chosen, func(a, b *replica) int {
-		if a.id < b.id {
-			return -1
-		}
-		return 1
-	})
+// bucketStates describes the replicas in one of so many report buckets, in order of ids.
+func (s *Store) bucketStates(number, buckets uint32) []*pb.ReplicaState {
+	var chosen []*replica
+	s.mu.RLock()
+	for _, r := range s.index.bucket(number, buckets) {
+		chosen = append(chosen, r)
+	}
+	s.mu.RUnlock()
+	slices.SortFunc(chosen, func(a, b *replica) int { return cmp.Compare(a.id, b.id) })
 	states := make([]*pb.ReplicaState, 0, len(chosen))
 	for _, r := range chosen {
 		if st := r.describe(); st != nil {
@@ -156,7 +157,7 @@ func (s *Store) replicaStates(want func(proto.ChunkID) bool) []*pb.ReplicaState 
 func (s *Store) replicas(want func(proto.ChunkID) bool) (list []*replica) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for id, r := range s.index {
+	for id, r := range s.index.all() {
 		if want(id) {
 			list = append(list, r)
 		}
@@ -168,7 +169,7 @@ func (s *Store) replicas(want func(proto.ChunkID) bool) (list []*replica) {
 func (s *Store) count() int {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return len(s.index)
+	return s.index.count
 }
 
 func (s *Store) disks() []*pb.DiskStatus {

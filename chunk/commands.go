@@ -54,6 +54,9 @@ func (s *session) carryOut(ctx context.Context, command *pb.NodeCommand) *pb.Com
 
 // do carries out one order, unless a later master has given orders already.
 func (s *session) do(ctx context.Context, command *pb.NodeCommand) (id proto.ChunkID, err error) {
+	if query := command.GetQuery(); query != nil { // needs no disk, and is safe under any epoch
+		return proto.ChunkID(query.Chunk), nil
+	}
 	id = subjectOf(command)
 	if command.GetCopy() == nil { // a copy takes a slot once it has chosen a directory
 		done, err := s.store.acquireSlot(ctx, id)

@@ -44,7 +44,7 @@ func hang(mem *disk.Mem, prefix string) (goOn chan struct{}) {
 
 // inCondition lists what is reported as slow, or as failing.
 func inCondition(s *Store) (slow, failing []proto.ChunkID) {
-	for _, r := range s.replicaStates(func(proto.ChunkID) bool { return true }) {
+	for _, r := range s.bucketStates(0, 1) {
 		if r.Slow {
 			slow = append(slow, proto.ChunkID(r.Chunk))
 		}

@@ -363,7 +363,7 @@ func TestParallel(t *testing.T) {
 				return
 			default:
 			}
-			s.replicaStates(func(proto.ChunkID) bool { return true })
+			s.bucketStates(0, 1)
 			s.changes.take(100)
 			if err := s.settle(0, 2); err != nil {
 				t.Error(err)

@@ -60,7 +60,7 @@ func FuzzChunkFile(f *testing.F) {
 			return // of a newer format
 		}
 		settleForFuzz(s)
-		for _, r := range s.replicaStates(func(proto.ChunkID) bool { return true }) {
+		for _, r := range s.bucketStates(0, 1) {
 			for off := uint64(0); off < r.Length; off += 300_000 {
 				_, _ = read(t, s, testChunk(1), proto.Version(r.Version), off, 300_000) // which checks what comes
 			}
@@ -70,7 +70,7 @@ func FuzzChunkFile(f *testing.F) {
 }
 
 func settleForFuzz(s *Store) {
-	for _, r := range s.replicaStates(func(proto.ChunkID) bool { return true }) {
+	for _, r := range s.bucketStates(0, 1) {
 		_ = s.LetStand(proto.ChunkID(r.Chunk), proto.Version(r.Version)) // of what is damaged, no
 	}
 }
@@ -120,7 +120,7 @@ func FuzzCommand(f *testing.F) {
 			}
 			raw = raw[1+n:]
 		}
-		for _, r := range store.replicaStates(func(proto.ChunkID) bool { return true }) {
+		for _, r := range store.bucketStates(0, 1) {
 			if r.Chunk == 1 && !r.Corrupt {
 				got, err := read(t, store, testChunk(1), proto.Version(r.Version), 0, 10)
 				if err == nil && r.Version == 3 && string(got) != "content" {

@@ -155,7 +155,7 @@ func (s *Store) newestChunks() []uint64 {
 	defer s.mu.RUnlock()
 	const highestSlot = sampleBuckets // a key that no bucket has
 	sample := map[uint32]uint64{}
-	for id, r := range s.index {
+	for id, r := range s.index.all() {
 		if r.lost.Load() != nil {
 			continue
 		}

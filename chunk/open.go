@@ -48,7 +48,6 @@ func OpenStore(o StoreOptions) (*Store, error) {
 		dirty:    dirtySet{set: map[*replica]struct{}{}},
 		together: cmp.Or(o.Together, defaultTogether),
 		changes:  newChanges(),
-		index:    map[proto.ChunkID]*replica{},
 	}
 	err := s.take(o)
 	if err == nil {
@@ -311,7 +310,7 @@ func (s *Store) Close() error {
 		unclean[r.folder] = unclean[r.folder] || r.unsynced()
 	}
 	s.mu.Lock()
-	for _, r := range s.index {
+	for _, r := range s.index.all() {
 		r.mu.Lock()
 		r.close()
 		r.mu.Unlock()

@@ -85,7 +85,7 @@ func openStoreAt(t testing.TB, fsys disk.FS) *Store {
 // settled says as the master that the bytes of all unclean replicas stand.
 func settled(t testing.TB, s *Store) *Store {
 	t.Helper()
-	for _, r := range s.replicaStates(func(proto.ChunkID) bool { return true }) {
+	for _, r := range s.bucketStates(0, 1) {
 		if r.Unclean && !r.Corrupt {
 			must(t, s.LetStand(proto.ChunkID(r.Chunk), proto.Version(r.Version)))
 		}

@@ -56,7 +56,7 @@ func TestDirectoryThatMissedAStartIsDoubted(t *testing.T) {
 	must(t, openStore(t, testOptions(mem, "/a")).Close())
 	for range 2 {
 		s = openStore(t, testOptions(mem, "/a", "/b"))
-		for id, r := range s.index {
+		for id, r := range s.index.all() {
 			if r.gaps != (r.folder.path == "/b") {
 				t.Errorf("chunk %v in %s: %v", id, r.folder.path, r.describe())
 			}

@@ -11,6 +11,9 @@ import (
 const (
 	maxBuckets  = 1 << 16 // that a master may ask for
 	maxReported = 20_000  // replicas in one message, unless one bucket alone holds more
+	// reportTimeout is long because a new master takes the reports of all chunkservers in turn. The
+	// heartbeat stream detects a silent master.
+	reportTimeout = 5 * time.Minute
 )
 
 // reports sends a block report at once, and then every interval.
@@ -47,7 +50,7 @@ func (s *session) sendReport(ctx context.Context, request *pb.BlockReportRequest
 	request.Incarnation = s.store.incarnation
 	request.Sequence = s.sequence.Add(1)
 	fill(request)
-	ctx, cancel := context.WithTimeout(ctx, max(callTimeout, s.deadAfter))
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	reply, err := s.nodes.BlockReport(ctx, request)
 	if err != nil {
@@ -58,53 +61,38 @@ func (s *session) sendReport(ctx context.Context, request *pb.BlockReportRequest
 
 func (s *session) addDigests(request *pb.BlockReportRequest) {
 	request.Digests = make([]uint64, s.buckets)
-	for _, r := range s.store.replicaStates(func(proto.ChunkID) bool { return true }) {
-		id := proto.ChunkID(r.Chunk)
-		request.Digests[proto.BucketOf(id, s.buckets)] += proto.ReplicaDigest(id, proto.Version(r.Version), proto.FlagsOf(r.Unclean, r.Corrupt, r.Complete, r.Broken).OnDisk(r.Slow, r.Failing))
+	for number := range s.buckets {
+		for _, r := range s.store.bucketStates(number, s.buckets) {
+			flags := proto.FlagsOf(r.Unclean, r.Corrupt, r.Complete, r.Broken).OnDisk(r.Slow, r.Failing)
+			request.Digests[number] += proto.ReplicaDigest(proto.ChunkID(r.Chunk), proto.Version(r.Version), flags)
+		}
 	}
 }
 
 // sendBuckets sends buckets in full, as many in a message as fit; it returns those
 // that the master wants again.
 func (s *session) sendBuckets(ctx context.Context, wanted []uint32) (again []uint32, err error) {
-	sizes := s.bucketSizes()
 	for len(wanted) > 0 {
-		n, replicas := 0, 0
-		for n < len(wanted) && (n == 0 || replicas+sizes[wanted[n]%s.buckets] <= maxReported) {
-			replicas += sizes[wanted[n]%s.buckets]
-			n++
-		}
-		some := wanted[:n]
-		more, err := s.sendReport(ctx, &pb.BlockReportRequest{}, func(request *pb.BlockReportRequest) { s.addBuckets(request, some) })
+		more, err := s.sendReport(ctx, &pb.BlockReportRequest{}, func(request *pb.BlockReportRequest) {
+			wanted = s.addBuckets(request, wanted)
+		})
 		if err != nil {
 			return nil, err
 		}
-		again, wanted = append(again, more...), wanted[n:]
+		again = append(again, more...)
 	}
 	return again, nil
 }
 
-// bucketSizes counts the replicas in each bucket.
-func (s *session) bucketSizes() []int {
-	sizes := make([]int, s.buckets)
-	s.store.mu.RLock()
-	defer s.store.mu.RUnlock()
-	for id := range s.store.index {
-		sizes[proto.BucketOf(id, s.buckets)]++
-	}
-	return sizes
-}
-
-func (s *session) addBuckets(request *pb.BlockReportRequest, wanted []uint32) {
-	byNumber := map[uint32]*pb.Bucket{}
-	for _, number := range wanted {
-		if byNumber[number] == nil {
-			byNumber[number] = &pb.Bucket{Bucket: number}
-			request.Buckets = append(request.Buckets, byNumber[number])
+// addBuckets adds at least one bucket, and returns those that do not fit.
+func (s *session) addBuckets(request *pb.BlockReportRequest, wanted []uint32) (rest []uint32) {
+	replicas := 0
+	for i, number := range wanted {
+		states := s.store.bucketStates(number, s.buckets)
+		if replicas += len(states); i > 0 && replicas > maxReported {
+			return wanted[i:]
 		}
+		request.Buckets = append(request.Buckets, &pb.Bucket{Bucket: number, Replicas: states})
 	}
-	for _, r := range s.store.replicaStates(func(id proto.ChunkID) bool { return byNumber[proto.BucketOf(id, s.buckets)] != nil }) {
-		b := byNumber[proto.BucketOf(proto.ChunkID(r.Chunk), s.buckets)]
-		b.Replicas = append(b.Replicas, r)
-	}
+	return nil
 }

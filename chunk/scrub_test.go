@@ -28,7 +28,7 @@ func scrubFor(t *testing.T, s *Store, period, length time.Duration) *scrubber {
 
 // bad lists the chunks whose replicas are reported as corrupt.
 func bad(s *Store) (list []proto.ChunkID) {
-	for _, r := range s.replicaStates(func(proto.ChunkID) bool { return true }) {
+	for _, r := range s.bucketStates(0, 1) {
 		if r.Corrupt {
 			list = append(list, proto.ChunkID(r.Chunk))
 		}
@@ -156,7 +156,7 @@ func contentOf(t *testing.T, fsys disk.FS, name string) []byte {
 
 // closeAll lets go of all files, as the cache does with those that are not used.
 func closeAll(s *Store) {
-	for _, r := range s.index {
+	for _, r := range s.index.all() {
 		r.mu.Lock()
 		r.close()
 		r.mu.Unlock()

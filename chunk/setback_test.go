@@ -50,7 +50,7 @@ func TestFoldersAreSetBack(t *testing.T) {
 	s.abandon()
 	s = openStoreAt(t, copied.CrashClone(2)) // a power cut
 	again := map[uint64]*pb.ReplicaState{}
-	for _, r := range s.replicaStates(func(proto.ChunkID) bool { return true }) {
+	for _, r := range s.bucketStates(0, 1) {
 		again[r.Chunk] = r
 	}
 	if len(again) != 40 {

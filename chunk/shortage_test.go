@@ -80,7 +80,7 @@ func TestRandomShortagesHarmNothing(t *testing.T) {
 			}
 			mem.SetHook(nil)
 			must(t, s.settle(0, 1))
-			for id := range s.index {
+			for id := range s.index.all() {
 				must(t, s.Verify(t.Context(), id))
 			}
 			wantHealthy(t, s)

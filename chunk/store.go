@@ -35,7 +35,7 @@ type Store struct {
 	changes  changes
 
 	mu    sync.RWMutex // protects index
-	index map[proto.ChunkID]*replica
+	index replicaIndex
 }
 
 // load counts requests: those under way, and all that have begun.
@@ -78,7 +78,7 @@ func (s *Store) identify(op string, chunk uuid.UUID) (proto.ChunkID, error) {
 func (s *Store) find(id proto.ChunkID) *replica {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.index[id]
+	return s.index.get(id)
 }
 
 // newReplica is one without a file.
@@ -118,10 +118,10 @@ func (s *Store) lockForWrite(op string, id proto.ChunkID, v proto.Version, creat
 func (s *Store) insert(r *replica) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.index[r.id] != nil {
+	if s.index.get(r.id) != nil {
 		return false
 	}
-	s.index[r.id] = r
+	s.index.put(r)
 	return true
 }
 
@@ -134,15 +134,13 @@ func (s *Store) drop(r *replica) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.index[r.id] == r {
-		delete(s.index, r.id)
-	}
+	s.index.remove(r)
 }
 
 // replace gives r's place in the index to successor. Needs mu of both for writing.
 func (s *Store) replace(r, successor *replica) {
 	s.mu.Lock()
-	s.index[r.id] = successor
+	s.index.put(successor)
 	s.mu.Unlock()
 	s.drop(r)
 }

@@ -199,6 +199,8 @@ type fakeNode struct {
 	refuses     bool                             // nobody listens at its port
 	copying     time.Duration                    // how long a copy takes
 	sick        bool                             // its disk is sick: it has no room
+	current     bool                             // it states this release's levels, and so is queried
+	withholds   bool                             // it sends no block reports
 	mends       bool                             // what its damaged replicas lack is found elsewhere
 
 	wake   chan struct{}
@@ -270,8 +272,12 @@ func (n *fakeNode) disks() []*pb.DiskStatus {
 }
 
 func (n *fakeNode) registration() *pb.RegisterDataNodeRequest {
+	var levels *pb.LevelRange
+	if n.current {
+		levels = proto.SupportedLevels().Wire()
+	}
 	return &pb.RegisterDataNodeRequest{
-		Cluster: n.cluster, Node: n.id, Incarnation: n.incarnation, Address: n.address, Instance: n.instance,
+		Levels: levels, Cluster: n.cluster, Node: n.id, Incarnation: n.incarnation, Address: n.address, Instance: n.instance,
 		Chunks: uint64(len(n.replicas)), Disks: n.disks(), Version: "fake", Epoch: n.epoch,
 	}
 }
@@ -370,6 +376,10 @@ func (n *fakeNode) beat() *pb.HeartbeatRequest {
 
 func (n *fakeNode) report(ctx context.Context, service pb.DataNodesClient) {
 	n.mu.Lock()
+	if n.withholds {
+		n.mu.Unlock()
+		return
+	}
 	digests := make([]uint64, 1024)
 	req := &pb.BlockReportRequest{Node: n.id, Incarnation: n.incarnation, Sequence: n.next()}
 	for id, r := range n.replicas {
@@ -464,6 +474,9 @@ func (n *fakeNode) obey(ctx context.Context, command *pb.NodeCommand) {
 			}
 			return proto.OK
 		}
+	case *pb.NodeCommand_Query:
+		id, what = proto.ChunkID(c.Query.Chunk), "query"
+		run = func() proto.Kind { return proto.OK }
 	case *pb.NodeCommand_Mend:
 		id, what = proto.ChunkID(c.Mend.Chunk), fmt.Sprintf("mend version %d", c.Mend.Version)
 		run = func() proto.Kind { return n.mend(c.Mend) }

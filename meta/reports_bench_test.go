@@ -44,8 +44,10 @@ type reporter struct {
 }
 
 // newFleet makes chunks of three replicas in files of a hundred.
-func newFleet(b *testing.B, servers, each int) *fleet {
-	master, err := Open(Config{FS: disk.NewMem(), Dir: "/master", Replicas: 3, CheckpointEvery: -1, RepairEvery: time.Hour, DeadAfter: time.Hour, Quiet: time.Second})
+func newFleet(b *testing.B, servers, each int) *fleet { return newFleetOf(b, servers, each, 100) }
+
+func newFleetOf(b *testing.B, servers, each, perFile int) *fleet {
+	master, err := Open(Config{FS: disk.NewMem(), Dir: "/master", Replicas: 3, CheckpointEvery: -1, RepairEvery: time.Hour, DeadAfter: time.Hour, SessionTimeout: time.Hour, Quiet: time.Second})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -57,7 +59,6 @@ func newFleet(b *testing.B, servers, each int) *fleet {
 			r := st.Apply(0, &state.RegisterNode{Instance: id, Address: address(i)})
 			f.servers[i] = &reporter{node: uint32(r.Node), instance: id.String(), slots: make([]uint32, 0, each+each/50)}
 		}
-		const perFile = 100
 		for made := 0; made < servers*each/3; made += perFile {
 			ino := st.Apply(0, &state.Make{Parent: proto.RootInode, Name: fmt.Append(nil, made), Mode: 0o100644}).Inode
 			chains := make([][]proto.NodeID, perFile)
@@ -111,6 +112,7 @@ func (f *fleet) register(s *reporter) {
 	began := cputime.Thread()
 	_, err := f.RegisterDataNode(context.Background(), &pb.RegisterDataNodeRequest{
 		Cluster: f.store.Config().Cluster.String(), Node: s.node, Instance: s.instance, Incarnation: 1 << 20, Address: address(int(s.node) - 1), Disks: disks, Chunks: uint64(len(s.slots)),
+		Levels: proto.SupportedLevels().Wire(),
 	})
 	f.inMaster += cputime.Thread() - began
 	if err != nil {

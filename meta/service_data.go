@@ -71,6 +71,11 @@ func (s *dataService) GetChunkLocation(ctx context.Context, r *request, req *pb.
 		reply.Chunks, kind = s.locateRange(st, ino, req.First, span, int(req.Count))
 		return kind
 	})
+	if err == nil && len(reply.Chunks) > 0 {
+		if c, live := s.store.Chunk(proto.ChunkID(reply.Chunks[0].Chunk)); live {
+			s.chains.Check(c)
+		}
+	}
 	reply.Grants = r.Grants
 	return reply, err
 }

@@ -20,6 +20,9 @@ type Member struct {
 	Gone      time.Duration // since its process is known to be gone; negative: it is not
 	Holds     Replica
 
+	Queryable bool // it can be asked about one chunk, which makes it Known for that chunk
+	Presumed  bool // it has registered, and has said nothing of the chunk in this term yet
+
 	Leaving     bool // it is to give its replica up, for it is decommissioned or the disk is slow
 	Maintenance bool // its silence is expected: it is not given up
 }
@@ -44,14 +47,32 @@ func (r *Registry) Members(c state.Chunk) []Member {
 		}
 		members[i] = Member{
 			Node: id, Address: n.address, Alive: n.alive, Connected: n.takesOrders(),
-			Known: n.known, Silence: now.Sub(n.heard), Gone: r.gone(n, now), Holds: r.holds(n, c.ID, &c),
+			Known: n.knows(c.ID), Silence: now.Sub(n.heard), Gone: r.gone(n, now), Holds: r.holds(n, c.ID, &c),
 		}
+		members[i].Queryable, members[i].Presumed = n.queryable, n.presumed(c.ID, members[i].Holds)
 		members[i].Leaving = n.leaving || members[i].Holds.Slow
 		if now.Before(n.away) {
 			members[i].Maintenance, members[i].Silence, members[i].Gone = true, 0, -1
 		}
 	}
 	return members
+}
+
+// Unreported counts the members of a chunk's chain that may turn out to have a replica: those that
+// are sending their first report of this term, and those that still have time to register.
+func (r *Registry) Unreported(c state.Chunk) (reporting, expected int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, id := range c.Chain {
+		switch n := r.nodes[id]; {
+		case n == nil:
+		case n.presumed(c.ID, r.holds(n, c.ID, &c)):
+			reporting++
+		case n.incarnation == 0 && r.awaits(n, r.opts.Now()):
+			expected++
+		}
+	}
+	return reporting, expected
 }
 
 // Intact tells whether all members of a chunk's chain are alive and have a replica that nothing is wrong with.

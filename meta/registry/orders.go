@@ -25,6 +25,7 @@ type Stream struct {
 type pending struct {
 	chunk  proto.ChunkID // 0: many, of which the heartbeats tell
 	result chan outcome  // has room for one
+	query  bool
 }
 
 type outcome struct {
@@ -87,7 +88,7 @@ const maxSilence = 4 * proto.WorkingBeat
 // in the registry when it returns. Unavailable: the chunkserver is not connected, says nothing, or
 // does not keep up.
 func (r *Registry) Order(ctx context.Context, id proto.NodeID, chunk proto.ChunkID, command *pb.NodeCommand) (*pb.ReplicaState, error) {
-	p := &pending{chunk: chunk, result: make(chan outcome, 1)}
+	p := &pending{chunk: chunk, result: make(chan outcome, 1), query: command.GetQuery() != nil}
 	stream, err := r.send(id, p, command)
 	if err != nil {
 		return nil, err
@@ -165,10 +166,38 @@ func (r *Registry) finish(n *node, result *pb.CommandResult, view Chunks, sequen
 		r.set(n, p.chunk, r.live(view, p.chunk), Replica{}) // deleted, or was never there
 		n.touched[proto.BucketOf(p.chunk, Buckets)] = sequence
 	}
+	if p != nil && p.query && err == nil {
+		n.noteQueried(p.chunk)
+	}
 	if p != nil {
 		p.result <- outcome{state: result.State, err: err}
 	}
 	return found
+}
+
+// maxQueried bounds node.queried. A chunk that is forgotten is queried again.
+const maxQueried = 1 << 16
+
+// noteQueried needs mu.
+func (n *node) noteQueried(id proto.ChunkID) {
+	if n.known {
+		return
+	}
+	if n.queried == nil || len(n.queried) >= maxQueried {
+		n.queried = map[proto.ChunkID]struct{}{}
+	}
+	n.queried[id] = struct{}{}
+}
+
+// knows reports whether the registry's view of a chunk on n is complete. It needs mu.
+func (n *node) knows(id proto.ChunkID) bool {
+	_, queried := n.queried[id]
+	return n.known || queried
+}
+
+// presumed reports whether only the log says what n holds of a chunk. It needs mu.
+func (n *node) presumed(id proto.ChunkID, held Replica) bool {
+	return n.alive && n.queryable && !n.reported && held.Version == 0 && !n.knows(id)
 }
 
 // learn takes the state of one replica in, and returns it when no live chunk of ours

@@ -95,6 +95,10 @@ type node struct {
 	wanted  map[uint32]struct{}        // buckets asked for and not yet received
 	doubts  map[proto.ChunkID]struct{} // counted as held, and missing in a report: see forgetOthers
 	known   bool
+	// queried holds the chunks that it has answered a query about while it is not known.
+	queried   map[proto.ChunkID]struct{}
+	queryable bool // it understands QueryReplica
+	reported  bool // some incarnation of it has been known in this term
 }
 
 // New makes a registry of the chunkservers that the log knows.
@@ -131,6 +135,7 @@ type Identity struct {
 	Incarnation uint64
 	Address     string // of its data plane
 	Version     string
+	Queryable   bool // it understands QueryReplica
 }
 
 // Register takes a chunkserver in that has its id from the log. A stream of it that
@@ -151,8 +156,10 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 		clear(n.touched)
 		clear(n.wanted)
 		clear(n.doubts)
+		n.queried = nil
 	}
 	n.close()
+	n.queryable = who.Queryable
 	n.version, n.disks, n.chunks, n.load, n.placed = who.Version, disks, chunks, 0, 0
 	r.setAddress(n, who.Address)
 	n.hear(r.opts.Now())

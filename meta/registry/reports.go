@@ -82,7 +82,9 @@ func (r *Registry) Report(req *pb.BlockReportRequest, view Chunks) (wanted []uin
 		}
 		homeless = append(homeless, n.left(view)...)
 	}
-	n.known = n.known || len(n.wanted) == 0
+	if len(n.wanted) == 0 {
+		n.known, n.reported, n.queried = true, true, nil
+	}
 	return wanted, homeless, nil
 }
 

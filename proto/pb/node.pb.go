@@ -801,6 +801,7 @@ type NodeCommand struct {
 	//	*NodeCommand_DeleteFreed
 	//	*NodeCommand_Position
 	//	*NodeCommand_DeleteQuarantined
+	//	*NodeCommand_Query
 	Command       isNodeCommand_Command `protobuf_oneof:"command"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -938,6 +939,15 @@ func (x *NodeCommand) GetDeleteQuarantined() *DeleteQuarantined {
 	return nil
 }
 
+func (x *NodeCommand) GetQuery() *QueryReplica {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_Query); ok {
+			return x.Query
+		}
+	}
+	return nil
+}
+
 type isNodeCommand_Command interface {
 	isNodeCommand_Command()
 }
@@ -978,6 +988,10 @@ type NodeCommand_DeleteQuarantined struct {
 	DeleteQuarantined *DeleteQuarantined `protobuf:"bytes,11,opt,name=delete_quarantined,json=deleteQuarantined,proto3,oneof"`
 }
 
+type NodeCommand_Query struct {
+	Query *QueryReplica `protobuf:"bytes,12,opt,name=query,proto3,oneof"` // only if the registration stated level 4
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -996,6 +1010,53 @@ func (*NodeCommand_Position) isNodeCommand_Command() {}
 
 func (*NodeCommand_DeleteQuarantined) isNodeCommand_Command() {}
 
+func (*NodeCommand_Query) isNodeCommand_Command() {}
+
+// QueryReplica changes nothing. Its result has the replica's state, or none if there is no replica.
+type QueryReplica struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueryReplica) Reset() {
+	*x = QueryReplica{}
+	mi := &file_node_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryReplica) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryReplica) ProtoMessage() {}
+
+func (x *QueryReplica) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryReplica.ProtoReflect.Descriptor instead.
+func (*QueryReplica) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *QueryReplica) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
 // SetVersion fences the replica: from now on requests of other versions are refused.
 type SetVersion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1011,7 +1072,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1023,7 +1084,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1036,7 +1097,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{8}
+	return file_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -1100,7 +1161,7 @@ type CopyChunk struct {
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1173,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1186,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{9}
+	return file_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -1190,7 +1251,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1202,7 +1263,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1215,7 +1276,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{10}
+	return file_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -1251,7 +1312,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1324,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1337,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{11}
+	return file_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -1315,7 +1376,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1327,7 +1388,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1340,7 +1401,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{12}
+	return file_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -1373,7 +1434,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1385,7 +1446,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1398,7 +1459,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{13}
+	return file_node_proto_rawDescGZIP(), []int{14}
 }
 
 type Acknowledge struct {
@@ -1410,7 +1471,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1422,7 +1483,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1435,7 +1496,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{14}
+	return file_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -1453,7 +1514,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1465,7 +1526,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1478,7 +1539,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{15}
+	return file_node_proto_rawDescGZIP(), []int{16}
 }
 
 type CommandResult struct {
@@ -1492,7 +1553,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1504,7 +1565,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1517,7 +1578,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{16}
+	return file_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -1554,7 +1615,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1566,7 +1627,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1579,7 +1640,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{17}
+	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -1627,7 +1688,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1639,7 +1700,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1652,7 +1713,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -1678,7 +1739,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1690,7 +1751,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1703,7 +1764,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -1723,7 +1784,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1735,7 +1796,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1748,7 +1809,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{10, 0}
+	return file_node_proto_rawDescGZIP(), []int{11, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -1847,7 +1908,7 @@ const file_node_proto_rawDesc = "" +
 	"\bcomplete\x18\x06 \x01(\bR\bcomplete\x12\x16\n" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
-	"\afailing\x18\t \x01(\bR\afailing\"\xaf\x04\n" +
+	"\afailing\x18\t \x01(\bR\afailing\"\xdf\x04\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -1861,8 +1922,11 @@ const file_node_proto_rawDesc = "" +
 	"\fdelete_freed\x18\t \x01(\v2\x15.distrifs.DeleteFreedH\x00R\vdeleteFreed\x123\n" +
 	"\bposition\x18\n" +
 	" \x01(\v2\x15.distrifs.LogPositionH\x00R\bposition\x12L\n" +
-	"\x12delete_quarantined\x18\v \x01(\v2\x1b.distrifs.DeleteQuarantinedH\x00R\x11deleteQuarantinedB\t\n" +
-	"\acommand\"\x9e\x01\n" +
+	"\x12delete_quarantined\x18\v \x01(\v2\x1b.distrifs.DeleteQuarantinedH\x00R\x11deleteQuarantined\x12.\n" +
+	"\x05query\x18\f \x01(\v2\x16.distrifs.QueryReplicaH\x00R\x05queryB\t\n" +
+	"\acommand\"$\n" +
+	"\fQueryReplica\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"\x9e\x01\n" +
 	"\n" +
 	"SetVersion\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -1932,7 +1996,7 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_node_proto_goTypes = []any{
 	(Reconciliation_Step)(0),        // 0: distrifs.Reconciliation.Step
 	(*RegisterDataNodeRequest)(nil), // 1: distrifs.RegisterDataNodeRequest
@@ -1943,29 +2007,30 @@ var file_node_proto_goTypes = []any{
 	(*HeartbeatRequest)(nil),        // 6: distrifs.HeartbeatRequest
 	(*ReplicaState)(nil),            // 7: distrifs.ReplicaState
 	(*NodeCommand)(nil),             // 8: distrifs.NodeCommand
-	(*SetVersion)(nil),              // 9: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 10: distrifs.CopyChunk
-	(*MendChunk)(nil),               // 11: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 12: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 13: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 14: distrifs.DeleteQuarantined
-	(*Acknowledge)(nil),             // 15: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 16: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 17: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 18: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 19: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 20: distrifs.BlockReportReply
-	(*MendChunk_Holder)(nil),        // 21: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 22: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 23: distrifs.LevelRange
-	(*LogPosition)(nil),             // 24: distrifs.LogPosition
-	(*Replica)(nil),                 // 25: distrifs.Replica
-	(*Failure)(nil),                 // 26: distrifs.Failure
+	(*QueryReplica)(nil),            // 9: distrifs.QueryReplica
+	(*SetVersion)(nil),              // 10: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 11: distrifs.CopyChunk
+	(*MendChunk)(nil),               // 12: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 13: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 14: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 15: distrifs.DeleteQuarantined
+	(*Acknowledge)(nil),             // 16: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 17: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 18: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 19: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 20: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 21: distrifs.BlockReportReply
+	(*MendChunk_Holder)(nil),        // 22: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 23: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 24: distrifs.LevelRange
+	(*LogPosition)(nil),             // 25: distrifs.LogPosition
+	(*Replica)(nil),                 // 26: distrifs.Replica
+	(*Failure)(nil),                 // 27: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	22, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	23, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	24, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	23, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	24, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	25, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
 	3,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
 	5,  // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
 	4,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
@@ -1974,36 +2039,37 @@ var file_node_proto_depIdxs = []int32{
 	3,  // 8: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
 	0,  // 9: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
 	7,  // 10: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
-	22, // 11: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	23, // 11: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
 	7,  // 12: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	17, // 13: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	9,  // 14: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	10, // 15: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	12, // 16: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	15, // 17: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	16, // 18: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	11, // 19: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	13, // 20: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	24, // 21: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	14, // 22: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
-	25, // 23: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	21, // 24: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	26, // 25: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	7,  // 26: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	19, // 27: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	7,  // 28: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	25, // 29: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	1,  // 30: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	6,  // 31: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	18, // 32: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	2,  // 33: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	8,  // 34: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	20, // 35: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	33, // [33:36] is the sub-list for method output_type
-	30, // [30:33] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	18, // 13: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	10, // 14: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	11, // 15: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	13, // 16: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	16, // 17: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	17, // 18: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	12, // 19: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	14, // 20: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	25, // 21: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	15, // 22: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	9,  // 23: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
+	26, // 24: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	22, // 25: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	27, // 26: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	7,  // 27: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	20, // 28: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	7,  // 29: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	26, // 30: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	1,  // 31: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	6,  // 32: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	19, // 33: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	2,  // 34: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	8,  // 35: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	21, // 36: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	34, // [34:37] is the sub-list for method output_type
+	31, // [31:34] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -2023,6 +2089,7 @@ func file_node_proto_init() {
 		(*NodeCommand_DeleteFreed)(nil),
 		(*NodeCommand_Position)(nil),
 		(*NodeCommand_DeleteQuarantined)(nil),
+		(*NodeCommand_Query)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2030,7 +2097,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -14,13 +14,19 @@ import (
 
 const seeSalvaging = `see "Salvaging a file" in docs/OPERATIONS.md`
 
-// checkChunks checks every committed chunk of the snapshot that is still live.
-func (f *fsck) checkChunks() {
+// checkChunks checks every committed chunk of the snapshot that is still live. It gives up if the
+// verdict on one depends on a block report that is under way.
+func (f *fsck) checkChunks() (complete bool) {
+	complete = true
 	topology := f.cfg.Nodes.Topology()
 	f.tree.EachChunk(1, func(c state.Chunk) bool {
 		if now, live := f.cfg.Store.Chunk(c.ID); live && c.Committed {
 			f.summary.Chunks++
 			if f.cfg.Nodes.Good(now) < f.replicas {
+				if reporting, _ := f.cfg.Nodes.Unreported(now); reporting > 0 {
+					complete = false
+					return false
+				}
 				f.checkDegraded(c.ID)
 			} else if f.cfg.Repair.Misplaced(topology, now) {
 				f.addMisplaced(topology, now)
@@ -28,6 +34,7 @@ func (f *fsck) checkChunks() {
 		}
 		return f.ctx.Err() == nil
 	})
+	return complete
 }
 
 func (f *fsck) addMisplaced(t *registry.Topology, c state.Chunk) {

@@ -50,7 +50,9 @@ func (s *Service) Fsck(ctx context.Context, repair bool, send func(*pb.FsckFindi
 			Remedy: "preserve the master's directory and start from the last checkpoint that loads",
 		}), send(&pb.FsckFinding{Summary: f.summary}))
 	}
-	f.checkChunks()
+	if !f.checkChunks() {
+		return proto.E(proto.Unavailable, "fsck", "", "chunkservers are still reporting their chunks to a new master; try again in a minute")
+	}
 	surplus, orphans := f.checkStrays(), f.orphans(f.tree)
 	if len(surplus)+len(orphans) > 0 {
 		select {

@@ -118,12 +118,17 @@ func (s *Service) countChunks(ctx context.Context, total uint64) chunkCounts {
 	var counts chunkCounts
 	topology := s.cfg.Nodes.Topology()
 	s.cfg.Store.EachChunk(ctx, func(_ *state.State, c state.Chunk) bool {
-		switch good := s.cfg.Nodes.Good(c); {
+		good, reporting, expected := s.cfg.Nodes.Good(c), 0, 0
+		if good < s.replicas {
+			reporting, expected = s.cfg.Nodes.Unreported(c)
+		}
+		switch {
 		case !c.Committed:
-		case good == 0:
+		case good+reporting+expected == 0:
 			counts.missing++
-		case good < s.replicas:
+		case good+reporting < s.replicas:
 			counts.underReplicated++
+		case reporting > 0:
 		case s.cfg.Repair.Misplaced(topology, c):
 			counts.misplaced++
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/command"
@@ -74,6 +75,7 @@ type Manager struct {
 	patches      Backoffs
 	fencing      fenceQueue
 	writers      writers
+	checks       *semaphore.Weighted
 }
 
 // New returns a Manager. Run must be started for dead writers to be fenced.
@@ -83,6 +85,7 @@ func New(cfg Config) *Manager {
 	m.accusers, _ = lru.New[proto.ChunkID, proto.NodeID](maxRemembered) // fails only for a size below 1
 	m.spaceRetries, _ = lru.New[proto.ChunkID, uint64](maxRemembered)
 	m.fencing = fenceQueue{wake: make(chan struct{}, 1), queued: map[proto.ChunkID]bool{}, resyncing: map[proto.ChunkID]struct{}{}}
+	m.checks = semaphore.NewWeighted(maxChecks)
 	m.writers.of = map[proto.ChunkID]assignment{}
 	return m
 }
@@ -98,6 +101,9 @@ func (m *Manager) Health(c state.Chunk) health.Chain {
 func (m *Manager) Readers(c state.Chunk) []registry.Member {
 	h := m.Health(c)
 	readable := h.Readable()
+	for i, member := range h.Members {
+		readable[i] = readable[i] || c.Committed && member.Presumed
+	}
 	hidden, unfenced := m.fencing.restrictions(c.ID)
 	if unfenced && !slices.Contains(readable, false) {
 		// A writer needs every address, so it asks for a new version, which fences the dead one.

@@ -12,6 +12,7 @@
 //     but serve no reads or writes.
 //   - A version is raised only after a survivor has adopted the current one. A replica with every
 //     acknowledged byte is therefore at most one version behind, however often processes die.
+//   - Clients may be sent to a replica that is only presumed, but no chain is built on one.
 //   - A change that may lose acknowledged bytes raises the age of the version.
 //   - The space of deleted data is reclaimed before a writer is told that chunkservers are full.
 //

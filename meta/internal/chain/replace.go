@@ -113,6 +113,7 @@ func (m *Manager) Materialize(ctx context.Context, c state.Chunk) error {
 func (m *Manager) recoverChain(ctx context.Context, c state.Chunk, f failure, outdated bool) (state.Chunk, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Commands.CopyTimeout)
 	defer cancel()
+	m.query(ctx, c, f.suspects)
 	if !f.unwritten && c.Version == health.FirstVersion {
 		// A member may have received its first write since its last heartbeat.
 		empty := m.Health(c).Select(func(x registry.Member) bool { return x.Connected && x.Known && x.Holds.Version == 0 })
@@ -315,17 +316,4 @@ func (m *Manager) joiners(h health.Chain, survivors []proto.NodeID, f failure) (
 	// A member that lost its replica rejoins only if it adds a host or no other server can join.
 	joiners = m.cfg.Nodes.Topology().Choose(survivors, slices.Concat(others, refill), missing)
 	return joiners, joiners != nil
-}
-
-// awaitsRegistration reports whether a member may be about to register with a new master.
-func (m *Manager) awaitsRegistration(h health.Chain, suspects []proto.NodeID) bool {
-	if m.cfg.Now().Sub(m.started) >= m.cfg.DeadAfter {
-		return false
-	}
-	for i, s := range h.Status {
-		if s == health.Pending && !slices.Contains(suspects, h.Members[i].Node) {
-			return true
-		}
-	}
-	return false
 }

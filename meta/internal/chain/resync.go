@@ -77,6 +77,7 @@ func (m *Manager) resyncLagging(ctx context.Context, c state.Chunk) (state.Chunk
 // CatchUp brings the members to the logged version. If all of them may lack acknowledged bytes, it
 // raises the version and resyncs them from the last resort. The caller holds the chunk's lock.
 func (m *Manager) CatchUp(ctx context.Context, c state.Chunk) (err error) {
+	m.query(ctx, c, nil)
 	if h := m.Health(c); h.MayLoseWrites(c.Chain) {
 		_, err = m.raise(ctx, c, h.Select(func(x registry.Member) bool { return health.Eligible(x, c) }), "power loss")
 	} else {
@@ -88,6 +89,7 @@ func (m *Manager) CatchUp(ctx context.Context, c state.Chunk) (err error) {
 // Fence raises a chunk's version and resyncs its replicas. Afterwards no earlier writer can write,
 // and the replicas agree on every byte. The caller holds the chunk's lock.
 func (m *Manager) Fence(ctx context.Context, c state.Chunk) error {
+	m.query(ctx, c, nil)
 	c, err := m.resyncLagging(ctx, c)
 	if err == nil {
 		_, err = m.replace(ctx, c, failure{})

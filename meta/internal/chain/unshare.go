@@ -50,6 +50,7 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 	if shared.ID != id || !shared.Shared() {
 		return nil // another writer has done it, or the file was truncated
 	}
+	m.query(ctx, shared, nil)
 	sources := m.Health(shared).Sources()
 	if len(sources) < m.minReplicas {
 		return proto.E(proto.TooFewReplicas, "", command.Subject(shared), "too few replicas are available to copy it")

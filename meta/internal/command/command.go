@@ -49,6 +49,13 @@ func (s *Sender) send(ctx context.Context, timeout time.Duration, node proto.Nod
 	return s.Nodes.Order(ctx, node, chunk, command)
 }
 
+// Query has a node state what it holds of a chunk. The node must be queryable.
+func (s *Sender) Query(ctx context.Context, node proto.NodeID, chunk proto.ChunkID) error {
+	command := &pb.NodeCommand_Query{Query: &pb.QueryReplica{Chunk: uint64(chunk)}}
+	_, err := s.send(ctx, s.Timeout, node, chunk, &pb.NodeCommand{Command: command})
+	return err
+}
+
 // VersionOptions modify SetVersion.
 type VersionOptions struct {
 	Create        bool // create an empty replica if there is none

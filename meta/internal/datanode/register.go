@@ -103,6 +103,7 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 
 func (s *Service) admit(node proto.NodeID, req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {
 	who := registry.Identity{Node: node, Instance: req.Instance, Incarnation: req.Incarnation, Address: req.Address, Version: req.Version}
+	who.Queryable = proto.LevelRangeOf(req.Levels).Max >= proto.FeatureLevel4
 	if err := s.cfg.Nodes.Register(who, req.Disks, req.Chunks); err != nil {
 		return nil, err
 	}

@@ -76,12 +76,15 @@ type Service struct {
 	registering instanceLocks
 	clones      *lru.Cache[process, struct{}]
 	rejections  rejections
+	// reporting admits one piece of a block report at a time. Otherwise every chunkserver would
+	// queue for the registry inside Store.Read, ahead of all requests and of the next Apply.
+	reporting chan struct{}
 }
 
 // New returns a Service. Run must be started for silent chunkservers to be declared dead.
 func New(cfg Config) *Service {
 	clones, _ := lru.New[process, struct{}](maxClones) // fails only for a size below 1
-	return &Service{cfg: cfg, cluster: cfg.Store.Config(), clones: clones}
+	return &Service{cfg: cfg, cluster: cfg.Store.Config(), clones: clones, reporting: make(chan struct{}, 1)}
 }
 
 // Run declares silent chunkservers dead and refreshes the capacity until ctx ends.
@@ -177,7 +180,7 @@ func (s *Service) acknowledge(conn *registry.Stream, beat *pb.HeartbeatRequest, 
 // A block report is processed in pieces, so that writers get their turn. Buckets are limited too,
 // because one that lacks replicas is compared with all chunks that belong in it.
 const (
-	pieceReplicas = 1 << 12
+	pieceReplicas = 1 << 10
 	pieceBuckets  = 4
 )
 
@@ -194,7 +197,13 @@ func (s *Service) BlockReport(req *pb.BlockReportRequest) (*pb.BlockReportReply,
 		var wanted []uint32
 		var orphaned []registry.Stray
 		var err error
+		select {
+		case s.reporting <- struct{}{}:
+		case <-s.cfg.Tasks.Done():
+			return nil, wire.Stopping("block report")
+		}
 		s.cfg.Store.Read(func(st *state.State) { wanted, orphaned, err = s.cfg.Nodes.Report(piece, st) })
+		<-s.reporting
 		if err != nil {
 			return nil, err
 		}

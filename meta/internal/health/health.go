@@ -164,6 +164,12 @@ func (h Chain) Readable() []bool {
 	return ok
 }
 
+// OnlyPresumed reports whether clients have only presumed replicas to read from.
+func (h Chain) OnlyPresumed() bool {
+	return h.Chunk.Committed && !slices.Contains(h.Status, Good) &&
+		slices.ContainsFunc(h.Members, func(m registry.Member) bool { return m.Presumed })
+}
+
 // usable says for each member whether the next chain can start from it. A member without a replica
 // qualifies only while the chunk is unwritten.
 func (h Chain) usable(unwritten bool) []bool {
