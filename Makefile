@@ -1,10 +1,12 @@
 # DistriFS. `make up` gives a mounted cluster, `make test` runs every test.
 # MOUNT, DIR and PORT say where: make up MOUNT=~/distrifs DIR=~/cluster PORT=9500
+# MASTERS=3 starts a group of masters.
 
 GO         ?= go
 MOUNT      ?= /mnt/distrifs
 DIR        ?=
 PORT       ?=
+MASTERS    ?=
 PREFIX     ?= /usr/local
 SBIN       ?= /sbin
 BENCHFLAGS ?= -benchtime 1s
@@ -20,7 +22,7 @@ build:
 up: build
 	test/deps up
 	@grep -q ' $(MOUNT) ' /proc/mounts || mkdir -p $(MOUNT) || { echo "make up MOUNT=~/distrifs mounts it where you may write" >&2; exit 1; }
-	bin/distrifs up --detach --mount $(MOUNT) $(if $(DIR),--dir $(DIR)) $(if $(PORT),--port $(PORT))
+	bin/distrifs up --detach --mount $(MOUNT) $(if $(DIR),--dir $(DIR)) $(if $(PORT),--port $(PORT)) $(if $(MASTERS),--masters $(MASTERS))
 
 down: build
 	bin/distrifs down $(if $(DIR),--dir $(DIR))

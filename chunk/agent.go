@@ -17,6 +17,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -86,6 +87,9 @@ func (a *agent) run(ctx context.Context) error {
 			retry, warn = reconnect.Start(), rate.Sometimes{Interval: warnEvery}
 		}
 		warn.Do(func() { a.log.Warn("no session with the master; retrying", "master", a.master, "error", err) })
+		if registered && syncx.IsClosed(rerouted) { // the next failure says why there is no new leader
+			warn = rate.Sometimes{Interval: warnEvery}
+		}
 		if retry.WaitUnless(ctx, rerouted) != nil {
 			return nil
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -35,7 +36,7 @@ SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the lo
 	config := chunk.Config{Version: cli.Version()}
 	flags := cmd.Flags()
 	flags.StringArrayVar(&config.Dirs, "dir", nil, "data `directory`, created if missing; repeat for each disk (required)")
-	flags.StringVar(&config.Master, "master", "127.0.0.1:9420", "`address` (host:port) of the master")
+	flags.StringVar(&config.Master, "master", "127.0.0.1:9420", "`address` (host:port) of the master, or a comma-separated list")
 	listen := flags.String("listen", "127.0.0.1:0", "`address` (host:port) to listen on; port 0 picks a free port; a master on another host rejects loopback addresses")
 	flags.StringVar(&config.Advertise, "advertise", "", "`address` (host:port) at which others reach this server, if different from --listen")
 	flags.IntVar(&config.OpenChunks, "open-chunks", 16384, "maximum open chunk files; capped at 3/4 of the open file limit")
@@ -55,7 +56,11 @@ SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the lo
 			return cli.Usagef("--open-chunks and --checksum-cache must be positive")
 		}
 		config.OpenChunks = withinLimit(config.OpenChunks)
-		for _, address := range []string{config.Master, *listen, cmp.Or(config.Advertise, *listen)} {
+		masters, err := leader.ParseAddresses(config.Master)
+		if err != nil {
+			return cli.Usagef("invalid --master %q: expected HOST:PORT, or up to %d of them separated by commas", config.Master, leader.MaxAddresses)
+		}
+		for _, address := range append(masters, *listen, cmp.Or(config.Advertise, *listen)) {
 			if _, _, err := net.SplitHostPort(address); err != nil {
 				return cli.Usagef("invalid address %q: expected HOST:PORT", address)
 			}

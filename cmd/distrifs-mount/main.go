@@ -31,10 +31,10 @@ func newCommand(args []string) (*cobra.Command, *settings) {
 	cmd := &cobra.Command{
 		Use:  "distrifs-mount MASTER[:/SUBDIR] MOUNTPOINT",
 		Args: cli.Args(2, 2),
-		Long: `Mount a DistriFS cluster, or one of its directories, on MOUNTPOINT. MASTER is HOST[:PORT];
-the default port is 9420. The command returns once the mount is ready and keeps serving it
-in the background, or stays in the foreground with -f. A dead mount left by a crash is
-replaced.
+		Long: `Mount a DistriFS cluster, or one of its directories, on MOUNTPOINT. MASTER is HOST[:PORT],
+or a comma-separated list for a group of masters; the default port is 9420. The command
+returns once the mount is ready and keeps serving it in the background, or stays in the
+foreground with -f. A dead mount left by a crash is replaced.
 
 Root needs no other software; other users need fusermount3 from the fuse3 package. A mount
 made by root is accessible to all users and honours setuid bits and device files by
@@ -66,6 +66,7 @@ Installed as mount.distrifs, mount.fuse.distrifs or umount.fuse.distrifs, this p
 as the helper for mount(8) or umount(8).`,
 		Example: `distrifs-mount localhost:9420 /mnt/distrifs
 distrifs-mount -o ro,noatime,io-timeout=5m master.example:9420:/projects /mnt/projects
+distrifs-mount m1,m2,m3:/projects /mnt/projects
 distrifs-mount -f --log-level debug localhost /mnt/distrifs
 umount /mnt/distrifs`,
 	}

@@ -55,6 +55,7 @@ func TestParseSource(t *testing.T) {
 		"host:9420:/with:/colon":      {"host:9420", "/with:/colon"},
 		"[::1]":                       {"[::1]:9420", "/"},
 		"[::1]:99":                    {"[::1]:99", "/"},
+		"a,b:1, [::1],[::2]:2,:/x,y":  {"a:9420,b:1,[::1]:9420,[::2]:2", "/x,y"},
 		"[fe80::1]:99:/a/../../b":     {"[fe80::1]:99", "/b"},
 		"master.example.com:9420:/ä ": {"master.example.com:9420", "/ä "},
 	} {
@@ -63,7 +64,7 @@ func TestParseSource(t *testing.T) {
 			t.Errorf("parseSource(%q) = %+v, %v; want %+v", text, got, err, want)
 		}
 	}
-	for _, text := range []string{"", ":/a", ":9420", "host:", "::1", "::1:/a", "[host]", "a/b", "/a", "ho st", "host:1:2"} {
+	for _, text := range []string{"", ":/a", ":9420", "host:", "::1", "::1:/a", "[host]", "a/b", "/a", "ho st", "host:1:2", ",", "a,::1", "a,b:"} {
 		if got, err := parseSource(text); err == nil {
 			t.Errorf("parseSource(%q) = %+v, want an error", text, got)
 		}

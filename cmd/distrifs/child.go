@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -36,6 +37,7 @@ type child struct {
 	logStart int64     // offset in the log where that run begins
 	ending   string    // how the last run ended: "signal: killed"
 	clean    bool      // it ended with exit code 0
+	killed   bool      // it ended by a signal
 }
 
 func (c *child) running() bool { return c.Pid != 0 }
@@ -43,13 +45,13 @@ func (c *child) running() bool { return c.Pid != 0 }
 // start runs the child in a process group of its own, so that the terminal's
 // Ctrl-C reaches the supervisor alone, and sends it to exits when it has ended.
 // The log is given to the child itself: it goes on when the supervisor dies.
-func (c *child) start(exits chan<- exit) error {
+func (c *child) start(exits chan<- exit, extraArgs ...string) error {
 	log, size, err := openLog(c.Log)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	cmd := exec.Command(c.argv[0], c.argv[1:]...)
+	cmd := exec.Command(c.argv[0], slices.Concat(c.argv[1:], extraArgs)...)
 	cmd.Stdout, cmd.Stderr, cmd.Dir = log, log, "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
@@ -59,7 +61,7 @@ func (c *child) start(exits chan<- exit) error {
 	c.Started, _ = startTime(c.Pid)
 	go func() {
 		err := cmd.Wait()
-		exits <- exit{child: c, ending: fmt.Sprint(cmd.ProcessState), clean: err == nil}
+		exits <- exit{child: c, ending: fmt.Sprint(cmd.ProcessState), clean: err == nil, killed: cmd.ProcessState.ExitCode() < 0}
 	}()
 	return nil
 }
@@ -69,10 +71,13 @@ type exit struct {
 	child  *child
 	ending string
 	clean  bool
+	killed bool
 }
 
 // ended notes an exit.
-func (c *child) ended(e exit) { c.Pid, c.Started, c.ending, c.clean = 0, 0, e.ending, e.clean }
+func (c *child) ended(e exit) {
+	c.Pid, c.Started, c.ending, c.clean, c.killed = 0, 0, e.ending, e.clean, e.killed
+}
 
 // nextDelay is how long to wait before starting the child again (L18: by time).
 func (c *child) nextDelay() time.Duration {

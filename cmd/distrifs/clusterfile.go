@@ -34,11 +34,14 @@ type clusterFile struct {
 	Boot       string    `json:"boot"`                 // of the kernel that the pids belong to
 	Supervisor *process  `json:"supervisor,omitempty"` // absent when the cluster is down
 	Processes  []process `json:"processes"`            // in the order they were started
+
+	Masters    []localMaster `json:"masters,omitempty"`     // the group, also while it is down
+	MasterDirs int           `json:"master_dirs,omitempty"` // masters ever created, removed ones included
 }
 
 // settings are what makes a later `up` start the same cluster again.
 type settings struct {
-	Port         int      `json:"port"` // of the master; chunkserver n listens on port+1+n
+	Port         int      `json:"port"` // of the first master; see chunkserverAddresses
 	Chunkservers int      `json:"chunkservers"`
 	Replicas     int      `json:"replicas"`
 	ChunkSize    cli.Size `json:"chunk_size"` // bytes
@@ -55,13 +58,17 @@ type process struct {
 }
 
 func (p process) String() string {
-	if p.Role == roleChunkserver {
+	if p.Role == roleChunkserver || p.Role == roleMaster && p.Index > 0 {
 		return fmt.Sprintf("%s %d", p.Role, p.Index)
 	}
 	return p.Role
 }
 
 func clusterFilePath(dir string) string { return filepath.Join(dir, "cluster.json") }
+
+func logPath(dir, role string, index int) string {
+	return filepath.Join(dir, "log", fmt.Sprintf("%s-%d.log", role, index))
+}
 
 // readClusterFile gives fs.ErrNotExist when dir is no cluster folder.
 func readClusterFile(dir string) (*clusterFile, error) {
@@ -79,7 +86,11 @@ func readClusterFile(dir string) (*clusterFile, error) {
 
 func decodeClusterFile(text []byte) (*clusterFile, error) {
 	var file clusterFile
-	if err := json.Unmarshal(text, &file); err != nil {
+	err := json.Unmarshal(text, &file)
+	if err == nil && file.Format == clusterFileFormat {
+		err = file.checkMasters()
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%w: the file is damaged or was not written by distrifs; remove it if none of the cluster's processes is running", err)
 	}
 	if file.Format != clusterFileFormat {

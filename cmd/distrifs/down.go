@@ -54,7 +54,8 @@ func down(dir string, purge bool) error {
 	}
 	switch {
 	case purge:
-		if err := purgeFolder(dir, file.Settings); err != nil {
+		file.recoverMasters(dir)
+		if err := purgeFolder(dir, file); err != nil {
 			return err
 		}
 		fmt.Printf("%s: cluster stopped and its data deleted\n", dir)

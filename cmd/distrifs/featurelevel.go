@@ -61,6 +61,11 @@ func featureLevelText(s *pb.StatusReply) string {
 	if level >= newest {
 		return fmt.Sprint(level)
 	}
+	for _, m := range s.Masters {
+		if m.Levels != nil && !proto.LevelRangeOf(m.Levels).Contains(newest) {
+			return fmt.Sprintf("%d; level %d is not yet supported by the master on %s", level, newest, printable(m.Address))
+		}
+	}
 	var nodes, sessions int
 	for _, n := range s.Nodes {
 		if (n.Alive || !n.Decommissioned) && !proto.LevelRangeOf(n.Levels).Contains(newest) {

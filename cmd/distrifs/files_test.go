@@ -85,14 +85,16 @@ func TestPurgeRemovesOnlyOurs(t *testing.T) {
 	const chunk = "chunk-01234567-89ab-4def-0000-0003000000ab"
 	ours := []string{"cluster.json", "lock", "log/supervisor.log", "log/chunkserver-1.log.1", "master/lock",
 		"master/master-00000000000000000001.log", "chunkserver-0/superblock", "chunkserver-0/boot",
+		"master-1/master-00000000000000000001.log", "log/master-1.log",
 		"chunkserver-0/ab/" + chunk, "chunkserver-0/quarantine/" + chunk + ".7"}
 	for _, foreign := range [][]string{nil, {"precious/file", "log/notes.txt", "log/app.log", "master/thesis.tex",
 		"chunkserver-0/notes", "chunkserver-0/ab/notes", "chunkserver-0/saved/" + chunk,
-		"chunkserver-1/notes", "chunkserver-0.bak/superblock", "chunkserver-7/superblock", "chunkserver-notes"}} {
+		"chunkserver-1/notes", "chunkserver-0.bak/superblock", "chunkserver-7/superblock", "chunkserver-notes",
+		"master-2/master-00000000000000000001.log"}} {
 		dir := filepath.Join(t.TempDir(), "cluster")
 		all := slices.Concat(ours, foreign)
 		writeFiles(t, dir, all...)
-		if err := purgeFolder(dir, settings{Chunkservers: 2}); err != nil {
+		if err := purgeFolder(dir, &clusterFile{Settings: settings{Chunkservers: 2}, MasterDirs: 2}); err != nil {
 			t.Fatal(err)
 		}
 		for _, name := range all {

@@ -20,14 +20,15 @@ func rootCommand() *cobra.Command {
 machine. The administration and file commands work with any cluster and need no mount.
 
 A remote path is HOST:PORT:/path, where HOST:PORT is the master, or :/path for the master
-given by --master or DISTRIFS_MASTER.`,
+given by --master or DISTRIFS_MASTER. For a group of masters, use a comma-separated list:
+A:9420,B:9420:/path.`,
 		Example: `distrifs up --detach --mount /mnt/distrifs
 distrifs cp -r ./documents :/
 distrifs ls -l localhost:9420:/documents
 distrifs status
 distrifs down`,
 	}
-	master := root.PersistentFlags().String("master", defaultMaster, "`address` (host:port) of the default master")
+	master := root.PersistentFlags().String("master", defaultMasters(), "`address` (host:port) of the default master, or a comma-separated list")
 	group := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title})
 		for _, c := range commands {
@@ -36,7 +37,7 @@ distrifs down`,
 		}
 	}
 	group("Local Cluster Commands:", upCommand(), downCommand())
-	group("Administration Commands:", statusCommand(master), dfCommand(master), fsckCommand(master),
+	group("Administration Commands:", statusCommand(master), mastersCommand(master), dfCommand(master), fsckCommand(master),
 		decommissionCommand(master), maintenanceCommand(master), rebalanceCommand(master), featureLevelCommand(master))
 	group("Backup Commands:", backupCommand(master), restoreCommand(), writeOffCommand(master), quarantineCommand(master))
 	group("File Commands:", copyCommand(master), listCommand(master), catCommand(master),

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 
 	"github.com/distrifs/distrifs/client"
 )
@@ -17,11 +18,8 @@ var errMasterRefuses = errors.New("the master refuses to serve")
 // probe finds out whether parts of a cluster answer. It is used by one goroutine
 // at a time.
 type probe struct {
-	master string
 	client *client.Client // nil until the master answered
 }
-
-func newProbe(master string) *probe { return &probe{master: master} }
 
 func (p *probe) close() {
 	if p.client != nil {
@@ -33,7 +31,7 @@ func (p *probe) close() {
 func (p *probe) answers(ctx context.Context, role string, addresses []string) error {
 	switch role {
 	case roleMaster:
-		return p.masterAnswers(ctx)
+		return p.mastersAnswer(ctx, addresses)
 	case roleChunkserver:
 		return p.chunkserversAlive(ctx, addresses)
 	default:
@@ -46,21 +44,33 @@ func (p *probe) answers(ctx context.Context, role string, addresses []string) er
 	}
 }
 
-func (p *probe) masterAnswers(ctx context.Context) error {
+// mastersAnswer succeeds once there is a leader and all the masters are voters.
+func (p *probe) mastersAnswer(ctx context.Context, addresses []string) error {
 	// A plain connection tells at once whether somebody listens.
 	var dialer net.Dialer
-	conn, err := dialer.DialContext(ctx, "tcp", p.master)
+	conn, err := dialer.DialContext(ctx, "tcp", addresses[0])
 	if err != nil {
 		return err
 	}
 	conn.Close()
 	if p.client == nil {
-		if p.client, err = client.Dial(ctx, p.master, client.Options{Name: "distrifs up"}); err != nil {
+		if p.client, err = client.Dial(ctx, strings.Join(addresses, ","), client.Options{Name: "distrifs up"}); err != nil {
 			p.client = nil
 			return err
 		}
 	}
-	_, err = p.client.Status(ctx)
+	reply, err := p.client.Status(ctx)
+	if err != nil || len(addresses) == 1 {
+		return err
+	}
+	if reply.StaleDirectory != "" {
+		return fmt.Errorf("%w: %s", errMasterRefuses, reply.StaleDirectory)
+	}
+	for _, address := range addresses {
+		if m := findMaster(reply.Masters, address); !m.GetReachable() || m.Role == "learner" {
+			err = errors.Join(err, fmt.Errorf("the master on %s has not joined the group", address))
+		}
+	}
 	return err
 }
 

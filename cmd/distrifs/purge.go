@@ -18,7 +18,7 @@ import (
 // The names of the files that a cluster creates. Its directory may hold the user's files as well.
 var (
 	topFiles    = regexp.MustCompile(`^(lock|cluster\.json\.tmp)$`)
-	logFiles    = regexp.MustCompile(`^(supervisor|master-0|mount-0|chunkserver-\d+)\.log(\.1)?$`)
+	logFiles    = regexp.MustCompile(`^(supervisor|master-\d+|mount-0|chunkserver-\d+)\.log(\.1)?$`)
 	masterFiles = regexp.MustCompile(`^(lock|(epochs|master-\d{20}\.log|checkpoint-\d{20})(\.[a-z]+)?)$`)
 	storeFiles  = regexp.MustCompile(`^((lock|boot|origin|scrub|position|starts|restored|probe)(\.tmp)?|superblock\.tmp)$`)
 	chunkDirs   = regexp.MustCompile(`^([0-9a-f]{2}|quarantine)$`)
@@ -52,7 +52,7 @@ func refuseNameClash(dir string) error {
 
 // purgeFolder removes what `distrifs up` and the servers put into dir, and the directories that
 // this leaves empty. It never goes through a mount, nor through a symlink within dir.
-func purgeFolder(dir string, s settings) error {
+func purgeFolder(dir string, file *clusterFile) error {
 	dir, err := filepath.EvalSymlinks(dir)
 	if err != nil {
 		return err
@@ -60,13 +60,16 @@ func purgeFolder(dir string, s settings) error {
 	if err := refuseMounts(dir); err != nil {
 		return err
 	}
-	var stores []string
-	for n := range min(s.Chunkservers, maxChunkd) {
+	var masters, stores []string
+	for n := range max(file.MasterDirs, 1) {
+		masters = append(masters, masterDir(dir, n))
+	}
+	for n := range min(file.Settings.Chunkservers, maxChunkd) {
 		if store := chunkserverDir(dir, n); isRealDir(store) && exists(filepath.Join(store, "superblock")) {
 			stores = append(stores, store)
 		}
 	}
-	for _, server := range append(stores, filepath.Join(dir, "master")) {
+	for _, server := range append(masters, stores...) {
 		if name := filepath.Join(server, "lock"); isRealDir(server) && exists(name) {
 			lock, err := disk.OS.Lock(name) // fails for a server that was started by hand
 			if err != nil {
@@ -78,8 +81,10 @@ func purgeFolder(dir string, s settings) error {
 	for _, store := range stores {
 		err = errors.Join(err, removeStore(store))
 	}
-	err = errors.Join(err, removeMatching(filepath.Join(dir, "master"), masterFiles),
-		removeMatching(filepath.Join(dir, "log"), logFiles), removeMatching(dir, topFiles))
+	for _, master := range masters {
+		err = errors.Join(err, removeMatching(master, masterFiles))
+	}
+	err = errors.Join(err, removeMatching(filepath.Join(dir, "log"), logFiles), removeMatching(dir, topFiles))
 	if err != nil {
 		return err
 	}

@@ -13,12 +13,13 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/leader"
 )
 
 // location is a path of a command line: of this machine, or of a cluster.
 type location struct {
 	text   string // as the user wrote it
-	master string // host:port; empty: local
+	master string // host:port, or a list of them; empty: local
 	path   string // remote paths are absolute; never cleaned, since "link/.." is not "."
 	folder bool   // written with a slash at the end: it has to be a directory
 }
@@ -44,8 +45,8 @@ func displayPath(name string) string {
 	return path.Clean(name)
 }
 
-// parseLocation tells HOST:PORT:/path, HOST:/path and :/path from local paths. A
-// local path with ":/" in it is written with ./ in front.
+// parseLocation tells HOST:PORT:/path, HOST:/path and :/path from local paths. Several hosts are
+// separated by commas. A local path with ":/" in it is written with ./ in front.
 func parseLocation(text, defaultMaster string) location {
 	local := location{text: text, path: text, folder: strings.HasSuffix(text, "/")}
 	host, rest, ok := strings.Cut(text, ":/")
@@ -53,15 +54,24 @@ func parseLocation(text, defaultMaster string) location {
 		return local
 	}
 	l := location{text: text, path: "/" + strings.TrimLeft(rest, "/"), folder: local.folder}
-	switch {
-	case host == "":
-		l.master = defaultMaster
-	case hasPort(host):
-		l.master = host
-	default:
-		l.master = net.JoinHostPort(strings.Trim(host, "[]"), strconv.Itoa(defaultPort))
+	if l.master = defaultMaster; host != "" {
+		l.master = withDefaultPorts(host)
 	}
 	return l
+}
+
+// withDefaultPorts completes a list of hosts. An invalid list is left for client.Dial to report.
+func withDefaultPorts(list string) string {
+	hosts, err := leader.ParseAddresses(list)
+	if err != nil {
+		return list
+	}
+	for i, host := range hosts {
+		if !hasPort(host) {
+			hosts[i] = net.JoinHostPort(strings.Trim(host, "[]"), strconv.Itoa(defaultPort))
+		}
+	}
+	return strings.Join(hosts, ",")
 }
 
 func hasPort(host string) bool {

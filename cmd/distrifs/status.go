@@ -23,11 +23,11 @@ func statusCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show the state of a cluster",
-		Long: `Show the state of the master, the chunkservers, space, replication and client sessions.
+		Long: `Show the state of the masters, the chunkservers, space, replication and client sessions.
 Counts that need attention are marked with <---.
 
 Scripts should use --json. Its keys are the protocol's field names, for example
-chunks.under_replicated and nodes[].alive.`,
+chunks.under_replicated, nodes[].alive and masters[].role.`,
 		Example: `distrifs status
 distrifs status --disks
 distrifs status --master otherhost:9420 --json`,
@@ -35,10 +35,18 @@ distrifs status --master otherhost:9420 --json`,
 	disks := c.Flags().Bool("disks", false, "also list each disk and its scrub progress")
 	asJSON := c.Flags().Bool("json", false, "print JSON")
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
+		if err := requireLeader(ctx, *master); err != nil {
+			return err
+		}
 		return withRemotes(ctx, "status", []string{":/"}, *master, func(c *client.Client, _ location) error {
 			reply, err := c.Status(ctx)
 			if err != nil {
 				return err
+			}
+			if len(reply.Masters) == 0 { // a master that predates groups
+				reply.Masters = []*pb.MasterStatus{{
+					Address: reply.Address, Role: "leader", Reachable: true, Version: reply.Version, Levels: reply.Levels,
+				}}
 			}
 			if *asJSON {
 				encoder := json.NewEncoder(os.Stdout)
@@ -99,6 +107,9 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 	row("cluster", "%s", s.Cluster)
 	row("master", "%s, version %s, up %v, start #%d, using %s of memory", s.Address, s.Version,
 		time.Duration(s.UptimeSeconds)*time.Second, proto.Epoch(s.Epoch).Start(), humanize.IBytes(s.MemoryBytes))
+	if len(s.Masters) > 1 {
+		row("masters", "%s", mastersText(s.Masters))
+	}
 	if s.StaleDirectory != "" {
 		row("master", "REFUSES TO SERVE: %s", printable(s.StaleDirectory))
 	}
@@ -145,6 +156,12 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 	row("leases", "%s held, %s recalls sent, %s requests waiting", count(s.Leases), count(s.Recalls), count(s.Claims))
 	if err := head.Flush(); err != nil {
 		return err
+	}
+	if len(s.Masters) > 1 {
+		fmt.Fprintln(w)
+		if err := printMasters(w, s.Masters); err != nil {
+			return err
+		}
 	}
 	if err := printNodes(w, s.Nodes); err != nil {
 		return err

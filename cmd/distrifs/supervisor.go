@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -19,6 +20,10 @@ const (
 	stopGrace   = 30 * time.Second // for a process to end by itself; a mount may have data to flush
 	killGrace   = 10 * time.Second // for a killed process to be gone
 	logInterval = 10 * time.Second // between looks at the size of the logs
+
+	// For the group to say whether a master that has exited is still a member.
+	startupVerdict = 15 * time.Second
+	restartVerdict = time.Second
 )
 
 // supervisor runs the processes of one cluster. One goroutine owns all of it.
@@ -30,8 +35,9 @@ type supervisor struct {
 	children []*child // in starting order
 	answers  answers  // does a part that was started do its work?
 
-	exits chan exit   // from the goroutines that wait for the children
-	due   chan *child // from the timers: start it again
+	exits   chan exit   // from the goroutines that wait for the children
+	due     chan *child // from the timers: start it again
+	removed chan *child // from the timers: the group has removed this master
 }
 
 // answers is nil when all processes of the role, at these addresses, do their work.
@@ -40,7 +46,7 @@ type answers func(ctx context.Context, role string, addresses []string) error
 func newSupervisor(dir string, file *clusterFile, children []*child, answers answers, restart bool, log *slog.Logger) *supervisor {
 	return &supervisor{
 		dir: dir, file: file, restart: restart, log: log, children: children, answers: answers,
-		exits: make(chan exit), due: make(chan *child),
+		exits: make(chan exit), due: make(chan *child), removed: make(chan *child),
 	}
 }
 
@@ -71,20 +77,27 @@ func (s *supervisor) bringUp(ctx context.Context) error {
 				return err
 			}
 		}
-		addresses := make([]string, len(started))
-		for i, c := range started {
-			addresses[i] = c.Address
-		}
-		if err := s.await(ctx, started, func(ctx context.Context) error { return s.answers(ctx, role, addresses) }); err != nil {
+		if err := s.await(ctx, role); err != nil {
 			return err
 		}
+		if role == roleMaster {
+			for i := range s.file.Masters {
+				s.file.Masters[i].Joining = false
+			}
+		}
 	}
-	return nil
+	return s.writeFile()
 }
 
 // await repeats the probe until it succeeds, a child ends, or patience does.
-func (s *supervisor) await(ctx context.Context, started []*child, probe func(context.Context) error) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, startLimit, context.DeadlineExceeded)
+func (s *supervisor) await(parent context.Context, role string) error {
+	started := s.role(role)
+	addresses := make([]string, len(started))
+	for i, c := range started {
+		addresses[i] = c.Address
+	}
+	probe := func(ctx context.Context) error { return s.answers(ctx, role, addresses) }
+	ctx, cancel := context.WithTimeoutCause(parent, startLimit, context.DeadlineExceeded)
 	defer cancel()
 	result := make(chan error, 1)
 	go func() { result <- poll(ctx, probe) }()
@@ -93,6 +106,10 @@ func (s *supervisor) await(ctx context.Context, started []*child, probe func(con
 		cancel()
 		<-result // nobody asks any more
 		s.noteExit(e)
+		if s.removalCheck(e.child, startupVerdict)(parent) {
+			s.retire(e.child)
+			return s.await(parent, role)
+		}
 		return newStartError(e.child, e.ending)
 	case err := <-result:
 		switch {
@@ -138,6 +155,8 @@ func (s *supervisor) keepUp(ctx context.Context, hangups <-chan os.Signal) {
 				s.log.Error("cannot start", "process", c.String(), "error", err)
 				s.revive(ctx, c)
 			}
+		case c := <-s.removed:
+			s.retire(c)
 		case <-hangups:
 			s.forwardHangup()
 		case <-logs.C:
@@ -172,12 +191,40 @@ func (s *supervisor) revive(ctx context.Context, c *child) {
 		s.log.Info("filesystem was unmounted; not remounting", "mountpoint", c.Address)
 		return
 	}
+	wasRemoved := s.removalCheck(c, restartVerdict)
 	time.AfterFunc(c.nextDelay(), func() {
+		next := s.due
+		if wasRemoved(ctx) {
+			next = s.removed
+		}
 		select {
-		case s.due <- c:
+		case next <- c:
 		case <-ctx.Done():
 		}
 	})
+}
+
+// removalCheck returns a function, for any goroutine, that tells whether a child has exited because
+// the group removed it. The exit status is not enough: SIGTERM also gives 0, and a removed master
+// that is started again fails like any other.
+func (s *supervisor) removalCheck(c *child, limit time.Duration) func(context.Context) bool {
+	m, address, others := s.file.master(c.process), c.Address, s.file.otherMasters(c.Address)
+	possible := m != nil && others != "" && !c.killed && (c.clean || !m.Joining)
+	return func(ctx context.Context) bool {
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		return possible && isRemoved(ctx, others, address)
+	}
+}
+
+// retire forgets a removed master. Its directory stays until the cluster is purged.
+func (s *supervisor) retire(c *child) {
+	s.log.Info("removed from the group; not restarting", "process", c.String(), "address", c.Address)
+	s.children = slices.DeleteFunc(s.children, func(other *child) bool { return other == c })
+	s.file.Masters = slices.DeleteFunc(s.file.Masters, func(m localMaster) bool { return m.Index == c.Index })
+	if err := s.writeFile(); err != nil {
+		s.log.Error("cannot write cluster.json", "error", err)
+	}
 }
 
 // takeDown ends everything: the mount, which flushes, then the chunkservers, then
@@ -243,8 +290,14 @@ func anyRuns(children []*child) bool {
 	return false
 }
 
-func (s *supervisor) start(c *child) error {
-	if err := c.start(s.exits); err != nil {
+func (s *supervisor) start(c *child) (err error) {
+	var join []string
+	if m := s.file.master(c.process); m != nil {
+		if join, err = s.file.joinArgs(s.dir, m); err != nil {
+			return err
+		}
+	}
+	if err := c.start(s.exits, join...); err != nil {
 		return err
 	}
 	s.log.Info("started", "process", c.String(), "pid", c.Pid, "address", c.Address)

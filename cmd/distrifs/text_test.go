@@ -12,21 +12,23 @@ import (
 
 func TestParseLocation(t *testing.T) {
 	for text, want := range map[string]location{
-		":/":               {master: "m:1", path: "/", folder: true},
-		":/a/../b":         {master: "m:1", path: "/a/../b"},
-		":/docs/":          {master: "m:1", path: "/docs/", folder: true},
-		"host:9420:/docs":  {master: "host:9420", path: "/docs"},
-		"host:/docs":       {master: "host:9420", path: "/docs"},
-		"[::1]:9999:/x y":  {master: "[::1]:9999", path: "/x y"},
-		"[::1]:/x":         {master: "[::1]:9420", path: "/x"},
-		"host:9420:/a:/b":  {master: "host:9420", path: "/a:/b"},
-		"file":             {path: "file"},
-		"./a:/b":           {path: "./a:/b"},
-		"dir/host:9420:/x": {path: "dir/host:9420:/x"},
-		"/abs/":            {path: "/abs/", folder: true},
-		"host:9420":        {path: "host:9420"},
-		"a:b":              {path: "a:b"},
-		":":                {path: ":"},
+		":/":                      {master: "m:1", path: "/", folder: true},
+		":/a/../b":                {master: "m:1", path: "/a/../b"},
+		":/docs/":                 {master: "m:1", path: "/docs/", folder: true},
+		"host:9420:/docs":         {master: "host:9420", path: "/docs"},
+		"host:/docs":              {master: "host:9420", path: "/docs"},
+		"[::1]:9999:/x y":         {master: "[::1]:9999", path: "/x y"},
+		"[::1]:/x":                {master: "[::1]:9420", path: "/x"},
+		"host:9420:/a:/b":         {master: "host:9420", path: "/a:/b"},
+		"file":                    {path: "file"},
+		"./a:/b":                  {path: "./a:/b"},
+		"dir/host:9420:/x":        {path: "dir/host:9420:/x"},
+		"/abs/":                   {path: "/abs/", folder: true},
+		"host:9420":               {path: "host:9420"},
+		"a:b":                     {path: "a:b"},
+		":":                       {path: ":"},
+		"a:1,b,[::1]:2,[::2],:/x": {master: "a:1,b:9420,[::1]:2,[::2]:9420", path: "/x"},
+		"a, a:/x,y":               {master: "a:9420", path: "/x,y"},
 	} {
 		want.text = text
 		if got := parseLocation(text, "m:1"); got != want {

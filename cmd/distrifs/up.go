@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -41,6 +42,7 @@ type upOptions struct {
 	logging      *cli.Logging
 	dir, mount   string
 	port         int
+	masters      int
 	chunkservers int
 	replicas     int
 	chunkSize    *cli.Size
@@ -52,24 +54,27 @@ func upCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "up",
 		Short: "Start a cluster on this machine",
-		Long: `Start a master, chunkservers and, with --mount, a mount on this machine, and restart any
+		Long: `Start masters, chunkservers and, with --mount, a mount on this machine, and restart any
 of these processes that exits. The command stays in the foreground until Ctrl-C stops the
 cluster. With --detach it returns as soon as the cluster is ready.
 
 If --dir holds an existing cluster, that cluster is restarted with its saved port, replica
-count and chunk size. To run several clusters, give each its own --dir, --mount and --port.
+count and chunk size; a larger --masters or --chunkservers grows it. To run several
+clusters, give each its own --dir, --mount and --port.
 'distrifs down' stops a cluster and keeps its data. SIGHUP makes all processes reopen
 their logs, which are in DIR/log.`,
 		Example: `distrifs up --detach --mount /mnt/distrifs
+distrifs up --detach --masters 3
 distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`,
 	}
 	o := &upOptions{flags: c.Flags()}
 	o.flags.StringVar(&o.dir, "dir", defaultDir, "`directory` for the cluster's data and logs")
 	o.flags.StringVar(&o.mount, "mount", "", "mount the cluster on this `directory`; by default only the servers start")
+	o.flags.IntVar(&o.masters, "masters", 1, "number of masters; 3 survive the loss of one, 5 of two")
 	o.flags.IntVar(&o.chunkservers, "chunkservers", 3, "number of chunkservers")
 	o.flags.IntVar(&o.replicas, "replicas", 3, "replicas per chunk")
 	o.chunkSize = cli.SizeFlag(o.flags, "chunk-size", proto.DefaultChunkSize, "chunk size, a power of two from 1MiB to 1GiB")
-	o.flags.IntVar(&o.port, "port", defaultPort, "master port on 127.0.0.1; chunkservers use the following ports")
+	o.flags.IntVar(&o.port, "port", defaultPort, "master port on 127.0.0.1; chunkservers and other masters use the following ports")
 	o.flags.BoolVar(&o.detach, "detach", false, "run in the background; return once the cluster is ready")
 	o.flags.BoolVar(&o.noRestart, "no-restart", false, "do not restart processes that exit")
 	o.logging = cli.LogFlags(o.flags)
@@ -123,15 +128,15 @@ func (o *upOptions) supervise(ctx context.Context, report *reporter) error {
 		forget(o.dir)
 		return err
 	}
-	children, err := o.children(file.Settings)
+	children, err := o.children(file)
 	if err != nil {
 		return err
 	}
-	probe := newProbe(file.Settings.address(0))
+	probe := new(probe)
 	s := newSupervisor(o.dir, file, children, probe.answers, !o.noRestart, log)
 	return s.run(ctx, func() {
 		probe.close()
-		report.ready(o.summary(file.Settings))
+		report.ready(o.summary(file.Settings, file.masterAddresses()...))
 	})
 }
 
@@ -170,7 +175,12 @@ func (o *upOptions) prepare() (*clusterFile, error) {
 	case err != nil:
 		return nil, err
 	}
+	file.recoverMasters(o.dir)
+	oldPort := file.Settings.Port
 	if file.Settings, err = o.settle(file.Settings); err != nil {
+		return nil, err
+	}
+	if err := o.settleMasters(file, oldPort); err != nil {
 		return nil, err
 	}
 	if err := takeDown(file); err != nil {
@@ -181,7 +191,7 @@ func (o *upOptions) prepare() (*clusterFile, error) {
 			return nil, err
 		}
 	}
-	if err := checkPorts(file.Settings); err != nil {
+	if err := checkPorts(file); err != nil {
 		return nil, err
 	}
 	if file.Boot, err = bootID(); err != nil {
@@ -245,11 +255,15 @@ func (s settings) minReplicas() int { return min(2, s.Replicas) }
 func (s settings) address(n int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(s.Port+n)) }
 
 // checkPorts finds a port in use before anything is started.
-func checkPorts(s settings) error {
-	for n := range s.Chunkservers + 1 {
-		l, err := net.Listen("tcp", s.address(n))
+func checkPorts(f *clusterFile) error {
+	s, addresses := f.Settings, append(f.masterAddresses(), f.chunkserverAddresses()...)
+	for _, address := range addresses {
+		l, err := net.Listen("tcp", address)
 		if err != nil {
-			return fmt.Errorf("%w; choose another --port (the cluster needs ports %d to %d)", err, s.Port, s.Port+s.Chunkservers)
+			if slices.ContainsFunc(f.Masters, func(m localMaster) bool { return m.Index > 0 && !m.Joining }) {
+				return fmt.Errorf("%w; free that port, because a group of masters cannot move", err)
+			}
+			return fmt.Errorf("%w; choose another --port (the cluster needs ports %d to %d)", err, s.Port, s.Port+len(addresses)-1)
 		}
 		l.Close()
 	}
@@ -257,43 +271,42 @@ func checkPorts(s settings) error {
 }
 
 // children describes the processes of the cluster, in starting order.
-func (o *upOptions) children(s settings) ([]*child, error) {
+func (o *upOptions) children(f *clusterFile) ([]*child, error) {
+	s, masters := f.Settings, strings.Join(f.masterAddresses(), ",")
 	var children []*child
 	var missing error
 	add := func(role string, index int, address, program string, args ...string) {
 		path, err := findProgram(program)
 		missing = errors.Join(missing, err)
 		children = append(children, &child{
-			process: process{Role: role, Index: index, Address: address,
-				Log: filepath.Join(o.dir, "log", fmt.Sprintf("%s-%d.log", role, index))},
-			argv: append(append([]string{path}, args...), o.logging.Args()...),
+			process: process{Role: role, Index: index, Address: address, Log: logPath(o.dir, role, index)},
+			argv:    append(append([]string{path}, args...), o.logging.Args()...),
 		})
 	}
-	masterArgs := []string{
-		"--dir", filepath.Join(o.dir, "master"), "--listen", s.address(0),
-		"--replicas", strconv.Itoa(s.Replicas), "--min-replicas", strconv.Itoa(s.minReplicas()), "--chunk-size", s.ChunkSize.String(),
+	for _, m := range f.Masters {
+		add(roleMaster, m.Index, m.Address, "distrifs-master", "--dir", masterDir(o.dir, m.Index), "--listen", m.Address,
+			"--replicas", strconv.Itoa(s.Replicas), "--min-replicas", strconv.Itoa(s.minReplicas()), "--chunk-size", s.ChunkSize.String())
 	}
-	add(roleMaster, 0, s.address(0), "distrifs-master", masterArgs...)
-	for n := range s.Chunkservers {
-		add(roleChunkserver, n, s.address(n+1), "distrifs-chunkd",
-			"--dir", chunkserverDir(o.dir, n), "--master", s.address(0), "--listen", s.address(n+1))
+	for n, address := range f.chunkserverAddresses() {
+		add(roleChunkserver, n, address, "distrifs-chunkd", "--dir", chunkserverDir(o.dir, n), "--master", masters, "--listen", address)
 	}
 	if o.mount != "" {
-		add(roleMount, 0, o.mount, "distrifs-mount", "-f", s.address(0), o.mount)
+		add(roleMount, 0, o.mount, "distrifs-mount", "-f", masters, o.mount)
 	}
 	return children, missing
 }
 
-func (o *upOptions) summary(s settings) string {
+func (o *upOptions) summary(s settings, masters ...string) string {
 	var b strings.Builder
 	replicas := english.Plural(s.Replicas, "replica", "") + " per chunk"
 	if s.Replicas > s.Chunkservers {
 		replicas = fmt.Sprintf("too few for %d replicas per chunk", s.Replicas)
 	}
-	fmt.Fprintf(&b, "DistriFS is up: master on %s, %s, %s, data in %s\n", s.address(0), english.Plural(s.Chunkservers, "chunkserver", ""), replicas, o.dir)
+	list := strings.Join(masters, ",")
+	fmt.Fprintf(&b, "DistriFS is up: %s on %s, %s, %s, data in %s\n", english.PluralWord(len(masters), "master", ""), list, english.Plural(s.Chunkservers, "chunkserver", ""), replicas, o.dir)
 	master, dir := "", ""
-	if s.address(0) != defaultMaster {
-		master = " --master " + s.address(0)
+	if list != defaultMaster && (o.dir != defaultDir || s.Port != defaultPort) {
+		master = " --master " + list
 	}
 	if o.dir != defaultDir {
 		dir = " --dir " + o.dir
@@ -311,8 +324,8 @@ func (o *upOptions) detached(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	logPath := filepath.Join(o.dir, "log", "supervisor.log")
-	log, _, err := openLog(logPath)
+	logName := filepath.Join(o.dir, "log", "supervisor.log")
+	log, _, err := openLog(logName)
 	if err != nil {
 		return err
 	}
@@ -335,7 +348,7 @@ func (o *upOptions) detached(ctx context.Context) error {
 	defer stop()
 	var message report
 	if err := json.NewDecoder(read).Decode(&message); err != nil {
-		return fmt.Errorf("the supervisor exited unexpectedly: %v; see %s", cmd.Wait(), logPath)
+		return fmt.Errorf("the supervisor exited unexpectedly: %v; see %s", cmd.Wait(), logName)
 	}
 	if message.Ready {
 		fmt.Print(message.Text)

@@ -12,6 +12,8 @@ import (
 func upCommand() *cobra.Command   { return linuxOnly("up", "Start a cluster on this machine") }
 func downCommand() *cobra.Command { return linuxOnly("down", "Stop a cluster on this machine") }
 
+func defaultMasters() string { return defaultMaster }
+
 func backupCommand(*string) *cobra.Command { return linuxOnly("backup", "Save a copy of the metadata") }
 func restoreCommand() *cobra.Command {
 	return linuxOnly("restore", "Create a master directory from a backup")

@@ -28,12 +28,13 @@ var errClosed = status.Error(codes.Canceled, "the connection to the masters is c
 
 // Conn is a connection to whichever master leads. It is safe for concurrent use.
 type Conn struct {
-	given    string
-	options  []grpc.DialOption
-	ctx      context.Context // ends with Close
-	stop     context.CancelFunc
-	watchers sync.WaitGroup
-	route    atomic.Pointer[route] // never nil; replaced under mu
+	given     string
+	options   []grpc.DialOption
+	ctx       context.Context // ends with Close
+	stop      context.CancelFunc
+	watchers  sync.WaitGroup
+	contacted chan struct{}         // closed once a member has answered or failed
+	route     atomic.Pointer[route] // never nil; replaced under mu
 
 	mu         sync.Mutex
 	members    []*member // the given ones first
@@ -65,7 +66,7 @@ func DialCluster(cluster, addresses string, opts ...grpc.DialOption) (*Conn, err
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{given: strings.Join(given, ","), options: opts, cluster: cluster}
+	c := &Conn{given: strings.Join(given, ","), options: opts, cluster: cluster, contacted: make(chan struct{})}
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	c.route.Store(c.newRoute(nil, nil))
 	c.update(func() {

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -37,6 +38,9 @@ func (c *Conn) update(change func()) {
 	}
 	for _, m := range dropped { // after the route has ended, so that its calls get Unavailable
 		m.drop()
+	}
+	if !syncx.IsClosed(c.contacted) && slices.ContainsFunc(c.members, func(m *member) bool { return m.tried }) {
+		close(c.contacted)
 	}
 }
 

@@ -84,6 +84,9 @@ func (m *Manager) Run(ctx context.Context, h Handler) {
 			delays, log = backoff.Reconnect.Start(), &rate.Sometimes{Interval: backoff.ReconnectLogInterval}
 		}
 		log.Do(func() { m.cfg.Logger.Warn("session stream broke; resuming", "error", err) })
+		if s.welcomed && syncx.IsClosed(rerouted) { // the next failure says why there is no new leader
+			log = &rate.Sometimes{Interval: backoff.ReconnectLogInterval}
+		}
 		select {
 		case <-time.After(delays.Next()):
 		case <-rerouted:

@@ -1,0 +1,57 @@
+package leader
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Await waits for a route as a call does. Unlike a call, it first gives a sole address time to
+// answer, so that the route is the leader's even if that address is a follower's.
+func (c *Conn) Await(ctx context.Context) error {
+	select {
+	case <-c.contacted:
+	case <-time.After(discoveryTime):
+	case <-ctx.Done():
+		return proto.FromStatus(status.FromContextError(ctx.Err()).Err())
+	}
+	_, err := c.await(ctx)
+	return proto.FromStatus(err)
+}
+
+// List describes the group as the leader sees it or, without one, as any member does.
+func (c *Conn) List(ctx context.Context) (*pb.ListMastersReply, error) {
+	ask := func(conn grpc.ClientConnInterface) (*pb.ListMastersReply, error) {
+		ctx, cancel := context.WithTimeout(ctx, MaxWait)
+		defer cancel()
+		reply, err := pb.NewMastersClient(conn).List(ctx, &pb.ListMastersRequest{})
+		return reply, proto.FromStatus(err)
+	}
+	var reply *pb.ListMastersReply
+	err := c.Await(ctx)
+	if err == nil {
+		reply, err = ask(c)
+	}
+	if kind := proto.KindOf(err); kind != proto.Unavailable && kind != proto.Timeout {
+		return reply, err
+	}
+	var live []*member
+	c.mu.Lock()
+	for _, m := range c.members {
+		if c.trusts(m) && m.inGroup() {
+			live = append(live, m)
+		}
+	}
+	c.mu.Unlock()
+	for _, m := range live {
+		if reply, err := ask(m.conn); err == nil {
+			return reply, nil
+		}
+	}
+	return nil, err
+}
