@@ -31,6 +31,7 @@
 //
 //	freshness   epochs, and detection of a stale master directory
 //	feature     the cluster's feature level
+//	timeouts    the timeouts that a successor must wait out
 //	session     sessions, request slots, opens, tombstones
 //	coherence   admission of requests, lease grants and recalls, file locks
 //	writeback   streams of metadata write-back

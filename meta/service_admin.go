@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
 	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/internal/timeouts"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -22,6 +23,7 @@ type adminService struct {
 	admin      *admin.Service
 	freshness  *freshness.Guard
 	levels     *feature.Levels
+	timeouts   *timeouts.Keeper
 	datanodes  *datanode.Service
 	reconciler *reconcile.Reconciler
 	schedule   *backup.Schedule
@@ -43,7 +45,10 @@ func (s *adminService) Status() (*pb.StatusReply, error) {
 
 func (s *adminService) Operate(_ context.Context, req *pb.OperateRequest) (*pb.OperateReply, error) {
 	if req.FeatureLevel != 0 {
-		return &pb.OperateReply{}, s.levels.Raise(req)
+		if err := s.levels.Raise(req); err != nil {
+			return nil, err
+		}
+		return &pb.OperateReply{}, s.timeouts.Sync()
 	}
 	reply, err := s.admin.Operate(s.tasks.Context(), req)
 	if err == nil && s.tasks.Context().Err() != nil { // the counts are incomplete; a retry is harmless

@@ -27,17 +27,25 @@ var goodbye = endReason{text: "goodbye"}
 // wait for them.
 func (s *sessionService) expireSessions(ctx context.Context) {
 	task.Every(ctx, min(time.Second, s.cfg.SessionTimeout/4), nil, func() {
-		for _, client := range s.sessions.Idle(s.cfg.SessionTimeout) {
-			s.endSession(client, endReason{text: "silent", idle: s.cfg.SessionTimeout})
+		limit := s.timeouts.Current()
+		for _, client := range s.sessions.Idle(limit.Session) {
+			s.endSession(client, endReason{text: "silent", idle: limit.Session})
+		}
+		overdue := limit.Lease
+		if s.cfg.LeaseTime == 0 { // the holders of inherited leases now send keepalives less often
+			overdue = limit.Session
 		}
 		for _, client := range s.leases.Overdue() {
-			s.endSession(client, endReason{text: "others wait for its leases", unrenewed: s.cfg.LeaseTime})
+			s.endSession(client, endReason{text: "others wait for its leases", unrenewed: overdue})
 		}
 		// The grace period ends only with the last absent session, so none can claim stale leases.
 		if s.leases.GraceAwaited() {
 			for _, client := range s.sessions.Absent() {
-				s.endSession(client, endReason{text: "absent since the master started", unrenewed: s.cfg.LeaseTime})
+				s.endSession(client, endReason{text: "absent since the master started", unrenewed: limit.Lease})
 			}
+		}
+		if err := s.sessions.LogSilence(); err != nil {
+			s.cfg.Logger.Debug("could not log the silence of absent sessions", "error", err)
 		}
 		s.tombstones.Prune(s.cfg.ReclaimTime, s.chains.AllFenced)
 	})

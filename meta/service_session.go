@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/feature"
 	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/timeouts"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/meta/leases"
@@ -30,6 +31,7 @@ type sessionService struct {
 	cluster  state.Config
 	stopping <-chan struct{}
 
+	timeouts   *timeouts.Keeper
 	tombstones *session.Tombstones
 	locks      *coherence.Locks
 	writeback  *writeback.Service
@@ -177,6 +179,9 @@ func (s *sessionService) resume(hello *pb.Hello) (*session.Session, error) {
 			"it has ignored a lease recall and is about to expire")
 	case !s.sessions.KeepAlive(client): // it must not expire while its state is restored
 		return nil, errExpired
+	}
+	if err := s.sessions.ClearSilence(client); err != nil {
+		return nil, proto.E(proto.Unavailable, "resume session", wire.SessionName(client.ID), err.Error())
 	}
 	s.sessions.RestoreOpens(client, hello)
 	for _, ino := range s.sessions.Writable(client) {

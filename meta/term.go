@@ -20,6 +20,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/internal/timeouts"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
@@ -43,6 +44,7 @@ type term struct {
 	calls sync.WaitGroup // running RPC handlers
 
 	freshness  *freshness.Guard
+	timeouts   *timeouts.Keeper
 	sessions   *session.Table
 	tombstones *session.Tombstones
 	nodes      *registry.Registry
@@ -84,6 +86,10 @@ func newTerm(st *store.Store, cfg *Config) (*term, error) {
 		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger,
 		Wait: min(chunkserverWait, cfg.DeadAfter/2, cfg.SessionTimeout/2),
 	})
+	if err == nil {
+		own := state.Timeouts{Lease: cfg.LeaseTime, Session: cfg.SessionTimeout, DeadAfter: cfg.DeadAfter}
+		t.timeouts, err = timeouts.Begin(st, own, cfg.Now)
+	}
 	if err != nil {
 		t.tasks.Stop()
 		return nil, err
@@ -98,7 +104,7 @@ func newTerm(st *store.Store, cfg *Config) (*term, error) {
 	st.Observe(t.applied)
 	for _, loop := range []func(context.Context){
 		t.expireSessions, t.datanodes.Run, t.chains.Run, t.collector.Run, t.reaper.Run, t.repairs.Run,
-		t.reconciler.Run, t.schedule.Run,
+		t.reconciler.Run, t.schedule.Run, func(ctx context.Context) { t.timeouts.Run(ctx, t.leases.Any) },
 	} {
 		t.tasks.Go(loop)
 	}
@@ -157,6 +163,7 @@ func (t *term) buildPeers(cfg *Config, cluster state.Config) {
 	t.store.Read(func(st *state.State) {
 		t.nodes = registry.New(registry.Options{
 			Now: clock.Now, DeadAfter: cfg.DeadAfter, Recent: cfg.Quiet, MinRoom: min(cluster.ChunkSize, minRoom),
+			Inherited: t.timeouts.Inherited().DeadAfter,
 		}, st.Nodes())
 	})
 	t.levels = feature.New(t.store, t.nodes, t.sessions, cfg.Logger)
@@ -167,9 +174,10 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 		Nodes: t.nodes, Cluster: cluster, Log: cfg.Logger, Timeout: cfg.OrderTimeout, CopyTimeout: cfg.CopyTimeout,
 	}
 	t.safeMode = datanode.NewSafeMode(t.store, t.nodes, cfg.Logger, cfg.Now, cfg.SafeMode)
+	limit := t.timeouts.Current()
 	t.reconciler = reconcile.New(reconcile.Config{
 		Store: t.store, Nodes: t.nodes, Locks: &t.chunkLocks, Log: cfg.Logger, Now: cfg.Now,
-		Stale: t.freshness.StaleReason, Settle: max(cfg.DeadAfter, cfg.LeaseTime), SafeMode: cfg.SafeMode,
+		Stale: t.freshness.StaleReason, Settle: max(limit.DeadAfter, limit.Lease), SafeMode: cfg.SafeMode,
 	})
 	t.capacity = datanode.NewCapacity(t.nodes, cluster)
 	t.collector = gc.New(gc.Config{
@@ -199,6 +207,7 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 func (t *term) buildCoherence(cfg *Config) {
 	t.leases = coherence.NewLeases(coherence.LeaseConfig{
 		Store: t.store, Sessions: t.sessions, Lengths: t.chains, Period: cfg.LeaseTime, Stopping: t.tasks.Done(),
+		Inherited: t.timeouts.Inherited().Lease,
 	})
 	t.locks = coherence.NewLocks(t.leases)
 	t.writeback = writeback.New(t.store, t.sessions, t.leases, t.tasks.Done())
@@ -233,7 +242,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config) {
 	t.sessionService = sessionService{
 		requests: clients, cfg: cfg, cluster: cluster, stopping: t.tasks.Done(),
 		tombstones: t.tombstones, locks: t.locks, writeback: t.writeback, chains: t.chains,
-		freshness: t.freshness, levels: t.levels, capacity: t.capacity,
+		freshness: t.freshness, levels: t.levels, capacity: t.capacity, timeouts: t.timeouts,
 	}
 	t.backupService = newBackupService(t.store, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
 	t.schedule = backup.NewSchedule(backup.ScheduleConfig{
@@ -241,7 +250,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config) {
 		Log: cfg.Logger, Now: cfg.Now, Write: t.writeBackup,
 	})
 	t.adminService = adminService{
-		reconciler: t.reconciler, schedule: t.schedule,
+		reconciler: t.reconciler, schedule: t.schedule, timeouts: t.timeouts,
 		requests: clients, tasks: t.tasks, freshness: t.freshness, levels: t.levels, datanodes: t.datanodes,
 		admin: admin.New(admin.Config{
 			Store: t.store, Nodes: t.nodes, Locks: &t.chunkLocks, Chains: t.chains, Repair: t.repairs,

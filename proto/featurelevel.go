@@ -15,7 +15,7 @@ const (
 	FeatureLevel1 FeatureLevel = 1 + iota // the first release, which states no level
 	FeatureLevel2                         // log op codes above 27 and checkpoint format 7
 	FeatureLevel3                         // restores: log op codes 30 and 31, and checkpoint format 8
-	FeatureLevel4                         // several masters
+	FeatureLevel4                         // several masters; log op codes 32 and 33, and checkpoint format 9
 )
 
 // LevelRange is the range of feature levels that a program supports, both ends included.

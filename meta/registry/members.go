@@ -47,7 +47,7 @@ func (r *Registry) Members(c state.Chunk) []Member {
 		}
 		members[i] = Member{
 			Node: id, Address: n.address, Alive: n.alive, Connected: n.takesOrders(),
-			Known: n.knows(c.ID), Silence: now.Sub(n.heard), Gone: r.gone(n, now), Holds: r.holds(n, c.ID, &c),
+			Known: n.knows(c.ID), Silence: r.silence(n, now), Gone: r.gone(n, now), Holds: r.holds(n, c.ID, &c),
 		}
 		members[i].Queryable, members[i].Presumed = n.queryable, n.presumed(c.ID, members[i].Holds)
 		members[i].Leaving = n.leaving || members[i].Holds.Slow

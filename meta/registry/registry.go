@@ -30,6 +30,8 @@ type Chunks interface {
 type Options struct {
 	Now       func() time.Time
 	DeadAfter time.Duration // silence after which a chunkserver is dead
+	// Inherited is the DeadAfter of earlier terms. No chunkserver is dead before it has run out.
+	Inherited time.Duration
 	MinRoom   uint64        // free bytes that one disk needs to be given a chunk
 	Recent    time.Duration // how long, to twice as long, a chunk counts as recently written
 }
@@ -231,7 +233,7 @@ func (r *Registry) Tick() (died []proto.NodeID) {
 	now := r.opts.Now()
 	r.recent.turn(now, r.opts.Recent)
 	for _, n := range r.ordered {
-		if n.alive && now.Sub(n.heard) >= r.opts.DeadAfter {
+		if n.alive && r.silence(n, now) >= r.opts.DeadAfter {
 			n.alive = false
 			n.close()
 			died = append(died, n.id)

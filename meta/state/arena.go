@@ -56,6 +56,7 @@ type arena struct {
 	meta  []page     // none in a frozen copy
 	lists [64]uint32 // page number + 1 of the first page of a class with a free block
 	empty []uint32   // pages without a block in use
+	units int64      // of the blocks in use; a checkpoint load does not change it
 	shares
 }
 
@@ -100,6 +101,7 @@ func (a *arena) alloc(n int) ref {
 		m.fresh++
 	}
 	m.live++
+	a.units += int64(units)
 	if m.free == 0 && int(m.fresh) == blocksOf(class) {
 		a.unlist(number)
 	}
@@ -116,6 +118,7 @@ func (a *arena) release(r ref) {
 	binary.LittleEndian.PutUint16(a.mut(r), m.free)
 	m.free = block + 1
 	m.live--
+	a.units -= int64(classUnits[m.class])
 	if !m.listed {
 		a.list(number)
 	}

@@ -530,6 +530,10 @@ func decode(op Op, t *take) Command {
 		return decodeRaiseFeatureLevel(t)
 	case OpRestore:
 		return t.restoreRecord()
+	case OpSetTimeouts:
+		return t.timeoutsRecord()
+	case OpSetSilence:
+		return decodeSetSilence(t)
 	case OpRestoreNode:
 		return &RestoreNode{Node: proto.NodeID(t.u32()), Instance: t.uuid(), Address: string(t.bytes())}
 	case OpOperate:

@@ -56,6 +56,8 @@ func samples() []Command {
 		&RaiseFeatureLevel{Level: proto.FeatureLevel2},
 		&Restore{Epoch: 9<<20 | 5, Generation: 1 << 24, Pending: true},
 		&RestoreNode{Node: 7, Instance: [16]byte{1, 2, 3}, Address: "host:9421"},
+		&Timeouts{Lease: 10e9, Session: 30e9, DeadAfter: 9e9},
+		&SetSilence{Sessions: []Silence{{Session: 5, Millis: 1500}, {Session: 6}}},
 	}
 }
 

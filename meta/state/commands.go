@@ -44,6 +44,8 @@ const (
 	OpRaiseFeatureLevel
 	OpRestore
 	OpRestoreNode
+	OpSetTimeouts
+	OpSetSilence
 	opEnd
 )
 

@@ -43,6 +43,8 @@ func checkpointFormatAt(level proto.FeatureLevel) uint32 {
 		return checkpointFormatLevel1
 	case proto.FeatureLevel2:
 		return checkpointFormatLevel2
+	case proto.FeatureLevel3:
+		return checkpointFormatLevel3
 	}
 	return checkpointFormat
 }

@@ -44,6 +44,8 @@ func Load(r io.Reader) (*State, error) {
 	l.each(sectionEpochs, l.loadEpoch)
 	l.each(sectionGrowing, l.loadGrowing)
 	l.each(sectionRestore, l.loadRestore)
+	l.each(sectionTimeouts, l.loadTimeouts)
+	l.each(sectionSilences, l.loadSilence)
 	l.end()
 	if l.err != nil {
 		return nil, l.err
@@ -74,6 +76,7 @@ type loader struct {
 	tail       xattrTail
 	dir        dirGroup
 	answers    slotGroup
+	silent     proto.SessionID // of the record before, in the section of silences
 }
 
 // xattrTail is the end of the list of attributes of the inode read last.

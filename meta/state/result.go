@@ -1,6 +1,8 @@
 package state
 
 import (
+	"time"
+
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/proto"
@@ -88,9 +90,10 @@ func (c Config) LastChunk() uint64 { return MaxFileSize / c.ChunkSize }
 
 // SessionInfo is a session in a listing.
 type SessionInfo struct {
-	ID     proto.SessionID
-	Client string
-	Slots  uint32 // in use
+	ID      proto.SessionID
+	Client  string
+	Slots   uint32        // in use
+	Silence time.Duration // see SetSilence
 }
 
 // NodeInfo is a chunkserver in a listing.

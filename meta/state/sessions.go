@@ -1,14 +1,18 @@
 package state
 
-import "github.com/distrifs/distrifs/proto"
+import (
+	"time"
+
+	"github.com/distrifs/distrifs/proto"
+)
 
 // session is a client's presence.
 type session struct {
-	id     uint64
-	client ref    // blob
-	slots  uint32 // root of the trie of its slots
-	count  uint32 // of slots
-	_      uint32
+	id      uint64
+	client  ref    // blob
+	slots   uint32 // root of the trie of its slots
+	count   uint32 // of slots
+	silence uint32 // milliseconds, see SetSilence
 }
 
 func (s *session) freeLink() *uint32 { return &s.slots }
@@ -195,6 +199,7 @@ func (s *State) Sessions() []SessionInfo {
 		r := s.sessions.get(i)
 		list = append(list, SessionInfo{
 			ID: proto.SessionID(r.id), Client: string(s.arena.blob(nil, r.client)), Slots: r.count,
+			Silence: time.Duration(r.silence) * time.Millisecond,
 		})
 		return true
 	})

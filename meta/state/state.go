@@ -68,6 +68,10 @@ func (s *State) execute(c Command) Result {
 		return s.raiseFeatureLevel(c)
 	case *Restore:
 		return s.applyRestore(c)
+	case *Timeouts:
+		return s.setTimeouts(c)
+	case *SetSilence:
+		return s.setSilence(c)
 	case *EndSession:
 		return s.endSession(c)
 	case *Unlink:

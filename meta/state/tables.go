@@ -13,6 +13,7 @@ type tables struct {
 	rebalancing bool
 	epochs      []proto.Epoch // the last ones, ascending; see epochs.go
 	restore     Restore
+	timeouts    Timeouts
 
 	inodes   slab[inode, *inode]
 	owners   owners
@@ -95,7 +96,15 @@ const MaxInodes = maxSlots - spareSlots
 // room says whether any command that makes something can be carried out: slots of
 // 31 bits, since a trie's leaf may be no more, and pages for refs of 31 bits, of which
 // it may take so many spare ones.
+//
+// From feature level 4 on, members must give the same answer whether or not they have loaded a
+// checkpoint, which compacts the arena. So only the blocks in use count, and a quarter of the arena
+// is left for fragmentation. No slab that is left out can outgrow that of the inodes.
 func (t *tables) room(spare int) bool {
+	if t.level >= proto.FeatureLevel4 {
+		most := max(t.inodes.length, t.chunks.length, t.slots.live)
+		return most < t.limits.slots && int(t.arena.units/pageUnits) < t.limits.pages*3/4+spare
+	}
 	most := max(t.inodes.length, t.chunks.length, t.colds.length, t.dirs.length, t.maps.length, t.slots.length)
 	return most < t.limits.slots && len(t.arena.pages) < t.limits.pages+spare
 }

@@ -20,7 +20,7 @@ var layers = map[string][][]string{
 	},
 	"meta": {
 		{"task", "wire", "store", "health", "chunklock", "command"},
-		{"session", "feature", "freshness", "chain", "gc", "datanode", "reconcile", "nodetest"},
+		{"session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "nodetest"},
 		{"coherence", "writeback", "repair"},
 		{"admin"},
 	},

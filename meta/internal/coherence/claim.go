@@ -99,7 +99,10 @@ func (c *Claim) AdmitWrite(ctx context.Context, check Check) error {
 // Acquire runs check, which covers one inode, and recalls whatever prevents a lease on it.
 func (c *Claim) Acquire(ctx context.Context, exclusive bool, check Check) error {
 	c.NeedLength = true
-	if exclusive {
+	switch {
+	case !c.leases.granting():
+		return c.admit(ctx, leases.Read, check)
+	case exclusive:
 		return c.admit(ctx, leases.Own, check)
 	}
 	return c.admit(ctx, leases.Share, check)
@@ -241,7 +244,7 @@ func (c *Claim) grant(t *leases.Table) {
 	sessions, id := c.leases.cfg.Sessions, c.call.SessionID()
 	var g *pb.Grants
 	add := func(ino proto.InodeID, mode leases.Mode) (got leases.Mode) {
-		if c.leases.orphans[ino] && !sessions.HasOpen(c.call.Session, ino) {
+		if !c.leases.granting() || c.leases.orphans[ino] && !sessions.HasOpen(c.call.Session, ino) {
 			return leases.None
 		}
 		got = t.Grant(id, ino, mode)

@@ -37,8 +37,10 @@ type LeaseConfig struct {
 	Store    *store.Store
 	Sessions *session.Table
 	Lengths  LengthRecoverer
-	Period   time.Duration   // how long leases outlive an answered keepalive; 0 disables them
-	Stopping <-chan struct{} // closed when the term ends
+	Period   time.Duration // how long leases outlive an answered keepalive; 0 disables them
+	// Inherited is the Period of earlier terms. With a Period of 0 their leases are still honored.
+	Inherited time.Duration
+	Stopping  <-chan struct{} // closed when the term ends
 }
 
 // Leases is the lease table of one term.
@@ -62,7 +64,12 @@ func NewLeases(cfg LeaseConfig) *Leases {
 	return l
 }
 
-func (l *Leases) disabled() bool { return l.cfg.Period == 0 }
+// disabled reports whether there are no leases at all, and granting whether there are new ones.
+func (l *Leases) disabled() bool { return l.cfg.Period == 0 && l.cfg.Inherited == 0 }
+func (l *Leases) granting() bool { return l.cfg.Period > 0 }
+
+// Any reports whether some session may hold a lease.
+func (l *Leases) Any() bool { return l.inGrace() || l.Stats().Held > 0 }
 
 // update runs fn on the table and wakes the sessions that have new recalls.
 func (l *Leases) update(fn func(t *leases.Table)) {
@@ -88,7 +95,7 @@ func (l *Leases) inGrace() bool { return !syncx.IsClosed(l.graceOver) }
 func (l *Leases) AwaitGrace() { l.graceAwaited.Store(true) }
 
 // GraceAwaited reports whether absent sessions should expire after one lease time instead of the
-// session timeout. A master without leases does not know how long its predecessor's last.
+// session timeout. That is not known to be enough if leases are disabled.
 func (l *Leases) GraceAwaited() bool { return !l.disabled() && l.graceAwaited.Load() }
 
 // OpenSession starts granting leases to a session. If it is absent, it gets back the exclusive
@@ -97,7 +104,9 @@ func (l *Leases) OpenSession(s *session.Session, exclusive []uint64) {
 	if l.disabled() {
 		return
 	}
-	s.EnableLeases()
+	if l.granting() {
+		s.EnableLeases()
+	}
 	l.update(func(t *leases.Table) {
 		if s.Ended() { // nothing would free its leases
 			return
@@ -124,9 +133,9 @@ func (l *Leases) Exclusive(s *session.Session) []proto.InodeID {
 }
 
 // Owns reports whether a session holds exclusive leases on all the inodes, ignoring 0. It is always
-// true if leases are disabled, so that operations pending from an earlier term can be written back.
+// true if none are granted, so that operations pending from an earlier term can be written back.
 func (l *Leases) Owns(id proto.SessionID, inodes [4]proto.InodeID) bool {
-	if l.disabled() {
+	if !l.granting() {
 		return true
 	}
 	l.mu.Lock()
@@ -161,7 +170,7 @@ func (l *Leases) GrantReserved(s *session.Session, inodes []proto.InodeID) *pb.G
 	g := &pb.Grants{}
 	l.update(func(t *leases.Table) {
 		for _, ino := range inodes {
-			if t.Grant(s.ID, ino, leases.Exclusive) == leases.Exclusive {
+			if l.granting() && t.Grant(s.ID, ino, leases.Exclusive) == leases.Exclusive {
 				g.Exclusive = append(g.Exclusive, uint64(ino))
 			}
 		}

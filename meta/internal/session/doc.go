@@ -13,7 +13,8 @@
 //     is logged. An absent session prolongs the grace period until Finish.
 //   - An orphan that Doom has returned cannot be opened.
 //   - Only a session's newest stream may report delegated opens or receive recalls.
-//   - Silence is measured on a Clock that stands still while the master is paused.
+//   - Silence is measured on a Clock that stands still while the master is paused. That of an
+//     absent session adds up over terms.
 //
 // # Locks
 //
@@ -23,6 +24,6 @@
 //
 // # What blocks
 //
-// Call.TakeSlot waits for an earlier copy of the request. Table.Open, Tombstones.LogExpiry and
-// Tombstones.Prune wait for the log.
+// Call.TakeSlot waits for an earlier copy of the request. Table.Open, LogSilence, ClearSilence,
+// Tombstones.LogExpiry and Tombstones.Prune wait for the log.
 package session

@@ -16,8 +16,9 @@ import (
 
 // Table holds the live sessions.
 type Table struct {
-	store *store.Store
-	clock *Clock
+	store   *store.Store
+	clock   *Clock
+	logging chan struct{} // held by LogSilence
 
 	mu     sync.RWMutex // protects the fields below and the marked fields of Session
 	byID   map[proto.SessionID]*Session
@@ -46,6 +47,9 @@ type Session struct {
 	delegated map[proto.InodeID]bool
 	feed      *Feed          // of the newest stream, or nil
 	levels    *pb.LevelRange // nil until welcomed in this term
+
+	silenceLogged bool // the log may say that it has been absent
+	resuming      bool // ClearSilence was called
 }
 
 // Done is closed when the session has been removed.
@@ -63,12 +67,14 @@ func (s *Session) UsesLeases() bool { return s.leased.Load() }
 // NewTable returns a table in which every logged session is absent.
 func NewTable(st *store.Store, clock *Clock) *Table {
 	t := &Table{
-		store: st, clock: clock, byID: map[proto.SessionID]*Session{},
+		store: st, clock: clock, byID: map[proto.SessionID]*Session{}, logging: make(chan struct{}, 1),
 		ending: map[proto.SessionID]bool{}, opens: map[proto.InodeID]uint32{},
 	}
 	for _, info := range logged(st) {
 		if _, isTombstone := parseTombstone(info); !isTombstone {
-			t.add(info.ID, info.Client).absent = true
+			s := t.add(info.ID, info.Client)
+			s.heard = s.heard.Add(-info.Silence)
+			s.renewed, s.absent, s.silenceLogged = s.heard, true, info.Silence > 0
 			t.absent++
 		}
 	}

@@ -122,6 +122,9 @@ func (ts *Tombstones) LogExpiry(s *Session, files []proto.InodeID, absent bool) 
 		t.after = ts.lastSharing(t.files)
 		ts.store.Read(func(st *state.State) { t.applied = st.Streamed(s.ID) })
 		result, err := ts.store.Propose(&state.OpenSession{Client: t.name(), Now: store.Time(now)})
+		if err != nil && proto.KindOf(err) != proto.NoSpace {
+			return err
+		}
 		if err != nil { // a full session table must not keep sessions from ending
 			ts.log.Warn("uncommitted work of an expired session cannot be kept", "session", s.ID, "error", err)
 		}

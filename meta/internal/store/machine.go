@@ -84,7 +84,7 @@ func (*machine) Essential(op uint8) bool {
 		return true // they complete writes that have already returned
 	case state.OpSetChain, state.OpEndSession:
 		return true // they fence failed chunkservers and clients
-	case state.OpBeginEpoch, state.OpRegisterNode, state.OpOpenSession:
+	case state.OpBeginEpoch, state.OpRegisterNode, state.OpOpenSession, state.OpSetTimeouts, state.OpSetSilence:
 		return true // without them a restarted process cannot even read
 	case state.OpReap, state.OpDropAssigned:
 		return true // they free chunks, which may be on the same disk
