@@ -19,7 +19,7 @@ import (
 var (
 	topFiles    = regexp.MustCompile(`^(lock|cluster\.json\.tmp)$`)
 	logFiles    = regexp.MustCompile(`^(supervisor|master-\d+|mount-0|chunkserver-\d+)\.log(\.1)?$`)
-	masterFiles = regexp.MustCompile(`^(lock|(epochs|master-\d{20}\.log|checkpoint-\d{20})(\.[a-z]+)?)$`)
+	masterFiles = regexp.MustCompile(`^(lock|incoming|(epochs|member|master-\d{20}\.log|checkpoint-\d{20})(\.[a-z]+)?)$`)
 	storeFiles  = regexp.MustCompile(`^((lock|boot|origin|scrub|position|starts|restored|probe)(\.tmp)?|superblock\.tmp)$`)
 	chunkDirs   = regexp.MustCompile(`^([0-9a-f]{2}|quarantine)$`)
 	chunkFiles  = regexp.MustCompile(`^chunk-[0-9a-f-]{36}(\.\d+)?$`)
