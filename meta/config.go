@@ -9,6 +9,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta/internal/health"
+	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -19,6 +20,13 @@ type Config struct {
 	FS      disk.FS      // default: disk.OS
 	Logger  *slog.Logger // default: discards
 	Version string       // of the software, for Status
+
+	// Advertise is the HOST:PORT at which other masters reach this one. Without a host, the leader
+	// fills in the address that it sees. It is required with Join.
+	Advertise string
+	// Join lists masters, separated by commas, whose group an empty directory is to join. For a
+	// directory that is a member already it is only checked.
+	Join string
 
 	// Properties of the cluster. They are fixed when it is created. Afterwards zero accepts the
 	// stored value, and anything else must match it.
@@ -53,11 +61,14 @@ type Config struct {
 	RepairRate    uint64 // bytes a second that copies read and write at one chunkserver; 0: unlimited
 	RepairStreams int    // copies that one chunkserver takes part in at a time; default 4
 
-	// Dial connects to a chunkserver, to learn whether its process is gone; default: TCP.
+	// Dial connects to a chunkserver, to learn whether its process is gone, or to another master;
+	// default: TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 
 	CheckpointEvery time.Duration // default: the log's
 	CheckpointBytes int64         // bytes of log; default: the log's
+	RetainBytes     int64         // of log, for masters that lag; default: the log's
+	AuditEvery      time.Duration // between comparisons of the masters' states; default 10 min
 
 	Now func() time.Time // default: time.Now
 }
@@ -81,6 +92,7 @@ func (c *Config) setDefaults() error {
 	set(&c.OrderTimeout, 5*time.Second)
 	set(&c.CopyTimeout, 5*time.Minute)
 	set(&c.BackupEvery, time.Hour)
+	set(&c.AuditEvery, 10*time.Minute)
 	if c.BackupKeep == 0 {
 		c.BackupKeep = 24
 	}
@@ -124,6 +136,10 @@ func (c *Config) check() error {
 		return invalid("the lease time must be 100ms or more, or 0 for no leases")
 	case c.BackupEvery < time.Second || c.BackupKeep < 1:
 		return invalid("backup-every must be at least 1s and backup-keep at least 1")
+	case c.AuditEvery < 0 || c.RetainBytes < 0:
+		return invalid("the audit interval and the retained log must not be negative")
+	case (c.Join != "" || c.Advertise != "") && membership.CheckAddress(c.Advertise) != nil:
+		return membership.CheckAddress(c.Advertise)
 	case c.ReclaimTime < 0:
 		return invalid("reclaim-time must not be negative")
 	case c.RepairStreams < 0 || c.RepairDelay < 0:

@@ -2,6 +2,7 @@ package meta
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
@@ -17,9 +18,12 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/backup"
+	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/meta/internal/feature"
+	"github.com/distrifs/distrifs/meta/internal/peer"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
@@ -31,24 +35,35 @@ type Master struct {
 	pb.UnimplementedMasterServer
 	pb.UnimplementedDataNodesServer
 
-	cfg     Config
-	store   *store.Store
-	server  *grpc.Server
-	address atomic.Pointer[string] // of the latest network listener
+	cfg      Config
+	cluster  proto.ClusterID
+	store    *store.Store
+	node     *consensus.Node
+	schedule *backup.Schedule
+	server   *grpc.Server
+	address  atomic.Pointer[string] // of the latest network listener
 
-	stopping chan struct{} // closed when Close begins
+	tasks    *task.Group     // canceled when Close has handed over
+	failed   context.Context // its cause is why the master cannot continue
+	fail     context.CancelCauseFunc
 	closing  sync.Once
 	closeErr error
 
-	mu   sync.RWMutex // protects term
-	term *term        // nil between terms
+	mu          sync.RWMutex  // protects the fields below
+	term        *term         // nil between terms
+	termChanged chan struct{} // closed and replaced with term
 }
 
-// Open recovers the master's state from its directory and begins a new epoch. An empty directory
-// becomes a new cluster.
+// ErrRemoved is the result of Serve for a master that an operator has removed from its group.
+var ErrRemoved error = consensus.ErrRemoved
+
+// Open recovers the master's state from its directory. An empty directory joins the group that the
+// configuration names, or else becomes a new cluster. The only master of a cluster has begun a new
+// epoch when Open returns; one of several takes part in the election once Serve is called.
 //
 // Errors are *proto.Error: InUse if another process has the directory, Damaged or NewerFormat if
-// it cannot be read, and Invalid if the configuration is wrong or contradicts the stored one.
+// it cannot be read, and Invalid if the configuration is wrong or contradicts the stored one. The
+// directory of a former member gives a *wal.Retired.
 func Open(cfg Config) (*Master, error) {
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
@@ -57,24 +72,56 @@ func Open(cfg Config) (*Master, error) {
 		return nil, proto.E(proto.Invalid, "start master", cfg.Dir,
 			"this is a chunkserver's directory (it has a superblock); give the master a directory of its own")
 	}
-	m := &Master{cfg: cfg, stopping: make(chan struct{})}
+	if err := prepareMember(&cfg); err != nil {
+		return nil, err
+	}
+	m := &Master{cfg: cfg, tasks: task.NewGroup(), termChanged: make(chan struct{})}
+	m.failed, m.fail = context.WithCancelCause(context.Background())
 	var err error
 	m.store, err = store.Open(wal.Options{
-		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Stopping: m.stopping,
-		CheckpointEvery: cfg.CheckpointEvery, CheckpointBytes: cfg.CheckpointBytes,
+		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Stopping: m.tasks.Done(), Version: cfg.Version,
+		CheckpointEvery: cfg.CheckpointEvery, CheckpointBytes: cfg.CheckpointBytes, RetainBytes: cfg.RetainBytes,
 	})
 	if err != nil {
 		return nil, err
 	}
-	if err = initCluster(m.store, &m.cfg); err == nil {
+	if err := m.start(); err != nil {
+		m.tasks.Stop()
+		return nil, errors.Join(err, m.store.Close())
+	}
+	return m, nil
+}
+
+func (m *Master) start() (err error) {
+	group := m.store.Group()
+	m.node, m.cluster = group.Node(), group.Identity().Cluster
+	if group.Identity().Group == 0 {
+		err = initCluster(m.store, &m.cfg)
+		m.cluster = m.store.Config().Cluster
+	} else if stored := m.store.Config(); stored.ChunkSize != 0 {
+		err = m.cfg.checkAgainst(stored)
+	}
+	m.schedule = newSchedule(m, m.cluster)
+	if err == nil && len(m.node.View().Members) == 1 {
 		err = m.beginTerm()
 	}
 	if err != nil {
-		close(m.stopping)
-		return nil, errors.Join(err, m.store.Close())
+		return err
 	}
-	m.server = newServer(m)
-	return m, nil
+	peers := peer.New(m.tasks.Context(), peer.Config{Group: group, Dial: m.cfg.Dial, Log: m.cfg.Logger, Foreign: m.checkForeign})
+	m.server = newServer(m, peers)
+	m.tasks.Go(func(context.Context) { peers.Run() })
+	m.tasks.Go(m.lead)
+	m.tasks.Go(m.schedule.Run)
+	return nil
+}
+
+// ownAddress is empty until a master without Advertise serves.
+func (m *Master) ownAddress() string {
+	if address := m.address.Load(); address != nil && m.cfg.Advertise == "" {
+		return *address
+	}
+	return m.cfg.Advertise
 }
 
 // belongsToChunkserver reports whether dir has a chunkserver's superblock and no log. Errors are
@@ -124,41 +171,9 @@ func createCluster(st *store.Store, cfg *Config) error {
 	return err
 }
 
-// beginTerm starts serving in a new epoch. Any previous term must have ended. Calls of beginTerm,
-// endTerm and Close must not overlap.
-func (m *Master) beginTerm() error {
-	t, err := newTerm(m.store, &m.cfg)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.term = t
-	return err
-}
-
-// endTerm refuses further calls and closes the current term, if there is one. The store stays open.
-func (m *Master) endTerm() {
-	m.mu.Lock()
-	t := m.term
-	m.term = nil
-	m.mu.Unlock()
-	if t != nil {
-		t.close()
-	}
-}
-
-// enterTerm returns the current term, which does not finish closing until t.calls.Done is called.
-func (m *Master) enterTerm() (t *term, err error) {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	if m.term == nil {
-		return nil, wire.Stopping("")
-	}
-	m.term.calls.Add(1)
-	return m.term, nil
-}
-
-// Serve handles calls on l. It returns nil after Close, and an error if the log fails permanently:
-// the process must then restart, to learn what is really on disk. It may be called for several
-// listeners.
+// Serve handles calls on l. It returns nil after Close, and ErrRemoved after a removal from the
+// group. Any other error is permanent, such as a failed log: the process must then restart, to learn
+// what is really on disk. Serve may be called for several listeners.
 func (m *Master) Serve(l net.Listener) error {
 	if _, local := l.Addr().(*net.UnixAddr); !local {
 		m.address.Store(new(l.Addr().String()))
@@ -168,28 +183,34 @@ func (m *Master) Serve(l net.Listener) error {
 	select {
 	case err := <-served:
 		select {
-		case <-m.stopping:
+		case <-m.tasks.Done():
 			return nil
 		default:
 			return err
 		}
 	case <-m.store.Failed():
-		m.server.Stop()
-		return proto.E(proto.IO, "write log", m.cfg.Dir,
-			fmt.Sprintf("%v; the master has stopped serving", m.store.Status().Failure))
+	case <-m.failed.Done():
 	}
+	m.server.Stop()
+	var retired *wal.Retired
+	switch failure := m.store.Status().Failure; {
+	case failure == nil:
+		return context.Cause(m.failed)
+	case !errors.As(failure, &retired):
+		return proto.E(proto.IO, "write log", m.cfg.Dir, fmt.Sprintf("%v; the master has stopped serving", failure))
+	case retired.Removed:
+		return ErrRemoved
+	}
+	return retired
 }
 
-// Close ends all streams, takes a checkpoint and unlocks the directory. It may be called more than
-// once.
+// Close hands over the leadership, ends all streams, takes a checkpoint and unlocks the directory.
+// It may be called more than once.
 func (m *Master) Close() error {
 	m.closing.Do(func() {
-		close(m.stopping)
-		if m.term != nil {
-			m.term.tasks.Cancel() // ends the streams that GracefulStop waits for
-		}
+		m.handOver()
+		m.tasks.Stop()
 		m.server.GracefulStop()
-		m.endTerm()
 		m.closeErr = m.store.Close()
 	})
 	return m.closeErr

@@ -6,7 +6,9 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -201,7 +203,7 @@ func (m *Master) Status(context.Context, *pb.StatusRequest) (reply *pb.StatusRep
 	if err := inTerm(m, func(t *term) error { reply, err = t.Status(); return err }); err != nil {
 		return nil, err
 	}
-	reply.Version = m.cfg.Version
+	reply.Version, reply.Masters = m.cfg.Version, membership.Status(m.node.View(), m.ownAddress())
 	if address := m.address.Load(); address != nil {
 		reply.Address = *address
 	}
@@ -217,19 +219,23 @@ func (m *Master) Fsck(req *pb.FsckRequest, stream grpc.ServerStreamingServer[pb.
 		if err := t.reconciler.Check(proto.Busy); err != nil {
 			return err
 		}
-		return t.admin.Fsck(stream.Context(), req.Repair, stream.Send)
+		return t.admin.Fsck(stream.Context(), req.Repair, confirmed(t, stream).Send)
 	})
 }
 
 // Session serves one stream of a client's session, which outlives its streams.
 func (m *Master) Session(stream grpc.BidiStreamingServer[pb.SessionRequest, pb.SessionEvent]) error {
-	return inTerm(m, func(t *term) error { return t.Session(stream) })
+	return inTerm(m, func(t *term) error { return t.Session(guarded(t, stream, nil)) })
 }
 
 // ChangeBehind serves a session's stream of metadata write-back.
 func (m *Master) ChangeBehind(stream grpc.BidiStreamingServer[pb.ChangesBehind, pb.DurableBehind]) error {
 	return inTerm(m, func(t *term) error {
-		return t.writeback.Serve(guardedStream[pb.ChangesBehind, pb.DurableBehind]{stream, t.freshness})
+		var conn writeback.Conn = guarded(t, stream, t.freshness)
+		if membership.OriginOf(stream.Context()).Local {
+			conn = localWriteBack{conn, t.members.SpansHosts}
+		}
+		return t.writeback.Serve(conn)
 	})
 }
 
@@ -243,7 +249,7 @@ func (m *Master) RegisterDataNode(ctx context.Context, req *pb.RegisterDataNodeR
 // Heartbeat receives a chunkserver's heartbeats and sends it commands.
 func (m *Master) Heartbeat(stream grpc.BidiStreamingServer[pb.HeartbeatRequest, pb.NodeCommand]) error {
 	return inTerm(m, func(t *term) error {
-		return t.datanodes.Heartbeat(guardedStream[pb.HeartbeatRequest, pb.NodeCommand]{stream, t.freshness})
+		return t.datanodes.Heartbeat(guarded(t, stream, t.freshness))
 	})
 }
 
@@ -275,7 +281,7 @@ type backupServer struct {
 
 // Backup streams a backup of the current metadata.
 func (s backupServer) Backup(_ *pb.BackupRequest, stream grpc.ServerStreamingServer[pb.BackupData]) error {
-	return inTerm(s.master, func(t *term) error { return t.Backup(stream) })
+	return inTerm(s.master, func(t *term) error { return t.Backup(confirmed(t, stream)) })
 }
 
 // WriteOff ends a restore's wait for chunkservers.

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -15,14 +14,14 @@ import (
 
 // Limits of the gRPC server.
 const (
-	maxMessage   = 16 << 20        // bytes received: a bucket of a block report is the largest
+	maxMessage   = 32 << 20        // bytes received: a Hello at the limits of a session is the largest
 	maxStreams   = 1 << 14         // concurrent calls on one connection
 	pingAfter    = 4 * time.Second // with pingTimeout, how long a silent connection lasts
 	pingTimeout  = 10 * time.Second
 	minPingEvery = time.Second // clients that ping more often are disconnected
 )
 
-func newServer(m *Master) *grpc.Server {
+func newServer(m *Master, peers pb.PeersServer) *grpc.Server {
 	server := grpc.NewServer(
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxConcurrentStreams(maxStreams),
@@ -38,6 +37,8 @@ func newServer(m *Master) *grpc.Server {
 	pb.RegisterRecoveryServer(server, recoveryServer{master: m})
 	pb.RegisterBackupsServer(server, backupServer{master: m})
 	pb.RegisterDataNodesServer(server, m)
+	pb.RegisterMastersServer(server, mastersServer{master: m})
+	pb.RegisterPeersServer(server, peers)
 	return server
 }
 
@@ -57,13 +58,21 @@ func streamErrors(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, h
 
 // inTerm runs a handler in the current term, which cannot finish closing meanwhile. The checks
 // below happen inside it, not in interceptors, so that they concern the same term as the handler.
+//
+// No result leaves, not even an error, unless this master still led after it was produced. Streams
+// need the same for each message: see confirmedStream.
 func inTerm(m *Master, handle func(*term) error) error {
 	t, err := m.enterTerm()
 	if err != nil {
 		return err
 	}
 	defer t.calls.Done()
-	return handle(t)
+	if lead := t.store.Leadership(); lead.Confirm() { // a deposed term would misjudge its peers
+		if err = handle(t); lead.Confirm() {
+			return err
+		}
+	}
+	return m.notServing()
 }
 
 // unary runs a handler once the term may serve: it waits for the verdict on the master's directory
@@ -124,21 +133,4 @@ func sessionOf(req any) proto.SessionID {
 		return proto.SessionID(call.GetCaller().GetSession())
 	}
 	return 0
-}
-
-// guardedStream holds or refuses each received message as unary does a call.
-type guardedStream[Q, R any] struct {
-	grpc.BidiStreamingServer[Q, R]
-	guard *freshness.Guard
-}
-
-func (s guardedStream[Q, R]) Recv() (*Q, error) {
-	message, err := s.BidiStreamingServer.Recv()
-	if err == nil {
-		err = s.guard.Await(s.Context())
-	}
-	if err != nil {
-		return nil, err
-	}
-	return message, nil
 }

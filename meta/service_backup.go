@@ -62,7 +62,11 @@ func (s *backupService) writeBackup(ctx context.Context, w io.Writer) error {
 	if err := s.checkServing(ctx); err != nil {
 		return err
 	}
-	snapshot := s.store.Snapshot()
+	return writeBackupOf(ctx, s.store, w, s.cfg.Now)
+}
+
+func writeBackupOf(ctx context.Context, st *store.Store, w io.Writer, now func() time.Time) error {
+	snapshot := st.Snapshot()
 	defer snapshot.Release()
 	return backup.Write(writerFunc(func(p []byte) error {
 		if err := ctx.Err(); err != nil {
@@ -70,7 +74,7 @@ func (s *backupService) writeBackup(ctx context.Context, w io.Writer) error {
 		}
 		_, err := w.Write(p)
 		return err
-	}), snapshot, s.cfg.Now())
+	}), snapshot, now())
 }
 
 func (s *backupService) Backup(stream grpc.ServerStreamingServer[pb.BackupData]) error {

@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/feature"
 	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/gc"
+	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/internal/session"
@@ -34,12 +35,16 @@ const (
 	// chunkserverWait bounds how long a new term waits for the chunkservers' verdict on its
 	// directory. It covers several reconnection attempts.
 	chunkserverWait = time.Second
+	// failoverWait replaces it in a group. A majority has vouched for the log, and chunkservers
+	// that run come at once, because they watch all masters.
+	failoverWait = 150 * time.Millisecond
 )
 
 // term is everything that lives for one term of leadership. It is built from the store and the
 // configuration alone, so a new term is a restart without loading.
 type term struct {
-	store *store.Store
+	store *store.Store // bound to the leadership
+	epoch proto.Epoch
 	tasks *task.Group    // background goroutines; canceled when the term begins to close
 	calls sync.WaitGroup // running RPC handlers
 
@@ -64,7 +69,7 @@ type term struct {
 	reflinks   session.Reflinks
 	reaper     *gc.Reaper
 	repairs    *repair.Scheduler
-	schedule   *backup.Schedule
+	members    *membership.Service
 
 	// The RPC handlers, by topic.
 	lookupService
@@ -79,12 +84,16 @@ type term struct {
 }
 
 // newTerm logs a new epoch, rebuilds the soft state and starts the background loops.
-func newTerm(st *store.Store, cfg *Config) (*term, error) {
+func newTerm(st *store.Store, cfg *Config, schedule *backup.Schedule, address func() string) (*term, error) {
 	t := &term{store: st, tasks: task.NewGroup(), repairWake: make(chan struct{}, 1)}
+	wait := chunkserverWait
+	if len(st.Group().Node().View().Membership.Voters()) > 1 {
+		wait = failoverWait
+	}
 	var err error
 	t.freshness, err = freshness.Begin(st, t.tasks, freshness.Config{
 		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger,
-		Wait: min(chunkserverWait, cfg.DeadAfter/2, cfg.SessionTimeout/2),
+		Wait: min(wait, cfg.DeadAfter/2, cfg.SessionTimeout/2),
 	})
 	if err == nil {
 		own := state.Timeouts{Lease: cfg.LeaseTime, Session: cfg.SessionTimeout, DeadAfter: cfg.DeadAfter}
@@ -95,16 +104,21 @@ func newTerm(st *store.Store, cfg *Config) (*term, error) {
 		return nil, err
 	}
 	cluster := st.Config()
+	t.epoch = cluster.Epoch
+	t.members = membership.New(membership.Config{
+		Group: st.Group(), Lead: st.Leadership(), Cluster: cluster.Cluster, Log: cfg.Logger,
+		Address: address, Admit: t.admitMaster, AuditEvery: cfg.AuditEvery,
+	})
 	t.buildPeers(cfg, cluster)
 	t.buildChunks(cfg, cluster)
 	t.buildCoherence(cfg)
 	t.buildMaintenance(cfg)
-	t.buildServices(cfg, cluster)
+	t.buildServices(cfg, cluster, schedule)
 
 	st.Observe(t.applied)
 	for _, loop := range []func(context.Context){
 		t.expireSessions, t.datanodes.Run, t.chains.Run, t.collector.Run, t.reaper.Run, t.repairs.Run,
-		t.reconciler.Run, t.schedule.Run, func(ctx context.Context) { t.timeouts.Run(ctx, t.leases.Any) },
+		t.reconciler.Run, t.members.Run, func(ctx context.Context) { t.timeouts.Run(ctx, t.leases.Any) },
 	} {
 		t.tasks.Go(loop)
 	}
@@ -114,13 +128,12 @@ func newTerm(st *store.Store, cfg *Config) (*term, error) {
 }
 
 // close ends the term's streams and goroutines. When it returns, everything that the term proposed
-// is applied and the term will not touch the store again. No call may enter once it has begun.
+// is answered and the term will not touch the store again. No call may enter once it has begun.
 func (t *term) close() {
 	t.tasks.Cancel()
 	t.calls.Wait() // first, because handlers start tasks and submit write-back
 	t.tasks.Stop()
 	t.writeback.Close()
-	t.store.Observe(nil)
 }
 
 // applied keeps the soft state in step with the log. It runs under the store's write lock, so no
@@ -166,7 +179,7 @@ func (t *term) buildPeers(cfg *Config, cluster state.Config) {
 			Inherited: t.timeouts.Inherited().DeadAfter,
 		}, st.Nodes())
 	})
-	t.levels = feature.New(t.store, t.nodes, t.sessions, cfg.Logger)
+	t.levels = feature.New(t.store, t.nodes, t.sessions, t.members, cfg.Logger)
 }
 
 func (t *term) buildChunks(cfg *Config, cluster state.Config) {
@@ -227,7 +240,7 @@ func (t *term) buildMaintenance(cfg *Config) {
 	})
 }
 
-func (t *term) buildServices(cfg *Config, cluster state.Config) {
+func (t *term) buildServices(cfg *Config, cluster state.Config, schedule *backup.Schedule) {
 	clients := &requests{store: t.store, sessions: t.sessions, leases: t.leases}
 	chunks := &locator{cluster: cluster, nodes: t.nodes, chains: t.chains}
 	t.lookupService = lookupService{clients, chunks}
@@ -245,12 +258,8 @@ func (t *term) buildServices(cfg *Config, cluster state.Config) {
 		freshness: t.freshness, levels: t.levels, capacity: t.capacity, timeouts: t.timeouts,
 	}
 	t.backupService = newBackupService(t.store, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
-	t.schedule = backup.NewSchedule(backup.ScheduleConfig{
-		FS: cfg.FS, Dir: cfg.BackupDir, Every: cfg.BackupEvery, Keep: cfg.BackupKeep, Cluster: cluster.Cluster,
-		Log: cfg.Logger, Now: cfg.Now, Write: t.writeBackup,
-	})
 	t.adminService = adminService{
-		reconciler: t.reconciler, schedule: t.schedule, timeouts: t.timeouts,
+		reconciler: t.reconciler, schedule: schedule, timeouts: t.timeouts,
 		requests: clients, tasks: t.tasks, freshness: t.freshness, levels: t.levels, datanodes: t.datanodes,
 		admin: admin.New(admin.Config{
 			Store: t.store, Nodes: t.nodes, Locks: &t.chunkLocks, Chains: t.chains, Repair: t.repairs,

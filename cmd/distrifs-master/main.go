@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"runtime/debug"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/meta"
 	"github.com/distrifs/distrifs/proto"
@@ -28,6 +30,8 @@ type options struct {
 	flags     *pflag.FlagSet
 	dir       string
 	listen    string
+	advertise string
+	join      string
 	chunkSize *cli.Size
 	replicas  uint32
 	least     uint32
@@ -61,13 +65,20 @@ the same port.
 Starting on an empty directory creates a new cluster and fixes its --chunk-size, --replicas
 and --min-replicas. On later starts, omit these flags or repeat the same values.
 
-SIGINT and SIGTERM write a checkpoint and stop the master. SIGHUP reopens the log.`,
+With --join, an empty directory joins an existing cluster's masters instead. The new master
+catches up and then votes. Three masters survive the loss of one, and five the loss of two.
+
+SIGINT and SIGTERM hand over the leadership, write a checkpoint and stop the master.
+SIGHUP reopens the log.`,
 		Example: `distrifs-master --dir /var/lib/distrifs/master
-distrifs-master --dir /data/master --listen 10.0.0.1:9420 --replicas 3 --chunk-size 64MiB`,
+distrifs-master --dir /data/master --listen 10.0.0.1:9420 --replicas 3 --chunk-size 64MiB
+distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 	}
 	o := options{flags: cmd.Flags()}
 	o.flags.StringVar(&o.dir, "dir", "", "`directory` for the write-ahead log and checkpoints (required)")
-	o.flags.StringVar(&o.listen, "listen", "127.0.0.1:9420", "`address` (host:port) to listen on for clients and chunkservers")
+	o.flags.StringVar(&o.listen, "listen", "127.0.0.1:9420", "`address` (host:port) to listen on for clients, chunkservers and other masters")
+	o.flags.StringVar(&o.advertise, "advertise", "", "`address` (host:port) at which the others reach this master, if that is not --listen")
+	o.flags.StringVar(&o.join, "join", "", "join the cluster of these `masters` (host:port, comma-separated); may stay set on later starts")
 	o.chunkSize = cli.SizeFlag(o.flags, "chunk-size", proto.DefaultChunkSize, "chunk size, a power of two from 1MiB to 1GiB; fixed at the first start")
 	o.flags.Uint32Var(&o.replicas, "replicas", 3, "replicas per chunk, 1 to 8; fixed at the first start")
 	o.flags.Uint32Var(&o.least, "min-replicas", 2, "minimum replicas for a write to succeed; fixed at the first start; the default is capped at --replicas")
@@ -93,6 +104,15 @@ func (o *options) run(ctx context.Context) error {
 	if o.dir == "" {
 		return cli.Usagef("--dir is required")
 	}
+	if o.flags.Changed("join") {
+		masters, err := leader.ParseAddresses(o.join)
+		for i := 0; err == nil && i < len(masters); i++ {
+			_, _, err = net.SplitHostPort(masters[i])
+		}
+		if err != nil {
+			return cli.Usagef("--join takes the HOST:PORT of one or more masters, separated by commas, not %q", o.join)
+		}
+	}
 	if o.streams < 1 {
 		return cli.Usagef("--repair-streams must be positive")
 	}
@@ -112,6 +132,10 @@ func (o *options) run(ctx context.Context) error {
 	}
 	log := o.logging.DaemonLogger(os.Stderr)
 	listeners := append(neighbours(listener, log), listener)
+	if o.advertise == "" { // keeps a host name, and learns a port that the kernel chose
+		host, _, _ := net.SplitHostPort(o.listen)
+		o.advertise = net.JoinHostPort(host, strconv.Itoa(listener.Addr().(*net.TCPAddr).Port))
+	}
 	master, err := meta.Open(o.config(log))
 	if err != nil {
 		return errors.Join(err, listener.Close()) // what is beside it ends with the process
@@ -126,13 +150,20 @@ func (o *options) run(ctx context.Context) error {
 	case <-ctx.Done():
 		log.Info("stopping")
 	}
-	return errors.Join(err, master.Close())
+	if closeErr := master.Close(); err == nil {
+		return closeErr
+	}
+	if err == meta.ErrRemoved {
+		log.Info("stopped: this master has been removed from its group; its directory can be deleted", "dir", o.dir)
+		return nil
+	}
+	return err
 }
 
 // config leaves out what the user left out of the properties that are fixed.
 func (o *options) config(log *slog.Logger) meta.Config {
 	c := meta.Config{
-		Dir: o.dir, Logger: log, Version: cli.Version(),
+		Dir: o.dir, Logger: log, Version: cli.Version(), Advertise: o.advertise, Join: o.join,
 		SessionTimeout: o.session, LeaseTime: o.lease, ReclaimTime: o.reclaim, DeadAfter: o.dead, RepairDelay: o.delay, RepairRate: uint64(*o.rate), RepairStreams: o.streams,
 		Heartbeat:       min(3*time.Second, o.dead/3),
 		CheckpointEvery: o.every, CheckpointBytes: int64(*o.bytes),

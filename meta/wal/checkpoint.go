@@ -18,12 +18,13 @@ import (
 //
 //	offset size
 //	     0    8  magic "DFS-CKP\n"
-//	     8    4  format version of what follows: 1
+//	     8    4  format version of what follows: 1, or 2 if there is a member file
 //	    12    4  zero
 //	    16    8  index: the state is that after this record
 //	    24    8  term of that record
 //	    32    8  length of the content in bytes
-//	    40   20  zero
+//	    40    8  version 2: the group (member.go), never 0; version 1: zero
+//	    48   12  zero
 //	    60    4  CRC-32C of bytes 0 to 59
 //
 // The content, which is what the Machine's Snapshot wrote, follows in pieces of
@@ -37,7 +38,7 @@ import (
 
 const (
 	checkpointMagic   = "DFS-CKP\n"
-	checkpointVersion = 1
+	checkpointVersion = 2
 	checkpointHeader  = 64
 	pieceSize         = 64 << 10
 	piecePrefix       = 4
@@ -46,6 +47,9 @@ const (
 const checkpointPrefix = "checkpoint-"
 
 func checkpointName(index uint64) string { return fmt.Sprintf("%s%020d", checkpointPrefix, index) }
+
+// checkpointID is what a header says of the state.
+type checkpointID struct{ index, term, group uint64 }
 
 // checkpointSize is the size of the file for so many bytes of content.
 func checkpointSize(length int64) int64 {
@@ -112,63 +116,95 @@ func (w *checkpointWriter) flush() error {
 }
 
 // finish writes the last piece and the header, and makes the file durable.
-func (w *checkpointWriter) finish(index, term uint64) error {
+func (w *checkpointWriter) finish(id checkpointID) error {
 	if len(w.piece) > piecePrefix {
 		if err := w.flush(); err != nil {
 			return err
 		}
 	}
-	if _, err := w.file.WriteAt(encodeCheckpointHeader(index, term, w.length), 0); err != nil {
+	if _, err := w.file.WriteAt(encodeCheckpointHeader(id, w.length), 0); err != nil {
 		return err
 	}
 	return w.file.Sync()
 }
 
-func encodeCheckpointHeader(index, term uint64, length int64) []byte {
+func (id checkpointID) version() uint32 {
+	if id.group == 0 {
+		return 1
+	}
+	return 2
+}
+
+func encodeCheckpointHeader(id checkpointID, length int64) []byte {
 	b := make([]byte, checkpointHeader)
 	copy(b, checkpointMagic)
-	binary.LittleEndian.PutUint32(b[8:], checkpointVersion)
-	binary.LittleEndian.PutUint64(b[16:], index)
-	binary.LittleEndian.PutUint64(b[24:], term)
+	binary.LittleEndian.PutUint32(b[8:], id.version())
+	binary.LittleEndian.PutUint64(b[16:], id.index)
+	binary.LittleEndian.PutUint64(b[24:], id.term)
 	binary.LittleEndian.PutUint64(b[32:], uint64(length))
+	binary.LittleEndian.PutUint64(b[40:], id.group)
 	binary.LittleEndian.PutUint32(b[60:], crc32.Checksum(b[:60], castagnoli))
 	return b
 }
 
-// writeCheckpoint makes a checkpoint that is durable under its name when it
-// returns, with the length of its content. After an error there is none.
-func writeCheckpoint(fsys disk.FS, dir string, index, term uint64, content io.WriterTo, pace func(int)) (int64, error) {
-	return writeCheckpointVia(fsys, filepath.Join(dir, checkpointName(index)+temporary), index, term, content, pace)
-}
-
-// writeCheckpointVia is writeCheckpoint with a given temporary file in the same directory.
-func writeCheckpointVia(fsys disk.FS, draft string, index, term uint64, content io.WriterTo, pace func(int)) (int64, error) {
+// writeCheckpoint makes a checkpoint, by way of the file draft, that is durable under its name when
+// it returns, with the length of its content. After an error there is none.
+func writeCheckpoint(fsys disk.FS, draft string, id checkpointID, content io.WriterTo, pace func(int)) (int64, error) {
 	dir := filepath.Dir(draft)
-	f, err := fsys.OpenFile(draft, os.O_RDWR|os.O_CREATE|os.O_TRUNC, disk.PrivateFile)
-	if err != nil {
-		return 0, err
-	}
-	w := newCheckpointWriter(f, pace)
-	_, err = content.WriteTo(w)
+	length, err := writeCheckpointFile(fsys, draft, id, content, pace)
 	if err == nil {
-		err = w.finish(index, term)
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = fsys.Rename(draft, filepath.Join(dir, checkpointName(index)))
+		err = fsys.Rename(draft, filepath.Join(dir, checkpointName(id.index)))
 	}
 	if err != nil {
 		// Should the removal fail as well, the next start removes it.
 		_ = fsys.Remove(draft)
 		return 0, err
 	}
-	return w.length, fsys.SyncDir(dir)
+	return length, fsys.SyncDir(dir)
+}
+
+func writeCheckpointFile(fsys disk.FS, path string, id checkpointID, content io.WriterTo, pace func(int)) (int64, error) {
+	f, err := fsys.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, disk.PrivateFile)
+	if err != nil {
+		return 0, err
+	}
+	w := newCheckpointWriter(f, pace)
+	if _, err = content.WriteTo(w); err == nil {
+		err = w.finish(id)
+	}
+	return w.length, errors.Join(err, f.Close())
+}
+
+// loadCheckpoint restores a Machine and returns the exhausted reader, for its header. A *damage is
+// what the checksums found.
+func loadCheckpoint(fsys disk.FS, path string, index uint64, m Machine) (*checkpointReader, error) {
+	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	size, err := f.Size()
+	if err != nil {
+		return nil, err
+	}
+	content, err := newCheckpointReader(f, size, index)
+	if err != nil {
+		return nil, err
+	}
+	err = m.Restore(content)
+	if found := content.err; err != nil && errors.As(found, new(*damage)) {
+		return nil, found // the reason why the Machine gave up, however it put it
+	}
+	if err == nil {
+		err = content.finish()
+	}
+	return content, err
 }
 
 // checkpointReader gives the content of a checkpoint, verified piece by piece.
 type checkpointReader struct {
+	checkpointID
 	src    io.ReaderAt
-	index  uint64
-	term   uint64
 	length int64 // of the content
 	left   int64 // of it, not yet read from src
 	number uint64
@@ -197,9 +233,11 @@ func newCheckpointReader(src io.ReaderAt, size int64, index uint64) (*checkpoint
 		return nil, err
 	}
 	r := &checkpointReader{
-		src:    src,
-		index:  binary.LittleEndian.Uint64(b[16:]),
-		term:   binary.LittleEndian.Uint64(b[24:]),
+		src: src,
+		checkpointID: checkpointID{
+			index: binary.LittleEndian.Uint64(b[16:]), term: binary.LittleEndian.Uint64(b[24:]),
+			group: binary.LittleEndian.Uint64(b[40:]),
+		},
 		length: int64(binary.LittleEndian.Uint64(b[32:])),
 		off:    checkpointHeader,
 	}
@@ -210,7 +248,7 @@ func newCheckpointReader(src io.ReaderAt, size int64, index uint64) (*checkpoint
 		return nil, &damage{0, "invalid checkpoint header"}
 	case version > checkpointVersion:
 		return nil, newerFormat(version, checkpointVersion)
-	case version == 0 || r.index != index:
+	case version != r.version() || r.index != index:
 		return nil, &damage{0, "the header does not match the file name"}
 	case r.length < 0 || r.length > size || checkpointSize(r.length) != size:
 		return nil, &damage{size, "the file size does not match its header"}

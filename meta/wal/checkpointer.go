@@ -1,37 +1,17 @@
 package wal
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
 	"time"
+
+	"github.com/distrifs/distrifs/meta/internal/consensus"
 )
 
 // retryAfter is how long after a failed checkpoint none is tried of itself.
 const retryAfter = time.Minute
-
-// snapshotRequest asks the applier for a snapshot, unless nothing was applied
-// since the checkpoint with that index.
-type snapshotRequest struct {
-	since uint64
-	reply chan snapshotReply // of one place
-}
-
-type snapshotReply struct {
-	snapshot Snapshot // nil: nothing new
-	index    uint64
-	logBytes int64 // logged since the checkpoint before
-	err      error
-}
-
-// serveSnapshot runs on the applier, between two batches.
-func (g *Group) serveSnapshot(request snapshotRequest) {
-	reply := snapshotReply{index: g.applied.Load(), logBytes: g.Status().LogBytes}
-	if reply.index > request.since {
-		reply.snapshot, reply.err = g.machine.Snapshot()
-	}
-	request.reply <- reply
-}
 
 // checkpointAll is the checkpointer.
 func (g *Group) checkpointAll() {
@@ -49,6 +29,9 @@ func (g *Group) checkpointAll() {
 			return
 		case asked = <-g.requests:
 		case <-tick:
+		case <-g.commitDue:
+			g.saveCommit()
+			continue
 		case <-g.kick:
 			if !g.due() || !failed.IsZero() && time.Since(failed) < retryAfter {
 				continue
@@ -72,39 +55,63 @@ func (g *Group) checkpointAll() {
 // due says whether enough was logged. A large checkpoint is worth more log: to
 // replay that much takes no longer than to load it.
 func (g *Group) due() bool {
+	g.files <- struct{}{}
+	defer func() { <-g.files }()
 	return g.Status().LogBytes >= max(g.opts.CheckpointBytes, g.newest.length/2)
 }
 
 // takeCheckpoint writes a checkpoint of what is applied by now and removes what
 // it makes superfluous.
 func (g *Group) takeCheckpoint() error {
-	request := snapshotRequest{since: g.newest.index, reply: make(chan snapshotReply, 1)}
-	select {
-	case g.snapshots <- request:
-	case <-g.quit:
-		return errClosed
+	g.files <- struct{}{}
+	defer func() { <-g.files }()
+	var id checkpointID
+	var snapshot Snapshot
+	var logBytes int64 // since the checkpoint before
+	if err := g.betweenRecords(func() (err error) {
+		id, logBytes = checkpointID{g.applied.Load(), g.appliedTerm, g.Identity().Group}, g.Status().LogBytes
+		if id.index > g.newest.index && id.index <= g.Status().LastIndex { // beyond it after a failed install
+			snapshot, err = g.machine.Snapshot()
+		}
+		return err
+	}); err != nil {
+		return fmt.Errorf("snapshot after record %d: %w", id.index, err)
 	}
-	reply := <-request.reply
-	if reply.err != nil {
-		return fmt.Errorf("snapshot after record %d: %w", reply.index, reply.err)
-	}
-	if reply.snapshot == nil {
+	if snapshot == nil {
 		return nil
 	}
-	defer reply.snapshot.Release()
+	defer snapshot.Release()
 	began := time.Now()
-	length, err := writeCheckpoint(g.opts.FS, g.opts.Dir, reply.index, g.term, reply.snapshot, g.pacer())
+	length, err := writeCheckpoint(g.opts.FS, filepath.Join(g.opts.Dir, checkpointName(id.index)+temporary), id, snapshot, g.pacer())
 	if err != nil {
 		return err
 	}
-	g.older, g.newest = g.newest.index, checkpointInfo{reply.index, length}
+	g.older, g.newest = g.newest.index, checkpointInfo{id.index, length}
+	g.setRetention()
 	g.mu.Lock()
-	g.status.CheckpointIndex = reply.index
+	g.status.CheckpointIndex = id.index
 	g.status.CheckpointTime = began
-	g.status.LogBytes -= reply.logBytes
+	g.status.LogBytes -= logBytes
 	g.mu.Unlock()
-	g.opts.Logger.Info("checkpoint taken", "index", reply.index, "bytes", length, "took", time.Since(began))
+	g.opts.Logger.Info("checkpoint taken", "index", id.index, "bytes", length, "took", time.Since(began))
 	return g.clean()
+}
+
+// setRetention keeps as much log for other members as is cheaper to send than a snapshot.
+func (g *Group) setRetention() {
+	g.node.SetRetention(cmp.Or(g.opts.RetainBytes, max(consensus.DefaultRetention, g.newest.length/2)))
+}
+
+// saveCommit lets the next start apply the log up to here.
+func (g *Group) saveCommit() {
+	status := g.Status()
+	commit := status.AppliedIndex
+	if commit < g.member.Load().commit+commitEvery || commit > status.LastIndex || status.Failure != nil {
+		return
+	}
+	if err := g.updateMember(func(m *memberState) { m.commit = max(m.commit, commit) }); err != nil {
+		g.failLog(filepath.Join(g.opts.Dir, memberName), err)
+	}
 }
 
 // clean removes the checkpoints before the two newest, and the log that the older

@@ -1,12 +1,12 @@
-// Package wal is everything between a command and "durable and applied": the
-// write-ahead log, group commit, checkpoints and recovery. It knows nothing of
-// what a command means: that is the Machine's business.
+// Package wal is everything between a command and "durable and applied": the write-ahead log, group
+// commit, checkpoints and recovery, for one member of a Raft group. Package consensus decides what
+// is logged and committed. What a command means is the Machine's business.
 //
 // # Words
 //
 //   - record: one command in the log, with its index and term.
 //   - index: the position of a record; the first is 1, and there are no gaps.
-//   - term: raised at every change of leader; 1 in a group of one.
+//   - term: raised at every change of leader; 1 in a group that has always had one member.
 //   - batch: the records that share one write and one sync.
 //   - durable: synced, so that no crash can take it away.
 //   - segment: one file of the log, master-<first index>.log.
@@ -16,7 +16,8 @@
 //
 // # Invariants
 //
-//   - A proposal is answered after its record is durable and applied (L7).
+//   - A proposal is answered after its record is durable on a majority of the voters and applied
+//     here (L7), or with Unavailable when its Leadership ends.
 //   - Records are applied in order of index, each exactly once, on one goroutine.
 //   - At most one batch is not yet durable, and it is the last in the log. Each
 //     record carries the index that was durable when it was written: so recovery
@@ -33,21 +34,26 @@
 //   - A file appears under its name when it is whole and synced, and the folder
 //     is synced before anything builds upon the name.
 //   - A refused start changes nothing in the folder.
+//   - Until Found is called, the directory has only formats that the first release reads.
+//   - A vote is durable before it is cast, and a membership before it takes effect (member.go).
+//   - A member that was removed, rolled back or has diverged never starts again.
 //
 // Nothing acknowledged is lost by a crash at any moment. What a disk loses of the
 // last batch after it said that it was synced cannot be told from a torn tail.
 //
-// A folder with a checkpoint and no log at all starts from the checkpoint, with a
+// A group of one with a checkpoint and no log at all starts from the checkpoint, with a
 // warning: that is how an operator goes on after losing the log. Whether records were
 // lost is for the caller to find out (meta/internal/freshness).
 //
 // # Goroutines and locks
 //
-// The appender takes batches from the queue, writes and syncs them; the applier
-// applies them, answers the proposers, and takes snapshots in between; the
-// checkpointer writes these to disk. They hand each other work over channels.
-// queue.mu, log.mu and Group.mu are leaves: held for a few instructions, never
-// two at a time, never over a call to the disk or the Machine.
+// The appender passes batches from the queue to Raft, and writes and syncs what Raft asks for; the
+// applier applies what is committed, answers the proposers, and takes snapshots in between; the
+// checkpointer writes these to disk; the ticker drives Raft's timers and never waits for the disk.
+//
+// Group.files comes before Group.memberFile; both are held across disk calls, and files while
+// waiting for the applier. Group.mu comes before the Node's lock. It, queue.mu and log.mu are never
+// held over a call to the disk or the Machine.
 //
 // Propose blocks while the queue is full and until its batch is applied. A disk
 // that hangs blocks Propose until its context ends.

@@ -54,7 +54,7 @@ func listFolder(fsys disk.FS, dir string) (folder, error) {
 		segment, isSegment := parseName(whole, "master-", ".log")
 		checkpoint, isCheckpoint := parseName(whole, checkpointPrefix, "")
 		switch {
-		case isTemporary && (isSegment || isCheckpoint):
+		case isTemporary && (isSegment || isCheckpoint), e.Name() == incomingName:
 			f.leftovers = append(f.leftovers, e.Name())
 		case e.Name() == creatingName:
 			f.unfinished = true

@@ -133,7 +133,7 @@ func checkpointOf(t testing.TB, content []byte, index, term uint64) []byte {
 	m := &memory{}
 	w := newCheckpointWriter(m, func(int) {})
 	_, err := w.Write(content)
-	must(t, errors.Join(err, w.finish(index, term)))
+	must(t, errors.Join(err, w.finish(checkpointID{index: index, term: term})))
 	return m.bytes
 }
 

@@ -7,40 +7,69 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Group is the group of one: this process alone decides.
+// Group is this process's member of a Raft group. A new directory is a group of one.
 type Group struct {
 	opts    Options
 	machine Machine
-	log     *segmentLog
+	node    *consensus.Node
 	lock    io.Closer // of the folder
-	queue   *queue
-	term    uint64
-	full    fullness       // belongs to the appender
-	newest  checkpointInfo // belongs to the checkpointer
-	older   uint64         // index of the checkpoint before newest; 0: none. Belongs to the checkpointer
 
-	durable   chan []*proposal     // from the appender to the applier, in order
-	drained   chan struct{}        // closed by the applier: all that will be durable is applied
-	snapshots chan snapshotRequest // to the applier
-	kick      chan struct{}        // of one place: enough was logged for a checkpoint
-	requests  chan chan error      // to the checkpointer: take one now
-	hurry     chan struct{}        // closed: write checkpoints without regard for others
-	failed    chan struct{}        // closed: failure is set
-	quit      chan struct{}        // closed: applier and checkpointer end
-	running   sync.WaitGroup       // the three goroutines
+	// The appender's.
+	log      *segmentLog
+	full     fullness
+	admitted int64 // bytes for which admit has made room
+	buffer   []byte
+
+	// The applier's.
+	appliedTerm uint64
+	halted      bool // a record could not be applied
+
+	// Guarded by files.
+	newest checkpointInfo
+	older  uint64 // index of the checkpoint before newest; 0: none
+
+	// Channels of capacity one that are held as locks across disk calls.
+	files      chan struct{} // checkpoints and old segments
+	memberFile chan struct{}
+	incoming   chan struct{} // the file of a snapshot that is being received
+	auditing   chan struct{}
+
+	wake      chan struct{} // of one place: the appender has work
+	applyDue  chan struct{} // likewise the applier
+	kick      chan struct{} // of one place: enough was logged for a checkpoint
+	commitDue chan struct{} // of one place: the member file's commit index is far behind
+	installed chan struct{} // of one place: the incoming snapshot is in use
+	calls     chan func()   // to the applier
+	requests  chan chan error
+
+	founded  chan struct{} // closed: there is a member file
+	appended chan struct{} // closed: the appender has ended
+	drained  chan struct{} // closed: all that will be committed is applied
+	hurry    chan struct{} // closed: Close has begun
+	failed   chan struct{} // closed: status.Failure is set
+	quit     chan struct{} // closed: all goroutines end
+	running  sync.WaitGroup
 
 	closing  sync.Once
 	closeErr error // of the one close
 
-	applied atomic.Uint64 // index; set before the record is answered
+	member    atomic.Pointer[memberState] // as on disk; nil: there is no file
+	lead      atomic.Pointer[Leadership]  // the latest, which may have ended
+	applied   atomic.Uint64               // index; set before the record is answered
+	busySince atomic.Pointer[time.Time]   // nil unless the appender is waiting for the disk
 
-	mu     sync.Mutex // protects status
-	status Status     // less applied and what segmentLog knows
+	mu      sync.Mutex // protects the fields below
+	status  Status     // less applied and what segmentLog knows
+	refusal error      // why nothing more can be proposed
 }
 
 // checkpointInfo is what the checkpointer knows of the newest checkpoint.
@@ -55,7 +84,7 @@ type checkpointInfo struct {
 // Errors are *proto.Error: InUse when another process has the folder, Damaged
 // when what is in it is not what was written there, NewerFormat when a later
 // version of the software wrote it; they name the file, the offset and what to
-// do. Then nothing in the folder was changed.
+// do. Then nothing in the folder was changed. A former member gives a *Retired.
 func Open(opts Options, m Machine) (*Group, error) {
 	if err := opts.setDefaults(); err != nil {
 		return nil, err
@@ -71,74 +100,88 @@ func Open(opts Options, m Machine) (*Group, error) {
 	if err := r.run(); err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
-	g := &Group{
-		opts: opts, machine: m, lock: lock,
-		log: r.log, term: r.term, newest: r.newest, older: r.older,
-		queue:     newQueue(opts.QueueBytes),
-		durable:   make(chan []*proposal, 1),
-		drained:   make(chan struct{}),
-		snapshots: make(chan snapshotRequest),
-		kick:      make(chan struct{}, 1),
-		requests:  make(chan chan error),
-		hurry:     make(chan struct{}),
-		failed:    make(chan struct{}),
-		quit:      make(chan struct{}),
-		status: Status{
-			LastIndex: r.last, Term: r.term,
-			CheckpointIndex: r.newest.index, LogBytes: r.replayed,
-		},
+	g := newGroup(r, lock)
+	if g.node, err = consensus.New(g.nodeConfig(r)); err != nil {
+		return nil, errors.Join(err, g.log.close(), lock.Close())
 	}
-	waiting := waitingFS{opts.FS, g}
-	g.log.fsys, g.log.file = waiting, waitingFile{g.log.file, waiting}
-	g.applied.Store(r.last)
+	g.setRetention()
 	g.nudge(r.replayed)
 	g.running.Go(g.appendAll)
 	g.running.Go(g.applyAll)
 	g.running.Go(g.checkpointAll)
+	g.running.Go(g.tickAll)
 	return g, nil
 }
 
-// Propose makes a command durable, has it applied, and returns Apply's answer.
-// op is not 0. data, of at most MaxData bytes, is the group's from now on: nobody
-// may change it.
-//
-// It blocks while the queue is full. When ctx ends before the answer is there the
-// command may be applied nevertheless; the same is true when the group fails, which
-// gives Unavailable, as does a group that is closed.
-func (g *Group) Propose(ctx context.Context, op uint8, data []byte) (any, error) {
-	p := &proposal{op: op, data: data, done: make(chan outcome, 1)}
-	if err := g.propose(ctx, p); err != nil {
-		return nil, err
+func newGroup(r *recovery, lock io.Closer) *Group {
+	one := func() chan struct{} { return make(chan struct{}, 1) }
+	g := &Group{
+		opts: r.opts, machine: r.machine, lock: lock,
+		log: r.log, newest: r.newest, older: r.older, appliedTerm: r.appliedTerm,
+		files: one(), memberFile: one(), incoming: one(), auditing: one(),
+		wake: one(), applyDue: one(), kick: one(), commitDue: one(), installed: one(),
+		founded: one(), appended: one(), drained: one(), hurry: one(), failed: one(), quit: one(),
+		calls: make(chan func()), requests: make(chan chan error),
+		status: Status{LastIndex: r.last, Term: r.term, CheckpointIndex: r.newest.index, LogBytes: r.replayed},
 	}
+	waiting := waitingFS{r.opts.FS, g}
+	g.log.fsys, g.log.file = waiting, waitingFile{g.log.file, waiting}
+	g.applied.Store(r.applied)
+	if r.member != nil {
+		g.member.Store(r.member)
+		g.status.Term = r.member.term
+		close(g.founded)
+	}
+	return g
+}
+
+func (g *Group) nodeConfig(r *recovery) consensus.Config {
+	cfg := consensus.Config{
+		Self: consensus.Founder, Membership: founderAlone, Term: r.term, Tail: consensus.NewTail(r.last, r.term), Alone: true,
+		Applied: r.applied, Version: g.opts.Version, Now: boottime.Now, Logger: g.opts.Logger,
+		WriteDue: g.wake, ApplyDue: g.applyDue,
+	}
+	if m := r.member; m != nil {
+		cfg.Self, cfg.Membership, cfg.Term, cfg.Vote, cfg.Tail, cfg.Alone = m.Self, m.members, m.term, m.vote, r.recent, false
+	}
+	return cfg
+}
+
+// Node gives access to the group's members, and to the messages for and from them.
+func (g *Group) Node() *consensus.Node { return g.node }
+
+// hangAfter is how long a disk may take before its member should not lead.
+const hangAfter = time.Second
+
+// tickAll drives Raft's timers. A group that has always had one member needs none.
+func (g *Group) tickAll() {
 	select {
-	case o := <-p.done:
-		return o.result, o.err
-	case <-ctx.Done():
-		return nil, &proto.Error{Kind: proto.KindOf(ctx.Err()), Op: "propose", Detail: "stopped waiting for the log; the command may still be applied", Err: ctx.Err()}
+	case <-g.founded:
+	case <-g.quit:
+		return
+	}
+	ticker := time.NewTicker(consensus.TickEvery)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+			g.node.Tick(g.fault())
+		case <-g.quit:
+			return
+		}
 	}
 }
 
-// Submit is Propose without waiting for the answer: then is called with it, unless Submit
-// returns an error. What one goroutine submits is logged, applied and answered in that
-// order, with whatever is proposed next, or a moment later; Hurry ends that moment. then
-// must not block, nor propose anything. Submitted commands are essential: see Prioritizer.
-func (g *Group) Submit(ctx context.Context, op uint8, data []byte, then func(result any, err error)) error {
-	return g.propose(ctx, &proposal{op: op, data: data, then: then})
-}
-
-// Hurry has logged what was submitted.
-func (g *Group) Hurry() { g.queue.hurry() }
-
-func (g *Group) propose(ctx context.Context, p *proposal) error {
-	switch {
-	case p.op == 0:
-		return proto.E(proto.Invalid, "propose", "", "op code 0 is reserved")
-	case len(p.data) > MaxData:
-		return proto.E(proto.TooLarge, "propose", fmt.Sprintf("op %d", p.op), fmt.Sprintf("%d bytes exceed the record limit of %d", len(p.data), MaxData))
+func (g *Group) fault() string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.status.Full != nil {
+		return "its disk is full"
 	}
-	prioritizer, ok := g.machine.(Prioritizer)
-	p.essential = p.then != nil || ok && prioritizer.Essential(p.op)
-	return g.queue.put(ctx, p)
+	if since := g.busySince.Load(); since != nil && time.Since(*since) > hangAfter {
+		return "its disk does not respond"
+	}
+	return ""
 }
 
 // Failed is closed when the group has failed for good: Status says why. The
@@ -186,7 +229,7 @@ func (g *Group) Close() error {
 }
 
 func (g *Group) close() error {
-	g.queue.close(errClosed)
+	g.refuseAll(errClosed)
 	close(g.hurry)
 	<-g.drained
 	err := g.failure()
@@ -204,110 +247,21 @@ func (g *Group) failure() error {
 	return g.status.Failure
 }
 
-// appendAll is the appender.
-func (g *Group) appendAll() {
-	defer close(g.durable)
-	var buf []byte
-	var waiting []*proposal // taken from the queue and not yet logged
-	for {
-		if len(waiting) == 0 {
-			var ok bool
-			if waiting, ok = g.nextBatch(); !ok {
-				return
-			}
-		}
-		var count int
-		var err error
-		if waiting, count, err = g.admit(waiting); err != nil {
-			g.fail(err, waiting)
-			return
-		}
-		if count == 0 {
-			continue
-		}
-		batch, last := waiting[:count], g.log.last
-		buf = buf[:0]
-		for i, p := range batch {
-			r := Record{Op: p.op, Index: last + 1 + uint64(i), Term: g.term, Data: p.data}
-			buf = appendRecord(buf, r, last)
-		}
-		if err := g.log.append(buf, last+uint64(count)); err != nil {
-			g.fail(err, waiting)
-			return
-		}
-		waiting = waiting[count:]
-		g.mu.Lock()
-		g.status.LastIndex = g.log.last
-		g.status.Batches++
-		g.mu.Unlock()
-		g.durable <- batch
-	}
-}
-
-// fail ends the service for good. What is durable is still applied and answered.
-func (g *Group) fail(cause error, batch []*proposal) {
-	err := &proto.Error{Kind: proto.Unavailable, Op: "append to log", Subject: g.log.path,
-		Detail: "the log accepts no writes after a failure; check the disk and restart the master", Err: cause}
-	g.opts.Logger.Error("the log has failed", "file", g.log.path, "error", cause, "remedy", "check the disk and restart the master")
+// fail ends the service for good. What is committed is still applied and answered.
+func (g *Group) fail(err error) {
 	g.mu.Lock()
-	g.status.Failure = err
+	if g.status.Failure == nil {
+		g.status.Failure = err
+		close(g.failed)
+	}
 	g.mu.Unlock()
-	close(g.failed)
-	g.queue.close(err)
-	for len(batch) > 0 {
-		for _, p := range batch {
-			g.queue.answer(p, nil, err)
-		}
-		batch = g.queue.take()
-	}
+	g.refuseAll(err)
+	syncx.Notify(g.wake)
 }
 
-// applyAll is the applier.
-func (g *Group) applyAll() {
-	durable := g.durable
-	for {
-		select {
-		case batch, ok := <-durable:
-			if !ok {
-				durable = nil
-				close(g.drained)
-				continue
-			}
-			g.applyBatch(batch)
-		case request := <-g.snapshots:
-			g.serveSnapshot(request)
-		case <-g.quit:
-			return
-		}
-	}
-}
-
-func (g *Group) applyBatch(batch []*proposal) {
-	var bytes int64
-	for _, p := range batch {
-		bytes += p.size()
-	}
-	g.mu.Lock()
-	g.status.LogBytes += bytes
-	logged := g.status.LogBytes
-	g.mu.Unlock()
-	for _, p := range batch {
-		r := Record{Op: p.op, Index: g.applied.Load() + 1, Term: g.term, Data: p.data}
-		result := g.machine.Apply(r)
-		g.applied.Store(r.Index)
-		err, _ := result.(error)
-		g.queue.answer(p, result, err)
-	}
-	g.nudge(logged)
-}
-
-// nudge wakes the checkpointer when enough was logged.
-func (g *Group) nudge(logged int64) {
-	if logged < g.opts.CheckpointBytes {
-		return
-	}
-	select {
-	case g.kick <- struct{}{}:
-	default:
-	}
+// failLog is fail for an error of the disk.
+func (g *Group) failLog(path string, cause error) {
+	g.opts.Logger.Error("the log has failed", "file", path, "error", cause, "remedy", "check the disk and restart the master")
+	g.fail(&proto.Error{Kind: proto.Unavailable, Op: "append to log", Subject: path,
+		Detail: "the log accepts no writes after a failure; check the disk and restart the master", Err: cause})
 }

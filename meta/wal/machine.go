@@ -39,8 +39,7 @@ type Snapshot interface {
 	Release()
 }
 
-// Replicator makes commands durable and has them applied. A Group of one is the
-// first; several masters will agree behind the same interface.
+// Replicator makes commands durable and has them applied.
 type Replicator interface {
 	Propose(ctx context.Context, op uint8, data []byte) (any, error)
 	Submit(ctx context.Context, op uint8, data []byte, then func(result any, err error)) error

@@ -14,8 +14,9 @@ import (
 // which it would otherwise take for a new one.
 const creatingName = "restoring"
 
-// Replay brings a Machine to the state in a directory without changing anything there. Its errors
-// are those of Open.
+// Replay brings a Machine to the state in a directory without changing anything there. In that of
+// one member among several, that includes records not known to be committed. Its errors are those
+// of Open.
 func Replay(opts Options, m Machine) error {
 	if err := opts.setDefaults(); err != nil {
 		return err
@@ -29,7 +30,10 @@ func Replay(opts Options, m Machine) error {
 	if err != nil {
 		return err
 	}
-	r := &recovery{opts: opts, machine: m, found: found}
+	if member, _ := loadMember(opts.FS, opts.Dir); member != nil && member.installing { // nothing else of it matters
+		return proto.E(proto.Damaged, "read", opts.Dir, "this master stopped while it replaced its log; start it once, or use another master's directory")
+	}
+	r := &recovery{opts: opts, machine: m, found: found, offline: true}
 	if err := r.restore(); err != nil {
 		return err
 	}
@@ -44,7 +48,7 @@ func CheckEmpty(fsys disk.FS, dir string) error {
 		return nil
 	}
 	for _, e := range entries {
-		if name := e.Name(); name != filepath.Base(lockName(dir)) && name != creatingName && name != "lost+found" {
+		if name := e.Name(); name != filepath.Base(lockName(dir)) && name != creatingName && name != memberName+temporary && name != "lost+found" {
 			return proto.E(proto.Exists, "create master directory", dir, "it is not empty; use a new directory")
 		}
 	}
@@ -53,7 +57,18 @@ func CheckEmpty(fsys disk.FS, dir string) error {
 
 // Create makes a directory from which Open recovers the state after record index, which content
 // writes. The state appears atomically. After an error a directory that Create made is removed.
-func Create(fsys disk.FS, dir string, index uint64, content io.WriterTo) (err error) {
+func Create(fsys disk.FS, dir string, index uint64, content io.WriterTo) error {
+	return populate(fsys, dir, func() error {
+		_, err := writeCheckpoint(fsys, filepath.Join(dir, creatingName), checkpointID{index: index, term: 1}, content, func(int) {})
+		if err != nil {
+			_ = fsys.Remove(filepath.Join(dir, checkpointName(index))) // it exists if only the last sync failed
+		}
+		return err
+	})
+}
+
+// populate calls fill while it holds an empty directory, which it makes if necessary.
+func populate(fsys disk.FS, dir string, fill func() error) (err error) {
 	if err := CheckEmpty(fsys, dir); err != nil { // before locking, which creates a file
 		return err
 	}
@@ -75,8 +90,7 @@ func Create(fsys disk.FS, dir string, index uint64, content io.WriterTo) (err er
 	if err := CheckEmpty(fsys, dir); err != nil {
 		return err
 	}
-	if _, err = writeCheckpointVia(fsys, filepath.Join(dir, creatingName), index, 1, content, func(int) {}); err != nil {
-		_ = fsys.Remove(filepath.Join(dir, checkpointName(index))) // it exists if only the last sync failed
+	if err = fill(); err != nil {
 		_ = fsys.Remove(lockName(dir))
 	}
 	return err

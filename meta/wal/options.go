@@ -20,6 +20,14 @@ type Options struct {
 	CheckpointEvery time.Duration // and after so much time, if anything changed; default 10 minutes; negative: never
 	CheckpointRate  int64         // bytes/s at which one is written while serving; default 256 MiB/s; negative: unlimited
 
+	// Replicated allows more members. It reserves op code 255, which the Machine never sees, so the
+	// indexes that it is given have gaps. A record that the Machine refuses then fails the group.
+	Replicated bool
+	Version    string // of the software, for the other members
+	// RetainBytes is the memory for records that other members lack; default 64 MiB, or half the
+	// size of a checkpoint. A member that needs more gets a snapshot.
+	RetainBytes int64
+
 	// Stopping, once closed, makes the group fail where it would wait for disk space or a file
 	// descriptor. An owner that waits for its proposers before it calls Close needs it.
 	Stopping <-chan struct{}

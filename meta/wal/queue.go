@@ -2,25 +2,36 @@ package wal
 
 import (
 	"context"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/proto"
 	"golang.org/x/sync/semaphore"
 )
 
 // proposal is a command on its way.
 type proposal struct {
-	op   uint8
-	data []byte
-	done chan outcome     // of one place, so that answering never blocks
-	then func(any, error) // instead of done: nobody waits
+	record consensus.Record // with its index once it is in the log
+	done   chan outcome     // of one place, so that answering never blocks
+	then   func(any, error) // instead of done: nobody waits
 
 	essential bool // never refused for lack of space
+	answered  atomic.Bool
 }
 
 // size is the length of the proposal's record.
-func (p *proposal) size() int64 { return recordHeader + int64(len(p.data)) }
+func (p *proposal) size() int64 { return storedSize(p.record) }
+
+func sizeOf(batch []*proposal) (bytes int64) {
+	for _, p := range batch {
+		bytes += p.size()
+	}
+	return bytes
+}
 
 // gatherFor is how long proposals that nobody waits for are gathered at most, so that
 // they share the work of a batch.
@@ -35,24 +46,24 @@ type outcome struct {
 const proposalCost = 256
 
 // cost is what a proposal counts for in the bound of the queue, in bytes.
-func (p *proposal) cost() int64 { return int64(len(p.data)) + proposalCost }
+func (p *proposal) cost() int64 { return int64(len(p.record.Data)) + proposalCost }
 
-// queue holds the proposals that wait for the appender. Its bound also counts
-// those that it has given out, until release.
+// queue holds the proposals of one Leadership until they are answered.
 type queue struct {
 	room *semaphore.Weighted
-	wake chan struct{} // of one place: something waits, or the queue is closed
+	wake chan<- struct{} // the appender's
 
 	mu      sync.Mutex // protects what follows
 	waiting []*proposal
-	due     bool  // they are waited for, or were gathered for long enough
-	timed   bool  // a timer runs that will call for them
-	closed  error // why nothing more is taken in
+	taken   []*proposal // by the appender, in order
+	due     bool        // they are waited for, or were gathered for long enough
+	timed   bool        // a timer runs that will call for them
+	closed  error       // why nothing more is taken in
 }
 
 // newQueue makes a queue bounded to so many bytes. One proposal always fits.
-func newQueue(bytes int64) *queue {
-	return &queue{room: semaphore.NewWeighted(max(bytes, MaxData+proposalCost)), wake: make(chan struct{}, 1)}
+func newQueue(bytes int64, wake chan<- struct{}) *queue {
+	return &queue{room: semaphore.NewWeighted(max(bytes, MaxData+proposalCost)), wake: wake}
 }
 
 // put waits for room. After an error the proposal is not in the queue.
@@ -93,52 +104,66 @@ func (q *queue) hurry() {
 // call needs mu.
 func (q *queue) call() {
 	q.due = len(q.waiting) > 0
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	syncx.Notify(q.wake)
 }
 
-// take waits until proposals are due and gives the oldest: as many as make up a batch. It
-// gives none when the queue is closed and empty.
+// take returns the oldest proposals that make up a batch, if any are due.
 func (q *queue) take() []*proposal {
-	q.await(nil)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.cut()
-}
-
-// await waits until take would not block. It returns false if timeout fires first.
-func (q *queue) await(timeout <-chan time.Time) bool {
-	for {
-		q.mu.Lock()
-		ready := q.due || q.closed != nil
-		q.mu.Unlock()
-		if ready {
-			return true
-		}
-		select {
-		case <-q.wake:
-		case <-timeout:
-			return false
-		}
-	}
-}
-
-// cut needs mu.
-func (q *queue) cut() []*proposal {
-	bytes, n := 0, 0
-	for n < len(q.waiting) {
-		bytes += recordHeader + len(q.waiting[n].data)
-		if n > 0 && bytes > maxBatch {
+	bytes, n := int64(0), 0
+	for q.due && n < len(q.waiting) {
+		if bytes += q.waiting[n].size(); n > 0 && bytes > maxBatch {
 			break
 		}
 		n++
 	}
 	batch := q.waiting[:n:n]
-	q.waiting = q.waiting[n:]
-	q.due = len(q.waiting) > 0
+	q.waiting, q.taken = q.waiting[n:], append(q.taken, batch...)
+	q.due = q.due && len(q.waiting) > 0
 	return batch
+}
+
+// number records the indexes that proposals were given.
+func (q *queue) number(batch []*proposal, first uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for i, p := range batch {
+		p.record.Index = first + uint64(i)
+	}
+}
+
+// applied answers the proposal with an index. All before it have been answered.
+func (q *queue) applied(index uint64, result any, err error) {
+	q.mu.Lock()
+	if len(q.taken) == 0 || q.taken[0].record.Index != index { // it has been aborted
+		q.mu.Unlock()
+		return
+	}
+	p := q.taken[0]
+	q.taken[0], q.taken = nil, q.taken[1:]
+	q.mu.Unlock()
+	q.answer(p, result, err)
+}
+
+// refuse answers proposals that will not be logged.
+func (q *queue) refuse(batch []*proposal, why error) {
+	for _, p := range batch {
+		q.answer(p, nil, why)
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.taken = slices.DeleteFunc(q.taken, func(p *proposal) bool { return p.answered.Load() })
+}
+
+// abort closes the queue and fails every proposal in it.
+func (q *queue) abort(reason error) {
+	q.close(reason)
+	q.mu.Lock()
+	all := append(q.taken, q.waiting...)
+	q.taken, q.waiting = nil, nil
+	q.mu.Unlock()
+	q.refuse(all, reason)
 }
 
 // takeInessential removes the waiting proposals that a full disk refuses.
@@ -160,8 +185,11 @@ func (q *queue) close(reason error) {
 	q.call()
 }
 
-// answer ends a proposal.
+// answer ends a proposal, unless it has ended.
 func (q *queue) answer(p *proposal, result any, err error) {
+	if p.answered.Swap(true) {
+		return
+	}
 	q.room.Release(p.cost())
 	if p.then != nil {
 		p.then(result, err)

@@ -3,6 +3,9 @@ package wal
 import (
 	"encoding/binary"
 	"hash/crc32"
+
+	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // A record of the log, format version 1. Numbers are little-endian.
@@ -21,6 +24,9 @@ import (
 // The records of a batch carry the same durable index: that of the last record
 // of the batch before. So a record proves that all up to its durable index were
 // once synced, and says nothing of the others in its batch.
+//
+// In a replicated log (Options.Replicated), op code 255 is the group's own. Its data is one byte
+// for the consensus.Kind, followed by that record's data.
 
 // MaxData is the most bytes of data in a record.
 const MaxData = 1 << 20
@@ -99,4 +105,30 @@ func parseRecord(b []byte) (r Record, durable uint64, size int, err error) {
 		return Record{}, 0, 0, errFields
 	}
 	return r, durable, size, nil
+}
+
+const opGroup = 255
+
+// stored returns a record as it is on disk.
+func stored(r consensus.Record) Record {
+	if r.Kind != consensus.Command {
+		r.Op, r.Data = opGroup, append([]byte{byte(r.Kind)}, r.Data...)
+	}
+	return Record{Op: r.Op, Index: r.Index, Term: r.Term, Data: r.Data}
+}
+
+func storedSize(r consensus.Record) int64 { return recordHeader + int64(len(stored(r).Data)) }
+
+// replicated is the inverse of stored.
+func replicated(r Record) (consensus.Record, error) {
+	c := consensus.Record{Op: r.Op, Index: r.Index, Term: r.Term, Data: r.Data}
+	if r.Op == opGroup {
+		if c.Op = 0; len(r.Data) > 0 {
+			c.Kind, c.Data = consensus.Kind(r.Data[0]), r.Data[1:]
+		}
+	}
+	if c.Check() != nil { // its checksum is valid
+		return c, proto.E(proto.NewerFormat, "", "", "unknown kind of record; use the release that wrote this log, or a later one")
+	}
+	return c, nil
 }

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -17,12 +19,17 @@ type recovery struct {
 	opts    Options
 	machine Machine
 	found   folder
+	member  *memberState // nil if there is no such file, or offline
+	offline bool         // for Replay
 
 	newest  checkpointInfo  // the checkpoint that was restored; index 0: none
 	older   uint64          // index of the one before it; 0: none
 	damaged []badCheckpoint // passed over, newest first
 	last    uint64          // index of the last record
 	term    uint64          // of it, at least 1
+
+	applied, appliedTerm uint64          // of the last record applied
+	recent               *consensus.Tail // for a member
 
 	replayed int64 // bytes of records applied
 	tail     scan  // of the last segment
@@ -36,7 +43,10 @@ type badCheckpoint struct {
 }
 
 func (r *recovery) run() error {
-	var err error
+	err := r.loadMember()
+	if err != nil {
+		return err
+	}
 	if r.found, err = listFolder(r.opts.FS, r.opts.Dir); err != nil {
 		return err
 	}
@@ -45,7 +55,7 @@ func (r *recovery) run() error {
 	}
 	began := time.Now()
 	var took [3]time.Duration
-	for i, step := range []func() error{r.restore, r.replay, r.settle} {
+	for i, step := range []func() error{r.restore, r.replayAndCheck, r.settle} {
 		if err := step(); err != nil {
 			return err
 		}
@@ -53,6 +63,45 @@ func (r *recovery) run() error {
 	}
 	r.opts.Logger.Info("recovered", "dir", r.opts.Dir, "checkpoint", r.newest.index, "last", r.last, "replayed_bytes", r.replayed,
 		"restored_after", took[0], "replayed_after", took[1], "settled_after", took[2])
+	return nil
+}
+
+// loadMember reads the member file, and completes an interrupted installation of a snapshot.
+func (r *recovery) loadMember() (err error) {
+	if r.member, err = loadMember(r.opts.FS, r.opts.Dir); r.member == nil {
+		return err
+	}
+	if r.member.retired != "" {
+		return &Retired{Dir: r.opts.Dir, Reason: r.member.retired}
+	}
+	r.opts.Replicated = true
+	if !r.member.installing {
+		return nil
+	}
+	if err := replaceLog(r.opts.FS, r.opts.Dir, r.member.commit); err != nil {
+		return err
+	}
+	r.member.installing = false
+	return r.member.save(r.opts.FS, r.opts.Dir)
+}
+
+// replayAndCheck refuses a member that has lost records or votes: it could elect a leader that lacks
+// what it has acknowledged.
+func (r *recovery) replayAndCheck() error {
+	m := r.member
+	if m != nil && len(r.found.segments) == 0 && m.term > 0 {
+		return r.refusal(memberName, 0, "there is no log")
+	}
+	if err := r.replay(); err != nil || m == nil {
+		return err
+	}
+	if r.last < m.commit || r.term > m.term {
+		return r.refusal(memberName, 0, fmt.Sprintf(
+			"it names record %d and term %d, but the log ends at record %d of term %d", m.commit, m.term, r.last, r.term))
+	}
+	if r.recent == nil {
+		r.recent = consensus.NewTail(r.last, r.term)
+	}
 	return nil
 }
 
@@ -79,32 +128,26 @@ func (r *recovery) restore() error {
 
 // load restores one checkpoint. A *damage is what its checksums found.
 func (r *recovery) load(index uint64) error {
-	f, err := r.opts.FS.OpenFile(r.path(checkpointName(index)), os.O_RDONLY, 0)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	size, err := f.Size()
-	if err != nil {
-		return err
-	}
-	content, err := newCheckpointReader(f, size, index)
-	if err != nil {
-		return err
-	}
-	err = r.machine.Restore(content)
-	if found := content.err; err != nil && errors.As(found, new(*damage)) {
-		return found // the reason why the Machine gave up, however it put it
-	}
-	if err == nil {
-		err = content.finish()
+	content, err := loadCheckpoint(r.opts.FS, r.path(checkpointName(index)), index, r.machine)
+	if err == nil && content.group != 0 {
+		err = r.needMember(content.group)
 	}
 	if err != nil {
 		return err
 	}
 	r.newest = checkpointInfo{index, content.length}
-	r.last, r.term = index, content.term
+	r.last, r.term, r.applied, r.appliedTerm = index, content.term, index, content.term
 	return nil
+}
+
+// needMember refuses files of a group without its member file: the master would lead on its own.
+// Group 0 stands for any.
+func (r *recovery) needMember(group uint64) error {
+	if r.offline || r.member != nil && (group == 0 || group == r.member.Group) {
+		return nil
+	}
+	r.member = &memberState{} // selects the remedy
+	return proto.E(proto.Damaged, "", "", "it belongs to a group of masters, whose file "+strconv.Quote(memberName)+" is not in the directory")
 }
 
 // replay applies the log from the checkpoint on.
@@ -180,15 +223,43 @@ func (r *recovery) replaySegment(first uint64, newest bool) error {
 	return nil
 }
 
-func (r *recovery) apply(record Record) error {
-	if record.Index <= r.newest.index {
+// apply applies a record that is known to be committed. A member keeps the others for Raft.
+func (r *recovery) apply(record Record) (err error) {
+	entry := consensus.Record{}
+	if r.opts.Replicated {
+		if entry, err = replicated(record); err == nil && entry.Kind != consensus.Command {
+			err = r.needMember(0)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if r.member != nil {
+		r.keep(entry)
+	}
+	if record.Index <= r.newest.index || r.member != nil && record.Index > r.member.commit {
 		return nil
 	}
-	if err, refused := r.machine.Apply(record).(error); refused {
-		return fmt.Errorf("record %d, op %d: %w", record.Index, record.Op, err)
+	if entry.Kind == consensus.Command {
+		if err, refused := r.machine.Apply(record).(error); refused {
+			return fmt.Errorf("record %d, op %d: %w", record.Index, record.Op, err)
+		}
 	}
+	r.applied, r.appliedTerm = record.Index, record.Term
 	r.replayed += recordHeader + int64(len(record.Data))
 	return nil
+}
+
+func (r *recovery) keep(record consensus.Record) {
+	if r.recent == nil && record.Index <= r.newest.index {
+		r.recent = consensus.NewTail(record.Index, record.Term)
+		return
+	}
+	if r.recent == nil {
+		r.recent = consensus.NewTail(r.applied, r.appliedTerm)
+	}
+	r.recent.Append(record)
+	r.recent.Trim(0, r.applied, consensus.DefaultRetention)
 }
 
 // settle makes the folder ready to be appended to. Whatever the last process had
@@ -316,7 +387,9 @@ func (r *recovery) missing(first, needed uint64) error {
 // refusal says where the folder is not what was written, and what to do.
 func (r *recovery) refusal(name string, offset int64, what string) *proto.Error {
 	remedy := "restore the file from a backup of the directory"
-	if r.newest.index > 0 {
+	if r.member != nil {
+		remedy = rejoin
+	} else if r.newest.index > 0 {
 		remedy += fmt.Sprintf(", or copy the directory and move all master-*.log files out of the copy to start from %s, losing all later changes", checkpointName(r.newest.index))
 	}
 	return proto.E(proto.Damaged, "recover", fmt.Sprintf("%s offset %d", r.path(name), offset), what+"; "+remedy)
@@ -327,6 +400,9 @@ func (r *recovery) wrap(err error, op, name string) error {
 	var e *proto.Error
 	if errors.As(err, &e) && e.Kind == proto.Damaged {
 		return r.refusal(name, 0, e.Detail)
+	}
+	if e != nil && e.Op == "" && error(e) == err {
+		return proto.E(e.Kind, op, r.path(name), e.Detail)
 	}
 	return &proto.Error{Kind: proto.KindOf(err), Op: op, Subject: r.path(name), Err: err}
 }

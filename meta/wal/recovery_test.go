@@ -350,7 +350,7 @@ func TestNewerFormatIsRefused(t *testing.T) {
 	binary.LittleEndian.PutUint32(data[8:], checkpointVersion+1)
 	binary.LittleEndian.PutUint32(data[60:], crc32.Checksum(data[:60], castagnoli))
 	write(t, m, checkpointName(40), data)
-	refused(t, tiny(m), proto.NewerFormat, checkpointName(40), "format version 2")
+	refused(t, tiny(m), proto.NewerFormat, checkpointName(40), "format version 3")
 }
 
 func TestRefusedStartChangesNothing(t *testing.T) {

@@ -51,45 +51,55 @@ func (g *Group) freeBytes() uint64 {
 	return free
 }
 
-// nextBatch waits for proposals. While the disk is full it also returns without any, so that admit
-// notices free space on an idle log. ok is false when the queue is closed and empty.
-func (g *Group) nextBatch() (batch []*proposal, ok bool) {
-	if !g.full.since.IsZero() && !g.queue.await(time.After(roomAgain)) {
-		return nil, true
-	}
-	batch = g.queue.take()
-	return batch, len(batch) > 0
-}
-
 // admit refuses what a full disk requires. It returns the remaining proposals and how many of
 // them can be appended now, which is at least one if any remain. An error ends the log.
-func (g *Group) admit(batch []*proposal) (left []*proposal, count int, err error) {
-	for stopping := false; ; stopping = !g.pause(roomAgain) {
+func (g *Group) admit(l *Leadership, batch []*proposal) (left []*proposal, count int, err error) {
+	for stopping := false; !l.tenure.Ended(); stopping = !g.pause(roomAgain) {
 		if stopping || g.mayRetry() {
-			if err = g.makeRoom(batch); !g.noteRoom(err) {
+			if full, err := g.tryRoom(sizeOf(batch)); !full {
 				return batch, len(batch), err
 			}
 		}
 		var refused []*proposal
+		why := g.Status().Full
 		batch, refused = splitEssential(batch)
-		g.refuse(append(refused, g.queue.takeInessential()...))
+		l.queue.refuse(append(refused, l.queue.takeInessential()...), why)
 		if count = fitting(batch, g.log.room()); count > 0 || len(batch) == 0 {
 			return batch, count, nil
 		}
 		if stopping {
-			return batch, 0, err
+			return batch, 0, errors.Unwrap(why)
+		}
+	}
+	return nil, 0, nil
+}
+
+// awaitRoom is admit for records that cannot be refused, because a leader has logged them.
+func (g *Group) awaitRoom(bytes int64) error {
+	for stopping := false; ; stopping = !g.pause(roomAgain) {
+		if stopping || g.mayRetry() {
+			if full, err := g.tryRoom(bytes); !full {
+				return err
+			}
+		}
+		if bytes <= g.log.room() {
+			return nil
+		}
+		if stopping {
+			return errors.Unwrap(g.Status().Full)
 		}
 	}
 }
 
-func (g *Group) makeRoom(batch []*proposal) error {
-	var bytes int64
-	for _, p := range batch {
-		bytes += p.size()
+// tryRoom prepares space for a batch. An error ends the log.
+func (g *Group) tryRoom(bytes int64) (full bool, err error) {
+	if err = g.watchDisk(func() error { return g.makeRoom(bytes) }); g.noteRoom(err) {
+		return true, nil
 	}
-	if len(batch) == 0 {
-		bytes = g.full.bytes
-	}
+	return false, err
+}
+
+func (g *Group) makeRoom(bytes int64) error {
 	g.full.bytes = bytes
 	wasFull, inBackground := !g.full.since.IsZero(), g.log.ahead != nil
 	err := g.log.makeRoom(bytes)
@@ -157,14 +167,4 @@ func (g *Group) noteRoom(err error) (full bool) {
 	g.status.Full = why
 	g.mu.Unlock()
 	return full
-}
-
-// refuse answers proposals for which there is no room. None of them was logged.
-func (g *Group) refuse(batch []*proposal) {
-	g.mu.Lock()
-	why := g.status.Full
-	g.mu.Unlock()
-	for _, p := range batch {
-		g.queue.answer(p, nil, why)
-	}
 }

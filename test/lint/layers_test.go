@@ -19,7 +19,8 @@ var layers = map[string][][]string{
 		{"cost"},
 	},
 	"meta": {
-		{"task", "wire", "store", "health", "chunklock", "command"},
+		{"consensus"},
+		{"task", "wire", "store", "peer", "membership", "health", "chunklock", "command"},
 		{"session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "nodetest"},
 		{"coherence", "writeback", "repair"},
 		{"admin"},

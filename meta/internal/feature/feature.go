@@ -25,11 +25,17 @@ type Sessions interface {
 	Status(st *state.State) []*pb.SessionStatus
 }
 
+// Masters lists the members of the group of masters.
+type Masters interface {
+	Status() []*pb.MasterStatus
+}
+
 // Levels checks the peers of one term against the cluster's level.
 type Levels struct {
 	store    *store.Store
 	nodes    Nodes
 	sessions Sessions
+	masters  Masters
 	log      *slog.Logger
 
 	mu     sync.Mutex
@@ -46,12 +52,12 @@ func Init(st *store.Store, level proto.FeatureLevel) error {
 }
 
 // New returns Levels that know no chunkserver's range yet.
-func New(st *store.Store, nodes Nodes, sessions Sessions, log *slog.Logger) *Levels {
-	return &Levels{store: st, nodes: nodes, sessions: sessions, log: log, stated: map[proto.NodeID]*pb.LevelRange{}}
+func New(st *store.Store, nodes Nodes, sessions Sessions, masters Masters, log *slog.Logger) *Levels {
+	return &Levels{store: st, nodes: nodes, sessions: sessions, masters: masters, log: log, stated: map[proto.NodeID]*pb.LevelRange{}}
 }
 
-// Check refuses a peer that cannot work at the cluster's level. Levels 2 and 3 change only the
-// master's own files, so programs built for level 1 remain welcome.
+// Check refuses a peer that cannot work at the cluster's level. Levels 2 to 4 change only the
+// masters' own files, so programs built for level 1 remain welcome. They cannot find a new leader.
 func (l *Levels) Check(op, peer string, stated *pb.LevelRange) error {
 	level, supported := l.store.FeatureLevel(), proto.LevelRangeOf(stated)
 	if supported.Overlaps(proto.LevelRange{Min: proto.FeatureLevel1, Max: level}) {
@@ -120,6 +126,9 @@ func (l *Levels) peersLacking(level proto.FeatureLevel) (peers []string) {
 		} else if supported := proto.LevelRangeOf(stated); !supported.Contains(level) {
 			peers = append(peers, fmt.Sprintf("%s supports %v", peer, supported))
 		}
+	}
+	for _, m := range l.masters.Status() {
+		check(fmt.Sprintf("master %q", m.Address), m.Levels)
 	}
 	for _, n := range l.nodes.Status() {
 		if n.Alive || !n.Decommissioned {

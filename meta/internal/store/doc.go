@@ -4,7 +4,7 @@
 //
 // # Invariants
 //
-//   - The state changes only by applying a durable log record.
+//   - The state changes only by applying a committed log record.
 //   - Nothing is logged that a replay would refuse to decode.
 //   - The Observer sees each change before any reader does.
 //
@@ -17,6 +17,6 @@
 //
 // # What blocks
 //
-// Propose waits for the log's sync. Submit waits only while the log's queue is full. Reads never
+// Propose waits for the log's sync on a majority. Submit waits only while the log's queue is full. Reads never
 // wait for the disk.
 package store

@@ -12,26 +12,55 @@ import (
 
 // Store is the log and the state that it produces. It is safe for concurrent use.
 type Store struct {
-	machine machine
-	log     wal.Replicator
+	machine *machine
+	log     *wal.Group
+	lead    *wal.Leadership // nil: proposals go to whichever is current
 }
 
 // Open locks the directory and recovers the state. Its errors are those of wal.Open.
 func Open(opts wal.Options) (*Store, error) {
-	s := &Store{machine: machine{st: state.New()}}
-	log, err := wal.Open(opts, &s.machine)
+	m := &machine{st: state.New()}
+	opts.Replicated = true
+	log, err := wal.Open(opts, m)
 	if err != nil {
 		return nil, err
 	}
-	s.log = log
-	return s, nil
+	return &Store{machine: m, log: log}, nil
+}
+
+// Lead waits until this master leads and the state is current. The result shares the state with s,
+// but its proposals fail once that leadership has ended.
+func (s *Store) Lead(ctx context.Context) (*Store, error) {
+	lead, err := s.log.Lead(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &Store{s.machine, s.log, lead}, nil
+}
+
+// Leadership is nil unless s is a result of Lead.
+func (s *Store) Leadership() *wal.Leadership { return s.lead }
+
+// Group returns this master's member of the Raft group.
+func (s *Store) Group() *wal.Group { return s.log }
+
+type proposer interface {
+	Propose(ctx context.Context, op uint8, data []byte) (any, error)
+	Submit(ctx context.Context, op uint8, data []byte, then func(any, error)) error
+}
+
+func (s *Store) proposer() proposer {
+	if s.lead != nil {
+		return s.lead
+	}
+	return s.log
 }
 
 // Load returns the state in a master's directory without changing anything there. Its errors are
 // those of wal.Replay.
 func Load(fsys disk.FS, dir string) (*state.State, error) {
 	m := &machine{st: state.New()}
-	err := wal.Replay(wal.Options{FS: fsys, Dir: dir}, m)
+	err := wal.Replay(wal.Options{FS: fsys, Dir: dir, Replicated: true}, m)
 	return m.st, err
 }
 
@@ -62,12 +91,13 @@ func (s *Store) Observe(o Observer) {
 
 // Propose makes a command durable and applies it. A result whose Kind is not OK is returned with
 // that bare Kind as the error. There is no context because a proposal cannot be withdrawn.
+// After Unavailable the outcome is unknown, and the leadership has ended or the log has failed.
 func (s *Store) Propose(c state.Command) (state.Result, error) {
 	op, data, err := encode(c)
 	if err != nil {
 		return state.Result{}, err
 	}
-	answer, err := s.log.Propose(context.Background(), op, data)
+	answer, err := s.proposer().Propose(context.Background(), op, data)
 	if err != nil {
 		return state.Result{}, err
 	}
@@ -87,7 +117,7 @@ func (s *Store) Submit(c state.Command, done func(state.Result, error)) error {
 	if err != nil {
 		return err
 	}
-	return s.log.Submit(context.Background(), op, data, func(answer any, err error) {
+	return s.proposer().Submit(context.Background(), op, data, func(answer any, err error) {
 		r, _ := answer.(state.Result)
 		done(r, err)
 	})
@@ -140,6 +170,12 @@ func (s *Store) FeatureLevel() (level proto.FeatureLevel) {
 func (s *Store) Applied() (index uint64) {
 	s.Read(func(st *state.State) { index = st.Applied() })
 	return index
+}
+
+// HasChunkservers reports whether any has ever registered.
+func (s *Store) HasChunkservers() (has bool) {
+	s.Read(func(st *state.State) { has = st.Stats().Nodes > 0 })
+	return has
 }
 
 // Attr returns an inode's attributes, or the zero value if it does not exist.

@@ -199,7 +199,11 @@ func (s *stream) report(logFull bool) error {
 	if s.closed {
 		return nil
 	}
-	return s.conn.Send(s.progress(logFull))
+	p := s.progress(logFull)
+	if proto.Kind(p.Kind) == proto.Unavailable { // not the operation's fault: the client must resend it
+		return proto.E(proto.Unavailable, op, "", p.Detail)
+	}
+	return s.conn.Send(p)
 }
 
 func (s *stream) progress(logFull bool) *pb.DurableBehind {

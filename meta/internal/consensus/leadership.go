@@ -1,0 +1,247 @@
+package consensus
+
+import (
+	"context"
+	"encoding/binary"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+const (
+	// A round of heartbeats that a majority answers shows that no later leader had been elected when
+	// it was sent. That leader waits for successorWait, so the round gives authority for leaseTime.
+	roundTicks    = 2
+	leaseTime     = 250 * time.Millisecond
+	successorWait = 300 * time.Millisecond
+
+	// faultyPace slows the election timer of a member with a fault, so that a healthy one wins.
+	faultyPace = 4
+	// released marks a handover by a leader that has given up its lease and waited out earlier ones.
+	released = "released"
+
+	forever = math.MaxInt64
+)
+
+// Leadership is the right to propose and to answer during one term.
+type Leadership struct {
+	Term uint64
+
+	ctx     context.Context
+	cancel  context.CancelFunc
+	clock   func() time.Duration
+	until   atomic.Int64                  // end of the lease, by clock
+	renewed atomic.Pointer[chan struct{}] // closed when until changes
+}
+
+// Context is canceled when the Leadership ends.
+func (l *Leadership) Context() context.Context { return l.ctx }
+
+// Ended reports whether the Leadership is over.
+func (l *Leadership) Ended() bool { return l.ctx.Err() != nil }
+
+// Confirm reports whether this member was still the only leader when it was called, so that
+// whatever it has read until then may be sent. While the lease holds it returns at once. Otherwise
+// it waits for the next round, or for the election timeout that ends the Leadership.
+func (l *Leadership) Confirm() bool {
+	if l.until.Load() == forever {
+		return true
+	}
+	for now := int64(l.clock()); ; {
+		renewed := *l.renewed.Load()
+		if l.until.Load() > now {
+			return true
+		}
+		select {
+		case <-renewed:
+		case <-l.ctx.Done():
+			return false
+		}
+	}
+}
+
+func (l *Leadership) setLease(until time.Duration) {
+	l.until.Store(int64(until))
+	if old := l.renewed.Swap(new(make(chan struct{}))); old != nil {
+		close(*old)
+	}
+}
+
+// tenure lasts while Raft regards this member as the leader. Its Leadership begins later, and ends
+// earlier in a handover.
+type tenure struct {
+	term       uint64
+	first      uint64    // index of its Empty record
+	notBefore  time.Time // when all earlier leases have run out
+	leadership *Leadership
+	giveUp     uint64 // the tick at which a handover has failed; 0: none has begun
+}
+
+// Leadership returns the current Leadership, or nil.
+func (n *Node) Leadership() *Leadership {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.tenure == nil {
+		return nil
+	}
+	return n.tenure.leadership
+}
+
+func (n *Node) clock() time.Duration { return n.cfg.Now().Sub(n.started) }
+
+func (n *Node) setLeader(id uint64) {
+	n.leader = id
+	n.endTenure()
+	term := n.raft.BasicStatus().GetTerm()
+	if id == n.cfg.Self {
+		n.tenure = &tenure{term: term, first: n.last, notBefore: n.cfg.Now()}
+		if n.releasedTerm == 0 || term != n.releasedTerm+1 {
+			n.tenure.notBefore = n.tenure.notBefore.Add(successorWait)
+		}
+	}
+	if member, known := n.members.Find(id); known && len(n.members.Members) > 1 {
+		n.cfg.Logger.Info("the masters have a leader", "leader", member.Address, "term", term)
+	}
+	n.broadcast()
+}
+
+func (n *Node) endTenure() {
+	n.endLeadership()
+	n.tenure = nil
+}
+
+func (n *Node) endLeadership() {
+	if t := n.tenure; t != nil && t.leadership != nil {
+		t.leadership.until.Store(math.MinInt64)
+		t.leadership.cancel()
+		t.leadership = nil
+		n.broadcast()
+	}
+}
+
+// checkTenure begins the Leadership when it is due.
+func (n *Node) checkTenure() {
+	t := n.tenure
+	if t == nil || t.leadership != nil || t.giveUp != 0 || n.applied < t.first || n.cfg.Now().Before(t.notBefore) {
+		return
+	}
+	t.leadership = &Leadership{Term: t.term, clock: n.clock}
+	t.leadership.ctx, t.leadership.cancel = context.WithCancel(context.Background())
+	n.resetLease()
+	n.broadcast()
+}
+
+// resetLease follows a change of the voters. Nobody else can be elected while there is only one.
+func (n *Node) resetLease() {
+	if n.tenure == nil || n.tenure.leadership == nil {
+		return
+	}
+	if l := n.tenure.leadership; n.soleVoter() {
+		l.setLease(forever)
+	} else if l.renewed.Load() == nil || l.until.Load() == forever {
+		l.setLease(0)
+		n.beginRound()
+	}
+}
+
+func (n *Node) beginRound() {
+	n.raft.ReadIndex(binary.LittleEndian.AppendUint64(nil, uint64(n.clock())))
+}
+
+// finishRound extends the lease. Raft forgets its rounds when it steps down, so this one is of the
+// current tenure.
+func (n *Node) finishRound(round []byte) {
+	if n.tenure == nil || n.tenure.leadership == nil {
+		return
+	}
+	l, until := n.tenure.leadership, time.Duration(binary.LittleEndian.Uint64(round))+leaseTime
+	if int64(until) > l.until.Load() {
+		l.setLease(until)
+	}
+}
+
+func (n *Node) tickTenure() {
+	n.checkTenure()
+	switch t := n.tenure; {
+	case t == nil:
+	case t.giveUp != 0:
+		if n.ticks >= t.giveUp {
+			n.abandonHandover()
+		}
+	case n.own.Fault != "" && n.handOver(raft.None):
+		n.cfg.Logger.Warn("handing over the leadership", "why", n.own.Fault)
+	case n.ticks%roundTicks == 0 && n.applied >= t.first && !n.soleVoter():
+		n.beginRound()
+	}
+}
+
+// HandOver ends the Leadership and asks a voter to take over: the given one, or for 0 the best. It
+// returns false, and does nothing, if this member does not lead or no such voter is fit.
+func (n *Node) HandOver(to uint64) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	defer n.advance(true)
+	return n.tenure != nil && n.tenure.giveUp == 0 && n.handOver(to)
+}
+
+func (n *Node) handOver(to uint64) bool {
+	var best *MemberState
+	for _, m := range n.view().Members {
+		fit := m.ID != n.cfg.Self && !m.Learner && m.Silence < electionTicks*TickEvery &&
+			m.Report.GetFault() == "" && m.Report.GetMembershipIndex() == n.members.Index
+		// A leader whose disk is merely as slow as the others' stays.
+		fit = fit && (m.Match == n.last || n.own.Fault == "" && m.Lag <= CaughtUp)
+		if fit && (to == raft.None || to == m.ID) && (best == nil || m.Match > best.Match) {
+			best = &m
+		}
+	}
+	if best == nil {
+		return false
+	}
+	n.tenure.giveUp = n.ticks + electionTicks
+	n.endLeadership()
+	n.raft.TransferLeader(best.ID)
+	return true
+}
+
+// abandonHandover moves to a new term. The successor may yet act on the promise that this term has
+// no lease, so the Leadership cannot resume. Raft steps down for any message of a later term.
+func (n *Node) abandonHandover() {
+	self := new(n.cfg.Self)
+	_ = n.raft.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: self, To: self, Term: new(n.tenure.term + 1)})
+	n.advance(false)
+	if n.own.Fault == "" {
+		_ = n.raft.Step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: self, To: self})
+	}
+}
+
+// Disconnected reports that a member has closed its connection. If it is the leader, its process
+// has probably ended, and the election does not wait for the timeout. Should the leader be alive,
+// the other voters refuse the pre-vote.
+func (n *Node) Disconnected(id uint64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.stopped || n.leader != id {
+		return
+	}
+	n.orphaned.term, n.orphaned.tick = n.raft.BasicStatus().GetTerm(), n.ticks
+	n.orphaned.leader = id
+	_ = n.raft.ForgetLeader() // fails only for lease-based reads
+	n.advance(false)
+}
+
+// tickOrphan lets the voters campaign in turn after Disconnected, so that they do not split the vote.
+func (n *Node) tickOrphan() {
+	elapsed := n.ticks - n.orphaned.tick
+	if n.leader != raft.None || n.orphaned.leader == raft.None || elapsed > electionTicks || n.raft.BasicStatus().GetTerm() != n.orphaned.term {
+		return
+	}
+	voters := n.members.Without(n.orphaned.leader).Voters()
+	if rank := slices.Index(voters, n.cfg.Self); rank >= 0 && int(elapsed)%(2*len(voters)) == 2*rank+1 {
+		_ = n.raft.Campaign() // a local message is never refused
+	}
+}

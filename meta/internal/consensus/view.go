@@ -1,0 +1,106 @@
+package consensus
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	// CaughtUp is the most records that a member may lack when it gets a vote or the leadership.
+	CaughtUp = 1024
+	// unreachableAfter spans two reports.
+	unreachableAfter = 5 * reportTicks * TickEvery / 2
+)
+
+// View is the group as one member sees it.
+type View struct {
+	Self, Leader uint64 // Leader is 0 if none is known
+	Membership   Membership
+	Members      []MemberState // in the order of Membership
+}
+
+// MemberState is what is known of a member.
+type MemberState struct {
+	Member
+	Silence   time.Duration // since it was last heard from, or since this member started
+	Reachable bool
+	Match     uint64           // its last durable record, as far as is known
+	Lag       uint64           // committed records that it lacks
+	Report    *pb.MemberReport // nil before its first one; must not be modified
+	Differs   bool             // its latest state hash is not this member's
+}
+
+// View describes the group.
+func (n *Node) View() View {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.view()
+}
+
+func (n *Node) view() View {
+	v := View{Self: n.cfg.Self, Leader: n.leader, Membership: n.members}
+	matches, newest, now := map[uint64]uint64{}, n.raft.BasicStatus().GetCommit(), n.cfg.Now()
+	if n.tenure != nil {
+		n.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) { matches[id] = p.Match })
+	}
+	for _, member := range n.members.Members {
+		m := MemberState{Member: member, Silence: now.Sub(n.started)}
+		if p := n.peers[member.ID]; member.ID == n.cfg.Self {
+			m.Silence, m.Reachable, m.Report, m.Match = 0, true, n.own, n.tail.last()
+		} else if p != nil && !p.heard.IsZero() {
+			m.Silence, m.Report, m.Differs = now.Sub(p.heard), p.report, differs(n.own, p.report)
+			m.Reachable, m.Match = m.Silence < unreachableAfter, max(matches[member.ID], p.report.GetApplied())
+		}
+		newest = max(newest, m.Report.GetApplied())
+		v.Members = append(v.Members, m)
+	}
+	for i, m := range v.Members {
+		if m.ID != v.Leader || m.ID == v.Self {
+			v.Members[i].Lag = newest - min(newest, m.Match)
+		}
+	}
+	return v
+}
+
+// Find returns the state of a member, or the zero value.
+func (v View) Find(id uint64) MemberState {
+	for _, m := range v.Members {
+		if m.ID == id {
+			return m
+		}
+	}
+	return MemberState{}
+}
+
+// WhyNotServing explains to users why this member does not take calls.
+func (v View) WhyNotServing() string {
+	switch {
+	case v.Leader == v.Self:
+		return "this master is taking over or giving up the leadership"
+	case v.Leader != raft.None:
+		return fmt.Sprintf("this master is not the leader; %s is", v.Find(v.Leader).Address)
+	}
+	var missing []string
+	voters := 0
+	for _, m := range v.Members {
+		if m.Learner {
+			continue
+		}
+		if voters++; !m.Reachable {
+			missing = append(missing, m.Address)
+		} else if fault := m.Report.GetFault(); fault != "" {
+			missing = append(missing, fmt.Sprintf("%s (%s)", m.Address, fault))
+		}
+	}
+	if present := voters - len(missing); 2*present <= voters {
+		return fmt.Sprintf("no quorum: %d of %d masters are available and a majority of %d is needed; missing: %s",
+			present, voters, voters/2+1, strings.Join(missing, ", "))
+	}
+	return "the masters are electing a leader"
+}

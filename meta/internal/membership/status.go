@@ -1,0 +1,57 @@
+package membership
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// withAddress names a master that has never had a peer, and so has no logged address.
+func withAddress(view consensus.View, own string) consensus.View {
+	if len(view.Members) == 1 {
+		view.Members[0].Address = cmp.Or(view.Members[0].Address, own)
+	}
+	return view
+}
+
+func at(view consensus.View, address string) (consensus.MemberState, bool) {
+	if i := slices.IndexFunc(view.Members, func(m consensus.MemberState) bool { return m.Address == address }); i >= 0 {
+		return view.Members[i], true
+	}
+	return consensus.MemberState{}, false
+}
+
+// Addresses lists the logged addresses of the members.
+func Addresses(view consensus.View) (addresses []string) {
+	for _, m := range view.Members {
+		if m.Address != "" {
+			addresses = append(addresses, m.Address)
+		}
+	}
+	return addresses
+}
+
+// Status describes the members. own is where this master listens.
+func Status(view consensus.View, own string) (masters []*pb.MasterStatus) {
+	for _, m := range withAddress(view, own).Members {
+		status := &pb.MasterStatus{
+			Address: m.Address, Role: "follower", Lag: m.Lag, Reachable: m.Reachable, LastHeardMs: uint64(m.Silence.Milliseconds()),
+			Fault: m.Report.GetFault(), Version: m.Report.GetVersion(), Levels: m.Report.GetLevels(),
+		}
+		if m.Learner {
+			status.Role = "learner"
+		} else if m.ID == view.Leader {
+			status.Role = "leader"
+		}
+		if m.Differs {
+			status.Fault = "its state differs from that of " + view.Find(view.Self).Address
+		}
+		masters = append(masters, status)
+	}
+	return masters
+}
+
+// Status describes the members.
+func (s *Service) Status() []*pb.MasterStatus { return Status(s.node.View(), s.cfg.Address()) }

@@ -1,0 +1,115 @@
+package peer
+
+import (
+	"fmt"
+
+	"google.golang.org/grpc"
+
+	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+type incoming = grpc.ClientStreamingServer[pb.PeerMessage, pb.PeerReply]
+
+var errStopping = proto.E(proto.Unavailable, "", "", "the master is being stopped")
+
+// Exchange receives another member's messages.
+func (t *Transport) Exchange(stream incoming) error {
+	return t.handle(stream, func(hello *pb.PeerHello) error {
+		defer t.node.Disconnected(hello.From)
+		for {
+			m, err := stream.Recv()
+			if err != nil {
+				return err
+			}
+			if err = t.node.Receive(hello, m); err != nil {
+				if err != error(consensus.ErrRemoved) { // that concerns the sender
+					t.cfg.Group.Retire(err)
+				}
+				return err
+			}
+		}
+	})
+}
+
+// Install receives a snapshot.
+func (t *Transport) Install(stream incoming) error {
+	err := t.handle(stream, func(hello *pb.PeerHello) error {
+		announcement, err := stream.Recv()
+		if err != nil {
+			return err
+		}
+		snapshot, err := t.node.DecodeSnapshot(hello, announcement)
+		if err != nil {
+			return err
+		}
+		return t.cfg.Group.ReceiveSnapshot(hello, snapshot, &snapshotReader{stream: stream})
+	})
+	if err != nil {
+		return err
+	}
+	return stream.SendAndClose(&pb.PeerReply{})
+}
+
+// handle checks a stream's hello and runs receive. Only the handler's return interrupts a Recv, so
+// that runs on a goroutine of its own.
+func (t *Transport) handle(stream incoming, receive func(*pb.PeerHello) error) error {
+	done := make(chan error, 1)
+	go func() {
+		first, err := stream.Recv()
+		if err == nil {
+			err = t.check(first.GetHello())
+		}
+		if err == nil {
+			err = receive(first.GetHello())
+		}
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-t.ctx.Done():
+		return errStopping
+	}
+}
+
+func (t *Transport) check(hello *pb.PeerHello) error {
+	if hello == nil || hello.Group == 0 || len(hello.Address) > consensus.MaxAddress {
+		return proto.E(proto.Malformed, "", "", "the first message must be a valid hello")
+	}
+	id, why := t.cfg.Group.Identity(), ""
+	switch {
+	case id.Group == 0:
+		t.cfg.Foreign(hello)
+		why = "belongs to no group; its directory is new or restored"
+	case id.Cluster.String() != hello.Cluster:
+		why = fmt.Sprintf("belongs to cluster %v", id.Cluster)
+	case id.Group != hello.Group:
+		why = "belongs to another group of this cluster; one of the two was restored from a backup"
+	case id.Self != hello.To:
+		why = "has replaced the member that was there"
+	default:
+		return nil
+	}
+	return proto.E(proto.WrongCluster, "", "", "the master at that address "+why)
+}
+
+type snapshotReader struct {
+	stream incoming
+	rest   []byte
+}
+
+// Read returns io.EOF only if the sender has closed the stream, which it does after the last piece.
+func (r *snapshotReader) Read(p []byte) (int, error) {
+	for len(r.rest) == 0 {
+		m, err := r.stream.Recv()
+		if err != nil {
+			return 0, err
+		}
+		r.rest = m.GetState()
+	}
+	n := copy(p, r.rest)
+	r.rest = r.rest[n:]
+	return n, nil
+}

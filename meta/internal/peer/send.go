@@ -1,0 +1,224 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+
+	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/meta/wal"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	pingAfter      = 10 * time.Second // the least that gRPC allows
+	pingTimeout    = 4 * time.Second
+	connectTimeout = 2 * time.Second
+
+	snapshotPiece = 1 << 20
+	snapshotStall = time.Minute
+	snapshotLoad  = 30 * time.Minute // for the receiver to load what it has stored
+	// Every attempt serializes the whole state, so failures are retried slowly.
+	snapshotRetry = 2 * time.Second
+)
+
+// Dialer opens a connection to another master.
+type Dialer func(ctx context.Context, address string) (net.Conn, error)
+
+// DialOptions configure a gRPC connection between masters.
+func DialOptions(dial Dialer) []grpc.DialOption {
+	return []grpc.DialOption{
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(dial),
+		grpc.WithStaticStreamWindowSize(proto.StreamWindow),
+		grpc.WithStaticConnWindowSize(proto.ConnectionWindow),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: pingTimeout}),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Dial, MinConnectTimeout: connectTimeout}),
+	}
+}
+
+// Config holds the dependencies of a Transport. All fields are required.
+type Config struct {
+	Group *wal.Group
+	Dial  Dialer
+	Log   *slog.Logger
+	// Foreign is told when a member of another cluster takes this master for one of its own.
+	Foreign func(*pb.PeerHello)
+}
+
+// Transport connects one member to the others. It implements pb.PeersServer.
+type Transport struct {
+	pb.UnimplementedPeersServer
+	ctx  context.Context
+	cfg  Config
+	node *consensus.Node
+}
+
+// New returns a Transport that works until ctx ends. It sends nothing before Run.
+func New(ctx context.Context, cfg Config) *Transport {
+	return &Transport{ctx: ctx, cfg: cfg, node: cfg.Group.Node()}
+}
+
+// Run serves the links to the other members.
+func (t *Transport) Run() {
+	var senders sync.WaitGroup
+	defer senders.Wait()
+	var served map[*consensus.Link]bool
+	for {
+		changed, current := t.node.Changed(), map[*consensus.Link]bool{}
+		for _, link := range t.node.Links() {
+			if current[link] = true; !served[link] {
+				senders.Go(func() { t.serve(link) })
+			}
+		}
+		served = current
+		select {
+		case <-changed:
+		case <-t.ctx.Done():
+			return
+		}
+	}
+}
+
+func (t *Transport) serve(link *consensus.Link) {
+	ctx, cancel := context.WithCancel(link.Context())
+	defer cancel()
+	defer context.AfterFunc(t.ctx, cancel)()
+	conn, err := grpc.NewClient("passthrough:///"+link.Address, DialOptions(t.cfg.Dial)...)
+	if err != nil {
+		t.cfg.Log.Error("the address of a master is unusable", "master", link.Address, "error", err)
+		return
+	}
+	defer conn.Close()
+	client := pb.NewPeersClient(conn)
+	var snapshots sync.WaitGroup
+	defer snapshots.Wait()
+	snapshots.Go(func() { t.sendSnapshots(ctx, client, link) })
+
+	delays, warn := backoff.Reconnect.Start(), rate.Sometimes{Interval: time.Minute}
+	for ctx.Err() == nil {
+		began := time.Now()
+		err := t.exchange(ctx, client, link)
+		t.node.Unreachable(link)
+		if proto.KindOf(err) == consensus.ErrRemoved.Kind {
+			t.cfg.Group.Retire(consensus.ErrRemoved)
+		} else if ctx.Err() == nil {
+			warn.Do(func() { t.cfg.Log.Warn("cannot reach another master; retrying", "master", link.Address, "error", err) })
+		}
+		if time.Since(began) > connectTimeout {
+			delays.Reset()
+		}
+		_ = delays.Wait(ctx) // the loop sees that it has ended
+	}
+}
+
+type outgoing = grpc.ClientStreamingClient[pb.PeerMessage, pb.PeerReply]
+
+func (t *Transport) hello(link *consensus.Link) *pb.PeerMessage {
+	id := t.cfg.Group.Identity()
+	return &pb.PeerMessage{Message: &pb.PeerMessage_Hello{Hello: &pb.PeerHello{
+		Cluster: id.Cluster.String(), Group: id.Group, From: id.Self, To: link.ID, Address: t.node.View().Find(id.Self).Address,
+	}}}
+}
+
+// send returns the reason if the stream has ended.
+func send(stream outgoing, m *pb.PeerMessage) error {
+	err := stream.Send(m)
+	if err == io.EOF {
+		if _, err = stream.CloseAndRecv(); err == nil {
+			err = io.ErrUnexpectedEOF
+		}
+	}
+	return proto.FromStatus(err)
+}
+
+// exchange sends a link's messages on one stream until that breaks.
+func (t *Transport) exchange(ctx context.Context, client pb.PeersClient, link *consensus.Link) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := client.Exchange(ctx)
+	if err != nil {
+		return proto.FromStatus(err)
+	}
+	for m := t.hello(link); err == nil; m, err = link.Next(ctx) {
+		if err := send(stream, m); err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+func (t *Transport) sendSnapshots(ctx context.Context, client pb.PeersClient, link *consensus.Link) {
+	delays := backoff.Policy{Min: backoff.Reconnect.Min, Max: snapshotRetry}.Start()
+	for {
+		select {
+		case <-link.SnapshotDue():
+		case <-ctx.Done():
+			return
+		}
+		err := t.sendSnapshot(ctx, client, link)
+		if err == nil {
+			delays.Reset()
+		} else if delays.Wait(ctx) == nil {
+			t.cfg.Log.Warn("could not send a snapshot; retrying", "master", link.Address, "error", err)
+		}
+		t.node.SnapshotSent(link, err == nil)
+	}
+}
+
+func (t *Transport) sendSnapshot(ctx context.Context, client pb.PeersClient, link *consensus.Link) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watchdog := time.AfterFunc(snapshotStall, cancel)
+	defer watchdog.Stop()
+	stream, err := client.Install(ctx)
+	if err != nil {
+		return proto.FromStatus(err)
+	}
+	description, content, err := t.cfg.Group.Freeze()
+	if err != nil {
+		return err
+	}
+	announcement, err := t.node.AnnounceSnapshot(link, description)
+	if err == nil {
+		err = errors.Join(send(stream, t.hello(link)), send(stream, announcement))
+	}
+	if err == nil {
+		_, err = content.WriteTo(&snapshotWriter{stream, watchdog})
+	}
+	content.Release()
+	if err != nil {
+		return err
+	}
+	watchdog.Reset(snapshotLoad)
+	_, err = stream.CloseAndRecv()
+	return proto.FromStatus(err)
+}
+
+type snapshotWriter struct {
+	stream   outgoing
+	watchdog *time.Timer
+}
+
+func (w *snapshotWriter) Write(p []byte) (n int, err error) {
+	for n < len(p) {
+		piece := p[n:min(len(p), n+snapshotPiece)]
+		if err := send(w.stream, &pb.PeerMessage{Message: &pb.PeerMessage_State{State: piece}}); err != nil {
+			return n, err
+		}
+		n += len(piece)
+		w.watchdog.Reset(snapshotStall)
+	}
+	return n, nil
+}

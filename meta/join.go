@@ -1,0 +1,141 @@
+package meta
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/meta/internal/membership"
+	"github.com/distrifs/distrifs/meta/internal/peer"
+	"github.com/distrifs/distrifs/meta/wal"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	// joinTimeout lets the masters of a new group start in any order.
+	joinTimeout = 15 * time.Second
+	// checkTimeout is short, because a whole group may be restarting with --join.
+	checkTimeout = 300 * time.Millisecond
+)
+
+// prepareMember makes an empty directory a member's if the configuration asks to join, and checks
+// the configuration against an existing member's. It changes nothing if it fails.
+func prepareMember(cfg *Config) error {
+	id, address, err := wal.ReadIdentity(cfg.FS, cfg.Dir)
+	switch {
+	case err != nil:
+		return err
+	case address != "" && membership.Contradicts(cfg.Advertise, address):
+		return proto.E(proto.Invalid, "start master", cfg.Dir, fmt.Sprintf(
+			"its group knows it as %s, not %s; start it there, or join with an empty directory and remove the old address", address, cfg.Advertise))
+	case cfg.Join == "":
+		return nil
+	}
+	conn, err := leader.Dial(cfg.Join, peer.DialOptions(cfg.Dial)...)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if id.Group != 0 {
+		return checkSameCluster(cfg, conn, id.Cluster)
+	}
+	if err := wal.CheckEmpty(cfg.FS, cfg.Dir); proto.KindOf(err) == proto.Exists {
+		return proto.E(proto.Exists, "join", cfg.Join, fmt.Sprintf(
+			"%s is not empty and may hold another cluster; a master joins with an empty directory", cfg.Dir))
+	}
+	return wal.Join(cfg.FS, cfg.Dir, func() (wal.Identity, consensus.Membership, error) { return askToJoin(cfg, conn) })
+}
+
+func checkSameCluster(cfg *Config, conn *leader.Conn, own proto.ClusterID) error {
+	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
+	defer cancel()
+	reply, err := pb.NewMastersClient(conn).List(ctx, &pb.ListMastersRequest{})
+	if err != nil || reply.Cluster == own.String() {
+		return nil
+	}
+	return proto.E(proto.WrongCluster, "join", cfg.Join, fmt.Sprintf(
+		"that is cluster %q, but %s belongs to cluster %v; omit --join, or use an empty directory", reply.Cluster, cfg.Dir, own))
+}
+
+func askToJoin(cfg *Config, conn *leader.Conn) (id wal.Identity, members consensus.Membership, err error) {
+	for id.Self <= consensus.Founder || !consensus.ValidID(id.Self) {
+		var random [8]byte
+		_, _ = rand.Read(random[:]) // it never fails
+		id.Self = binary.LittleEndian.Uint64(random[:])
+	}
+	reply, err := sendJoin(cfg, conn, &pb.JoinMasterRequest{
+		Member: id.Self, Address: cfg.Advertise, Levels: proto.SupportedLevels().Wire(),
+		ChunkSize: cfg.ChunkSize, Replicas: cfg.Replicas, MinReplicas: cfg.MinReplicas,
+	})
+	if err != nil {
+		failure := proto.ToFailure(err)
+		if proto.KindOf(err) == proto.NotSupported && failure.Op == "" {
+			failure.Detail = "that is not a master, or its release has no groups: upgrade it first"
+		}
+		return id, members, proto.E(proto.KindOf(err), "join", cfg.Join, failure.Detail)
+	}
+	id.Group = reply.Group
+	if id.Cluster, err = proto.ParseClusterID(reply.Cluster); err == nil {
+		members, err = consensus.DecodeMembership(reply.Membership)
+	}
+	self, admitted := members.Find(id.Self)
+	if err != nil || !admitted || id.Group == 0 {
+		return id, members, proto.E(proto.Malformed, "join", cfg.Join, "invalid reply from the master")
+	}
+	cfg.Logger.Info("joined the masters as a learner", "cluster", id.Cluster, "address", self.Address)
+	return id, members, nil
+}
+
+// sendJoin repeats the request while there is no leader.
+func sendJoin(cfg *Config, conn *leader.Conn, req *pb.JoinMasterRequest) (*pb.JoinMasterReply, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), joinTimeout)
+	defer cancel()
+	var last error
+	for delays := backoff.Reconnect.Start(); ; {
+		var reply *pb.JoinMasterReply
+		err := conn.Await(ctx)
+		if err == nil {
+			req.Dialed = conn.Target()
+			reply, err = pb.NewMastersClient(conn).Join(ctx, req)
+		}
+		if err = proto.FromStatus(err); ctx.Err() == nil || err == nil || last == nil {
+			if last = err; proto.KindOf(err) != proto.Unavailable {
+				return reply, err
+			}
+		}
+		if delays.Wait(ctx) != nil {
+			return nil, proto.E(proto.Unavailable, "", "", fmt.Sprintf("no leader answered in %v: %s", joinTimeout, proto.ToFailure(last).Detail))
+		}
+	}
+}
+
+// admitMaster is the leader's check of a joining master. Joining is an operator's explicit step, so
+// it also raises the feature level.
+func (t *term) admitMaster(req *pb.JoinMasterRequest) error {
+	level := max(t.store.FeatureLevel(), proto.FeatureLevel4)
+	if supported := proto.LevelRangeOf(req.Levels); !supported.Contains(level) || req.Member <= consensus.Founder || !consensus.ValidID(req.Member) {
+		return proto.E(proto.Invalid, "", "", fmt.Sprintf("the new master needs a valid id and feature level %d; it supports %v", level, supported))
+	}
+	given := Config{ChunkSize: req.ChunkSize, Replicas: req.Replicas, MinReplicas: req.MinReplicas}
+	if err := given.checkAgainst(t.store.Config()); err != nil {
+		return err
+	}
+	return t.levels.Raise(&pb.OperateRequest{FeatureLevel: uint32(level)})
+}
+
+// checkForeign stops a master whose disk was wiped and that has therefore begun a new cluster at
+// the address of a member. One that chunkservers have joined is a cluster in its own right.
+func (m *Master) checkForeign(hello *pb.PeerHello) {
+	if hello.Cluster == m.store.Config().Cluster.String() || m.store.HasChunkservers() {
+		return
+	}
+	m.fail(proto.E(proto.WrongCluster, "serve", m.cfg.Dir, fmt.Sprintf(
+		"the masters of cluster %q expect a member at this address, but the directory was empty and a new cluster was created in it; "+
+			"check that the disk is mounted, or empty the directory and start with --join %q", hello.Cluster, hello.Address)))
+}

@@ -1,0 +1,96 @@
+package meta
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+	protobuf "google.golang.org/protobuf/proto"
+
+	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/membership"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// reasonEvery is how often a master without a leader checks whether its explanation has changed.
+const reasonEvery = 500 * time.Millisecond
+
+// mastersServer implements pb.MastersServer.
+type mastersServer struct {
+	pb.UnimplementedMastersServer
+	master *Master
+}
+
+// Watch tells a peer whether this master leads. That is only a hint: each reply is checked itself.
+func (s mastersServer) Watch(_ *pb.WatchMastersRequest, stream grpc.ServerStreamingServer[pb.MasterView]) error {
+	m := s.master
+	for sent := (*pb.MasterView)(nil); ; {
+		changed := m.node.Changed()
+		t, termChanged := m.currentTerm()
+		group := m.node.View()
+		view := &pb.MasterView{Cluster: m.cluster.String(), Addresses: membership.Addresses(group), Address: group.Find(group.Self).Address}
+		var again <-chan time.Time
+		if view.Serving = t != nil && !syncx.IsClosed(t.store.Leadership().Done()); view.Serving {
+			view.Epoch = uint64(t.epoch)
+		} else if view.Reason = group.WhyNotServing(); group.Leader == 0 {
+			again = time.After(reasonEvery)
+		}
+		if !protobuf.Equal(view, sent) {
+			if err := stream.Send(view); err != nil {
+				return err
+			}
+			sent = view
+		}
+		select {
+		case <-changed:
+		case <-termChanged:
+		case <-again:
+		case <-stream.Context().Done():
+			return nil
+		case <-m.tasks.Done():
+			return wire.Stopping("")
+		}
+	}
+}
+
+// List describes the members.
+func (s mastersServer) List(context.Context, *pb.ListMastersRequest) (*pb.ListMastersReply, error) {
+	view := s.master.node.View()
+	reply := &pb.ListMastersReply{Cluster: s.master.cluster.String(), Masters: membership.Status(view, s.master.ownAddress())}
+	if view.Leader == 0 {
+		reply.NoLeader = view.WhyNotServing()
+	}
+	return reply, nil
+}
+
+// Join admits a master, once this one is known not to be stale or in the middle of a restore.
+func (s mastersServer) Join(ctx context.Context, req *pb.JoinMasterRequest) (*pb.JoinMasterReply, error) {
+	return unary(ctx, s.master, req, func(t *term, ctx context.Context, req *pb.JoinMasterRequest) (*pb.JoinMasterReply, error) {
+		reply, err := t.members.Join(ctx, req, membership.OriginOf(ctx))
+		return reply, about(err, "admit master", req.Address)
+	})
+}
+
+// Remove takes a member out of the group.
+func (s mastersServer) Remove(ctx context.Context, req *pb.RemoveMasterRequest) (*pb.RemoveMasterReply, error) {
+	return &pb.RemoveMasterReply{}, inTerm(s.master, func(t *term) error {
+		return about(t.members.Remove(ctx, req.Address), "remove master", req.Address)
+	})
+}
+
+// Transfer moves the leadership.
+func (s mastersServer) Transfer(ctx context.Context, req *pb.TransferLeaderRequest) (*pb.TransferLeaderReply, error) {
+	return &pb.TransferLeaderReply{}, inTerm(s.master, func(t *term) error {
+		return about(t.members.Transfer(ctx, req.Address), "transfer the leadership to", req.Address)
+	})
+}
+
+// about names the operator's request in an error, which may be nil.
+func about(err error, op, address string) error {
+	if err == nil {
+		return nil
+	}
+	return proto.E(proto.KindOf(err), op, address, proto.ToFailure(err).Detail)
+}

@@ -1,0 +1,142 @@
+package wal
+
+import (
+	"time"
+
+	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/consensus"
+)
+
+// appendAll is the appender. It passes proposals to Raft only when the log has room for them and
+// the previous batch is synced, so a full disk can still refuse them and batches grow with the load.
+func (g *Group) appendAll() {
+	defer close(g.appended)
+	for closing := false; !syncx.IsClosed(g.failed); closing = syncx.IsClosed(g.hurry) {
+		var batch []*proposal
+		l := g.lead.Load()
+		if l != nil {
+			batch = l.queue.take()
+		}
+		err := g.flush()
+		switch {
+		case err != nil:
+		case len(batch) > 0:
+			err = g.appendBatch(l, batch)
+		case closing:
+			return
+		default:
+			err = g.awaitWork()
+		}
+		if err != nil {
+			g.failLog(g.log.path, err)
+		}
+	}
+}
+
+// awaitWork also retries a full disk, so that an idle log notices free space.
+func (g *Group) awaitWork() error {
+	var retry <-chan time.Time
+	if !g.full.since.IsZero() {
+		retry = time.After(roomAgain)
+	}
+	select {
+	case <-g.wake:
+	case <-g.hurry:
+	case <-retry:
+		_, err := g.tryRoom(g.full.bytes)
+		return err
+	}
+	return nil
+}
+
+func (g *Group) appendBatch(l *Leadership, batch []*proposal) (err error) {
+	for len(batch) > 0 {
+		var count int
+		if batch, count, err = g.admit(l, batch); err != nil || count == 0 {
+			return err
+		}
+		records := make([]consensus.Record, count)
+		for i, p := range batch[:count] {
+			records[i] = p.record
+		}
+		first, ok := g.node.Propose(l.tenure, records)
+		if !ok {
+			return nil // Leadership.abort answers them
+		}
+		l.queue.number(batch[:count], first)
+		g.admitted = sizeOf(batch[:count])
+		if err := g.flush(); err != nil {
+			return err
+		}
+		batch, g.admitted = batch[count:], 0
+	}
+	return nil
+}
+
+// flush makes durable whatever Raft asks for.
+func (g *Group) flush() error {
+	for w := g.node.TakeWrite(); w != nil; w = g.node.TakeWrite() {
+		if err := g.write(w); err != nil {
+			return err
+		}
+		g.node.Written(w)
+	}
+	return nil
+}
+
+// watchDisk lets the ticker see a disk that hangs.
+func (g *Group) watchDisk(call func() error) error {
+	g.busySince.Store(new(time.Now()))
+	defer g.busySince.Store(nil)
+	return call()
+}
+
+func (g *Group) write(w *consensus.Write) error {
+	if w.NewVote {
+		if err := g.watchDisk(func() error {
+			return g.updateMember(func(m *memberState) { m.term, m.vote = w.Term, w.Vote })
+		}); err != nil {
+			return err
+		}
+		g.mu.Lock()
+		g.status.Term = w.Term
+		g.mu.Unlock()
+	}
+	if w.Snapshot != nil {
+		if err := g.install(w.Snapshot); err != nil {
+			return err
+		}
+	}
+	if len(w.Records) == 0 {
+		return nil
+	}
+	return g.writeRecords(w.Records)
+}
+
+func (g *Group) writeRecords(records []consensus.Record) error {
+	durable, last := records[0].Index-1, records[len(records)-1].Index
+	if durable < g.log.last {
+		g.opts.Logger.Info("discarding records of a former leader that were never committed", "from", durable+1, "to", g.log.last)
+		if err := g.watchDisk(func() error { return g.log.truncate(durable) }); err != nil {
+			return err
+		}
+	}
+	g.buffer = g.buffer[:0]
+	for _, r := range records {
+		g.buffer = appendRecord(g.buffer, stored(r), durable)
+	}
+	if bytes := int64(len(g.buffer)); bytes > g.admitted {
+		if err := g.awaitRoom(bytes); err != nil {
+			return err
+		}
+	}
+	g.admitted = 0
+	if err := g.watchDisk(func() error { return g.log.append(g.buffer, last) }); err != nil {
+		return err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.status.LastIndex = last
+	g.status.Batches++
+	return nil
+}

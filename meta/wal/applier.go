@@ -1,0 +1,155 @@
+package wal
+
+import (
+	"path/filepath"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// commitEvery bounds, in records, what a restarted member holds in memory until a leader confirms
+// that it is committed.
+const commitEvery = 1 << 16
+
+// applyAll is the applier.
+func (g *Group) applyAll() {
+	for appended := g.appended; ; {
+		select {
+		case <-g.applyDue:
+			g.applyCommitted()
+		case call := <-g.calls:
+			g.applyCommitted()
+			call()
+		case <-appended:
+			g.applyCommitted()
+			g.node.Stop()
+			if l := g.lead.Load(); l != nil {
+				l.abort()
+			}
+			appended = nil
+			close(g.drained)
+		case <-g.quit:
+			return
+		}
+	}
+}
+
+// betweenRecords runs call on the applier, once that has applied all that is committed.
+func (g *Group) betweenRecords(call func() error) error {
+	done := make(chan error, 1)
+	select {
+	case g.calls <- func() { done <- call() }:
+		return <-done
+	case <-g.quit:
+		return errClosed
+	}
+}
+
+func (g *Group) applyCommitted() {
+	for !g.halted {
+		c := g.node.TakeCommitted()
+		if c == nil {
+			return
+		}
+		var bytes int64
+		for _, r := range c.Records {
+			bytes += storedSize(r)
+		}
+		g.mu.Lock()
+		g.status.LogBytes += bytes
+		logged := g.status.LogBytes
+		g.mu.Unlock()
+		for _, r := range c.Records {
+			if g.apply(r); g.halted {
+				g.node.Stop()
+				return
+			}
+		}
+		g.node.Applied(c)
+		g.nudge(logged)
+	}
+}
+
+// apply carries out a record and answers its proposal, if it has one here.
+func (g *Group) apply(r consensus.Record) {
+	var result any
+	switch r.Kind {
+	case consensus.Command:
+		result = g.machine.Apply(stored(r))
+		if err, refused := result.(error); refused && g.opts.Replicated {
+			// Continuing without the record would give this member a state of its own.
+			g.opts.Logger.Error("cannot apply a committed record", "index", r.Index, "op", r.Op, "error", err)
+			g.halted = true
+			g.fail(err)
+		}
+	case consensus.Change:
+		g.applyChange(r)
+	case consensus.Audit:
+		g.audit(r.Index)
+	case consensus.Empty: // also what Raft makes of a Change that follows another too closely
+		result = proto.E(proto.Unavailable, "change the masters", "", "another change is in progress")
+	}
+	if g.halted {
+		return
+	}
+	g.appliedTerm = r.Term
+	g.applied.Store(r.Index)
+	if l := g.lead.Load(); l != nil && l.tenure.Term == r.Term {
+		err, _ := result.(error)
+		l.queue.applied(r.Index, result, err)
+	}
+}
+
+func (g *Group) applyChange(r consensus.Record) {
+	next, member := r.Membership(), g.member.Load()
+	if next.Index <= member.members.Index {
+		return
+	}
+	if _, stays := next.Find(member.Self); !stays {
+		g.halted = true
+		g.Retire(consensus.ErrRemoved)
+		return
+	}
+	if err := g.updateMember(func(m *memberState) { m.members, m.commit = next, r.Index }); err != nil {
+		g.halted = true
+		g.failLog(filepath.Join(g.opts.Dir, memberName), err)
+		return
+	}
+	g.node.ApplyChange(r)
+}
+
+// audit hashes the state in the background, unless it is still hashing an earlier one.
+func (g *Group) audit(index uint64) {
+	select {
+	case g.auditing <- struct{}{}:
+	default:
+		return
+	}
+	snapshot, err := g.machine.Snapshot()
+	g.running.Go(func() {
+		defer func() { <-g.auditing }()
+		digest := xxhash.New()
+		if err == nil {
+			_, err = snapshot.WriteTo(digest)
+			snapshot.Release()
+		}
+		if err != nil {
+			g.opts.Logger.Warn("cannot hash the state", "index", index, "error", err)
+			return
+		}
+		g.Retire(g.node.Audited(index, digest.Sum64()))
+	})
+}
+
+// nudge wakes the checkpointer when it has work.
+func (g *Group) nudge(logged int64) {
+	if logged >= g.opts.CheckpointBytes {
+		syncx.Notify(g.kick)
+	}
+	if m := g.member.Load(); m != nil && g.applied.Load() >= m.commit+commitEvery {
+		syncx.Notify(g.commitDue)
+	}
+}

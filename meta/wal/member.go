@@ -1,0 +1,227 @@
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/google/uuid"
+
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// The file "member" exists once a group has been asked to take a second member. It is replaced as a
+// whole. Numbers are little-endian.
+//
+//	offset size
+//	     0    8  magic "DFS-MBR\n"
+//	     8    4  format version of what follows the checksum: 1
+//	    12    4  CRC-32C of bytes 0 to 11 and 16 to the end
+//	    16   16  cluster
+//	    32    8  group, never 0
+//	    40    8  id of this member
+//	    48    8  Raft term
+//	    56    8  the member voted for in that term, or 0
+//	    64    8  an index that is committed and in this directory
+//	    72    1  1 while the checkpoint with that index is replacing the log (install.go), else 0
+//	    73    1  length n of the reason why this member may never take part again; 0: it may
+//	    74    n  the reason
+//	  74+n       the newest membership applied (consensus.Membership.Encode)
+const (
+	memberName    = "member"
+	memberMagic   = "DFS-MBR\n"
+	memberVersion = 1
+	memberFixed   = 74
+	maxMemberFile = 1 << 16
+)
+
+// Identity says which member of which group a directory belongs to.
+type Identity struct {
+	Cluster proto.ClusterID
+	Group   uint64 // random; a restored cluster gets a new one
+	Self    uint64
+}
+
+// memberState is the content of the file.
+type memberState struct {
+	Identity
+	term, vote, commit uint64
+	installing         bool
+	retired            string
+	members            consensus.Membership
+}
+
+func (m *memberState) encode() []byte {
+	b := binary.LittleEndian.AppendUint32([]byte(memberMagic), memberVersion)
+	b = append(append(b, 0, 0, 0, 0), m.Cluster[:]...)
+	for _, word := range []uint64{m.Group, m.Self, m.term, m.vote, m.commit} {
+		b = binary.LittleEndian.AppendUint64(b, word)
+	}
+	var installing byte
+	if m.installing {
+		installing = 1
+	}
+	retired := m.retired[:min(len(m.retired), 255)]
+	b = m.members.Encode(append(append(b, installing, byte(len(retired))), retired...))
+	binary.LittleEndian.PutUint32(b[12:], memberSum(b))
+	return b
+}
+
+func memberSum(b []byte) uint32 {
+	return crc32.Update(crc32.Checksum(b[:12], castagnoli), castagnoli, b[16:])
+}
+
+func decodeMember(b []byte) (*memberState, error) {
+	damaged := proto.E(proto.Damaged, "", "", "it does not match its checksum or format; "+rejoin)
+	if len(b) < 16 || string(b[:8]) != memberMagic || binary.LittleEndian.Uint32(b[12:]) != memberSum(b) {
+		return nil, damaged
+	}
+	version := binary.LittleEndian.Uint32(b[8:])
+	if version > memberVersion {
+		return nil, newerFormat(version, memberVersion)
+	}
+	if version == 0 || len(b) < memberFixed || b[72] > 1 || len(b) < memberFixed+int(b[73]) {
+		return nil, damaged
+	}
+	word, end := func(i int) uint64 { return binary.LittleEndian.Uint64(b[32+8*i:]) }, memberFixed+int(b[73])
+	members, err := consensus.DecodeMembership(b[end:])
+	m := &memberState{
+		Identity: Identity{Cluster: proto.ClusterID(b[16:32]), Group: word(0), Self: word(1)},
+		term:     word(2), vote: word(3), commit: word(4),
+		installing: b[72] == 1, retired: string(b[memberFixed:end]), members: members,
+	}
+	if err != nil || m.Group == 0 || !consensus.ValidID(m.Self) {
+		return nil, damaged
+	}
+	return m, nil
+}
+
+// rejoin is the remedy for whatever is wrong with the directory of one member among several.
+const rejoin = "start this master on an empty directory with --join, or use 'distrifs restore' if the other masters are lost too"
+
+// loadMember returns nil if there is no file.
+func loadMember(fsys disk.FS, dir string) (*memberState, error) {
+	path := filepath.Join(dir, memberName)
+	b, err := disk.ReadFile(fsys, path, maxMemberFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	var m *memberState
+	if err == nil {
+		m, err = decodeMember(b)
+	}
+	if e := new(proto.Error); errors.As(err, &e) {
+		return nil, proto.E(e.Kind, "read", path, e.Detail)
+	}
+	return m, err
+}
+
+func (m *memberState) save(fsys disk.FS, dir string) error {
+	return disk.ReplaceFile(fsys, filepath.Join(dir, memberName), m.encode(), disk.PrivateFile)
+}
+
+// ReadIdentity returns a directory's identity and the address under which its group knows it. Both
+// are zero if it belongs to no group of several masters.
+func ReadIdentity(fsys disk.FS, dir string) (id Identity, address string, err error) {
+	m, err := loadMember(fsys, dir)
+	if m == nil {
+		return Identity{}, "", err
+	}
+	self, _ := m.members.Find(m.Self)
+	return m.Identity, self.Address, nil
+}
+
+// Join makes an empty directory that of a new member. ask has the group admit it, and is called only
+// when the directory is known to be usable. After an error a directory that Join made is removed.
+func Join(fsys disk.FS, dir string, ask func() (Identity, consensus.Membership, error)) error {
+	return populate(fsys, dir, func() error {
+		id, members, err := ask()
+		if err != nil {
+			return err
+		}
+		return (&memberState{Identity: id, members: members}).save(fsys, dir)
+	})
+}
+
+// Identity returns the zero value until the group has been founded or joined.
+func (g *Group) Identity() Identity {
+	if m := g.member.Load(); m != nil {
+		return m.Identity
+	}
+	return Identity{}
+}
+
+// Found prepares a group of one for more members. It does nothing if that has been done.
+func (g *Group) Found(cluster proto.ClusterID) error {
+	g.memberFile <- struct{}{}
+	defer func() { <-g.memberFile }()
+	if g.member.Load() != nil {
+		return nil
+	}
+	random := uuid.New()
+	m := &memberState{
+		Identity: Identity{Cluster: cluster, Group: binary.LittleEndian.Uint64(random[:]) | 1, Self: consensus.Founder},
+		term:     g.Status().Term, vote: consensus.Founder, commit: g.applied.Load(), members: founderAlone,
+	}
+	if err := m.save(g.opts.FS, g.opts.Dir); err != nil {
+		return &proto.Error{Kind: proto.KindOf(err), Op: "create the file of the master group in", Subject: g.opts.Dir, Err: err}
+	}
+	g.member.Store(m)
+	close(g.founded)
+	return nil
+}
+
+var founderAlone = consensus.Membership{Members: []consensus.Member{{ID: consensus.Founder}}}
+
+// updateMember durably changes the file. It waits for disk space and descriptors.
+func (g *Group) updateMember(change func(*memberState)) error {
+	g.memberFile <- struct{}{}
+	defer func() { <-g.memberFile }()
+	next := *g.member.Load()
+	change(&next)
+	for warned := false; ; warned = true {
+		err := next.save(g.opts.FS, g.opts.Dir)
+		if err == nil {
+			g.member.Store(&next)
+			return nil
+		}
+		if !warned && disk.IsFull(err) {
+			g.opts.Logger.Error("this master cannot vote until its disk has free space", "dir", g.opts.Dir, "error", err)
+		}
+		if !disk.IsFull(err) && !disk.IsExhausted(err) || !g.pause(roomAgain) {
+			return err
+		}
+	}
+}
+
+// Retire stops this member for good if cause is consensus.ErrRemoved or a consensus.Disqualified:
+// the group fails, and the directory is refused from now on. Other causes are ignored.
+func (g *Group) Retire(cause error) {
+	if cause != error(consensus.ErrRemoved) && !errors.As(cause, new(consensus.Disqualified)) || g.failure() != nil {
+		return
+	}
+	reason := cause.Error()
+	if cause == error(consensus.ErrRemoved) {
+		reason = "it has been removed from its group"
+	}
+	g.node.Stop()
+	if err := g.updateMember(func(m *memberState) { m.retired = reason }); err != nil {
+		g.opts.Logger.Error("cannot record that this master must not start again", "dir", g.opts.Dir, "error", err)
+	}
+	g.fail(&Retired{Dir: g.opts.Dir, Reason: reason, Removed: cause == error(consensus.ErrRemoved)})
+}
+
+// Retired is the failure of a member that must never take part again.
+type Retired struct {
+	Dir, Reason string
+	Removed     bool // by an operator, while it was running
+}
+
+func (r *Retired) Error() string {
+	return fmt.Sprintf("the master in %s cannot serve any more: %s; %s", r.Dir, r.Reason, rejoin)
+}
