@@ -31,7 +31,7 @@ const (
 
 const (
 	minBuffer  = 4 * PieceSize // so that no file waits for its own buffers
-	maxMessage = 16 << 20      // bytes of a message to or from the master
+	maxMessage = 32 << 20      // bytes of a message to or from the master
 )
 
 // Options configure [Dial]. The zero value of each field selects its default.

@@ -2,6 +2,7 @@ package filelock
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"testing/synctest"
 
@@ -114,4 +115,37 @@ func TestWaiterGetsTheLockAfterTheCommit(t *testing.T) {
 			t.Errorf("held: %v; %d commits; %d semaphores", held, f.commits, len(m.requests))
 		}
 	})
+}
+
+func TestHelloClaimsNothingThatARequestInFlightGivesUp(t *testing.T) {
+	flock := func(mode fstypes.LockMode) fstypes.Lock { return fstypes.Lock{Owner: 1, Flock: true, Mode: mode} }
+	exclusive := lock(1, fstypes.LockExclusive, 0, 9)
+	for _, test := range []struct {
+		held, request fstypes.Lock
+		want          string
+	}{
+		{exclusive, lock(1, fstypes.LockNone, 5, 20), "0-4:2 "},
+		{exclusive, lock(1, fstypes.LockShared, 5, 20), "0-4:2 5-9:1 "},
+		{lock(1, fstypes.LockShared, 0, 9), exclusive, "0-9:1 "},
+		{flock(fstypes.LockShared), flock(fstypes.LockExclusive), ""},
+	} {
+		table := NewTable()
+		check := func(when string) {
+			claimed := ""
+			for _, l := range table.All() {
+				claimed += fmt.Sprintf("%d-%d:%d ", l.Start, l.End, l.Mode)
+			}
+			if claimed != test.want {
+				t.Errorf("%+v %s: claims %q, want %q", test.request, when, claimed, test.want)
+			}
+		}
+		table.record(7, test.held, false, nil)
+		before := table.begin(7, test.request)
+		check("in flight")
+		table.record(7, test.request, false, proto.Timeout)
+		check("unanswered")
+		table.record(7, test.request, false, nil)
+		table.undo(7, test.request, before)
+		check("answered by the old master")
+	}
 }

@@ -44,6 +44,23 @@ type Held struct {
 	ranges  ranges.Map[fstypes.LockMode]
 	process uint32
 	unsure  bool // a request got no reply, so the master may have more
+	// yielded is the most that is left of ranges after requests whose outcome is unknown.
+	yielded ranges.Map[fstypes.LockMode]
+}
+
+// certain returns the ranges that the master cannot have given to another client.
+func (h *Held) certain() ranges.Map[fstypes.LockMode] {
+	held := h.ranges
+	for _, y := range h.yielded.Over(ranges.All) {
+		if y.Value == fstypes.LockNone {
+			held = held.Without(y.Range)
+			continue
+		}
+		for _, e := range held.Over(y.Range) {
+			held = held.With(ranges.Range{Start: max(e.Start, y.Start), End: min(e.End, y.End)}, y.Value)
+		}
+	}
+	return held
 }
 
 // Overlaps reports whether l covers a byte of h. It is for the values returned by Lost.
@@ -78,7 +95,8 @@ func (t *Table) HasAny(ino proto.InodeID) bool {
 	return t.files[ino] != nil
 }
 
-// All lists the locks on all files.
+// All lists the locks on all files, without what a request in flight gives up. The old master may
+// have granted that to another client, whose claim must not lose against this one.
 func (t *Table) All() (list []*pb.Lock) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -97,7 +115,7 @@ func (t *Table) Of(ino proto.InodeID) []*pb.Lock {
 
 func (t *Table) appendLocks(list []*pb.Lock, ino proto.InodeID) []*pb.Lock {
 	for owner, h := range t.files[ino] {
-		for _, e := range h.ranges.Over(ranges.All) {
+		for _, e := range h.certain().Over(ranges.All) {
 			l := fstypes.Lock{Owner: owner.ID, Flock: owner.Flock, Mode: e.Value, Start: e.Start, End: e.End, Process: h.process}
 			list = append(list, toWire(ino, l))
 		}
@@ -162,10 +180,41 @@ func (t *Table) find(ino proto.InodeID, l fstypes.Lock) (other fstypes.Lock, ok 
 	return other, ok
 }
 
+// begin precedes a request to the master. It returns what the owner holds, for undo.
+func (t *Table) begin(ino proto.InodeID, l fstypes.Lock) Held {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.files[ino][OwnerOf(l)]
+	if h == nil {
+		return Held{}
+	}
+	isExclusive := func(mode fstypes.LockMode) bool { return mode == fstypes.LockExclusive }
+	if l.Mode != fstypes.LockExclusive {
+		h.yielded = h.yielded.With(span(l), l.Mode)
+	} else if l.Flock && !h.ranges.Covers(ranges.All, isExclusive) { // flock(2) converts in two steps
+		h.yielded = h.yielded.With(span(l), fstypes.LockNone)
+	}
+	return *h
+}
+
+// undo takes back a granted request that a new master may not know of, and may refuse.
+func (t *Table) undo(ino proto.InodeID, l fstypes.Lock, before Held) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if h := t.files[ino][OwnerOf(l)]; h != nil && l.Mode != fstypes.LockNone {
+		t.count += before.ranges.Len() - h.ranges.Len()
+		*h = before
+		h.unsure = true
+	}
+}
+
 // record applies the outcome of a request to the master.
 func (t *Table) record(ino proto.InodeID, l fstypes.Lock, queued bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if h := t.files[ino][OwnerOf(l)]; h != nil && !wire.Transient(err) {
+		h.yielded = h.yielded.Without(span(l))
+	}
 	t.apply(ino, l, queued, err)
 }
 

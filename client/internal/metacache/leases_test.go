@@ -244,6 +244,7 @@ func TestReservedInodesThatCannotBeUsed(t *testing.T) {
 	}{
 		{func(f *fixture) { f.recall(noLease, 1) }, []proto.InodeID{2, 3}, []proto.InodeID{1, 4}},
 		{func(f *fixture) { f.welcome(2, true) }, nil, []proto.InodeID{1, 2, 3, 4}},
+		{func(f *fixture) { f.Suspend() }, nil, []proto.InodeID{1, 2, 3, 4}},
 	} {
 		run(t, func(f *fixture) {
 			go f.Cache.reserve(&pb.ReserveRequest{})
@@ -280,6 +281,24 @@ func TestReservedInodeThatHasANameByNow(t *testing.T) {
 		synctest.Wait()
 		if !slices.Contains(f.calls, "revoke") || len(f.TakeReturned()) != 2 {
 			t.Errorf("calls %q", f.calls)
+		}
+	})
+}
+
+func TestRecallNumberOfAnOldMasterIsNotSentToTheNext(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.give(exclusive, file(7))
+		release, _, err := f.Pin(f.t.Context(), &f.fakes, 7, false)
+		if err != nil {
+			f.t.Fatal(err)
+		}
+		f.recall(noLease, 7)
+		f.Suspend()
+		f.welcome(2, true)
+		release()
+		synctest.Wait()
+		if returned := f.TakeReturned(); len(returned) != 1 || returned[0].Number != 0 {
+			f.t.Errorf("returned %v", returned)
 		}
 	})
 }

@@ -105,8 +105,9 @@ func (c *Cache) reserve(req *pb.ReserveRequest) {
 		return
 	}
 	usable := make(map[uint64]bool, len(reply.Grants.GetExclusive()))
+	current := uint64(began) >= c.session.oldest && !c.session.resuming // a Hello in flight lacks them
 	for _, ino := range reply.Grants.GetExclusive() {
-		usable[ino] = uint64(began) >= c.session.oldest && !c.session.recalls.voids(proto.InodeID(ino), reply.Grants.Recalls)
+		usable[ino] = current && !c.session.recalls.voids(proto.InodeID(ino), reply.Grants.Recalls)
 	}
 	c.unreserve(c.pool.stock(reply, usable))
 }

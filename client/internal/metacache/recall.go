@@ -18,7 +18,7 @@ const (
 // so are writes of the pages that it makes the kernel write back. Other writers wait for it while
 // they hold page locks, so the invalidation of the kernel's pages must not wait for them.
 type recall struct {
-	number         uint64 // the master's; 0 for an eviction
+	number         uint64 // the master's; 0 for an eviction, and from a Hello until it is repeated
 	keep           pb.LeaseMode
 	eviction       bool
 	sealed         bool // it has begun to flush, and would miss later writes

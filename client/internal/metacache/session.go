@@ -45,6 +45,9 @@ func (c *Cache) Suspend() (claims []uint64) {
 		if l.exclusive() && !l.lost() {
 			claim(ino)
 		}
+		if l.recall != nil {
+			l.recall.number = 0 // a new master would take it for one of its own
+		}
 	}
 	c.pool.each(claim)
 	c.discardKernel(func(l *lease) bool { return !l.exclusive() })
