@@ -1,9 +1,11 @@
 package chunk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 	"time"
@@ -120,13 +122,19 @@ func (a *agent) reconcile(ctx context.Context, nodes pb.DataNodesClient, request
 		return retry("it is waiting for other chunkservers")
 	}
 	folders := a.store.unmarked(order.Mark.GetEpoch())
-	rest := slices.DeleteFunc(a.store.allReplicas(), func(r *replica) bool { return !slices.ContainsFunc(folders, r.isIn) })
+	aside := a.store.reinstatable(folders) // this backup may know what an older one did not
+	rest := slices.Sorted(maps.Keys(aside))
+	for _, r := range a.store.allReplicas() {
+		if slices.ContainsFunc(folders, r.isIn) {
+			rest = append(rest, r.id)
+		}
+	}
 	for last := false; !last; {
 		n := min(len(rest), maxReported)
 		last = n == len(rest)
 		request.Inventory = &pb.Inventory{Step: order.Step, Epoch: order.Epoch, Last: last}
-		for _, r := range rest[:n] {
-			if state := a.store.replicaState(r.id); state != nil {
+		for _, id := range rest[:n] {
+			if state := cmp.Or(aside[id].state, a.store.replicaState(id)); state != nil {
 				request.Inventory.Replicas = append(request.Inventory.Replicas, state)
 			}
 		}
@@ -140,15 +148,22 @@ func (a *agent) reconcile(ctx context.Context, nodes pb.DataNodesClient, request
 		if answer := reply.Reconciliation; answer.GetEpoch() != order.Epoch || answer.GetStep() != order.Step {
 			return retry("reconciliation starts over")
 		}
-		for _, id := range reply.Reconciliation.Quarantine {
-			if err := a.store.quarantine(proto.ChunkID(id), order.Mark.GetEpoch()); err != nil {
+		for _, number := range reply.Reconciliation.Quarantine {
+			id := proto.ChunkID(number)
+			delete(aside, id)
+			if err := a.store.quarantine(id, order.Mark.GetEpoch(), order.Doubt); err != nil {
 				return err
 			}
-			a.forget(m.cluster.ChunkUUID(proto.ChunkID(id)))
+			a.forget(m.cluster.ChunkUUID(id))
 		}
 	}
 	if order.Step != pb.Reconciliation_QUARANTINE {
 		return retry("the replicas were reported")
+	}
+	for id, q := range aside {
+		if err := a.store.reinstate(id, q); err != nil {
+			return err
+		}
 	}
 	for _, f := range folders {
 		err := f.syncQuarantine()

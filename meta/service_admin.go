@@ -37,6 +37,7 @@ func (s *adminService) Status() (*pb.StatusReply, error) {
 	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), s.freshness.StaleReason()
 	s.store.Read(func(st *state.State) { reply.Sessions = s.sessions.Status(st) })
 	s.levels.AddStatus(reply)
+	s.reconciler.AddStatus(reply.Nodes)
 	reply.Backup, reply.Restore = s.schedule.Status(), s.reconciler.Status()
 	stats := s.leases.Stats()
 	reply.Leases, reply.Claims, reply.Recalls = uint64(stats.Held), uint64(stats.Waiting), stats.Recalls

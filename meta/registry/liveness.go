@@ -21,3 +21,19 @@ func (r *Registry) PresumedDead(id proto.NodeID) bool {
 	n := r.nodes[id]
 	return n == nil || !n.buried.IsZero() || r.silence(n, r.opts.Now()) >= r.opts.DeadAfter
 }
+
+// Registered reports whether a chunkserver has registered in this term.
+func (r *Registry) Registered(id proto.NodeID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n := r.nodes[id]
+	return n != nil && n.incarnation != 0
+}
+
+// Reported reports whether a chunkserver has completed a block report in this term.
+func (r *Registry) Reported(id proto.NodeID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n := r.nodes[id]
+	return n != nil && n.reported
+}

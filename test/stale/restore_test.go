@@ -6,6 +6,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/distrifs/distrifs/internal/disk"
 )
 
 func (c *cluster) startRestored() {
@@ -73,5 +75,31 @@ func TestDiskThatMissedARestoreIsReconciled(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+func TestNewerBackupTakesChunksBackFromQuarantine(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		older := copyRunning(c)
+		c.write("/kept", 0, "kept")
+		newer := copyRunning(c)
+		c.write("/unknown", 0, "unknown")
+		restore := func(backup *disk.Mem, quarantined int) {
+			c.startMaster(c.restore(backup))
+			time.Sleep(15 * time.Second)
+			c.wantHealthy()
+			for i, d := range c.disks {
+				if files, err := d.ReadDir("/c/quarantine"); len(files) != quarantined {
+					c.Errorf("chunkserver %d has %d files in quarantine (%v), want %d", i, len(files), err, quarantined)
+				}
+			}
+		}
+		restore(older, 2)
+		restore(newer, 2) // now /unknown, and the file that wantHealthy wrote in between
+		c.wantFile("/kept", "kept")
+		c.stopServers(0, 1, 2)
+		c.startServers(0, 1, 2)
+		c.wantHealthy()
+		c.wantFile("/kept", "kept")
 	})
 }

@@ -8,8 +8,9 @@
 //     client, and no chunkserver registers or changes anything.
 //  2. The master logs the newest reported version of each chunk with its holders. Then it logs the
 //     end of the restore, with a generation above all that it has heard of.
-//  3. Each chunkserver quarantines the replicas that the log does not place on it, stores the
-//     restore's mark and registers. This step may come at any later time.
+//  3. Each chunkserver quarantines the replicas that the log does not place on it, reinstates
+//     those that it does and that an earlier restore has quarantined, stores the restore's mark and
+//     registers. This step may come at any later time.
 //
 // # Invariants
 //

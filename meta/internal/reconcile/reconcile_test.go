@@ -185,9 +185,29 @@ func TestSecondRestoreSkipsTheGenerationsOfTheFirst(t *testing.T) {
 		req := f.request(1)
 		req.Restored = &pb.RestoreMark{Epoch: 1, Generation: 3 * generationGap}
 		_, _ = f.Reconcile(req, true)
+		time.Sleep(settle) // a running chunkserver cannot be written off
 		_ = f.WriteOff([]uint32{1, 2, 3})
 		if f.wantWaiting(); f.Mark().Generation < 4*generationGap {
 			t.Errorf("generation %d", f.Mark().Generation)
+		}
+	})
+}
+
+func TestRunningChunkserverIsAliveAndCannotBeWrittenOff(t *testing.T) {
+	withRestore(t, func(f *fixture) {
+		if _, err := f.Reconcile(f.request(1), true); err != nil {
+			f.Fatal(err)
+		}
+		nodes := f.cfg.Nodes.Status()
+		if f.AddStatus(nodes); !nodes[0].Alive || !nodes[0].Reporting || nodes[1].Alive {
+			f.Errorf("status %v", nodes)
+		}
+		if err := f.WriteOff([]uint32{2, 1}); proto.KindOf(err) != proto.Busy {
+			f.Errorf("writing off a running chunkserver: %v", err)
+		}
+		f.wantWaiting(1, 2, 3)
+		if err := f.WriteOff([]uint32{1}); err != nil {
+			f.Errorf("writing off a silent chunkserver: %v", err)
 		}
 	})
 }

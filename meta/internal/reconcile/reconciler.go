@@ -52,7 +52,8 @@ type Reconciler struct {
 	mu         sync.Mutex
 	reports    map[proto.NodeID]*report
 	writtenOff map[proto.NodeID]bool
-	closed     bool // step 2 has begun, so the two maps no longer change
+	heard      map[proto.NodeID]time.Time // the last step that each chunkserver asked for
+	closed     bool                       // step 2 has begun, so reports and writtenOff no longer change
 	finished   time.Time
 }
 
@@ -60,7 +61,7 @@ type Reconciler struct {
 func New(cfg Config) *Reconciler {
 	r := &Reconciler{
 		cfg: cfg, epoch: cfg.Store.Config().Epoch, restored: cfg.Store.LastRestore(), started: cfg.Now(),
-		reports: map[proto.NodeID]*report{}, writtenOff: map[proto.NodeID]bool{},
+		reports: map[proto.NodeID]*report{}, writtenOff: map[proto.NodeID]bool{}, heard: map[proto.NodeID]time.Time{},
 	}
 	r.pending.Store(r.restored.Pending)
 	return r
@@ -123,12 +124,35 @@ func (r *Reconciler) WriteOff(nodes []uint32) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, node := range nodes {
+		if r.running(proto.NodeID(node)) {
+			return proto.E(proto.Busy, "write off", fmt.Sprintf("chunkserver %d", node),
+				fmt.Sprintf("it is running; let it report, or stop it and wait %v", r.cfg.Settle))
+		}
+	}
+	for _, node := range nodes {
 		if !r.closed {
 			r.writtenOff[proto.NodeID(node)] = true
 		}
 	}
 	r.cfg.Log.Warn("chunkservers written off", "nodes", nodes)
 	return nil
+}
+
+// running reports whether a chunkserver that cannot register yet is taking its steps. It needs mu.
+func (r *Reconciler) running(node proto.NodeID) bool {
+	at, ok := r.heard[node]
+	return ok && r.cfg.Now().Sub(at) < r.cfg.Settle
+}
+
+// AddStatus shows the chunkservers as alive that the restore keeps from registering.
+func (r *Reconciler) AddStatus(nodes []*pb.NodeStatus) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, n := range nodes {
+		if id := proto.NodeID(n.Node); !n.Alive && r.running(id) && !r.cfg.Nodes.Registered(id) {
+			n.Alive, n.Reporting = true, true
+		}
+	}
 }
 
 // Check returns an error of the given kind while the restore is pending.
@@ -264,5 +288,8 @@ func (r *Reconciler) identify(req *pb.RegisterDataNodeRequest) error {
 		}
 	}
 	r.cfg.Nodes.Expect(nodes[req.Node-1])
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.heard[proto.NodeID(req.Node)] = r.cfg.Now()
 	return nil
 }
