@@ -15,7 +15,7 @@ import (
 var benchFiles = flag.Int("files", 100_000, "files of BenchmarkNewTerm")
 
 // BenchmarkNewTerm times a new term's first located read and write beside the full block reports of
-// 100 chunkservers, which start at once. Every file has one chunk of three replicas.
+// 100 chunkservers, ten at a time. Every file has one chunk of three replicas.
 func BenchmarkNewTerm(b *testing.B) {
 	const servers = 100
 	f := newFleetOf(b, servers, *benchFiles*3/servers, 1)
@@ -36,6 +36,7 @@ func BenchmarkNewTerm(b *testing.B) {
 			b.Fatal(err)
 		}
 		mark("term-ms")
+		turns := make(chan struct{}, 10) // the simulated chunkservers need the memory
 		var registered, reported sync.WaitGroup
 		for _, s := range f.servers {
 			own := &fleet{Master: f.Master, b: b}
@@ -44,7 +45,11 @@ func BenchmarkNewTerm(b *testing.B) {
 		registered.Wait()
 		for _, s := range f.servers {
 			own := &fleet{Master: f.Master, b: b}
-			reported.Go(func() { own.report(s) })
+			reported.Go(func() {
+				turns <- struct{}{}
+				own.report(s)
+				<-turns
+			})
 		}
 		done := make(chan struct{})
 		go func() { reported.Wait(); close(done) }()

@@ -200,8 +200,16 @@ func (s *dataService) assignMissing(ctx context.Context, r *request, ino proto.I
 	if err != nil {
 		return r.Wrap(err)
 	}
-	_, err = s.mutate(ctx, r, &state.AssignChunks{Header: s.header(r), Inode: ino, First: first, Chains: chains}, r.Exists(ino))
-	return err
+	c := &state.AssignChunks{Header: s.header(r), Inode: ino, First: first, Chains: chains}
+	var repeated bool
+	if s.store.Read(func(st *state.State) { _, repeated = r.LoggedReply(st) }); !repeated {
+		_, err = s.mutate(ctx, r, c, r.Exists(ino))
+		return err
+	}
+	// The chunks of the logged reply were dropped, because a new term did not know their writer.
+	c.Origin.Sequence = 0
+	_, err = s.store.Propose(c)
+	return r.Wrap(err)
 }
 
 func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequest) (*pb.AttrReply, error) {

@@ -39,10 +39,8 @@ func (s *openService) Create(ctx context.Context, r *request, req *pb.CreateRequ
 	case err != nil:
 		return nil, err
 	}
-	reply := &pb.CreateReply{Created: result.Attr.Btime == result.Attr.Ctime}
-	if len(result.Chunks) > 0 {
-		reply.Chunk = s.locateNew(result.Chunks[0])
-	}
+	// The logged reply may be that of truncateOnce, which has advanced the change time.
+	reply := &pb.CreateReply{Created: result.Attr.Btime == result.Attr.Ctime, Chunk: s.locateFirstNew(r, result)}
 	if req.Open {
 		if _, err := s.addOpen(r, result.Attr.Inode, forWriting(req.Flags)); err != nil {
 			return nil, err
@@ -105,10 +103,26 @@ func (s *openService) CreateUnnamed(ctx context.Context, r *request, req *pb.Cre
 	r.WantExclusive = ino
 	inode := r.inodeReply(ino, result.Attr)
 	reply := &pb.CreateReply{Attr: inode.Attr, Grants: inode.Grants, Created: true}
-	if len(result.Chunks) > 0 {
-		reply.Chunk = s.locateNew(result.Chunks[0])
-	}
+	reply.Chunk = s.locateFirstNew(r, result)
 	return reply, nil
+}
+
+// locateFirstNew locates the chunk, if any, that a file was created with. A logged reply may be of
+// an earlier term, which knew the chunk's writer, and the chunk may be gone or written by now.
+func (s *openService) locateFirstNew(r *request, created state.Result) (location *pb.ChunkLocation) {
+	if len(created.Chunks) == 0 {
+		return nil
+	}
+	if !created.Repeated {
+		return s.locateNew(created.Chunks[0])
+	}
+	s.store.Read(func(st *state.State) {
+		if c, live := st.Chunk(created.Chunks[0].ID); live && !c.Committed {
+			s.chains.AddWriter(c.ID, r.Session.ID)
+			location = s.locateNew(c)
+		}
+	})
+	return location
 }
 
 func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest) (*pb.OpenReply, error) {
@@ -201,20 +215,27 @@ func (s *openService) addOpen(r *request, ino proto.InodeID, writable bool) (att
 	return attr, nil
 }
 
-// truncateOnce applies O_TRUNC once per request. The logged slot may already hold the reply
-// "exists", so only this term remembers it. After a restart the open is still unanswered, and
-// truncating again does no harm.
+// truncateOnce applies O_TRUNC once per request, also across terms: other clients may have written
+// since. Only if the logged slot holds the reply "exists", to a create that lost a race, does the
+// term alone remember it.
 func (s *openService) truncateOnce(ctx context.Context, r *request, ino proto.InodeID) (attr state.Attr, err error) {
-	if r.Truncated() {
-		var kind proto.Kind
-		s.store.Read(func(st *state.State) { attr, kind = st.Attr(ino) })
+	var logged state.Result
+	var slotUsed bool
+	var kind proto.Kind
+	s.store.Read(func(st *state.State) {
+		logged, slotUsed = r.LoggedReply(st)
+		attr, kind = st.Attr(ino)
+	})
+	if r.Truncated() || slotUsed && logged.Kind == proto.OK {
 		return attr, r.Fail(kind, "")
 	}
 	if err := r.AdmitWrite(ctx, r.Exists(ino)); err != nil {
 		return attr, err
 	}
 	c := &state.SetAttr{Header: s.header(r), Inode: ino, Set: state.SetSize | state.SetOpened}
-	c.Origin = state.Origin{}
+	if slotUsed {
+		c.Origin = state.Origin{}
+	}
 	result, err := s.store.Propose(c)
 	if err == nil {
 		r.MarkTruncated()

@@ -180,3 +180,29 @@ func TestFsckWaitsForReportsThatOutlastSafeMode(t *testing.T) {
 		}
 	})
 }
+
+func TestFencingWaitsOnlyUntilTheChunkserversConnect(t *testing.T) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		f := one.file("f")
+		one.write(f)
+		one.vanish()
+		c.master.endTerm()
+		for _, n := range c.nodes {
+			n.kill()
+		}
+		if err := c.master.beginTerm(); err != nil {
+			c.t.Fatal(err)
+		}
+		c.master.term.chains.FenceFile(proto.InodeID(f.Attr.Inode))
+		time.Sleep(20 * time.Millisecond)
+		for _, n := range c.nodes {
+			n.current, n.withholds = true, true
+			n.start()
+		}
+		time.Sleep(20 * time.Millisecond)
+		one = one.resume(f)
+		defer one.vanish()
+		one.wantLocation(f, "2: 1 2 3")
+	})
+}

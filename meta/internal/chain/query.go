@@ -24,12 +24,21 @@ const (
 	// After that, a chain is replaced without those that have not.
 	RegistrationWait = 250 * time.Millisecond
 
-	maxChecks = 64 // running at a time
+	registrationPoll = 5 * time.Millisecond
+	maxChecks        = 64 // running at a time
 )
 
 // query learns what the members hold that have not reported yet. One that does not answer stays
-// pending.
+// pending. At the very start of a term it first gives them time to connect.
 func (m *Manager) query(ctx context.Context, c state.Chunk, suspects []proto.NodeID) {
+	unregistered := func(node proto.NodeID) bool { return !m.cfg.Nodes.Connected(node) && !m.cfg.Nodes.Reported(node) }
+	for m.cfg.Now().Sub(m.started) < RegistrationWait && slices.ContainsFunc(health.Without(c.Chain, suspects...), unregistered) {
+		select {
+		case <-time.After(registrationPoll):
+		case <-ctx.Done():
+			return
+		}
+	}
 	unknown := m.Health(c).Select(func(x registry.Member) bool { return x.Connected && x.Queryable && !x.Known })
 	m.cfg.Commands.Each(unknown, "replica query", c, func(node proto.NodeID) error {
 		ctx := ctx
