@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/test/kernels"
 )
 
 // The tests here speak with the kernel: this binary, started again, serves a
@@ -272,6 +273,9 @@ func TestKernelNames(t *testing.T) {
 	}
 	var stx unix.Statx_t
 	noError(t, unix.Statx(unix.AT_FDCWD, s.join("b"), 0, unix.STATX_BTIME, &stx))
+	if stx.Mask&unix.STATX_BTIME == 0 && kernels.FUSEStatx.Missing(t, "the birth time") {
+		return
+	}
 	if stx.Mask&unix.STATX_BTIME == 0 || time.Since(time.Unix(stx.Btime.Sec, 0)) > time.Hour {
 		t.Errorf("time of birth: mask %#x, %v", stx.Mask, stx.Btime)
 	}

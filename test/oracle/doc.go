@@ -33,7 +33,7 @@
 //
 // Where filesystems may differ, the operation says so, and a call is passed over or what it
 // answers is made comparable (seekHoles). Of times it is compared whether a call changed
-// them; access times are left out.
+// them; access times are left out. gaps_test.go has what an older kernel's tmpfs cannot answer.
 //
 // The tests need root, for the tmpfs and for the identities of workers.
 package oracle

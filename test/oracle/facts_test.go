@@ -187,7 +187,7 @@ func (x *execution) agree(what string, local, cluster facts) *fault {
 	}
 	k := x.known[local.inode]
 	if k == nil {
-		x.known[local.inode] = &known{inode: cluster.inode, local: local, cluster: cluster}
+		x.known[local.inode] = &known{inode: cluster.inode, local: local, cluster: cluster, tick: x.tickAtLook()}
 		return nil
 	}
 	if k.inode != cluster.inode {
@@ -203,8 +203,16 @@ func (x *execution) agree(what string, local, cluster facts) *fault {
 	if f == nil && !k.vague && !k.hides(k.local.ctime, local.ctime) {
 		f = change("ctime", what, k.local.ctime, local.ctime, k.cluster.ctime, cluster.ctime)
 	}
-	k.local, k.cluster, k.vague, k.tick = local, cluster, false, unix.Timespec{}
+	k.local, k.cluster, k.vague, k.tick = local, cluster, false, x.tickAtLook()
 	return f
+}
+
+// tickAtLook is the first value of known.tick. With coarse times every call borrows.
+func (x *execution) tickAtLook() (tick unix.Timespec) {
+	if x.gaps&coarseTimes != 0 {
+		unix.ClockGettime(unix.CLOCK_REALTIME_COARSE, &tick)
+	}
+	return tick
 }
 
 // hides tells whether the local side may have changed a time without showing it: calls that borrow

@@ -34,10 +34,11 @@ type assignment struct {
 	limit       time.Duration
 	program     string
 	mounts      int
+	gaps        gaps
 }
 
 func parseAssignment(args []string) (w assignment, err error) {
-	if len(args) != 10 {
+	if len(args) != 11 {
 		return w, fmt.Errorf("%d arguments", len(args))
 	}
 	w = assignment{a: args[0], b: args[1], sandbox: args[2], program: args[8]}
@@ -50,6 +51,9 @@ func parseAssignment(args []string) (w assignment, err error) {
 		return w, err
 	}
 	if w.limit, err = time.ParseDuration(args[7]); err != nil {
+		return w, err
+	}
+	if _, err = fmt.Sscan(args[10], &w.gaps); err != nil {
 		return w, err
 	}
 	w.mounts, err = strconv.Atoi(args[9])
@@ -73,7 +77,7 @@ func randomCalls(args []string) error {
 	if err != nil {
 		return err
 	}
-	e := &executor{clusters: [2]string{w.a, w.b}, local: w.local(), workers: workers, processes: processes, done: map[string]int{}, successful: map[string]int{}}
+	e := &executor{clusters: [2]string{w.a, w.b}, local: w.local(), gaps: w.gaps, workers: workers, processes: processes, done: map[string]int{}, successful: map[string]int{}}
 	if w.program != "" {
 		return e.replay(w.program)
 	}

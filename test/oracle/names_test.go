@@ -40,7 +40,7 @@ func open(s *side, c *call) answer {
 		return skip
 	}
 	// O_NONBLOCK, for the open of a FIFO would wait.
-	fd, err := unix.Openat(dir, path, int(c.flags)|unix.O_CLOEXEC|unix.O_NONBLOCK, uint32(c.mode)&0o7777)
+	fd, err := s.gaps.openat(dir, path, int(c.flags)|unix.O_CLOEXEC|unix.O_NONBLOCK, uint32(c.mode)&0o7777)
 	if err != nil {
 		return result(0, err)
 	}

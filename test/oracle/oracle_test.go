@@ -49,12 +49,14 @@ func TestRandomCallsMatchALocalFilesystem(t *testing.T) { // G3, G4
 		jobs = 1
 	}
 	t.Logf("-seed %d", seed)
+	lacking := probeGaps(t)
 	var running []*cluster.Job
 	for i := range jobs {
 		folder := fmt.Sprintf("job-%d", i)
 		c.Shell(a, "mkdir "+folder+" && chmod 0777 "+folder)
 		running = append(running, c.Job("random calls", filepath.Join(a, folder), filepath.Join(b, folder), t.TempDir(),
-			strconv.FormatUint(seed, 10), strconv.Itoa(i), strconv.Itoa(jobs), strconv.Itoa(*callsFlag/jobs), forFlag.String(), *programFlag, strconv.Itoa(mounts())))
+			strconv.FormatUint(seed, 10), strconv.Itoa(i), strconv.Itoa(jobs), strconv.Itoa(*callsFlag/jobs), forFlag.String(), *programFlag, strconv.Itoa(mounts()),
+			fmt.Sprint(lacking)))
 	}
 	for _, job := range running {
 		out, err := job.Wait(*forFlag + 15*time.Minute)

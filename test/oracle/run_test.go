@@ -28,6 +28,7 @@ const exitHangs = 3
 type executor struct {
 	clusters [2]string // folders, through both mounts
 	local    string
+	gaps     gaps
 	workers  []worker
 
 	processes processes
@@ -85,6 +86,9 @@ func (e *executor) run(p program) (f *fault, at int) {
 
 // step runs one call on both sides.
 func (x *execution) step(c *call) *fault {
+	if x.gaps.excludes(c) {
+		return nil
+	}
 	x.workers[0].do(func() {
 		if c.op.name == "open" && x.isFIFO(c) {
 			c.mount = 0 // a FIFO is one within a kernel's view of a filesystem only
@@ -192,7 +196,7 @@ const below = "1/2/3/4/5/6/7/8"
 func (e *executor) begin() (*execution, error) {
 	e.programs++
 	x := &execution{executor: e, folder: fmt.Sprintf("p%d", e.programs), known: map[uint64]*known{}}
-	x.local, x.cluster = &side{local: true}, &side{}
+	x.local, x.cluster = &side{local: true, gaps: e.gaps}, &side{}
 	for _, s := range []*side{x.local, x.cluster} {
 		s.processes, s.letGo = e.processes, map[openFile]bool{}
 	}

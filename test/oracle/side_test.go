@@ -18,6 +18,7 @@ const (
 type side struct {
 	roots  [2]int // the program's folder through both mounts; the same twice on the local side
 	local  bool
+	gaps   gaps // none on the cluster
 	slots  [slots]slot
 	views  [views]view
 	buffer int // a memfd, for bytes that go to and from mappings without a SIGBUS

@@ -20,5 +20,8 @@
 //	#0 #1       the files opened in this case, in order; calls that take a path take them too
 //	a|b         flags
 //
+// A case ends early, with a log line, at a step that needs what the kernel lacks (gaps_test.go).
+// If only tmpfs lacks it, the mount is still checked in full.
+//
 // The calls, which are named after the system's, are in calls_*_test.go.
 package posix

@@ -46,7 +46,7 @@ func TestCalls(t *testing.T) {
 					t.Errorf("%s: %v: ...%s", folder.name, err, out[max(0, len(out)-200):])
 				}
 				for _, c := range cases {
-					for _, complaint := range c.check(answers, folder.name == "tmpfs") {
+					for _, complaint := range c.supported(t, answers, folder.name).check(answers, folder.name == "tmpfs") {
 						t.Errorf("testdata/%s.txt:%d: on the %s %s", name, c.line, folder.name, complaint)
 					}
 				}
@@ -59,13 +59,10 @@ func TestCalls(t *testing.T) {
 func (c *testCase) check(answers map[string]string, local bool) (complaints []string) {
 	for i, s := range c.steps {
 		got, ok := answers[fmt.Sprintf("%d %d", c.line, i)]
-		want := s.want
-		if local {
-			want = s.local
-		}
+		want := s.expected(local)
 		switch {
 		case !ok:
-			return append(complaints, fmt.Sprintf("%q was not answered", s.text))
+			return append(complaints, fmt.Sprintf("%q was not answered: %s", s.text, answers[fmt.Sprintf("%d stopped", c.line)]))
 		case want == "" && failure(got):
 			complaints = append(complaints, fmt.Sprintf("%q failed: %s", s.text, got))
 		case want != "" && want != got:
@@ -73,6 +70,14 @@ func (c *testCase) check(answers map[string]string, local bool) (complaints []st
 		}
 	}
 	return complaints
+}
+
+// expected is the answer of tmpfs or of the mount; "" stands for any success.
+func (s *step) expected(local bool) string {
+	if local {
+		return s.local
+	}
+	return s.want
 }
 
 // failure tells whether an answer is an errno.

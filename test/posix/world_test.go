@@ -45,7 +45,7 @@ func init() {
 }
 
 // tableJob makes the calls of a table in a folder, and prints each answer as
-// "line step answer".
+// "line step answer". A step that cannot be made ends its case with "line stopped reason".
 func tableJob(args []string) error {
 	dir, name := args[0], args[1]
 	cases, err := readTable(name)
@@ -72,7 +72,8 @@ func (c *testCase) run(dir string) error {
 	for i, s := range c.steps {
 		answer, err := w.do(&s)
 		if err != nil {
-			return fmt.Errorf("%s: %w", s.text, err)
+			fmt.Fprintf(&answers, "%d stopped %v\n", c.line, err)
+			break
 		}
 		fmt.Fprintf(&answers, "%d %d %s\n", c.line, i, answer)
 	}
