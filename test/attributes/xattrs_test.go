@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/kernels"
 )
 
 func init() {
@@ -82,6 +84,8 @@ func xattrCalls() error {
 	return nil
 }
 
+var securityLines = regexp.MustCompile(`.* security\.x: .*\n`)
+
 func TestXattrsAsOnALocalFilesystem(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Memory: true})
 	m := c.Mount()
@@ -96,7 +100,14 @@ func TestXattrsAsOnALocalFilesystem(t *testing.T) {
 		}
 		c.Shell(m.Path, "mkdir -m 777 "+uid)
 		local := t.TempDir()
-		if got, want := answers(m.Path+"/"+uid), answers(local); got != want {
+		got, want := answers(m.Path+"/"+uid), answers(local)
+		if uid != "0" && kernels.SecurityXattrCheck.Missing(t, "comparing security.x for user "+uid) {
+			if !strings.Contains(got, "\nset file security.x: 1 EPERM\n") {
+				t.Errorf("user %s: the mount did not refuse to set security.x", uid)
+			}
+			got, want = securityLines.ReplaceAllString(got, ""), securityLines.ReplaceAllString(want, "")
+		}
+		if got != want {
 			t.Errorf("user %s: - local filesystem, + mount\n%s", uid, diff(t, want, got))
 		}
 	}
