@@ -102,6 +102,10 @@ func (o *upOptions) settleMasters(f *clusterFile, oldPort int) error {
 	if o.flags.Changed("masters") {
 		wanted = o.masters
 	}
+	// A smaller count takes back additions that failed before they got a directory.
+	for n := len(f.Masters) - 1; n >= max(wanted, 1) && f.Masters[n].Joining && !hasMetadata(masterDir(o.dir, f.Masters[n].Index)); n-- {
+		f.Masters = f.Masters[:n]
+	}
 	switch {
 	case wanted < 1 || wanted > maxMasters:
 		return cli.Usagef("--masters %d: must be between 1 and %d", wanted, maxMasters)

@@ -66,11 +66,19 @@ func TestMasterCountsThatAreRefused(t *testing.T) {
 		"--port=200": "keep port 100", "--masters=4": "master-3 already exists",
 	} {
 		dir, f := newGroup(t, "3")
-		writeFiles(t, dir, "master-3"+segment)
+		writeFiles(t, dir, "master-2"+segment, "master-3"+segment)
 		if err := settled(t, dir, f, arg); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", arg, err, want)
 		}
 	}
+}
+
+func TestFailedGrowthCanBeTakenBack(t *testing.T) {
+	dir, f := newGroup(t, "3")
+	if err := settled(t, dir, f, "--masters=1"); err != nil {
+		t.Fatal(err)
+	}
+	expectPorts(t, f.masterAddresses(), "100")
 }
 
 func TestOnlyANewClusterIsFounded(t *testing.T) {
