@@ -73,8 +73,10 @@ distrifs masters remove 10.0.0.1:9420`,
 			return nil
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case proto.KindOf(err) == proto.NotSupported:
+		case proto.KindOf(err) == proto.NotSupported && proto.ToFailure(err).Op == "": // from gRPC
 			return fmt.Errorf("the master at %s predates groups of masters; upgrade it first", printable(conn.Target()))
+		case proto.ToFailure(err).Op != "":
+			return err
 		}
 		return fmt.Errorf("masters %s: %w", verb, err)
 	})
