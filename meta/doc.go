@@ -3,12 +3,12 @@
 //
 // # What lasts and what does not
 //
-// A Master holds what lasts as long as the process: the configuration, the gRPC server and the
-// store, which is the log and the state it produces. Everything else belongs to one term of
-// leadership (term.go): sessions, opens, leases, locks, the presence of replicas, work queues and
-// background loops. A term begins by logging a new epoch and is built from the store alone; clients
-// and chunkservers then restate the rest. It can be closed while the store stays open. A single
-// master has one term per process.
+// A Master holds what lasts as long as the process: the configuration, the gRPC server, the streams
+// to other masters and the store, which is the replicated log and the state it produces. Everything
+// else belongs to one term of leadership (term.go): sessions, opens, leases, locks, the presence of
+// replicas, work queues and background loops. A term begins when this master becomes the leader
+// (lead.go). It logs a new epoch and is built from the store alone; clients and chunkservers then
+// restate the rest. A failover is therefore a restart without loading.
 //
 // rpc.go routes each call to the current term. The handlers are in service_*.go, by topic. A
 // mutation takes its slot, is admitted once conflicting leases are released, is logged, and builds
@@ -16,9 +16,10 @@
 //
 // # Packages
 //
-// A package imports only those above it. From task on they are in meta/internal. Each states its
-// own invariants.
+// A package imports only those above it. Except for wal to registry, they are in meta/internal.
+// Each states its own invariants.
 //
+//	consensus   Raft, the leader lease and handovers, without disk or network
 //	wal         write-ahead log, group commit, checkpoints, recovery
 //	state       the deterministic state machine: namespace, chunks, logged sessions and chunkservers
 //	leases      the lease table, without locks or goroutines
@@ -27,7 +28,9 @@
 //
 //	task        background goroutines that stop together
 //	wire        conversions and helpers for RPC handlers
-//	store       log and state behind one lock; the only part that outlasts a term
+//	store       log and state behind one lock
+//	peer        streams between masters; nothing below outlasts a term
+//	membership  admitting, promoting and removing masters
 //
 //	freshness   epochs, and detection of a stale master directory
 //	feature     the cluster's feature level
@@ -50,7 +53,7 @@
 //
 // # Invariants across packages
 //
-//   - No mutation is answered before it is durable (G2). Write-back that is only reported as
+//   - No mutation is answered before a majority has it (G2). Write-back that is only reported as
 //     received stays with its client until then. No chunkserver is told of a version before that is
 //     durable (L1).
 //   - Soft state follows the log inside Apply, before any reader sees the change (term.applied).
@@ -70,7 +73,9 @@
 //   - A master that a peer has shown to be stale serves only Status.
 //   - A restored master serves no client until every chunkserver has reported or is written off.
 //   - Log and checkpoints use no format above the cluster's feature level.
-//   - A call runs entirely in one term, and a closed term leaves nothing that could still propose.
+//   - A call runs entirely in one term, whose proposals fail once its leadership has ended.
+//   - No reply, error or stream message leaves unless this master still led after producing it
+//     (inTerm, streams.go).
 //
 // # Lock order
 //
@@ -96,6 +101,6 @@
 // Reads wait for conflicting leases, and for the log only if a file's length must be recovered.
 // Mutations also wait for the log's sync, with their slot held. A request that waits for a file
 // lock holds nothing. Chain changes wait for chunkservers, for a bounded time. Stream handlers end
-// with their stream or their term. Closing a term waits for its handlers, and so for their
-// proposals: while the log's disk is full, only Master.Close ends that wait.
+// with their stream or their term. Replies wait while the leader lease is being renewed. Closing a
+// term waits for its handlers, but the next term does not wait for that.
 package meta

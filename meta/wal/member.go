@@ -125,15 +125,17 @@ func (m *memberState) save(fsys disk.FS, dir string) error {
 	return disk.ReplaceFile(fsys, filepath.Join(dir, memberName), m.encode(), disk.PrivateFile)
 }
 
-// ReadIdentity returns a directory's identity and the address under which its group knows it. Both
-// are zero if it belongs to no group of several masters.
+// ReadIdentity returns a directory's identity and the address at which the other members expect it.
+// The address is empty if there are none, and the identity zero if there never were.
 func ReadIdentity(fsys disk.FS, dir string) (id Identity, address string, err error) {
 	m, err := loadMember(fsys, dir)
 	if m == nil {
 		return Identity{}, "", err
 	}
-	self, _ := m.members.Find(m.Self)
-	return m.Identity, self.Address, nil
+	if self, _ := m.members.Find(m.Self); len(m.members.Members) > 1 {
+		address = self.Address
+	}
+	return m.Identity, address, nil
 }
 
 // Join makes an empty directory that of a new member. ask has the group admit it, and is called only

@@ -1,17 +1,16 @@
 package membership
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// withAddress names a master that has never had a peer, and so has no logged address.
+// withAddress names a master without peers, whose address is not logged or may have changed.
 func withAddress(view consensus.View, own string) consensus.View {
-	if len(view.Members) == 1 {
-		view.Members[0].Address = cmp.Or(view.Members[0].Address, own)
+	if m := view.Members; len(m) == 1 && (m[0].Address == "" || Contradicts(own, m[0].Address)) {
+		m[0].Address = own
 	}
 	return view
 }

@@ -1,0 +1,248 @@
+package meta
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/writeback"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// masters is a group in fake time. Tests call the handlers directly.
+type masters struct {
+	t         *testing.T
+	listeners sync.Map // by address
+	running   map[string]*groupMember
+}
+
+type groupMember struct {
+	*Master
+	mastersServer
+	served chan error
+}
+
+// withMasters runs a test with the masters "m1:1" and so on. The first leads, and began at level 1.
+func withMasters(t *testing.T, count int, test func(*masters)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		g := &masters{t: t, running: map[string]*groupMember{}}
+		defer func() {
+			for address := range g.running {
+				g.stop(address)
+			}
+		}()
+		g.start(Config{Advertise: "m1:1", InitialFeatureLevel: proto.FeatureLevel1})
+		for i := 2; i <= count; i++ {
+			g.start(Config{Advertise: fmt.Sprintf("m%d:1", i), Join: "m1:1"})
+		}
+		time.Sleep(2 * time.Second)
+		test(g)
+	})
+}
+
+func (g *masters) open(cfg Config) error {
+	if cfg.FS == nil {
+		cfg.FS = disk.NewMem()
+	}
+	cfg.Dir, cfg.Dial = "/master", func(ctx context.Context, address string) (net.Conn, error) {
+		if l, ok := g.listeners.Load(address); ok {
+			return l.(*bufconn.Listener).DialContext(ctx)
+		}
+		return nil, syscall.ECONNREFUSED
+	}
+	m, err := Open(cfg)
+	if err != nil {
+		return err
+	}
+	member, listener := &groupMember{m, mastersServer{master: m}, make(chan error, 1)}, bufconn.Listen(64<<10)
+	g.listeners.Store(cfg.Advertise, listener)
+	g.running[cfg.Advertise] = member
+	go func() { member.served <- m.Serve(listener) }()
+	return nil
+}
+
+func (g *masters) start(cfg Config) {
+	g.t.Helper()
+	if err := g.open(cfg); err != nil {
+		g.t.Fatal(err)
+	}
+}
+
+func (g *masters) stop(address string) disk.FS {
+	m := g.running[address]
+	delete(g.running, address)
+	g.listeners.Delete(address)
+	if err := m.Close(); err != nil && m.store.Status().Failure == nil {
+		g.t.Error(err)
+	}
+	return m.cfg.FS
+}
+
+func (g *masters) wantRoles(asked, want string) {
+	g.t.Helper()
+	time.Sleep(2 * time.Second)
+	list, _ := g.running[asked].List(g.t.Context(), nil)
+	var got []string
+	for _, m := range list.Masters {
+		got = append(got, m.Address+"="+m.Role)
+	}
+	if strings.Join(got, " ") != want {
+		g.t.Fatalf("got %v, want %s", got, want)
+	}
+}
+
+func (g *masters) remove(asked, address string) error {
+	_, err := g.running[asked].mastersServer.Remove(g.t.Context(), &pb.RemoveMasterRequest{Address: address})
+	return err
+}
+
+func (g *masters) transfer(asked, address string) error {
+	_, err := g.running[asked].Transfer(g.t.Context(), &pb.TransferLeaderRequest{Address: address})
+	return err
+}
+
+func wantRefusal(t *testing.T, err error, kind proto.Kind, says string) {
+	t.Helper()
+	if proto.KindOf(err) != kind || !strings.Contains(fmt.Sprint(err), says) || strings.Contains(fmt.Sprint(err), "\n") {
+		t.Fatalf("got %v, want %v with %q in one line", err, kind, says)
+	}
+}
+
+const threeMasters = "m1:1=leader m2:1=follower m3:1=follower"
+
+func TestGroupGrowsHandsOverAndShrinks(t *testing.T) {
+	withMasters(t, 3, func(g *masters) {
+		g.wantRoles("m3:1", threeMasters)
+		if level := g.running["m3:1"].store.FeatureLevel(); level != proto.FeatureLevel4 {
+			t.Errorf("the cluster is at level %d", level)
+		}
+		_, err := g.running["m2:1"].GetAttr(t.Context(), &pb.GetAttrRequest{Inode: 1})
+		wantRefusal(t, err, proto.Unavailable, "not the leader; m1:1 is")
+
+		wantKind(t, g.transfer("m1:1", "m2:1"), proto.Unavailable)
+		g.wantRoles("m3:1", "m1:1=follower m2:1=leader m3:1=follower")
+		wantKind(t, g.transfer("m2:1", "m2:1"), proto.OK)
+
+		wantKind(t, g.remove("m2:1", "m3:1"), proto.OK)
+		wantKind(t, g.remove("m2:1", "m2:1"), proto.Unavailable)
+		g.wantRoles("m1:1", "m1:1=leader m2:1=follower")
+		wantKind(t, g.remove("m1:1", "m2:1"), proto.OK)
+		for _, address := range []string{"m2:1", "m3:1"} {
+			if err := <-g.running[address].served; err != ErrRemoved {
+				t.Errorf("%s: %v", address, err)
+			}
+		}
+		wantRefusal(t, g.remove("m1:1", "m1:1"), proto.Busy, "only master")
+
+		g.start(Config{Advertise: "moved:2", FS: g.stop("m1:1")})
+		g.start(Config{Advertise: "m4:1", Join: "moved:2"})
+		g.wantRoles("m4:1", "moved:2=leader m4:1=follower")
+	})
+}
+
+func TestRemovalKeepsTheQuorum(t *testing.T) {
+	withMasters(t, 3, func(g *masters) {
+		g.stop("m3:1") // no time passes, so it still looks reachable
+		wantRefusal(t, g.remove("m1:1", "m2:1"), proto.Busy, "no quorum without m3:1")
+		wantRefusal(t, g.remove("m1:1", "m1:1"), proto.Busy, "no quorum without m3:1")
+		wantRefusal(t, g.remove("m1:1", "m9:1"), proto.NotFound, "m1:1, m2:1, m3:1")
+		wantRefusal(t, g.transfer("m1:1", "m3:1"), proto.Busy, "unreachable")
+		g.wantRoles("m1:1", threeMasters)
+
+		g.stop("m2:1")
+		time.Sleep(300 * time.Millisecond) // the lease is over, and Raft has not noticed
+		_, err := g.running["m1:1"].GetAttr(t.Context(), &pb.GetAttrRequest{Inode: 1})
+		wantKind(t, err, proto.Unavailable)
+		time.Sleep(3 * time.Second)
+		wantRefusal(t, g.remove("m1:1", "m3:1"), proto.Unavailable, "no quorum: 1 of 3")
+	})
+}
+
+func TestBadJoinChangesNothing(t *testing.T) {
+	withMasters(t, 3, func(g *masters) {
+		g.start(Config{Advertise: "other:1"})
+		for _, c := range []struct {
+			cfg  Config
+			kind proto.Kind
+			says string
+		}{
+			{Config{Advertise: "m4:1", Join: "nobody:1"}, proto.Unavailable, "no leader answered"},
+			{Config{Advertise: "m4:1", Join: "m2:1", Replicas: 5}, proto.Invalid, "--replicas 3"},
+			{Config{Advertise: "m2:1", Join: "m1:1"}, proto.Exists, "a running master has the address"},
+			{Config{Advertise: "127.0.0.1:1", Join: "m1:1"}, proto.Invalid, "cannot reach"},
+			{Config{Join: "m1:1"}, proto.Invalid, "HOST:PORT"},
+		} {
+			c.cfg.FS = disk.NewMem()
+			wantRefusal(t, g.open(c.cfg), c.kind, c.says)
+			if _, err := c.cfg.FS.Stat("/master"); !errors.Is(err, fs.ErrNotExist) {
+				t.Errorf("%q left a directory", c.says)
+			}
+		}
+		third := g.stop("m3:1")
+		wantRefusal(t, g.open(Config{Advertise: "m3:1", Join: "other:1", FS: third}), proto.WrongCluster, "belongs to cluster")
+		wantRefusal(t, g.open(Config{Advertise: "m3:2", FS: third}), proto.Invalid, "knows it as m3:1")
+		g.start(Config{Advertise: "m3:1", Join: "m1:1", FS: third})
+		wantRefusal(t, g.open(Config{Advertise: "other:1", Join: "m1:1", FS: g.stop("other:1")}), proto.Exists, "not empty")
+		g.wantRoles("m1:1", threeMasters)
+	})
+}
+
+func TestWipedMasterStepsAsideAndIsReplaced(t *testing.T) {
+	withMasters(t, 3, func(g *masters) {
+		g.stop("m3:1")
+		g.start(Config{Advertise: "m3:1"})
+		wantRefusal(t, <-g.running["m3:1"].served, proto.WrongCluster, "--join")
+		g.stop("m3:1")
+		g.start(Config{Advertise: "m3:1", Join: "m3:1,m2:1"})
+		g.wantRoles("m3:1", threeMasters)
+	})
+}
+
+func TestFollowerTakesScheduledBackups(t *testing.T) {
+	withMasters(t, 2, func(g *masters) {
+		g.start(Config{Advertise: "m3:1", Join: "m1:1", BackupDir: "/backups"})
+		g.wantRoles("m1:1", threeMasters)
+		if status := g.running["m3:1"].schedule.Status(); status.File == "" || status.Fault != "" {
+			t.Errorf("its schedule: %v", status)
+		}
+	})
+}
+
+type recordedConn struct {
+	writeback.Conn
+	sent *pb.DurableBehind
+}
+
+func (*recordedConn) Recv() (*pb.ChangesBehind, error) {
+	return &pb.ChangesBehind{TellReceived: true}, nil
+}
+
+func (c *recordedConn) Send(progress *pb.DurableBehind) error {
+	c.sent = progress
+	return nil
+}
+
+func TestLeadersOwnHostWaitsForTheCommit(t *testing.T) {
+	for spans, received := range map[bool]uint64{false: 5, true: 3} {
+		inner := &recordedConn{}
+		conn := localWriteBack{inner, func() bool { return spans }}
+		batch, _ := conn.Recv()
+		_ = conn.Send(&pb.DurableBehind{Received: 5, Durable: 3})
+		if batch.TellDurable != spans || batch.TellReceived == spans || inner.sent.Received != received {
+			t.Errorf("spanning hosts %v: %v, %v", spans, batch, inner.sent)
+		}
+	}
+}
