@@ -358,6 +358,14 @@ func TestWipedMasterIsIgnored(t *testing.T) {
 	}
 }
 
+func TestRestoredMasterIsChosenBesideASurvivor(t *testing.T) {
+	simulate(t, func(t *testing.T, n *network) {
+		n.start("a").leads(99)
+		n.start("b").follows("no quorum", abc...)
+		expectRoute(t, n.dial("", "a,b,c"), "a")
+	})
+}
+
 func TestLoneMasterIsChosenDespiteASilentAddress(t *testing.T) {
 	simulate(t, func(t *testing.T, n *network) {
 		n.start("a").leads(1)

@@ -62,7 +62,8 @@ func (m *member) inGroup() bool {
 // choose returns the member that serves with the highest epoch, or nil.
 func (c *Conn) choose() (best *member) {
 	// A master that has lost its disk may come back as a new cluster of one. So a lone master of an
-	// unconfirmed cluster is chosen only if no group answers at the other addresses.
+	// unconfirmed cluster is chosen only if no group answers at the other addresses. A group of its
+	// own cluster confirms it: that is a restored master beside a survivor of the old group.
 	groupPossible := slices.ContainsFunc(c.members, func(m *member) bool {
 		return c.trusts(m) && m.inGroup() || !m.tried && !c.discovered
 	})
@@ -71,7 +72,9 @@ func (c *Conn) choose() (best *member) {
 		if !c.trusts(m) || !m.view.Serving {
 			continue
 		}
-		if confirmed := c.cluster != "" && m.view.Cluster != ""; !confirmed && !m.inGroup() && groupPossible {
+		vouches := func(other *member) bool { return other.inGroup() && other.view.Cluster == m.view.Cluster }
+		confirmed := m.view.Cluster != "" && (c.cluster != "" || slices.ContainsFunc(c.members, vouches))
+		if !confirmed && !m.inGroup() && groupPossible {
 			continue
 		}
 		if best == nil || m.view.Epoch > best.view.Epoch || m.view.Epoch == best.view.Epoch && m == current {
