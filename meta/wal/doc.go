@@ -24,8 +24,9 @@
 //     tells a torn tail, which it cuts off, from damage, which it refuses (G8).
 //   - After a failed write or sync of the log nothing more is written to it: the
 //     group fails for good, and a new start reads what is really there (L9).
-//   - A full disk is met before a batch is written (room.go). Essential commands then use a
-//     reserve of prepared space, and wait in order when it is used up; others are refused.
+//   - A full disk is met before a batch is written (room.go). The leader hands over if it can.
+//     Otherwise essential commands use a reserve of prepared space, and wait in order when it is
+//     used up; others are refused.
 //     The group resumes by itself when there is room.
 //   - A lack of file descriptors delays the log and does not end it (descriptors.go).
 //   - The two newest checkpoints are kept, and the log from the older of them on;

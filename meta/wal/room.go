@@ -60,6 +60,10 @@ func (g *Group) admit(l *Leadership, batch []*proposal) (left []*proposal, count
 				return batch, len(batch), err
 			}
 		}
+		if g.node.HandOver(0) { // callers then retry at a leader that has room
+			g.opts.Logger.Warn("handing over the leadership", "why", "its disk is full")
+			break
+		}
 		var refused []*proposal
 		why := g.Status().Full
 		batch, refused = splitEssential(batch)
