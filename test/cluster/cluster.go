@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -21,6 +19,7 @@ import (
 // Options of a cluster; the zero value is three chunkservers, three replicas of
 // each chunk, and the program's default for everything else.
 type Options struct {
+	Masters      int      // 1 if 0
 	Chunkservers int      // 3 if 0
 	Replicas     int      // 3, or the number of chunkservers if less, if 0
 	MinReplicas  int      // 2, or Replicas if less, if 0
@@ -29,6 +28,7 @@ type Options struct {
 	Plain        bool     // under test/run, programs without the race detector: for tests of sheer volume
 	DiskBytes    int64    // if not 0, each chunkserver has a file system of its own, of that size; needs root
 	Network      *Network // if not nil, each server and mount is on a host of its own
+	SharedHosts  bool     // with a Network, each master is on the host of the chunkserver with its number
 	MasterArgs   []string
 	ChunkdArgs   []string
 }
@@ -37,7 +37,8 @@ type Options struct {
 // paused and started at will.
 type Cluster struct {
 	Dir          string
-	Master       *Process
+	Master       *Process   // the first of Masters
+	Masters      []*Process // including those that were removed from the group
 	Chunkservers []*Process
 	Mounts       []*Mount
 
@@ -46,7 +47,7 @@ type Cluster struct {
 	disks []string // that are file systems of their own
 }
 
-// Start runs master and chunkservers and returns when all of them answer.
+// Start runs masters and chunkservers and returns when all of them answer.
 func Start(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	if o.Chunkservers == 0 {
@@ -65,11 +66,14 @@ func Start(t testing.TB, o Options) *Cluster {
 	if o.ChunkSize != 0 {
 		args = append(args, "--chunk-size", strconv.FormatInt(o.ChunkSize, 10))
 	}
-	if WithoutLeases() {
-		args = append(args, "--lease-time", "0")
-	}
-	c.Master = c.server("master", "distrifs-master", append(args, o.MasterArgs...)...)
+	c.Master = c.newMaster("master", args...)
 	c.Master.Launch()
+	for len(c.Masters) < o.Masters {
+		c.NewMaster().Launch()
+	}
+	if o.Masters > 1 {
+		c.WaitMasters()
+	}
 	for range o.Chunkservers {
 		c.AddChunkserver()
 	}
@@ -125,21 +129,26 @@ func folder(t testing.TB, memory bool) string {
 func (c *Cluster) AddChunkserver() *Process {
 	c.t.Helper()
 	name := fmt.Sprintf("chunkserver-%d", len(c.Chunkservers))
-	p := c.server(name, "distrifs-chunkd", append([]string{"--master", c.Master.Address}, c.o.ChunkdArgs...)...)
+	host, port := name, 9420
+	if i := len(c.Chunkservers); c.o.SharedHosts && i < c.o.Masters {
+		host, port = c.Masters[i].Name, 9421
+	}
+	p := c.server(name, "distrifs-chunkd", host, port, append([]string{"--master", c.MasterList()}, c.o.ChunkdArgs...)...)
 	if c.o.DiskBytes != 0 {
-		c.ownDisk(p.Dir, c.o.DiskBytes)
+		c.OwnDisk(p.Dir, c.o.DiskBytes)
 	}
 	c.Chunkservers = append(c.Chunkservers, p)
 	p.Launch()
 	return p
 }
 
-func (c *Cluster) server(name, program string, args ...string) *Process {
+// server prepares a process. Host and port apply only with a Network.
+func (c *Cluster) server(name, program, host string, port int, args ...string) *Process {
 	c.t.Helper()
 	p := c.process(name, program)
 	p.Dir = filepath.Join(c.Dir, name)
-	if p.Host = c.o.Network.Host(c.t, name); p.Host != nil {
-		p.Address = p.Host.Address + ":9420"
+	if p.Host = c.o.Network.Host(c.t, host); p.Host != nil {
+		p.Address = fmt.Sprintf("%s:%d", p.Host.Address, port)
 	} else {
 		p.Address = fmt.Sprintf("127.0.0.1:%d", FreePort(c.t))
 	}
@@ -155,13 +164,12 @@ func (c *Cluster) process(name, program string) *Process {
 	return &Process{Name: name, Log: filepath.Join(c.Dir, name+".log"), t: c.t, program: path}
 }
 
-// Restart stops the servers that run, then starts master and chunkservers, and
+// Restart stops the servers that run, then starts masters and chunkservers, and
 // waits until all answer.
 func (c *Cluster) Restart() {
 	c.t.Helper()
 	c.Stop()
-	c.Master.Launch()
-	for _, p := range c.Chunkservers {
+	for _, p := range slices.Concat(c.Masters, c.Chunkservers) {
 		p.Launch()
 	}
 	c.WaitAlive()
@@ -170,7 +178,7 @@ func (c *Cluster) Restart() {
 // Stop stops the servers that run, chunkservers first.
 func (c *Cluster) Stop() {
 	c.t.Helper()
-	for _, p := range append(append([]*Process{}, c.Chunkservers...), c.Master) {
+	for _, p := range slices.Concat(c.Chunkservers, c.Masters) {
 		if p.Running() {
 			p.Stop()
 		}
@@ -182,7 +190,7 @@ func (c *Cluster) Client() *client.Client {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), StartLimit)
 	defer cancel()
-	cl, err := client.Dial(ctx, c.Master.Address, client.Options{Name: c.t.Name(), DialTimeout: StartLimit})
+	cl, err := client.Dial(ctx, c.MasterList(), client.Options{Name: c.t.Name(), DialTimeout: StartLimit})
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -195,7 +203,7 @@ func (c *Cluster) Client() *client.Client {
 func (c *Cluster) Status() (*pb.StatusReply, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), StopLimit)
 	defer cancel()
-	conn, err := grpc.NewClient("passthrough:///"+c.Master.Address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(c.operator().dial))
+	conn, err := c.dialLeader(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -211,7 +219,7 @@ func (c *Cluster) operator() *Host { return c.o.Network.Host(c.t, "operator") }
 func (c *Cluster) WaitAlive() {
 	c.t.Helper()
 	Until(c.t, StartLimit, "the chunkservers that run are alive for the master", func() error {
-		for _, p := range append([]*Process{c.Master}, c.Chunkservers...) {
+		for _, p := range slices.Concat(c.Masters, c.Chunkservers) {
 			if !p.Running() && p.ExitCode() > 0 {
 				c.t.Fatalf("%s ended with exit code %d: %s", p.Name, p.ExitCode(), p.Output())
 			}
@@ -288,10 +296,7 @@ func (c *Cluster) cleanUp() {
 	for _, m := range c.Mounts {
 		m.cleanUp()
 	}
-	processes := append([]*Process{}, c.Chunkservers...)
-	if c.Master != nil {
-		processes = append(processes, c.Master)
-	}
+	processes := slices.Concat(c.Chunkservers, c.Masters)
 	for _, p := range processes {
 		p.cleanUp()
 	}

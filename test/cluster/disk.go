@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ownDisk makes the folder of a chunkserver a file system of its own, in memory and of so many bytes.
-func (c *Cluster) ownDisk(dir string, bytes int64) {
+// OwnDisk makes the folder of a server a file system of its own, in memory and of so many bytes.
+func (c *Cluster) OwnDisk(dir string, bytes int64) {
 	c.t.Helper()
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		c.t.Fatal(err)

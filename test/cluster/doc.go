@@ -1,4 +1,4 @@
-// Package cluster runs whole clusters for tests: master, chunkservers and mounts
+// Package cluster runs whole clusters for tests: masters, chunkservers and mounts
 // as real processes on loopback, to be stopped, killed, paused and started again.
 //
 //	func TestMain(m *testing.M) { cluster.Main(m) }

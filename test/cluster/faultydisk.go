@@ -41,12 +41,12 @@ func onlyIf(change bool, status fuse.Status) fuse.Status {
 // Become gives the disk another fault.
 func (d *FaultyDisk) Become(f Fault) { d.fault.Store(&f) }
 
-// FaultyDisk makes a disk of that size for a chunkserver's folder; it has no fault yet.
+// FaultyDisk makes a disk of that size for a server's folder; it has no fault yet.
 func (c *Cluster) FaultyDisk(name string, bytes int64) *FaultyDisk {
 	c.t.Helper()
 	d := &FaultyDisk{Path: filepath.Join(c.Dir, name), Behind: filepath.Join(c.Dir, name+"-behind")}
 	d.Become(NoFault)
-	c.ownDisk(d.Behind, bytes)
+	c.OwnDisk(d.Behind, bytes)
 	if err := os.Mkdir(d.Path, 0o755); err != nil {
 		c.t.Fatal(err)
 	}
@@ -66,7 +66,7 @@ func (c *Cluster) FaultyDisk(name string, bytes int64) *FaultyDisk {
 	return d
 }
 
-// faultyCalls passes on the calls that a chunkserver makes, unless the disk has a fault.
+// faultyCalls passes on the calls that a server makes, unless the disk has a fault.
 type faultyCalls struct {
 	fuse.RawFileSystem
 	disk *FaultyDisk

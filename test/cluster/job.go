@@ -68,11 +68,11 @@ func (c *Cluster) Command(dir, program string, args ...string) *Job {
 	return c.start(nil, dir, program, exec.Command(program, args...))
 }
 
-// Tool runs the command `distrifs` against this cluster's master.
+// Tool runs the command `distrifs` against this cluster's masters.
 func (c *Cluster) Tool(args ...string) *Job {
 	c.t.Helper()
 	cmd := exec.Command(Binary(c.t, "distrifs"), args...)
-	cmd.Env = environment("DISTRIFS_MASTER=" + c.Master.Address)
+	cmd.Env = environment("DISTRIFS_MASTER=" + c.MasterList())
 	return c.start(c.operator(), "/", "distrifs", cmd)
 }
 

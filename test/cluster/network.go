@@ -126,6 +126,7 @@ func (n *Network) connect(h *Host) error {
 }
 
 // Cut drops what one host sends to another from now on. Nothing of it is said to either.
+// A nil host stands for all hosts.
 func (n *Network) Cut(t testing.TB, from, to *Host) {
 	t.Helper()
 	n.rule(t, "add", from, to)
@@ -137,12 +138,29 @@ func (n *Network) Mend(t testing.TB, from, to *Host) {
 	n.rule(t, "del", from, to)
 }
 
+// Isolate cuts a host off from all others, and returns a function that undoes it.
+func (n *Network) Isolate(t testing.TB, h *Host) (mend func()) {
+	t.Helper()
+	n.Cut(t, h, nil)
+	n.Cut(t, nil, h)
+	return func() {
+		n.Mend(t, h, nil)
+		n.Mend(t, nil, h)
+	}
+}
+
 func (n *Network) rule(t testing.TB, verb string, from, to *Host) {
 	t.Helper()
+	selector := func(h *Host) string {
+		if h == nil {
+			return "10.77.0.0/16"
+		}
+		return h.Address
+	}
 	if err := n.router.do(func() error {
-		return ip("rule", verb, "from", from.Address, "to", to.Address, "priority", "10", "blackhole")
+		return ip("rule", verb, "from", selector(from), "to", selector(to), "priority", "10", "blackhole")
 	}); err != nil {
-		t.Fatalf("%s -> %s: %v", from.Name, to.Name, err)
+		t.Fatal(err)
 	}
 }
 

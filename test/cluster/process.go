@@ -35,6 +35,7 @@ type Process struct {
 // run is one life of a process.
 type run struct {
 	cmd   *exec.Cmd
+	began time.Time
 	ended chan struct{} // closed when it has ended and was waited for
 }
 
@@ -64,7 +65,7 @@ func (p *Process) Launch() {
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = environment()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-	r := &run{cmd: cmd, ended: make(chan struct{})}
+	r := &run{cmd: cmd, began: time.Now(), ended: make(chan struct{})}
 	started := make(chan error)
 	// The kernel sends Pdeathsig when the thread that made the process ends; this
 	// goroutine keeps its thread until the process has ended.
@@ -97,6 +98,13 @@ func (p *Process) Running() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.run != nil && p.run.alive()
+}
+
+// uptime is the age of the latest run, which must exist.
+func (p *Process) uptime() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Since(p.run.began)
 }
 
 // Pid of the run under way, or of the last.

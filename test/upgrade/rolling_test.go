@@ -12,31 +12,29 @@ import (
 )
 
 // Under load, one process at a time: upgrade with the master first, roll back, upgrade with the
-// master last, and raise the feature level.
+// master last, raise the feature level, and grow to three masters.
 func TestRollingUpgrade(t *testing.T) {
 	c, first := releasedCluster(t)
 	second := releasedMount(c)
 	want := c.Shell(filepath.Join(first.Path, "tree"), manifest)
 	current := filepath.Dir(cluster.Binary(t, "distrifs"))
-	l := &load{t: t, c: c, writers: map[string]*cluster.Job{}, active: map[*cluster.Mount]string{}}
-	l.start(first)
-	l.start(second)
-	l.verify()
+	l := c.Load(first, second)
+	l.Verify()
 
 	mounts := map[*cluster.Process]*cluster.Mount{first.Process: first, second.Process: second}
 	replace := func(p *cluster.Process, binaries string) {
 		t.Logf("restarting %s from %s", p.Name, binaries)
 		p.UseBinaries(binaries)
 		if m := mounts[p]; m != nil {
-			l.stop(m)
+			l.Stop(m)
 			m.Remount()
-			l.start(m)
+			l.Start(m)
 		} else {
 			p.Stop()
 			p.Launch()
 			c.WaitAlive()
 		}
-		l.verify()
+		l.Verify()
 	}
 	wantRefusal := func(mention string) {
 		t.Helper()
@@ -57,7 +55,7 @@ func TestRollingUpgrade(t *testing.T) {
 	c.Master.UseBinaries(*release)
 	c.Master.Launch()
 	c.WaitAlive()
-	l.verify()
+	l.Verify()
 	replace(c.Master, current) // and then read its checkpoint
 	for _, p := range order {
 		replace(p, *release)
@@ -67,7 +65,7 @@ func TestRollingUpgrade(t *testing.T) {
 		replace(p, current)
 	}
 	untilSuccess(t, c, "feature-level", "2")
-	l.verify()
+	l.Verify()
 
 	c.Master.Stop()
 	c.Master.UseBinaries(*release)
@@ -81,14 +79,27 @@ func TestRollingUpgrade(t *testing.T) {
 	wantLevel(t, c, 2)
 	replace(second.Process, *release) // released clients keep working
 
-	l.stop(first)
-	l.stop(second)
+	joiner := c.NewMaster()
+	joiner.Launch()
+	if code := joiner.Wait(cluster.StopLimit); code != 1 || !strings.Contains(joiner.Output(), second.Path) {
+		t.Fatalf("joining beside a released mount: exit code %d: %s", code, joiner.Output())
+	}
+	wantLevel(t, c, 2)
+	replace(second.Process, current)
+	joiner.Launch()
+	c.NewMaster().Launch()
+	c.WaitMasters()
+	wantLevel(t, c, 4)
+	undo := c.FailOver(cluster.KillLeader)
+	l.Verify()
+	undo()
+
+	l.Stop(first)
+	l.Stop(second)
 	for _, m := range c.Mounts {
 		m.Remount()
 		wantManifest(t, c, m, want)
 	}
-	for dir := range l.writers {
-		l.verifyFrom(dir, 0)
-	}
+	l.Finish()
 	untilSuccess(t, c, "fsck")
 }

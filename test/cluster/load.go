@@ -1,6 +1,4 @@
-//go:build release
-
-package upgrade
+package cluster
 
 import (
 	"bytes"
@@ -11,15 +9,13 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"testing"
+	"syscall"
 	"time"
-
-	"github.com/distrifs/distrifs/test/cluster"
 )
 
 func init() {
-	cluster.Register("write", func(args []string) error { return writeRounds(args[0], args[1]) })
-	cluster.Register("verify", func(args []string) error {
+	Register("load-write", func(args []string) error { return writeRounds(args[0], args[1]) })
+	Register("load-verify", func(args []string) error {
 		var from, to int
 		_, err := fmt.Sscan(args[1], &from, &to)
 		return errors.Join(err, verifyRounds(args[0], from, to))
@@ -87,53 +83,102 @@ func verifyRounds(dir string, from, to int) error {
 	return nil
 }
 
-// load runs a writer on each mount.
-type load struct {
-	t       *testing.T
-	c       *cluster.Cluster
-	writers map[string]*cluster.Job   // by directory, including those that have stopped
-	active  map[*cluster.Mount]string // directory
+// Load is a set of writers, at most one on each mount, whose files can be verified at any time.
+type Load struct {
+	c       *Cluster
+	writers map[string]*Job   // by directory, including those that have stopped
+	active  map[*Mount]string // directory
 }
 
-func rounds(writer *cluster.Job) int { return strings.Count(writer.Output(), "\n") }
+// Load starts a writer on each of the mounts. A cluster has at most one Load.
+func (c *Cluster) Load(mounts ...*Mount) *Load {
+	l := &Load{c: c, writers: map[string]*Job{}, active: map[*Mount]string{}}
+	for _, m := range mounts {
+		l.Start(m)
+	}
+	return l
+}
 
-func (l *load) stopFile(m *cluster.Mount) string { return filepath.Join(l.c.Dir, l.active[m]+".stop") }
+func rounds(writer *Job) int { return strings.Count(writer.Output(), "\n") }
 
-func (l *load) start(m *cluster.Mount) {
+func (l *Load) stopFile(m *Mount) string { return filepath.Join(l.c.Dir, l.active[m]+".stop") }
+
+// Start starts a writer in a new directory.
+func (l *Load) Start(m *Mount) {
 	dir := fmt.Sprint("load-", len(l.writers))
 	l.active[m] = dir
-	l.writers[dir] = l.c.Job("write", filepath.Join(m.Path, dir), l.stopFile(m))
+	l.writers[dir] = l.c.Job("load-write", filepath.Join(m.Path, dir), l.stopFile(m))
 }
 
-func (l *load) stop(m *cluster.Mount) {
-	check(l.t, os.WriteFile(l.stopFile(m), nil, 0o644))
+// Stop ends the writer on a mount, which must not have seen an error.
+func (l *Load) Stop(m *Mount) {
+	l.c.t.Helper()
+	if err := os.WriteFile(l.stopFile(m), nil, 0o644); err != nil {
+		l.c.t.Fatal(err)
+	}
 	l.writers[l.active[m]].Must()
 	delete(l.active, m)
 }
 
-// verify waits until every writer has progressed, then checks its latest data on every mount.
-func (l *load) verify() {
+// Crash kills a mount and its writer. What the writer had synced is still verified.
+func (l *Load) Crash(m *Mount) {
+	l.c.t.Helper()
+	writer := l.writers[l.active[m]]
+	if writer.Done() {
+		l.c.t.Fatalf("%s ended: %s", l.active[m], writer.Output())
+	}
+	writer.Signal(syscall.SIGKILL) // first, so that it prints no error
+	m.Kill()
+	writer.Kill()
+	delete(l.active, m)
+}
+
+// Progress waits until every writer has done some more rounds.
+func (l *Load) Progress() {
+	l.c.t.Helper()
+	goals := map[string]int{}
 	for _, dir := range l.active {
-		writer := l.writers[dir]
-		goal := rounds(writer) + 5
-		cluster.Until(l.t, cluster.StartLimit, dir+" progresses", func() error {
-			if writer.Done() {
-				l.t.Fatalf("%s ended: %s", dir, writer.Output())
+		goals[dir] = rounds(l.writers[dir]) + 5
+	}
+	for dir, goal := range goals {
+		Until(l.c.t, StartLimit, dir+" progresses", func() error {
+			if l.writers[dir].Done() {
+				l.c.t.Fatalf("%s ended: %s", dir, lastLines(l.writers[dir].Output(), 5))
 			}
-			if n := rounds(writer); n < goal {
+			if n := rounds(l.writers[dir]); n < goal {
 				return fmt.Errorf("at round %d", n)
 			}
 			return nil
 		})
 	}
+}
+
+// Verify waits for Progress, then checks each writer's latest data on every running mount.
+func (l *Load) Verify() {
+	l.c.t.Helper()
+	l.Progress()
 	for _, dir := range l.active {
 		l.verifyFrom(dir, max(0, rounds(l.writers[dir])-20))
 	}
 }
 
-func (l *load) verifyFrom(dir string, from int) {
+// Finish stops the writers and checks all that was ever written, on every running mount.
+func (l *Load) Finish() {
+	l.c.t.Helper()
+	for m := range l.active {
+		l.Stop(m)
+	}
+	for dir := range l.writers {
+		l.verifyFrom(dir, 0)
+	}
+}
+
+func (l *Load) verifyFrom(dir string, from int) {
+	l.c.t.Helper()
 	span := fmt.Sprint(from, rounds(l.writers[dir]))
 	for _, m := range l.c.Mounts {
-		l.c.Job("verify", filepath.Join(m.Path, dir), span).Must()
+		if m.Running() {
+			l.c.Job("load-verify", filepath.Join(m.Path, dir), span).Must()
+		}
 	}
 }
