@@ -67,10 +67,13 @@ type Config struct {
 
 	CheckpointEvery time.Duration // default: the log's
 	CheckpointBytes int64         // bytes of log; default: the log's
+	SegmentBytes    int64         // of each log file; default: the log's
 	RetainBytes     int64         // of log, for masters that lag; default: the log's
 	AuditEvery      time.Duration // between comparisons of the masters' states; default 10 min
 
 	Now func() time.Time // default: time.Now
+	// NewTicker makes the ticker that drives elections and heartbeats; default: time.NewTicker.
+	NewTicker func(time.Duration) *time.Ticker
 }
 
 func (c *Config) setDefaults() error {

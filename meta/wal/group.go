@@ -160,7 +160,7 @@ func (g *Group) tickAll() {
 	case <-g.quit:
 		return
 	}
-	ticker := time.NewTicker(consensus.TickEvery)
+	ticker := g.opts.NewTicker(consensus.TickEvery)
 	defer ticker.Stop()
 	for {
 		select {

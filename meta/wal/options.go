@@ -27,6 +27,8 @@ type Options struct {
 	// RetainBytes is the memory for records that other members lack; default 64 MiB, or half the
 	// size of a checkpoint. A member that needs more gets a snapshot.
 	RetainBytes int64
+	// NewTicker makes the ticker that drives Raft's timers; default: time.NewTicker.
+	NewTicker func(time.Duration) *time.Ticker
 
 	// Stopping, once closed, makes the group fail where it would wait for disk space or a file
 	// descriptor. An owner that waits for its proposers before it calls Close needs it.
@@ -45,6 +47,9 @@ func (o *Options) setDefaults() error {
 	set(&o.CheckpointRate, 256<<20)
 	if o.CheckpointEvery == 0 {
 		o.CheckpointEvery = 10 * time.Minute
+	}
+	if o.NewTicker == nil {
+		o.NewTicker = time.NewTicker
 	}
 	if o.FS == nil {
 		o.FS = disk.OS

@@ -12,7 +12,7 @@ import (
 func (c *cluster) blackout(load *workload, closed closedFiles, id int) error {
 	all := c.random.IntN(2) == 0
 	var victims []*machine
-	for _, m := range append([]*machine{c.master}, c.chunks...) {
+	for _, m := range append(machinesOf(c.group.members()), c.chunks...) {
 		if all || c.random.IntN(2) == 0 {
 			victims = append(victims, m)
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,7 +15,6 @@ import (
 	"github.com/distrifs/distrifs/chunk"
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/meta"
 )
 
 const (
@@ -36,13 +36,16 @@ type cluster struct {
 
 	namesBehind bool // clients answer changes of names before they are durable
 
-	master *machine
+	group  *group
+	master *machine // the one that has created the cluster
+	holder *holder  // nil outside simulate
 	chunks []*machine
 	mounts []*mount
 	ghosts sync.WaitGroup // clients that lost their power
 
 	names       atomic.Int32 // see uniqueName
 	logFull     atomic.Bool  // the master may refuse changes with ENOSPC
+	mayRefuse   atomic.Int32 // other faults during which it may
 	masterSwaps atomic.Int32 // odd while a master runs from a stale directory
 }
 
@@ -51,6 +54,11 @@ type shape struct {
 	chunkservers    [chunkServers]string // endpoints
 	openChunks      int                  // few, so that chunk files are opened again
 	checkpointEvery time.Duration
+
+	masters      int   // at the start of simulate
+	segmentBytes int64 // small, so that the log has several files
+	retainBytes  int64 // small, so that a member that lags needs a snapshot
+	keepJoin     bool  // members are restarted with the Join that they first had
 }
 
 var layouts = [][chunkServers]string{
@@ -62,7 +70,11 @@ var layouts = [][chunkServers]string{
 
 func randomShape(seed uint64) shape {
 	random := rand.New(rand.NewPCG(seed, 2))
-	return shape{oneOf(random, layouts...), oneOf(random, 0, 4), oneOf(random, 0, 7*time.Second)}
+	return shape{
+		chunkservers: oneOf(random, layouts...), openChunks: oneOf(random, 0, 4), checkpointEvery: oneOf(random, 0, 7*time.Second),
+		masters: oneOf(random, 1, 1, 3, 3, 3, 5), segmentBytes: oneOf[int64](random, 16<<10, 16<<10, 64<<10, 64<<10, 256<<10, 256<<10, 256<<10, 0),
+		retainBytes: oneOf[int64](random, 1, 4<<10, 32<<10, 0), keepJoin: random.IntN(4) == 0,
+	}
 }
 
 // newCluster starts a cluster with default settings and one chunkserver per host.
@@ -72,7 +84,8 @@ func newCluster(seed uint64, log *slog.Logger) *cluster {
 
 func (s shape) start(seed uint64, log *slog.Logger) *cluster {
 	c := &cluster{shape: s, seed: seed, random: rand.New(rand.NewPCG(seed, 1)), network: newNetwork(seed), history: newHistory(), log: log}
-	c.master = c.machine("master", c.openMaster)
+	c.group = c.newGroup()
+	c.master = c.group.all[0].machine
 	c.master.start()
 	for _, name := range s.chunkservers {
 		m := c.machine(name, c.openChunkServer)
@@ -86,16 +99,9 @@ func (c *cluster) machine(name string, open func(*machine, *process) (server, er
 	return &machine{name: name, network: c.network, open: open, note: c.history.note, disk: disk.NewMem(), downs: 1}
 }
 
-func (c *cluster) openMaster(m *machine, p *process) (server, error) {
-	return meta.Open(meta.Config{
-		Dir: "/master", FS: m.view(p), Dial: p.dial, Logger: c.log.With("on", m.name), LeaseTime: leaseTime,
-		ChunkSize: chunkSize, Replicas: replicas, MinReplicas: minReplicas, CheckpointEvery: c.checkpointEvery,
-	})
-}
-
 func (c *cluster) openChunkServer(m *machine, p *process) (server, error) {
 	return chunk.Open(chunk.Config{
-		Dirs: []string{"/disk"}, Master: address("master"), FS: m.view(p), Dial: p.dial, Boot: m.bootName(),
+		Dirs: []string{"/disk"}, Master: c.group.addresses(nil), FS: m.view(p), Dial: p.dial, Boot: m.bootName(),
 		Logger: c.log.With("on", m.name), Together: 2, OpenChunks: c.openChunks,
 	})
 }
@@ -110,7 +116,7 @@ func (c *cluster) stop() (errs []error) {
 			errs = append(errs, fmt.Errorf("close %s: %w", m.process.host, err))
 		}
 	}
-	for _, m := range append(c.chunks, c.master) {
+	for _, m := range slices.Concat(c.chunks, machinesOf(c.group.all)) {
 		if err := m.stop(); err != nil {
 			errs = append(errs, fmt.Errorf("stop %s: %w", m.name, err))
 		}
@@ -158,7 +164,7 @@ func (c *cluster) visitor(role string) (*mount, error) {
 // dial starts a client with the options of distrifs-mount.
 func (c *cluster) dial(ctx context.Context, host string, timeout time.Duration) (*mount, error) {
 	p := &process{host: host, network: c.network}
-	connection, err := client.Dial(ctx, address("master"), client.Options{
+	connection, err := client.Dial(ctx, c.group.addresses(nil), client.Options{
 		Name: host, Cred: root, Logger: c.log.With("on", host), DialTimeout: timeout, IOTimeout: timeout,
 		PermissionsChecked: true, KeepSetIDs: true, Atime: client.RelAtime, NamesBehind: c.namesBehind,
 		Dial: p.dial, DialOptions: []grpc.DialOption{grpc.WithContextDialer(p.dial)},

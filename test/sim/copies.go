@@ -20,8 +20,12 @@ import (
 // startStaleMaster replaces the master for a while by one that lacks a synced file. That one must
 // store nothing, and afterwards the cluster must go on with the newest directory.
 func (r *round) startStaleMaster(random *rand.Rand) error {
-	master, operator := r.cluster.master, r.mounts[0]
-	stale := r.machine(master.name, r.openMaster)
+	defer r.group.takeTurn()()
+	if len(r.group.members()) > 1 {
+		return r.rollBackMember(random)
+	}
+	master, operator := r.group.leader(), r.mounts[0]
+	stale := r.newMember(master.name)
 	stale.disk = master.copyDisk(random.Uint64())
 	r.history.note("the master's directory is copied")
 	newer := run{5000, 1}
@@ -102,7 +106,7 @@ func (c *cluster) awaitContact(m *machine, lasting time.Duration) error {
 		switch {
 		case err != nil:
 			return err
-		case !slices.ContainsFunc(status.Nodes, heard) || c.logFull.Load() || m.limits.noDescriptors.Load() > 0:
+		case !slices.ContainsFunc(status.Nodes, heard) || c.mayBeFull() || m.limits.noDescriptors.Load() > 0:
 			since = time.Now()
 		case min(time.Since(since), time.Duration(status.UptimeSeconds)*time.Second) >= lasting:
 			return nil

@@ -67,7 +67,43 @@ func (m *machine) sicken(random *rand.Rand) (f disk.Fault, cure func()) {
 	if f.Op == disk.OpWrite && random.IntN(2) == 0 {
 		f.Err = syscall.ENOSPC
 	}
+	return f, m.inject(f)
+}
+
+func (m *machine) fillDisk() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return f, m.disk.Inject(f)
+	total, free, _ := m.disk.Usage("/") // fails only by injection
+	m.disk.SetCapacity(max(1, total-free))
+}
+
+func (m *machine) freeDisk() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.disk.SetCapacity(0)
+}
+
+// hangDisk blocks every change to the disk until cure is called.
+func (m *machine) hangDisk() (cure func()) {
+	cured := make(chan struct{})
+	remove := m.limits.beforeChanges(func(p *process, _ string) {
+		select {
+		case <-cured:
+		case <-p.killed:
+		}
+	})
+	return func() { remove(); close(cured) }
+}
+
+func (m *machine) inject(f disk.Fault) (cure func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.disk.Inject(f)
+}
+
+// wipeDisk replaces the disk of a machine that is down.
+func (m *machine) wipeDisk() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.disk = disk.NewMem()
 }

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -30,6 +31,19 @@ const (
 	descriptors  fault = "emfile"    // servers run out of file descriptors
 	rebalances   fault = "rebalance" // the operator rebalances, or decommissions for a while
 
+	// Faults of a group of masters.
+	crashes   fault = "crash"    // the leader, a minority or all are killed or lose power
+	hosts     fault = "host"     // the leader, a chunkserver and a client lose power together
+	restarts  fault = "restart"  // members are stopped in order and started again
+	transfers fault = "transfer" // the operator moves the leadership
+	splits    fault = "split"    // members cannot reach each other, in one direction or both
+	freezes   fault = "freeze"   // the leader is paused beyond its lease
+	votes     fault = "vote"     // a member loses power between the requests of two candidates
+	badDisks  fault = "disk"     // one member's disk is full, fails or hangs
+	lags      fault = "lag"      // a member misses so much that it needs a snapshot
+	wipes     fault = "wipe"     // a member loses its disk and joins again
+	resizes   fault = "resize"   // the group grows or shrinks
+
 	// blackouts are power losses of more machines than the cluster survives without losing
 	// what was not synced: one at most, at the end of a run.
 	blackouts fault = "blackout"
@@ -37,13 +51,23 @@ const (
 
 // takesAway tells whether a fault takes away what was written.
 func (f fault) takesAway() bool {
-	return f == powers || f == flips || f == sick || f == clones || f == rollbacks
+	return f == powers || f == flips || f == sick || f == clones || f == rollbacks || f == hosts
 }
 
-var allFaults = []fault{
+var (
+	// masterFaults can happen to any number of masters, groupFaults only to several.
+	masterFaults = []fault{crashes, hosts, restarts, resizes}
+	groupFaults  = []fault{transfers, splits, freezes, votes, badDisks, lags, wipes}
+)
+
+func (f fault) hitsMasters() bool {
+	return slices.Contains(masterFaults, f) || slices.Contains(groupFaults, f)
+}
+
+var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, kills, powers, flips, sick, blackouts,
 	pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances,
-}
+}, masterFaults, groupFaults)
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
 func parseFaults(list string) (faults []fault, err error) {
@@ -72,7 +96,8 @@ type round struct {
 	random  *rand.Rand
 	faults  []fault
 	victims []*machine // chunkservers
-	master  bool       // is one, too
+	master  bool       // the leader and another member are victims too
+	other   *member
 	ends    sync.WaitGroup
 }
 
@@ -85,14 +110,22 @@ const clientSilence = 2 * time.Second
 // before somebody reads it, so where there are any nothing is ever taken away from others.
 func (c *cluster) newRound(load *workload, of []fault) *round {
 	r := &round{cluster: c, load: load, random: rand.New(rand.NewPCG(c.random.Uint64(), 0)), master: c.random.IntN(3) == 0}
-	for _, i := range c.random.Perm(len(of))[:min(len(of), 1+c.random.IntN(4))] {
-		r.faults = append(r.faults, of[i])
+	members := c.group.members()
+	r.other = oneOf(c.random, members...)
+	r.faults = someOf(c.random, 1+c.random.IntN(4), slices.DeleteFunc(slices.Clone(of), fault.hitsMasters))
+	stale := slices.Contains(r.faults, staleMasters)
+	count, kinds := oneOf(c.random, 1, 1, 2, 3), slices.Concat(masterFaults, groupFaults)
+	if len(members) == 1 {
+		if count, kinds = oneOf(c.random, 0, 0, 1), masterFaults; stale {
+			count = 0
+		}
 	}
+	kinds = slices.DeleteFunc(slices.Clone(kinds), func(f fault) bool { return !slices.Contains(of, f) })
+	r.faults = append(r.faults, someOf(c.random, count, kinds)...)
 	victims := slices.Clone(c.chunks)
 	most := len(victims)
 	// A master learns that its directory is stale from the chunkservers that reach it at its start.
-	stale := slices.Contains(r.faults, staleMasters)
-	r.master = r.master && !stale
+	r.master = r.master && (!stale || len(members) > 1)
 	if slices.ContainsFunc(r.faults, fault.takesAway) || stale {
 		most = replicas - 1
 		if slices.Contains(of, flips) {
@@ -107,13 +140,19 @@ func (c *cluster) newRound(load *workload, of []fault) *round {
 // run has faults happen, and undoes them.
 func (r *round) run() {
 	r.history.note("a round of %v begins, to %s", r.faults, r.names())
-	for range len(r.faults) + r.random.IntN(3) {
-		r.happen(r.faults[r.random.IntN(len(r.faults))])
+	plan := slices.Clone(r.faults)
+	for range min(len(plan), r.random.IntN(3)) {
+		plan = append(plan, oneOf(r.random, r.faults...))
+	}
+	for i, f := range someOf(r.random, len(plan), plan) {
 		gap := time.Second
-		if len(r.begun) > 0 { // reach the later steps of episodes too
+		if slices.ContainsFunc(r.begun, func(f fault) bool { return !f.hitsMasters() }) { // reach their later steps too
 			gap = oneOf(r.random, time.Second, leaseTime)
 		}
-		time.Sleep(upTo(r.random, gap))
+		if i > 0 {
+			time.Sleep(upTo(r.random, gap))
+		}
+		r.happen(f)
 	}
 	r.ends.Wait()
 	r.network.healAll()
@@ -131,7 +170,7 @@ func (r *round) names() string {
 // machines that something may happen to.
 func (r *round) machines() []*machine {
 	if r.master {
-		return append(slices.Clone(r.victims), r.cluster.master)
+		return append(slices.Clone(r.victims), r.group.leader().machine, r.other.machine)
 	}
 	return r.victims
 }
@@ -139,10 +178,7 @@ func (r *round) machines() []*machine {
 // happen has a fault happen, and end after a while.
 func (r *round) happen(f fault) {
 	m := r.machines()[r.random.IntN(len(r.machines()))]
-	lasts := time.Duration(r.random.Int64N(int64(time.Second)))
-	if r.random.IntN(3) == 0 {
-		lasts = time.Duration(r.random.Int64N(int64(15 * time.Second)))
-	}
+	lasts := faultTime(r.random)
 	switch f {
 	case kills:
 		r.history.note("%s is killed, for %v", m.name, lasts)
@@ -184,13 +220,21 @@ func (r *round) happen(f fault) {
 		r.episode(f, r.rollBackChunkserver)
 	case rebalances:
 		r.episode(f, r.moveReplicas)
-	default:
+	case breaks, slows, parts:
 		l := r.link(m)
-		if m == r.cluster.master {
+		if r.group.has(m.name) && !(r.group.has(l.from) && r.group.has(l.to)) {
 			lasts = min(lasts, clientSilence)
 		}
 		r.onLink(f, l, lasts)
+	default:
+		r.episode(f, func(random *rand.Rand) error {
+			return errors.Join(masterEpisodes[f](r, random), r.holder.verify(r.mounts[0]))
+		})
 	}
+}
+
+func faultTime(random *rand.Rand) time.Duration {
+	return upTo(random, oneOf(random, time.Second, time.Second, 15*time.Second))
 }
 
 // episode starts a fault of several steps, which runs beside the round's other faults and
@@ -211,7 +255,7 @@ func (r *round) episode(f fault, run func(*rand.Rand) error) {
 // link is one that has a victim at one end. At the other is anybody whom nothing is
 // promised without.
 func (r *round) link(m *machine) link {
-	peers := []string{"master"}
+	peers := []string{r.group.leader().name, r.other.name}
 	for _, other := range r.chunks {
 		peers = append(peers, other.name)
 	}
@@ -219,7 +263,7 @@ func (r *round) link(m *machine) link {
 		peers = append(peers, other.process.host)
 	}
 	peer := peers[r.random.IntN(len(peers))]
-	if peer == m.name || m == r.cluster.master && slices.ContainsFunc(r.chunks, func(c *machine) bool { return c.name == peer }) {
+	if peer == m.name || r.group.has(m.name) && slices.ContainsFunc(r.chunks, func(c *machine) bool { return c.name == peer }) {
 		peer = r.mounts[0].process.host
 	}
 	if r.random.IntN(2) == 0 {
@@ -289,10 +333,11 @@ func (c *cluster) healed(operator *mount, losses bool) error {
 		if losses && s.Missing > 0 {
 			s.Missing, corrupt = 0, 0
 		}
-		if alive == chunkServers && !status.SafeMode && s.UnderReplicated+s.Missing+corrupt == 0 {
+		masters := c.group.check(status.Masters)
+		if alive == chunkServers && !status.SafeMode && s.UnderReplicated+s.Missing+corrupt == 0 && masters == nil {
 			return nil
 		}
-		was = fmt.Sprintf("%d of %d chunkservers, safe mode %v, %v", alive, chunkServers, status.SafeMode, s)
+		was = fmt.Sprintf("%d of %d chunkservers, safe mode %v, %v; masters: %v", alive, chunkServers, status.SafeMode, s, masters)
 	}
 	return fmt.Errorf("the cluster does not heal: %s", was)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// fillLog fills the master's disk while a client creates files. Every file that it was allowed to
+// fillLog fills every master's disk while a client creates files. Every file that it was allowed to
 // create must be closed without an error, and be there when space is back.
 func (r *round) fillLog(random *rand.Rand) error {
 	m, err := r.visitor("creator")
@@ -48,26 +48,36 @@ func (r *round) fillLog(random *rand.Rand) error {
 
 func (c *cluster) fillMasterDisk() {
 	c.logFull.Store(true)
-	c.master.mu.Lock()
-	defer c.master.mu.Unlock()
-	total, free, _ := c.master.disk.Usage("/") // fails only by injection
-	c.master.disk.SetCapacity(total - free)
+	for _, m := range c.group.members() {
+		m.fillDisk()
+	}
 }
+
+// refusalDelay is how long after a disk has space again a refusal may still arrive.
+const refusalDelay = time.Second + 3*clientSilence
 
 // freeMasterDisk returns when no client may see ENOSPC any more.
 func (c *cluster) freeMasterDisk() {
 	c.history.note("the master's disk has space")
-	c.master.mu.Lock()
-	c.master.disk.SetCapacity(0)
-	c.master.mu.Unlock()
-	time.Sleep(time.Second + 3*clientSilence) // a refusal may be delayed on its way
+	for _, m := range c.group.all {
+		m.freeDisk()
+	}
+	time.Sleep(refusalDelay)
 	c.logFull.Store(false)
 }
 
 // exhaustLog uses up the space that the log allocated before the disk filled.
-func (c *cluster) exhaustLog() (err error) {
-	value := make([]byte, 64<<10)
-	for i := 0; err == nil && i < 100; i++ {
+func (c *cluster) exhaustLog() error {
+	if c.segmentBytes == 0 {
+		return c.growLog(100 * 64 << 10)
+	}
+	return c.growLog(2*c.segmentBytes + 64<<10)
+}
+
+// growLog logs so many bytes, or until a full disk refuses them.
+func (c *cluster) growLog(bytes int64) (err error) {
+	value := make([]byte, min(bytes/4, 64<<10))
+	for ; err == nil && bytes > 0; bytes -= int64(len(value)) {
 		err = c.mounts[0].client.SetXattr(context.Background(), root, proto.RootInode, "user.filler", value, 0)
 	}
 	if c.refusedForSpace(err) {
@@ -77,8 +87,10 @@ func (c *cluster) exhaustLog() (err error) {
 }
 
 func (c *cluster) refusedForSpace(err error) bool {
-	return proto.KindOf(err) == proto.NoSpace && c.logFull.Load()
+	return proto.KindOf(err) == proto.NoSpace && c.mayBeFull()
 }
+
+func (c *cluster) mayBeFull() bool { return c.logFull.Load() || c.mayRefuse.Load() > 0 }
 
 // withSpace repeats a change while the master's full disk refuses it.
 func (c *cluster) withSpace(change func() error) error {

@@ -51,10 +51,11 @@ type history struct {
 	calls  []*call
 	events []event
 
-	violations []string // found while the run went on
+	violations []string       // found while the run went on
+	counts     map[string]int // of what really happened
 }
 
-func newHistory() *history { return &history{start: time.Now()} }
+func newHistory() *history { return &history{start: time.Now(), counts: map[string]int{}} }
 
 // begin notes a call.
 func (h *history) begin(worker int, object string, input any) *call {
@@ -80,6 +81,13 @@ func (h *history) note(format string, args ...any) {
 	defer h.mu.Unlock()
 	h.clock++
 	h.events = append(h.events, event{time.Since(h.start), h.clock, fmt.Sprintf(format, args...)})
+}
+
+// count adds to the totals that show whether the faults have their effect.
+func (h *history) count(what string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.counts[what]++
 }
 
 // violate records a broken promise.

@@ -4,7 +4,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"path"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
@@ -52,7 +55,7 @@ func (m *machine) startLocked() {
 	if m.downs > 0 || m.process != nil {
 		return
 	}
-	p := &process{host: m.name, network: m.network, limits: &m.limits}
+	p := &process{host: m.name, network: m.network, limits: &m.limits, killed: make(chan struct{})}
 	m.process = p
 	m.ghosts.Go(func() { m.run(p) })
 }
@@ -62,11 +65,12 @@ func (m *machine) run(p *process) {
 	s, err := m.open(m, p)
 	if err == nil {
 		m.mu.Lock()
-		if m.process == p {
+		current := m.process == p
+		if current {
 			m.server = s
 		}
 		m.mu.Unlock()
-		if p.dead.Load() {
+		if !current {
 			s.Close()
 			return
 		}
@@ -144,22 +148,55 @@ func (m *machine) power(random *rand.Rand) {
 	m.start()
 }
 
-// stop ends the process in order.
-func (m *machine) stop() error {
+// shutDown ends the process in order. Other faults can still hit it meanwhile.
+func (m *machine) shutDown() (err error) {
 	m.mu.Lock()
 	m.downs++
-	p, s := m.process, m.server
-	m.process, m.server = nil, nil
+	s := m.server
+	m.server = nil
 	m.mu.Unlock()
-	var err error
 	if s != nil {
 		err = s.Close()
 	}
-	if p != nil {
-		p.kill()
-	}
-	m.ghosts.Wait()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.end()
 	return err
+}
+
+// stop is shutDown, and waits for what is left of earlier processes.
+func (m *machine) stop() error {
+	defer m.ghosts.Wait()
+	return m.shutDown()
+}
+
+// loseAt is lose in the middle of work: just before the given number of changes to the disk,
+// counted from the first to a file whose name has the prefix. If that takes longer than limit, the
+// power fails anyway and the result is false.
+func (m *machine) loseAt(prefix string, changes int32, limit time.Duration, seed uint64) (hit bool) {
+	var counting atomic.Bool
+	var left atomic.Int32
+	left.Store(changes)
+	lost := make(chan struct{})
+	defer m.limits.beforeChanges(func(_ *process, name string) {
+		if strings.HasPrefix(path.Base(name), prefix) {
+			counting.Store(true)
+		}
+		if counting.Load() && left.Add(-1) == 0 {
+			m.lose(seed)
+			close(lost)
+		}
+	})()
+	select {
+	case <-lost:
+	case <-time.After(limit):
+	}
+	if left.Swap(0) > 0 {
+		m.lose(seed)
+		return false
+	}
+	<-lost
+	return true
 }
 
 // copyDisk takes a snapshot of the disk while the machine runs.

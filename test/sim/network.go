@@ -27,6 +27,7 @@ type network struct {
 	listeners map[string]*listener
 	dark      map[string]int // power losses of a host that have not ended
 	parted    map[link]bool
+	cuts      map[link]int           // like parted, for faults that must not end each other
 	slow      map[link]time.Duration // added to each delay
 	dials     map[link]int
 	streams   map[*stream]struct{} // that are open
@@ -38,7 +39,7 @@ type link struct{ from, to string }
 
 func newNetwork(seed uint64) *network {
 	return &network{
-		seed: seed, listeners: map[string]*listener{}, dark: map[string]int{}, parted: map[link]bool{},
+		seed: seed, listeners: map[string]*listener{}, dark: map[string]int{}, parted: map[link]bool{}, cuts: map[link]int{},
 		slow: map[link]time.Duration{}, dials: map[link]int{}, streams: map[*stream]struct{}{},
 	}
 }
@@ -61,7 +62,9 @@ func (n *network) listen(p *process) *listener {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	l := &listener{network: n, process: p, ready: make(chan *conn, 1000), closed: make(chan struct{})}
-	n.listeners[p.host] = l
+	if !p.dead.Load() {
+		n.listeners[p.host] = l
+	}
 	return l
 }
 
@@ -100,7 +103,7 @@ func (n *network) connect(p *process, out, back link, random *rand.Rand) (net.Co
 	if p.dead.Load() {
 		return nil, net.ErrClosed
 	}
-	if n.parted[out] || n.parted[back] || n.dark[out.to] > 0 {
+	if n.blocked(out) || n.blocked(back) || n.dark[out.to] > 0 {
 		return nil, nil
 	}
 	l := n.listeners[out.to]
@@ -152,8 +155,38 @@ func sleep(ctx context.Context, d time.Duration) error {
 func (n *network) carries(l link) (later time.Duration, carries bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.slow[l], !n.parted[l]
+	return n.slow[l], !n.blocked(l)
 }
+
+// blocked needs n.mu.
+func (n *network) blocked(l link) bool { return n.parted[l] || n.cuts[l] > 0 }
+
+// cut parts links until mend is called, which may be repeated.
+func (n *network) cut(links ...link) (mend func()) {
+	add := func(count int) {
+		n.change(func() {
+			for _, l := range links {
+				if n.cuts[l] += count; n.cuts[l] == 0 {
+					delete(n.cuts, l)
+				}
+			}
+		})
+	}
+	add(1)
+	return sync.OnceFunc(func() { add(-1) })
+}
+
+// oneWay returns the links from some endpoints to others.
+func oneWay(from, to []string) (links []link) {
+	for _, a := range from {
+		for _, b := range to {
+			links = append(links, link{a, b})
+		}
+	}
+	return links
+}
+
+func bothWays(a, b []string) []link { return append(oneWay(a, b), oneWay(b, a)...) }
 
 // part cuts a link, in that direction, until heal.
 func (n *network) part(l link) { n.change(func() { n.parted[l] = true }) }

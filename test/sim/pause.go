@@ -58,7 +58,7 @@ func (r *round) pauseClient(random *rand.Rand) (err error) {
 	}
 	var absent, rival sync.WaitGroup
 	if random.IntN(3) == 0 {
-		if err := p.readSharedFiles(&absent); err != nil {
+		if err := p.readSharedFiles(p.absent, &absent, p.lasts, p.over); err != nil {
 			return err
 		}
 	}
@@ -119,7 +119,7 @@ func (p *pause) prepare(random *rand.Rand) (files []*pausedFile, scripts []pause
 // leave cuts the client off, from everybody or from the master alone. A master that restarts
 // meanwhile forgets its leases and locks.
 func (p *pause) leave(random *rand.Rand) {
-	host, peers := p.absent.process.host, []string{"master"}
+	host, peers := p.absent.process.host, namesOf(p.group.all)
 	if random.IntN(3) > 0 {
 		peers = append(peers, p.chunkservers[:]...)
 	}
@@ -138,20 +138,21 @@ func (p *pause) leave(random *rand.Rand) {
 	})
 	if random.IntN(3) == 0 {
 		p.after(upTo(random, oneOf(random, time.Second, p.lasts)), func() {
-			p.history.note("the master restarts")
-			p.cluster.master.kill()
-			p.cluster.master.start()
+			m := p.group.leader()
+			p.history.note("%s restarts", m.name)
+			m.kill()
+			m.start()
 		})
 	}
 }
 
-// readSharedFiles has the client read the workers' files across the pause. The calls are part of
+// readSharedFiles has a client read the workers' files across a fault. The calls are part of
 // the history, so a cache that outlives its lease is found.
-func (p *pause) readSharedFiles(running *sync.WaitGroup) error {
-	if err := p.load.open(p.absent); err != nil {
+func (r *round) readSharedFiles(m *mount, running *sync.WaitGroup, lasts time.Duration, over <-chan struct{}) error {
+	if err := r.load.open(m); err != nil {
 		return err
 	}
-	w := p.load.worker(mountCount+int(p.cluster.names.Add(1)), p.absent)
+	w := r.load.worker(mountCount+int(r.cluster.names.Add(1)), m)
 	name, entry := oneOf(w.random, dataFiles...), slot(w.random.IntN(slotCount))
 	read := func() {
 		w.makeFileCall(name, fileCall{what: "size"})
@@ -160,9 +161,9 @@ func (p *pause) readSharedFiles(running *sync.WaitGroup) error {
 	}
 	read()
 	running.Go(func() {
-		time.Sleep(upTo(w.random, p.lasts))
+		time.Sleep(upTo(w.random, lasts))
 		read()
-		<-p.over
+		<-over
 		read()
 	})
 	return nil

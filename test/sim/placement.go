@@ -7,9 +7,7 @@ import (
 	"net"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-
+	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -51,9 +49,7 @@ func (c *cluster) operate(move pb.Move, node uint32, on bool) error {
 // and a rebalance must then keep it so throughout. The check reads the chains itself instead of
 // trusting the master's count of misplaced chunks.
 func (c *cluster) checkPlacement(load *workload, rebalance bool) error {
-	p := &process{host: "inspector", network: c.network}
-	conn, err := grpc.NewClient("passthrough:///"+address("master"),
-		grpc.WithContextDialer(p.dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := leader.Dial(c.group.addresses(nil), c.dialOptions("inspector")...)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -18,7 +19,8 @@ type process struct {
 	host    string
 	network *network
 	dead    atomic.Bool
-	limits  *limits // of its machine; nil for a client
+	limits  *limits       // of its machine; nil for a client
+	killed  chan struct{} // closed when dead is set; nil for a client
 
 	mu    sync.Mutex // protects below
 	conns []*conn
@@ -29,6 +31,36 @@ type process struct {
 type limits struct {
 	noDescriptors atomic.Int32  // faults in force that make every open, dial and accept fail
 	ballast       atomic.Uint64 // percent of the disk that other data takes
+
+	mu    sync.Mutex
+	hooks []*diskHook // replaced, never modified
+}
+
+// diskHook runs before a process changes a file. It may block, or kill the process.
+type diskHook func(p *process, name string)
+
+func (l *limits) beforeChanges(hook diskHook) (remove func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.hooks = append(slices.Clip(l.hooks), &hook)
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.hooks = slices.DeleteFunc(slices.Clone(l.hooks), func(h *diskHook) bool { return h == &hook })
+	}
+}
+
+// change is run for a call that writes to the disk.
+func (p *process) change(name string, call func() error) error {
+	p.limits.mu.Lock()
+	hooks := p.limits.hooks
+	p.limits.mu.Unlock()
+	for _, hook := range hooks {
+		if !p.dead.Load() {
+			(*hook)(p, name)
+		}
+	}
+	return p.run(call)
 }
 
 // descriptor fails if the process cannot get a new file descriptor.
@@ -63,7 +95,9 @@ func (p *process) own(c *conn) {
 // kill ends it: from now on nothing that its goroutines do is seen by anybody. Given
 // back are the connections that it had; the other ends do not know yet.
 func (p *process) kill() []*conn {
-	p.dead.Store(true)
+	if !p.dead.Swap(true) && p.killed != nil {
+		close(p.killed)
+	}
 	p.mu.Lock()
 	conns, locks := p.conns, p.locks
 	p.conns, p.locks = nil, nil
@@ -116,15 +150,17 @@ func (f *processFS) MkdirAll(name string, perm fs.FileMode) error {
 }
 
 func (f *processFS) Remove(name string) error {
-	return f.process.run(func() error { return f.disk.Remove(name) })
+	return f.process.change(name, func() error { return f.disk.Remove(name) })
 }
 
 func (f *processFS) Rename(from, to string) error {
-	return f.process.run(func() error { return f.disk.Rename(from, to) })
+	return f.process.change(to, func() error { return f.disk.Rename(from, to) })
 }
 
 func (f *processFS) SyncDir(dir string) error {
-	return f.process.open(dir, func() error { return f.disk.SyncDir(dir) })
+	return f.process.open(dir, func() error {
+		return f.process.change(dir, func() error { return f.disk.SyncDir(dir) })
+	})
 }
 
 func (f *processFS) ReadDir(name string) (list []fs.DirEntry, err error) {
@@ -170,7 +206,7 @@ func (f *processFile) ReadAt(p []byte, off int64) (n int, err error) {
 }
 
 func (f *processFile) WriteAt(p []byte, off int64) (n int, err error) {
-	err = f.process.run(func() error { n, err = f.File.WriteAt(p, off); return err })
+	err = f.process.change(f.Name(), func() error { n, err = f.File.WriteAt(p, off); return err })
 	return n, err
 }
 
@@ -179,16 +215,16 @@ func (f *processFile) Size() (n int64, err error) {
 	return n, err
 }
 
-func (f *processFile) Sync() error { return f.process.run(f.File.Sync) }
+func (f *processFile) Sync() error { return f.process.change(f.Name(), f.File.Sync) }
 
 func (f *processFile) SyncAll() error { return f.process.run(f.File.SyncAll) }
 
 func (f *processFile) WriteSynced(p []byte, off int64) error {
-	return f.process.run(func() error { return f.File.WriteSynced(p, off) })
+	return f.process.change(f.Name(), func() error { return f.File.WriteSynced(p, off) })
 }
 
 func (f *processFile) Truncate(size int64) error {
-	return f.process.run(func() error { return f.File.Truncate(size) })
+	return f.process.change(f.Name(), func() error { return f.File.Truncate(size) })
 }
 
 func (f *processFile) Allocate(off, n int64) error {

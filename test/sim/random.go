@@ -15,3 +15,11 @@ func coin(random *rand.Rand) bool { return random.IntN(2) == 0 }
 func upTo(random *rand.Rand, limit time.Duration) time.Duration {
 	return time.Duration(random.Int64N(int64(limit)))
 }
+
+// someOf returns up to count of the choices, in random order.
+func someOf[T any](random *rand.Rand, count int, choices []T) (some []T) {
+	for _, i := range random.Perm(len(choices))[:min(count, len(choices))] {
+		some = append(some, choices[i])
+	}
+	return some
+}

@@ -1,15 +1,18 @@
 package sim
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math"
 	"os"
 	"os/exec"
 	"regexp"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -18,15 +21,16 @@ import (
 )
 
 var (
-	seedFlag   = flag.Uint64("seed", 0, "only this seed; with -seeds the first of them")
-	seedsFlag  = flag.Int("seeds", 0, "so many seeds; 0: two thousand, or as many as a minute is enough for")
-	forFlag    = flag.Duration("for", 0, "new seeds for so long, unless -seeds says how many")
-	coresFlag  = flag.Int("cores", runtime.NumCPU(), "so many processes share the seeds; a profile shows what one of one core does")
-	callsFlag  = flag.Int("calls", 30, "of each worker")
-	faultsFlag = flag.String("faults", "all", fmt.Sprintf("comma-separated kinds of faults out of %v, or none, or all", allFaults))
-	behindFlag = flag.Bool("behind", false, "in all runs, and not three in four, clients answer changes of names before they are durable")
-	surveyFlag = flag.Bool("survey", false, "go on after a failing seed, and print no timelines")
-	logFlag    = flag.Bool("log", false, "show what the parts log")
+	seedFlag    = flag.Uint64("seed", 0, "only this seed; with -seeds the first of them")
+	seedsFlag   = flag.Int("seeds", 0, "so many seeds; 0: two thousand, or as many as a minute is enough for")
+	forFlag     = flag.Duration("for", 0, "new seeds for so long, unless -seeds says how many")
+	coresFlag   = flag.Int("cores", runtime.NumCPU(), "so many processes share the seeds; a profile shows what one of one core does")
+	callsFlag   = flag.Int("calls", 30, "of each worker")
+	faultsFlag  = flag.String("faults", "all", fmt.Sprintf("comma-separated kinds of faults out of %v, or none, or all", allFaults))
+	mastersFlag = flag.Int("masters", 0, "so many masters at the start, up to 5; 0: the seed chooses 1, 3 or 5")
+	behindFlag  = flag.Bool("behind", false, "in all runs, and not three in four, clients answer changes of names before they are durable")
+	surveyFlag  = flag.Bool("survey", false, "go on after a failing seed, and print no timelines")
+	logFlag     = flag.Bool("log", false, "show what the parts log")
 )
 
 // What is enough if nobody said how much: seeds, and the real time in which they are begun.
@@ -49,12 +53,18 @@ func TestSimulation(t *testing.T) {
 	case testing.Short():
 		all.budget = shortBudget
 	}
+	if *mastersFlag < 0 || *mastersFlag > maxMasters {
+		t.Fatalf("-masters must be between 1 and %d", maxMasters)
+	}
 	began := time.Now()
-	done := 0
+	done, totals := 0, map[string]int{}
 	if cores := min(*coresFlag, all.count); cores > 1 {
-		done = all.inProcesses(t, cores)
+		done = all.inProcesses(t, cores, totals)
 	} else {
-		done = all.run(t)
+		done = all.run(t, totals)
+	}
+	for _, what := range slices.Sorted(maps.Keys(totals)) {
+		t.Logf("total %s: %d", what, totals[what])
 	}
 	t.Logf("%d seeds, %.1f a second", done, float64(done)/time.Since(began).Seconds())
 }
@@ -67,7 +77,7 @@ type work struct {
 }
 
 // run runs the seeds until one fails, and tells how many did not.
-func (w work) run(t *testing.T) (done int) {
+func (w work) run(t *testing.T, totals map[string]int) (done int) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // so that a seed is likely to replay
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	faults, err := parseFaults(*faultsFlag)
@@ -76,7 +86,7 @@ func (w work) run(t *testing.T) (done int) {
 	}
 	began := time.Now()
 	for done < w.count && (w.budget == 0 || time.Since(began) < w.budget) {
-		if !runSeed(t, w.first+uint64(done), faults) && !*surveyFlag {
+		if !runSeed(t, w.first+uint64(done), faults, totals) && !*surveyFlag {
 			break
 		}
 		done++
@@ -85,7 +95,7 @@ func (w work) run(t *testing.T) (done int) {
 }
 
 // inProcesses has processes run the seeds, until one fails in each.
-func (w work) inProcesses(t *testing.T, count int) (done int) {
+func (w work) inProcesses(t *testing.T, count int, totals map[string]int) (done int) {
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	for i := range count {
@@ -96,7 +106,7 @@ func (w work) inProcesses(t *testing.T, count int) (done int) {
 		all.Go(func() {
 			output, err := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestSimulation$", "-test.v", "-test.timeout", "0", "-cores", "1",
 				"-seed", fmt.Sprint(w.first+uint64(from)), "-seeds", fmt.Sprint(to-from), "-for", w.budget.String(),
-				"-calls", fmt.Sprint(*callsFlag), "-faults", *faultsFlag, fmt.Sprintf("-behind=%v", *behindFlag),
+				"-calls", fmt.Sprint(*callsFlag), "-masters", fmt.Sprint(*mastersFlag), "-faults", *faultsFlag, fmt.Sprintf("-behind=%v", *behindFlag),
 				fmt.Sprintf("-survey=%v", *surveyFlag), fmt.Sprintf("-log=%v", *logFlag)).CombinedOutput()
 			mu.Lock()
 			defer mu.Unlock()
@@ -107,16 +117,23 @@ func (w work) inProcesses(t *testing.T, count int) (done int) {
 				n, _ := strconv.Atoi(string(found[1]))
 				done += n
 			}
+			for _, found := range totalLine.FindAllSubmatch(output, -1) {
+				n, _ := strconv.Atoi(string(found[2]))
+				totals[string(found[1])] += n
+			}
 		})
 	}
 	all.Wait()
 	return done
 }
 
-var seedsDone = regexp.MustCompile(`(\d+) seeds, `)
+var (
+	seedsDone = regexp.MustCompile(`(\d+) seeds, `)
+	totalLine = regexp.MustCompile(`(?m): total (.+): (\d+)$`)
+)
 
 // runSeed runs one seed and checks what happened; false: something is wrong.
-func runSeed(t *testing.T, seed uint64, faults []fault) bool {
+func runSeed(t *testing.T, seed uint64, faults []fault, totals map[string]int) bool {
 	log := slog.New(slog.DiscardHandler)
 	if *logFlag {
 		log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
@@ -129,15 +146,22 @@ func runSeed(t *testing.T, seed uint64, faults []fault) bool {
 	var h *history
 	var wrong []string
 	synctest.Test(t, func(*testing.T) {
-		c := randomShape(seed).start(seed, log)
+		shape := randomShape(seed)
+		shape.masters = cmp.Or(*mastersFlag, shape.masters)
+		totals[fmt.Sprintf("runs that begin with a group of %d", shape.masters)]++
+		c := shape.start(seed, log)
 		h, c.namesBehind = c.history, *behindFlag || seed%4 != 0
 		if err := simulate(c, *callsFlag, faults); err != nil {
 			wrong = append(wrong, err.Error())
 		}
+		totals["seconds of fake time"] += int(time.Since(h.start).Seconds())
 		for _, err := range c.stop() {
 			wrong = append(wrong, err.Error())
 		}
 	})
+	for what, count := range h.counts {
+		totals[what] += count
+	}
 	wrong = append(wrong, h.check()...)
 	if len(wrong) == 0 {
 		return true

@@ -13,6 +13,12 @@ const mountCount = 3
 // faults happen; then one of them looks at everything, or
 // all that was promised to be durable is looked at after a blackout.
 func simulate(c *cluster, calls int, faults []fault) error {
+	for _, m := range c.group.all[1:c.masters] {
+		c.group.add(m)
+	}
+	if err := c.awaitMasters(); err != nil {
+		return err
+	}
 	operator, err := c.mount()
 	if err != nil {
 		return fmt.Errorf("mount: %w", err)
@@ -33,6 +39,9 @@ func simulate(c *cluster, calls int, faults []fault) error {
 			return fmt.Errorf("open files: %w", err)
 		}
 		workers = append(workers, load.worker(i, m))
+	}
+	if c.holder, err = c.newHolder(c.mounts[1]); err != nil {
+		return fmt.Errorf("lock an unlinked file: %w", err)
 	}
 	if err := c.healed(operator, false); err != nil { // all are there
 		return err
@@ -56,13 +65,16 @@ func simulate(c *cluster, calls int, faults []fault) error {
 		for _, w := range workers {
 			w.keepLog() // of which the master has not heard yet
 		}
-		return c.blackout(load, closed, len(workers))
+		if err := c.blackout(load, closed, len(workers)); err != nil {
+			return err
+		}
+		return c.compareStates()
 	}
 	if err := c.checkPlacement(load, slices.Contains(faults, rebalances) && c.random.IntN(4) == 0); err != nil {
 		return fmt.Errorf("placement: %w", err)
 	}
 	workers[c.random.IntN(mountCount)].lookAtAll()
-	return nil
+	return c.compareStates()
 }
 
 // trouble has faults happen, round after round, until the workers have ended.
@@ -71,6 +83,9 @@ func (c *cluster) trouble(operator *mount, load *workload, faults []fault, ended
 		time.Sleep(time.Duration(c.random.Int64N(int64(time.Second))))
 		c.newRound(load, faults).run()
 		if err := c.healed(operator, false); err != nil {
+			return err
+		}
+		if err := c.holder.verify(operator); err != nil {
 			return err
 		}
 	}
@@ -89,6 +104,6 @@ func (c *cluster) apart(faults []fault) []fault {
 		if noFlips {
 			return f == flips
 		}
-		return f == powers || f == blackouts || f == clones || f == rollbacks
+		return f == powers || f == blackouts || f == clones || f == rollbacks || f == hosts
 	})
 }
