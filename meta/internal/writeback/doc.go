@@ -18,7 +18,7 @@
 //
 // # Locks
 //
-// stream.sendMu is held while sending, and comes before stream.mu. Service.mu, queue.mu and
+// stream.sending is held while sending, and comes before stream.mu. Service.mu, queue.mu and
 // stream.mu are leaves; the log's applier takes the last two.
 //
 // # What blocks

@@ -36,7 +36,7 @@ func newQueue(s *session.Session) *queue {
 
 // attach makes a new stream the current one and waits for what its predecessor submitted.
 func (q *queue) attach(conn Conn) *stream {
-	s := &stream{queue: q, conn: conn, replaced: make(chan struct{}), wake: make(chan struct{}, 1)}
+	s := &stream{queue: q, conn: conn, replaced: make(chan struct{}), wake: make(chan struct{}, 1), sending: make(chan struct{}, 1)}
 	q.mu.Lock()
 	if q.current != nil {
 		close(q.current.replaced)
@@ -49,9 +49,9 @@ func (q *queue) attach(conn Conn) *stream {
 
 // detach stops a stream from sending and submitting. Its receiver may outlive the handler.
 func (q *queue) detach(s *stream) {
-	s.sendMu.Lock()
+	s.sending <- struct{}{}
 	s.closed = true
-	s.sendMu.Unlock()
+	<-s.sending
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.current == s {
@@ -96,9 +96,9 @@ type stream struct {
 	replaced chan struct{} // closed when a later stream has taken over
 	wake     chan struct{} // fires when a report is due
 
-	sendMu sync.Mutex // protects conn.Send and closed
-	conn   Conn
-	closed bool
+	sending chan struct{} // held as a lock for conn.Send, which can block, and for closed
+	conn    Conn
+	closed  bool
 
 	mu           sync.Mutex // protects the fields below
 	received     uint64     // submitted to the log
@@ -194,8 +194,8 @@ func (s *stream) refuse(sequence uint64, kind proto.Kind, detail string) {
 
 // report sends the stream's progress.
 func (s *stream) report(logFull bool) error {
-	s.sendMu.Lock()
-	defer s.sendMu.Unlock()
+	s.sending <- struct{}{}
+	defer func() { <-s.sending }()
 	if s.closed {
 		return nil
 	}
