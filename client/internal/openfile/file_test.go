@@ -1,6 +1,7 @@
 package openfile
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -15,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 func TestRandomOperationsAgainstAModel(t *testing.T) {
@@ -220,4 +222,31 @@ func TestForeignChangeDuringAWrite(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Extending a file zeroes its old tail. If the same call then removes that chunk, no commit may
+// name it, even if the stream's worker has yet to notice.
+func TestRemovedChunkIsNotCommitted(t *testing.T) {
+	f, ctx := newFixture(t, clienttest.Options{}), t.Context()
+	h, size := f.create("f"), f.sessions.ChunkSize()
+	f.write(h, noise(1, 1000), 0)
+	must(t, h.Flush(ctx))
+	i := h.ino
+	i.mu.Lock()
+	st := i.streams[0]
+	must(t, i.wait(ctx, "test", func() bool { return !st.working }))
+	i.mu.Unlock()
+
+	must(t, h.changeSpace(ctx, "test", 0, size, func(ctx context.Context) error {
+		i.mu.Lock()
+		st.uncommitted, st.working = true, true // as just after the zeros were acknowledged
+		i.mu.Unlock()
+		return h.fallocate(ctx, &pb.FallocateRequest{Length: uint64(size), Hole: true}, true, 1000)
+	}))
+	must(t, h.Flush(ctx))
+	i.mu.Lock()
+	st.working = false
+	st.schedule()
+	i.mu.Unlock()
+	f.want(h, make([]byte, 1000))
 }

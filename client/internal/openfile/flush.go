@@ -302,7 +302,6 @@ func (i *Inode) dropFreedChunks(ctx context.Context, p *plan) (found bool) {
 		found = true
 		i.mu.Lock()
 		st.invalidate()
-		st.uncommitted = false
 		if int64(attr.Size) > st.base() || attr.Change == st.ackedChange {
 			i.fail(proto.E(proto.IO, "commit", st.subject(), "the chunk was removed from the file after it was written"))
 		}

@@ -17,7 +17,7 @@ import (
 // unless keepSize is set.
 func (h *Handle) Allocate(ctx context.Context, off, n int64, keepSize bool) error {
 	return h.changeSpace(ctx, "allocate", off, n, func(ctx context.Context) error {
-		return h.fallocate(ctx, &pb.FallocateRequest{Offset: uint64(off), Length: uint64(n)}, keepSize)
+		return h.fallocate(ctx, &pb.FallocateRequest{Offset: uint64(off), Length: uint64(n)}, keepSize, 0)
 	})
 }
 
@@ -33,10 +33,7 @@ func (h *Handle) Zero(ctx context.Context, off, n int64, keepSize bool) error {
 		if err := i.zeroEnds(ctx, off, min(off+n, size)); err != nil {
 			return err
 		}
-		if err := h.fallocate(ctx, &pb.FallocateRequest{Offset: uint64(off), Length: uint64(n), Hole: true}, keepSize); err != nil {
-			return err
-		}
-		return i.punched(ctx, off, off+n, size)
+		return h.fallocate(ctx, &pb.FallocateRequest{Offset: uint64(off), Length: uint64(n), Hole: true}, keepSize, size)
 	})
 }
 
@@ -77,7 +74,8 @@ func (i *Inode) resetGrowth() {
 }
 
 // fallocate extends the file over the request's range unless keepSize is set, and sends it.
-func (h *Handle) fallocate(ctx context.Context, req *pb.FallocateRequest, keepSize bool) error {
+// oldSize matters for a hole, whose chunks are forgotten before a commit can name them.
+func (h *Handle) fallocate(ctx context.Context, req *pb.FallocateRequest, keepSize bool, oldSize int64) error {
 	i := h.ino
 	if req.Inode = uint64(i.id); !keepSize {
 		req.Size = req.Offset + req.Length
@@ -90,10 +88,13 @@ func (h *Handle) fallocate(ctx context.Context, req *pb.FallocateRequest, keepSi
 	}
 	defer i.committing.release()
 	attr, err := i.Master.Fallocate(ctx, h.writer(), req)
-	if err == nil {
-		i.resized(attr)
+	if err != nil {
+		return err
 	}
-	return err
+	if i.resized(attr); !req.Hole {
+		return nil
+	}
+	return i.punched(ctx, int64(req.Offset), int64(req.Offset+req.Length), oldSize)
 }
 
 // resized takes in the result of a mutation that changed size or times unknown to the kernel.

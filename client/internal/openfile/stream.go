@@ -296,9 +296,10 @@ func (st *stream) useChunk(loc chunkmap.Location) {
 	st.loc, st.created = loc, loc.Committed
 }
 
-// invalidate makes the stream locate its chunk again before it writes more.
+// invalidate makes the stream locate its chunk again before it writes more. What it has written
+// is not committed, which must hold at once: a worker that is still winding down forgets it later.
 func (st *stream) invalidate() {
-	st.stale = true
+	st.stale, st.uncommitted = true, false
 	st.schedule()
 }
 
