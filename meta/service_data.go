@@ -6,11 +6,11 @@ import (
 	"math"
 
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/datanode"
 	"github.com/distrifs/distrifs/meta/internal/gc"
 	"github.com/distrifs/distrifs/meta/internal/session"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -283,7 +283,7 @@ func (s *dataService) ReportCorrupt(_ context.Context, r *request, req *pb.Repor
 		if ok && c.Version == proto.Version(req.Version) && s.nodes.Accuse(c, proto.NodeID(req.Node)) {
 			s.log.Warn("corrupt replica reported", "chunk", c.ID, "version", c.Version, "node", req.Node,
 				"by", r.Session.Client, "reason", req.Reason)
-			task.Notify(s.repairWake)
+			syncx.Notify(s.repairWake)
 		}
 	})
 	return &pb.ReportCorruptReply{}, nil

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/posix"
-	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -71,7 +71,7 @@ func (s *Service) Fsck(ctx context.Context, repair bool, send func(*pb.FsckFindi
 	if err := f.sendUnreaped(orphans); err != nil {
 		return err
 	}
-	task.Notify(s.cfg.RepairWake)
+	syncx.Notify(s.cfg.RepairWake)
 	return send(&pb.FsckFinding{Summary: f.summary})
 }
 

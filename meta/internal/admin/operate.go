@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
@@ -51,7 +51,7 @@ func (s *Service) Operate(ctx context.Context, req *pb.OperateRequest) (*pb.Oper
 		return refuse(proto.KindOf(err), err.Error())
 	}
 	s.cfg.Log.Info("operator request", "move", operationNames[req.Move], "on", req.On, "node", node)
-	task.Notify(s.cfg.RepairWake)
+	syncx.Notify(s.cfg.RepairWake)
 	reply := s.chunksOn(ctx, node, maintenance)
 	if ctx.Err() != nil { // the counts are partial; the request can be repeated
 		return nil, wire.Stopping(operationNames[req.Move])

@@ -66,7 +66,7 @@ func (q *fenceQueue) add(chunks []proto.ChunkID) {
 			q.queued[id] = false
 		}
 	}
-	task.Notify(q.wake)
+	syncx.Notify(q.wake)
 }
 
 func (q *fenceQueue) list() []proto.ChunkID {

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/health"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -32,7 +32,7 @@ func (m *Manager) Patch(ctx context.Context, c state.Chunk, members []proto.Node
 		break
 	}
 	m.patches.Record(c.ID, patched, m.cfg.Now())
-	task.Notify(m.cfg.RepairWake)
+	syncx.Notify(m.cfg.RepairWake)
 }
 
 // PatchDue reports whether Patch should be tried now. It is retried after a failure, because a

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/health"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -188,7 +188,7 @@ func (m *Manager) replace(ctx context.Context, c state.Chunk, f failure) (state.
 			failed = m.cfg.Commands.Copy(ctx, joiners, c, survivors, 0)
 		}
 		if len(failed) == 0 {
-			task.Notify(m.cfg.RepairWake)
+			syncx.Notify(m.cfg.RepairWake)
 			return m.reload(c)
 		}
 		f.suspects, accuser = append(f.suspects, failed...), 0

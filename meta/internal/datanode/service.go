@@ -13,6 +13,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/task"
@@ -93,7 +94,7 @@ func (s *Service) Run(ctx context.Context) {
 		s.cfg.Capacity.Update()
 		for _, id := range s.cfg.Nodes.Tick() {
 			s.cfg.Log.Warn("chunkserver is dead", "node", id, "silent", s.cfg.DeadAfter)
-			task.Notify(s.cfg.RepairWake)
+			syncx.Notify(s.cfg.RepairWake)
 		}
 	})
 }
@@ -168,7 +169,7 @@ func (s *Service) acknowledge(conn *registry.Stream, beat *pb.HeartbeatRequest, 
 	s.cfg.Store.Read(func(st *state.State) { orphaned, current = s.cfg.Nodes.Heartbeat(conn, beat, st) })
 	s.cfg.Orphaned(orphaned)
 	if slices.ContainsFunc(beat.Changed, (*pb.ReplicaState).GetCorrupt) {
-		task.Notify(s.cfg.RepairWake)
+		syncx.Notify(s.cfg.RepairWake)
 	}
 	if !current {
 		s.cfg.Log.Debug("ignoring an outdated heartbeat", "node", beat.Node, "sequence", beat.Sequence)
@@ -246,7 +247,7 @@ func (s *Service) probe(ctx context.Context, node proto.NodeID, incarnation uint
 	}
 	if s.cfg.Nodes.Bury(node, incarnation) {
 		s.cfg.Log.Warn("chunkserver is dead: its stream broke and its port refuses connections", "node", node, "address", address)
-		task.Notify(s.cfg.RepairWake)
+		syncx.Notify(s.cfg.RepairWake)
 	}
 }
 

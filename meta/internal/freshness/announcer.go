@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -51,7 +51,7 @@ func (g *Guard) Subscribe(id proto.SessionID, levels *pb.LevelRange) (due <-chan
 	}
 	a.streams[id][stream] = true
 	if id == AllChanges {
-		task.Notify(a.changed)
+		syncx.Notify(a.changed)
 	}
 	return stream, func() {
 		a.mu.Lock()
@@ -66,9 +66,9 @@ func (a *announcer) applied(c state.Command) {
 	a.mu.Lock()
 	a.pending[state.SessionOf(c)] = true
 	a.mu.Unlock()
-	task.Notify(a.changed)
+	syncx.Notify(a.changed)
 	if op := c.Op(); op == state.OpOpenSession || op == state.OpEndSession {
-		task.Notify(a.urgent)
+		syncx.Notify(a.urgent)
 	}
 }
 
@@ -93,7 +93,7 @@ func (a *announcer) round() (messages int) {
 	a.pending[AllChanges] = true
 	for id := range a.pending {
 		for stream := range a.streams[id] {
-			task.Notify(stream)
+			syncx.Notify(stream)
 			messages++
 		}
 	}

@@ -3,7 +3,7 @@ package gc
 import (
 	"sync"
 
-	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -93,7 +93,7 @@ func (q *deleteQueue) requestFlush() *flushRequest {
 	if q.flush == nil {
 		q.flush = &flushRequest{done: make(chan struct{})}
 	}
-	task.Notify(q.wake)
+	syncx.Notify(q.wake)
 	return q.flush
 }
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/health"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -168,7 +168,7 @@ func (s *Scheduler) precopyJob(c state.Chunk, it item, sources, targets []proto.
 	return job{nodes: slices.Concat(sources[:1], empty), unlocked: true, run: func(ctx context.Context) int {
 		failed := s.cfg.Commands.Precopy(ctx, empty, c, sources, s.copyRate(false))
 		s.cfg.Log.Debug("chunk pre-copied", "chunk", c.ID, "version", c.Version, "to", empty, "failed", failed)
-		task.Notify(s.cfg.Wake)
+		syncx.Notify(s.cfg.Wake)
 		return 0
 	}}, len(empty) > 0
 }

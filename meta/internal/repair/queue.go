@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -141,7 +141,7 @@ func (q *queue) end(it item, nodes []proto.NodeID, copies int, began, now time.T
 		q.meter.add(sample{began, now, it.bytes * uint64(copies)})
 		q.repaired++
 	}
-	task.Notify(q.finished)
+	syncx.Notify(q.finished)
 }
 
 func (q *queue) status(now time.Time, limit uint64) *pb.RepairStatus {

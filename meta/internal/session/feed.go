@@ -3,7 +3,7 @@ package session
 import (
 	"sync"
 
-	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/locks"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -45,7 +45,7 @@ func (f *Feed) add(ticket uint64) {
 	} else {
 		f.tickets = append(f.tickets, ticket)
 	}
-	task.Notify(f.wake)
+	syncx.Notify(f.wake)
 }
 
 // Attach makes a new stream the session's own and ends the previous one. An absent session counts
@@ -84,7 +84,7 @@ func (t *Table) NotifyRecalls(id proto.SessionID) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if s := t.byID[id]; s != nil && s.feed != nil {
-		task.Notify(s.feed.wake)
+		syncx.Notify(s.feed.wake)
 	}
 }
 

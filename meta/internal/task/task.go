@@ -55,11 +55,3 @@ func Every(ctx context.Context, interval time.Duration, wake <-chan struct{}, fn
 		fn()
 	}
 }
-
-// Notify signals a channel of capacity one without blocking. Pending signals coalesce.
-func Notify(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

@@ -5,13 +5,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/distrifs/distrifs/internal/syncx"
 )
 
 func TestEveryRunsOnTicksAndSignalsUntilStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, wake := NewGroup(), make(chan struct{}, 1)
-		Notify(wake)
-		Notify(wake) // coalesces with the first
+		syncx.Notify(wake)
+		syncx.Notify(wake) // coalesces with the first
 		calls, returned := 0, false
 		g.Go(func(ctx context.Context) {
 			Every(ctx, time.Second, wake, func() { calls++ })

@@ -4,8 +4,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/session"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -124,7 +124,7 @@ func (s *stream) start(durable uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.received, s.durable = durable, durable
-	task.Notify(s.wake)
+	syncx.Notify(s.wake)
 }
 
 // next returns the sequence that the next batch must begin with.
@@ -160,7 +160,7 @@ func (s *stream) scheduleReport() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.timerSet = false
-		task.Notify(s.wake)
+		syncx.Notify(s.wake)
 	})
 }
 
@@ -174,10 +174,10 @@ func (s *stream) applied(sequence uint64, r *state.Result, err error) {
 	case err != nil: // the log has failed; the client will resend to the next master
 	case r.Kind != proto.OK:
 		s.failure = failure{sequence: sequence, kind: r.Kind}
-		task.Notify(s.wake)
+		syncx.Notify(s.wake)
 	default:
 		if s.durable = sequence; sequence <= s.awaited || s.logFull {
-			task.Notify(s.wake)
+			syncx.Notify(s.wake)
 		}
 	}
 }
@@ -189,7 +189,7 @@ func (s *stream) refuse(sequence uint64, kind proto.Kind, detail string) {
 	if s.failure.kind == proto.OK || sequence < s.failure.sequence {
 		s.failure = failure{sequence, kind, detail}
 	}
-	task.Notify(s.wake)
+	syncx.Notify(s.wake)
 }
 
 // report sends the stream's progress.
