@@ -3,6 +3,7 @@ package sim
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"maps"
@@ -13,6 +14,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/distrifs/distrifs/internal/backoff"
 )
 
 // network connects hosts. Connections are streams as of TCP: bytes arrive in order or not
@@ -30,8 +33,9 @@ type network struct {
 	cuts      map[link]int           // like parted, for faults that must not end each other
 	slow      map[link]time.Duration // added to each delay
 	dials     map[link]int
-	streams   map[*stream]struct{} // that are open
-	opened    uint64               // streams so far
+	throttled map[string]chan struct{} // see throttle; closed and replaced when the endpoint listens
+	streams   map[*stream]struct{}     // that are open
+	opened    uint64                   // streams so far
 }
 
 // link is a direction between two hosts.
@@ -40,7 +44,8 @@ type link struct{ from, to string }
 func newNetwork(seed uint64) *network {
 	return &network{
 		seed: seed, listeners: map[string]*listener{}, dark: map[string]int{}, parted: map[link]bool{}, cuts: map[link]int{},
-		slow: map[link]time.Duration{}, dials: map[link]int{}, streams: map[*stream]struct{}{},
+		slow: map[link]time.Duration{}, dials: map[link]int{}, throttled: map[string]chan struct{}{},
+		streams: map[*stream]struct{}{},
 	}
 }
 
@@ -65,7 +70,37 @@ func (n *network) listen(p *process) *listener {
 	if !p.dead.Load() {
 		n.listeners[p.host] = l
 	}
+	if listening := n.throttled[p.host]; listening != nil {
+		close(listening)
+		n.throttled[p.host] = make(chan struct{})
+	}
 	return l
+}
+
+// maxRefusals is how many dials in a row a throttled endpoint refuses to one process.
+const maxRefusals = 3
+
+// throttle has endpoints that nobody listens on ignore a process that keeps dialing, as a firewall
+// may. Everybody redials a dead master many times a second, which would take a third of the CPU time.
+func (n *network) throttle(endpoints []string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, endpoint := range endpoints {
+		n.throttled[endpoint] = make(chan struct{})
+	}
+}
+
+// ignores returns nil if a dial is to be refused, and else a channel to wait on before the next try.
+func (n *network) ignores(p *process, to string) <-chan struct{} {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if p.refusals == nil {
+		p.refusals = map[string]int{}
+	}
+	if p.refusals[to]++; p.refusals[to] <= maxRefusals {
+		return nil
+	}
+	return n.throttled[to]
 }
 
 const (
@@ -87,10 +122,20 @@ func (n *network) dial(ctx context.Context, p *process, to string) (net.Conn, er
 			return nil, err
 		}
 		conn, err := n.connect(p, out, back, random)
+		pause := handshakeAgain
+		if errors.Is(err, syscall.ECONNREFUSED) {
+			if listening := n.ignores(p, out.to); listening != nil {
+				select {
+				case <-listening:
+				case <-ctx.Done():
+				}
+				err, pause = nil, upTo(random, backoff.Dial.MaxDelay)
+			}
+		}
 		if conn != nil || err != nil {
 			return conn, err
 		}
-		if err := sleep(ctx, handshakeAgain); err != nil {
+		if err := sleep(ctx, pause); err != nil {
 			return nil, err
 		}
 	}
@@ -120,6 +165,7 @@ func (n *network) connect(p *process, out, back link, random *rand.Rand) (net.Co
 	default:
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	}
+	delete(p.refusals, out.to)
 	p.own(mine)
 	l.process.own(theirs)
 	return mine, nil

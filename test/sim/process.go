@@ -16,11 +16,12 @@ import (
 
 // process is what is killed: its connections, and its way to the disk.
 type process struct {
-	host    string
-	network *network
-	dead    atomic.Bool
-	limits  *limits       // of its machine; nil for a client
-	killed  chan struct{} // closed when dead is set; nil for a client
+	host     string
+	network  *network
+	dead     atomic.Bool
+	limits   *limits        // of its machine; nil for a client
+	killed   chan struct{}  // closed when dead is set; nil for a client
+	refusals map[string]int // dials in a row, by endpoint; guarded by network.mu
 
 	mu    sync.Mutex // protects below
 	conns []*conn

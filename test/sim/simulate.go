@@ -13,6 +13,7 @@ const mountCount = 3
 // faults happen; then one of them looks at everything, or
 // all that was promised to be durable is looked at after a blackout.
 func simulate(c *cluster, calls int, faults []fault) error {
+	c.network.throttle(namesOf(c.group.all))
 	for _, m := range c.group.all[1:c.masters] {
 		c.group.add(m)
 	}
