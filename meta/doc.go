@@ -30,8 +30,8 @@
 //	wire        conversions and helpers for RPC handlers
 //	store       log and state behind one lock
 //	peer        streams between masters; nothing below outlasts a term
-//	membership  admitting, promoting and removing masters
 //
+//	membership  admitting, promoting and removing masters
 //	freshness   epochs, and detection of a stale master directory
 //	feature     the cluster's feature level
 //	timeouts    the timeouts that a successor must wait out

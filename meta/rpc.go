@@ -232,7 +232,7 @@ func (m *Master) Session(stream grpc.BidiStreamingServer[pb.SessionRequest, pb.S
 func (m *Master) ChangeBehind(stream grpc.BidiStreamingServer[pb.ChangesBehind, pb.DurableBehind]) error {
 	return inTerm(m, func(t *term) error {
 		var conn writeback.Conn = guarded(t, stream, t.freshness)
-		if membership.OriginOf(stream.Context()).Local {
+		if wire.OriginOf(stream.Context()).Local {
 			conn = localWriteBack{conn, t.members.SpansHosts}
 		}
 		return t.writeback.Serve(conn)

@@ -68,7 +68,7 @@ func (s mastersServer) List(context.Context, *pb.ListMastersRequest) (*pb.ListMa
 // Join admits a master, once this one is known not to be stale or in the middle of a restore.
 func (s mastersServer) Join(ctx context.Context, req *pb.JoinMasterRequest) (*pb.JoinMasterReply, error) {
 	return unary(ctx, s.master, req, func(t *term, ctx context.Context, req *pb.JoinMasterRequest) (*pb.JoinMasterReply, error) {
-		reply, err := t.members.Join(ctx, req, membership.OriginOf(ctx))
+		reply, err := t.members.Join(ctx, req, wire.OriginOf(ctx))
 		return reply, about(err, "admit master", req.Address)
 	})
 }

@@ -20,8 +20,8 @@ var layers = map[string][][]string{
 	},
 	"meta": {
 		{"consensus"},
-		{"task", "wire", "store", "peer", "membership", "health", "chunklock", "command"},
-		{"session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "nodetest"},
+		{"task", "wire", "store", "peer", "health", "chunklock", "command"},
+		{"membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "nodetest"},
 		{"coherence", "writeback", "repair"},
 		{"admin"},
 	},

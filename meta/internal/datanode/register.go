@@ -7,14 +7,13 @@ import (
 	"maps"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
-	"google.golang.org/grpc/peer"
 
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -164,41 +163,14 @@ func (s *Service) checkCluster(p process, req *pb.RegisterDataNodeRequest) error
 
 // checkAddress refuses an advertised address that cannot lead others to the process.
 func (s *Service) checkAddress(ctx context.Context, p process) error {
-	if from := remoteHost(ctx); from != nil && isHostLocal(p.address) {
+	if from := wire.OriginOf(ctx); from.Remote() && (wire.IsLoopback(p.address) || wire.IsUnspecified(p.address)) {
 		return p.refusal(proto.Invalid, "it runs on %v and no other host can reach this address: "+
-			"start it with --listen %s, or with --advertise", from, net.JoinHostPort(from.String(), "PORT"))
+			"start it with --listen %s, or with --advertise", from.Host, net.JoinHostPort(from.Host.String(), "PORT"))
 	}
 	if other, ok := s.otherAt(p.address, p.instance); ok && s.responds(ctx, other.ID) {
 		return p.refusal(proto.Invalid, "chunkserver %d is running with the same address: give each its own --advertise", other.ID)
 	}
 	return nil
-}
-
-// remoteHost is the address that a call came from, or nil if that is the master's own host.
-func remoteHost(ctx context.Context) net.IP {
-	p, ok := peer.FromContext(ctx)
-	if !ok {
-		return nil
-	}
-	from, _ := p.Addr.(*net.TCPAddr)
-	to, _ := p.LocalAddr.(*net.TCPAddr)
-	if from == nil || to == nil || from.IP.IsLoopback() || from.IP.Equal(to.IP) {
-		return nil
-	}
-	return from.IP
-}
-
-// isHostLocal reports whether dialing an address leads every host to itself.
-func isHostLocal(address string) bool {
-	host, _, err := net.SplitHostPort(address)
-	if err != nil {
-		return false
-	}
-	if ip := net.ParseIP(host); ip != nil {
-		return ip.IsLoopback() || ip.IsUnspecified()
-	}
-	host = strings.TrimSuffix(strings.ToLower(host), ".")
-	return host == "" || host == "localhost" || strings.HasSuffix(host, ".localhost")
 }
 
 const maxClones = 1024 // remembered at once

@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"net/netip"
@@ -9,50 +8,10 @@ import (
 	"strings"
 	"unicode"
 
-	"google.golang.org/grpc/peer"
-
 	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 )
-
-// Origin says where a call came from. The zero value means that this is not known.
-type Origin struct {
-	Host  net.IP // nil unless it came over TCP
-	Local bool   // from the master's own host
-}
-
-// OriginOf returns the origin of a gRPC call.
-func OriginOf(ctx context.Context) Origin {
-	p, ok := peer.FromContext(ctx)
-	if !ok {
-		return Origin{}
-	}
-	switch from := p.Addr.(type) {
-	case *net.UnixAddr:
-		return Origin{Local: true}
-	case *net.TCPAddr:
-		to, _ := p.LocalAddr.(*net.TCPAddr)
-		return Origin{Host: from.IP, Local: from.IP.IsLoopback() || to != nil && from.IP.Equal(to.IP)}
-	}
-	return Origin{}
-}
-
-func hostOf(address string) string {
-	host, _, _ := net.SplitHostPort(address)
-	return strings.TrimSuffix(strings.ToLower(host), ".")
-}
-
-func isUnspecified(address string) bool {
-	ip, err := netip.ParseAddr(hostOf(address))
-	return hostOf(address) == "" || err == nil && ip.IsUnspecified()
-}
-
-// IsLoopback reports whether dialing an address leads every host to itself.
-func IsLoopback(address string) bool {
-	host := hostOf(address)
-	ip, err := netip.ParseAddr(host)
-	return err == nil && ip.IsLoopback() || host == "localhost" || strings.HasSuffix(host, ".localhost")
-}
 
 // CheckAddress refuses what cannot be a member's address.
 func CheckAddress(address string) error {
@@ -69,31 +28,30 @@ func CheckAddress(address string) error {
 func Contradicts(own, logged string) bool {
 	_, port, _ := net.SplitHostPort(own)
 	_, loggedPort, _ := net.SplitHostPort(logged)
-	ip, err := netip.ParseAddr(hostOf(own))
-	loggedIP, loggedErr := netip.ParseAddr(hostOf(logged))
+	ip, err := netip.ParseAddr(wire.HostOf(own))
+	loggedIP, loggedErr := netip.ParseAddr(wire.HostOf(logged))
 	return own != "" && (port != loggedPort || err == nil && loggedErr == nil && !ip.IsUnspecified() && ip != loggedIP)
 }
 
 // ownAddress chooses the address of a master that is getting its first peer. If it listens on all
 // interfaces, the way that the peer has reached it is the best evidence.
 func ownAddress(own, dialed string) string {
-	if isUnspecified(own) {
+	if wire.IsUnspecified(own) {
 		return dialed
 	}
 	return own
 }
 
 // joinerAddress completes and checks the address of a new member.
-func joinerAddress(address string, from Origin, members consensus.Membership) (string, error) {
-	if _, port, err := net.SplitHostPort(address); err == nil && isUnspecified(address) && from.Host != nil {
+func joinerAddress(address string, from wire.Origin, members consensus.Membership) (string, error) {
+	if _, port, err := net.SplitHostPort(address); err == nil && wire.IsUnspecified(address) && from.Host != nil {
 		address = net.JoinHostPort(from.Host.String(), port)
 	}
 	for _, m := range members.With(consensus.Member{Address: address}).Members {
 		if err := CheckAddress(m.Address); err != nil {
 			return "", err
 		}
-		remote := from.Host != nil && !from.Local
-		if isUnspecified(m.Address) || IsLoopback(m.Address) && (remote || slices.ContainsFunc(members.Members, isRoutable) || !IsLoopback(address)) {
+		if wire.IsUnspecified(m.Address) || wire.IsLoopback(m.Address) && (from.Remote() || slices.ContainsFunc(members.Members, isRoutable) || !wire.IsLoopback(address)) {
 			return "", proto.E(proto.Invalid, "", "", fmt.Sprintf(
 				"masters on other hosts cannot reach %s; start that master with --listen or --advertise set to an address that they can", m.Address))
 		}
@@ -101,13 +59,13 @@ func joinerAddress(address string, from Origin, members consensus.Membership) (s
 	return address, nil
 }
 
-func isRoutable(m consensus.Member) bool { return !IsLoopback(m.Address) }
+func isRoutable(m consensus.Member) bool { return !wire.IsLoopback(m.Address) }
 
 func spansHosts(members consensus.Membership) bool {
 	hosts := map[string]bool{}
 	for _, m := range members.Members {
 		if !m.Learner && isRoutable(m) {
-			hosts[hostOf(m.Address)] = true
+			hosts[wire.HostOf(m.Address)] = true
 		}
 	}
 	return len(hosts) > 1

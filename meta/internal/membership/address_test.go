@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 )
 
 func group(addresses ...string) (m consensus.Membership) {
@@ -16,21 +17,21 @@ func group(addresses ...string) (m consensus.Membership) {
 }
 
 func TestJoinerAddress(t *testing.T) {
-	remote, local := Origin{Host: net.ParseIP("10.0.0.2")}, Origin{Host: net.ParseIP("127.0.0.1"), Local: true}
+	remote, local := wire.Origin{Host: net.ParseIP("10.0.0.2")}, wire.Origin{Host: net.ParseIP("127.0.0.1"), Local: true}
 	for _, c := range []struct {
 		leader, joiner string
-		from           Origin
+		from           wire.Origin
 		want, refusal  string
 	}{
 		{"10.0.0.1:1", "10.0.0.2:1", remote, "10.0.0.2:1", ""},
 		{"10.0.0.1:1", "0.0.0.0:7", remote, "10.0.0.2:7", ""},
-		{"one:1", ":7", Origin{Host: net.ParseIP("fd00::2")}, "[fd00::2]:7", ""},
+		{"one:1", ":7", wire.Origin{Host: net.ParseIP("fd00::2")}, "[fd00::2]:7", ""},
 		{"localhost:1", "127.0.0.1:2", local, "127.0.0.1:2", ""},
 		{"10.0.0.1:1", "127.0.0.1:2", remote, "", "cannot reach 127.0.0.1:2"},
 		{"10.0.0.1:1", "[::]:2", local, "", "cannot reach 127.0.0.1:2"},
 		{"127.0.0.1:1", "10.0.0.2:1", local, "", "cannot reach 127.0.0.1:1"},
 		{"127.0.0.1:1", "127.0.0.1:2", remote, "", "cannot reach 127.0.0.1:1"},
-		{"10.0.0.1:1", ":7", Origin{}, "", "cannot reach :7"},
+		{"10.0.0.1:1", ":7", wire.Origin{}, "", "cannot reach :7"},
 		{"10.0.0.1:1", "two", remote, "", "HOST:PORT"},
 		{"10.0.0.1:1", "a,b:1", remote, "", "HOST:PORT"},
 		{"10.0.0.1:1", "a\x1b[2J:1", remote, "", "HOST:PORT"},

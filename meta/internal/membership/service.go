@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/consensus"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -91,7 +92,7 @@ func (s *Service) poll(ctx context.Context) consensus.View {
 }
 
 // Join admits a learner. from is the host that the request came from, if that is known.
-func (s *Service) Join(ctx context.Context, req *pb.JoinMasterRequest, from Origin) (reply *pb.JoinMasterReply, err error) {
+func (s *Service) Join(ctx context.Context, req *pb.JoinMasterRequest, from wire.Origin) (reply *pb.JoinMasterReply, err error) {
 	err = s.exclusively(ctx, func() error {
 		if _, repeated := s.node.View().Membership.Find(req.Member); !repeated {
 			if err := s.admit(ctx, req, from); err != nil {
@@ -106,7 +107,7 @@ func (s *Service) Join(ctx context.Context, req *pb.JoinMasterRequest, from Orig
 	return reply, err
 }
 
-func (s *Service) admit(ctx context.Context, req *pb.JoinMasterRequest, from Origin) error {
+func (s *Service) admit(ctx context.Context, req *pb.JoinMasterRequest, from wire.Origin) error {
 	view := s.node.View()
 	self, joiner := view.Find(view.Self).Member, consensus.Member{ID: req.Member, Learner: true}
 	if len(view.Members) == 1 {
