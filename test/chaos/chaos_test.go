@@ -12,9 +12,10 @@ import (
 )
 
 var (
-	length = flag.Duration("chaos.time", 90*time.Second, "how long faults happen")
-	seed   = flag.Uint64("chaos.seed", 1, "of the plan of faults; 0: any")
-	only   = flag.String("chaos.only", "", "only kinds of faults whose name this matches (a regular expression)")
+	length  = flag.Duration("chaos.time", 90*time.Second, "how long faults happen")
+	seed    = flag.Uint64("chaos.seed", 1, "of the plan of faults; 0: any")
+	masters = flag.Int("chaos.masters", 1, "how many masters there are: 1 or 3")
+	only    = flag.String("chaos.only", "", "only kinds of faults whose name this matches (a regular expression)")
 )
 
 func TestMain(m *testing.M) { cluster.Main(m) }
@@ -24,6 +25,9 @@ func TestMain(m *testing.M) { cluster.Main(m) }
 func TestChaos(t *testing.T) {
 	if *seed == 0 {
 		*seed = 1 + rand.Uint64N(1e6)
+	}
+	if *masters != 1 && *masters != 3 {
+		t.Fatalf("-chaos.masters is 1 or 3, not %d", *masters)
 	}
 	s := newStage(t, *seed)
 	chosen := regexp.MustCompile(*only)

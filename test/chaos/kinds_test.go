@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -24,9 +25,11 @@ type kind struct {
 type need int
 
 const (
-	nothing  need = iota
-	hosts         // network namespaces
-	ownDisks      // file systems of their own
+	nothing      need = iota
+	hosts             // network namespaces
+	ownDisks          // file systems of their own
+	group             // several masters
+	groupOnHosts      // both
 )
 
 // Holds stay below what the programs are promised to get over: a mount that does not hear of the
@@ -47,6 +50,12 @@ var kinds = []*kind{
 	{"part a chunkserver from another", 4 * time.Second, 20 * time.Second, hosts, partFromPeer},
 	{"part a chunkserver from everybody", 4 * time.Second, 20 * time.Second, hosts, partFromAll},
 	{"part a client from the master", 2 * time.Second, 4 * time.Second, hosts, partClientFromMaster},
+	{"stop a follower", 2 * time.Second, 15 * time.Second, group, stopFollower},
+	{"kill a majority of the masters", 0, 5 * time.Second, group, killMajority},
+	{"transfer the leadership", 0, 0, group, transferLeadership},
+	{"wipe the leader", 0, 8 * time.Second, group, wipeLeader},
+	{"part the leader from the other masters", 3 * time.Second, 15 * time.Second, groupOnHosts, partLeader},
+	{"lose the leader's host", 4 * time.Second, 20 * time.Second, groupOnHosts, loseHost},
 }
 
 func killChunkserver(s *stage, f fault) {
@@ -59,7 +68,6 @@ func killChunkserver(s *stage, f fault) {
 }
 
 func stopChunkserver(s *stage, f fault) { s.stop(s.c.Chunkservers[f.server], f.hold) }
-func stopMaster(s *stage, f fault)      { s.stop(s.c.Master, f.hold) }
 
 func (s *stage) stop(p *cluster.Process, hold time.Duration) {
 	s.say("SIGSTOP %s, for %v", p.Name, hold)
@@ -69,18 +77,10 @@ func (s *stage) stop(p *cluster.Process, hold time.Duration) {
 	p.Resume()
 }
 
-func killMaster(s *stage, f fault) {
-	s.say("kill -9 %s, for %v", s.c.Master.Name, f.hold)
-	s.c.Master.Kill()
-	s.hold(f.hold)
-	s.say("start %s", s.c.Master.Name)
-	s.launch(s.c.Master)
-}
-
 func killAllChunkservers(s *stage, f fault) { s.killAll(s.c.Chunkservers, f.hold) }
 
 func killAllServers(s *stage, f fault) {
-	s.killAll(append([]*cluster.Process{s.c.Master}, s.c.Chunkservers...), f.hold)
+	s.killAll(slices.Concat(s.c.Masters, s.c.Chunkservers), f.hold)
 }
 
 func (s *stage) killAll(processes []*cluster.Process, hold time.Duration) {
@@ -96,7 +96,7 @@ func (s *stage) killAll(processes []*cluster.Process, hold time.Duration) {
 		p.Wait(cluster.StopLimit)
 	}
 	s.hold(hold)
-	s.say("start them")
+	s.say("start %s", strings.Join(names, ", "))
 	s.launch(processes...)
 }
 

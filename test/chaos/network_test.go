@@ -4,43 +4,52 @@ import (
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
+func hostsOf(processes []*cluster.Process) (all []*cluster.Host) {
+	for _, p := range processes {
+		all = append(all, p.Host)
+	}
+	return all
+}
+
+// alone returns the fault's chunkserver, or another if that shares a master's host. A leader that
+// its followers reach and its clients do not is an outage, which programs need not get over.
+func (s *stage) alone(f fault) *cluster.Process {
+	if *masters == 1 {
+		return s.c.Chunkservers[f.server]
+	}
+	return s.c.Chunkservers[*masters+f.server%(servers-*masters)]
+}
+
+func (s *stage) mountHosts() []*cluster.Host {
+	return []*cluster.Host{s.c.Mounts[0].Host, s.c.Mounts[1].Host}
+}
+
 func partFromMaster(s *stage, f fault) {
-	s.part(f, s.c.Chunkservers[f.server].Host, s.c.Master.Host)
+	leader := s.c.Leader()
+	s.part(f, s.alone(f).Host, leader.Name, leader.Host)
 }
 
 func partFromClients(s *stage, f fault) {
-	s.part(f, s.c.Chunkservers[f.server].Host, s.c.Mounts[0].Host, s.c.Mounts[1].Host)
+	s.part(f, s.alone(f).Host, "the clients", s.mountHosts()...)
 }
 
 func partFromPeer(s *stage, f fault) {
-	s.part(f, s.c.Chunkservers[f.server].Host, s.c.Chunkservers[f.peer].Host)
+	peer := s.c.Chunkservers[f.peer].Host
+	s.part(f, s.c.Chunkservers[f.server].Host, peer.Name, peer)
 }
 
+// partFromAll also takes the master that shares the chunkserver's host.
 func partFromAll(s *stage, f fault) {
-	others := []*cluster.Host{s.c.Master.Host}
-	for _, m := range s.c.Mounts {
-		others = append(others, m.Host)
-	}
-	for i, p := range s.c.Chunkservers {
-		if i != f.server {
-			others = append(others, p.Host)
-		}
-	}
-	s.part(f, s.c.Chunkservers[f.server].Host, others...)
+	s.part(f, s.c.Chunkservers[f.server].Host, "everybody", nil)
 }
 
 func partClientFromMaster(s *stage, f fault) {
-	s.part(f, s.c.Mounts[f.server%len(s.c.Mounts)].Host, s.c.Master.Host)
+	leader := s.c.Leader()
+	s.part(f, s.mountHosts()[f.server%2], leader.Name, leader.Host)
 }
 
 // part drops what goes from one host to others, or comes from them, or both.
-func (s *stage) part(f fault, one *cluster.Host, others ...*cluster.Host) {
-	whom := "everybody"
-	if len(others) == 1 {
-		whom = others[0].Name
-	} else if len(others) == len(s.c.Mounts) {
-		whom = "the clients"
-	}
+func (s *stage) part(f fault, one *cluster.Host, whom string, others ...*cluster.Host) {
 	s.say("%s %s, for %v", one.Name, map[way]string{
 		bothWays: "and " + whom + " are parted", outwards: "is not heard by " + whom, inwards: "does not hear " + whom,
 	}[f.way], f.hold)

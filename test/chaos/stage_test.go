@@ -37,7 +37,9 @@ type stage struct {
 	began   time.Time
 	dir     string // of what the workers and the test tell each other
 	jobs    []*cluster.Job
-	said    time.Time // when a line was printed last
+	doomed  *cluster.Mount // dies with a host; nil before the first
+	load    *cluster.Load  // on doomed
+	said    time.Time      // when a line was printed last
 }
 
 // newStage starts everything, and says what cannot be had.
@@ -45,6 +47,7 @@ func newStage(t *testing.T, seed uint64) *stage {
 	s := &stage{t: t, began: time.Now(), dir: t.TempDir()}
 	s.say("seed %d", seed)
 	o := cluster.Options{
+		Masters: *masters, SharedHosts: *masters > 1,
 		Chunkservers: servers, Replicas: replicas, MinReplicas: 2, ChunkSize: chunkSize,
 		ChunkdArgs: []string{"--scrub-period", "16s"},
 	}
@@ -64,7 +67,7 @@ func newStage(t *testing.T, seed uint64) *stage {
 	for i := range workers {
 		s.work(i, seed)
 	}
-	s.say("a master, %d chunkservers with %d replicas, %d mounts, %d programs working on them", servers, replicas, len(s.c.Mounts), workers)
+	s.say("masters: %d; %d chunkservers with %d replicas, %d mounts, %d programs working on them", *masters, servers, replicas, len(s.c.Mounts), workers)
 	return s
 }
 
@@ -88,6 +91,10 @@ func (s *stage) has(n need) bool {
 		return s.network != nil
 	case ownDisks:
 		return os.Geteuid() == 0
+	case group:
+		return *masters > 1
+	case groupOnHosts:
+		return s.has(group) && s.has(hosts)
 	default:
 		return true
 	}
@@ -113,11 +120,11 @@ func (s *stage) hold(d time.Duration) {
 }
 
 // launch starts servers that were killed, and waits until the chunkservers concerned,
-// which are all if the master is among them, have registered: before, the master may believe what was.
+// which are all if the only master is among them, have registered: before, the master may believe what was.
 func (s *stage) launch(processes ...*cluster.Process) {
 	s.t.Helper()
-	concerned := processes
-	if slices.Contains(processes, s.c.Master) {
+	concerned := slices.DeleteFunc(slices.Clone(processes), func(p *cluster.Process) bool { return slices.Contains(s.c.Masters, p) })
+	if *masters == 1 && slices.Contains(processes, s.c.Master) {
 		concerned = s.c.Chunkservers
 	}
 	registered := func(p *cluster.Process) int { return strings.Count(p.Output(), "registered with the master") }
@@ -130,7 +137,7 @@ func (s *stage) launch(processes ...*cluster.Process) {
 	}
 	s.until("chunkservers have registered", func() error {
 		for _, p := range concerned {
-			if p != s.c.Master && registered(p) == before[p] {
+			if registered(p) == before[p] {
 				return fmt.Errorf("%s has not registered", p.Name)
 			}
 		}
@@ -181,6 +188,11 @@ func (s *stage) whole() error {
 	if reply.SafeMode {
 		return errors.New("the master is in safe mode")
 	}
+	for _, m := range reply.Masters {
+		if !m.Reachable || m.Fault != "" {
+			return fmt.Errorf("a master is not well: %v", m)
+		}
+	}
 	for _, node := range reply.Nodes {
 		if !node.Alive {
 			return fmt.Errorf("%s is not alive for the master", node.Address)
@@ -205,6 +217,7 @@ func (s *stage) suffer(f fault) {
 	began := time.Now()
 	f.kind.do(s, f)
 	s.hold(time.Second) // what is wrong is reported meanwhile
+	s.c.WaitMasters(s.c.Masters...)
 	s.until("all is whole again", s.whole)
 	stall, total := s.progress(began)
 	s.say("  whole again after %.1f s; longest stall %v; verified %s so far",
@@ -264,6 +277,9 @@ func (s *stage) finish() {
 	fresh := s.c.Mount() // which has nothing cached
 	for i := range jobs {
 		s.c.Shell(s.dir, fmt.Sprintf("diff -r %s %s", workerName(i), filepath.Join(fresh.Path, workerName(i))))
+	}
+	if s.load != nil {
+		s.load.Finish()
 	}
 	s.redundant()
 	s.say("so has everybody after a new start of everything")
