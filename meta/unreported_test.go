@@ -206,3 +206,49 @@ func TestFencingWaitsOnlyUntilTheChunkserversConnect(t *testing.T) {
 		one.wantLocation(f, "2: 1 2 3")
 	})
 }
+
+// Clients take chunks in batches, so they commit those of the previous term for a long time.
+func TestChunkOfThePreviousTermIsReadableOnceCommitted(t *testing.T) {
+	inCluster(t, 3, Config{}, func(c *cluster) {
+		t := c.t
+		one := c.connect(&pb.Hello{})
+		f := one.file("f")
+		one.vanish()
+		c.nextTerm()
+		for _, n := range c.nodes {
+			n.kill()
+			n.withholds = false
+			n.start()
+		}
+		synctest.Wait()
+		one = one.resume(f)
+		defer one.vanish()
+		if c.status().SafeMode {
+			t.Fatal("the chunkservers have not reported")
+		}
+
+		one.commitFirst(f) // before any chunkserver has mentioned the replica
+		one.wantLocation(f, "1: 1 2 3")
+		if s := c.status().Chunks; s.Missing+s.UnderReplicated != 0 {
+			t.Errorf("chunks %v", s)
+		}
+		if err := c.master.term.admin.Fsck(t.Context(), false, func(finding *pb.FsckFinding) error {
+			if finding.Summary == nil {
+				t.Errorf("fsck found %v", finding)
+			}
+			return nil
+		}); err != nil {
+			t.Error(err)
+		}
+
+		// The client's word does not last: chunkserver 3 has lost its replica.
+		for _, n := range c.nodes[:2] {
+			n.hold(&pb.ReplicaState{Chunk: f.Chunk.Chunk, Version: 1}, true)
+		}
+		for range 2 {
+			c.node(3).kick()
+			synctest.Wait()
+		}
+		one.wantLocation(f, "1: 1 2 (3)")
+	})
+}

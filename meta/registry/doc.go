@@ -14,7 +14,8 @@
 //   - known: a chunkserver whose block report has been complete since it
 //     registered with this master. Of others, absence of a replica means nothing.
 //   - presumed: a replica that the log implies, on a chunkserver whose first report of the term
-//     is outstanding. Clients may try it; it never counts as good.
+//     is outstanding, or that has yet to report a chunk that was assigned before it registered and
+//     committed since. Clients may try it; it never counts as good.
 //   - arrival: the registration of a start of a chunkserver. What an earlier start of it has
 //     told a client says nothing of the present one.
 //   - doubt: a replica that counts as held and that a report lacks which may be older.

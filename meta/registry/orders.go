@@ -192,12 +192,12 @@ func (n *node) noteQueried(id proto.ChunkID) {
 // knows reports whether the registry's view of a chunk on n is complete. It needs mu.
 func (n *node) knows(id proto.ChunkID) bool {
 	_, queried := n.queried[id]
-	return n.known || queried
+	return (n.known || queried) && !n.claimed(id)
 }
 
 // presumed reports whether only the log says what n holds of a chunk. It needs mu.
 func (n *node) presumed(id proto.ChunkID, held Replica) bool {
-	return n.alive && n.queryable && !n.reported && held.Version == 0 && !n.knows(id)
+	return n.alive && n.queryable && held.Version == 0 && (n.claimed(id) || !n.reported && !n.knows(id))
 }
 
 // learn takes the state of one replica in, and returns it when no live chunk of ours

@@ -44,6 +44,8 @@ func (r *Registry) holds(n *node, id proto.ChunkID, c *state.Chunk) Replica {
 // set makes n hold a replica of a chunk, or none (Version 0), and keeps the digests.
 func (r *Registry) set(n *node, id proto.ChunkID, c *state.Chunk, now Replica) {
 	delete(n.doubts, id)
+	delete(n.claims[0], id)
+	delete(n.claims[1], id)
 	before := r.holds(n, id, c)
 	if before == now {
 		return
@@ -185,16 +187,30 @@ func (r *Registry) Freed(c state.Chunk) (holders []proto.NodeID) {
 // Committed follows a first commit: the client has the word of every member of the
 // chain. c is the chunk as it is now; it was assigned when since chunkservers had arrived. The
 // word of one that has arrived later may be that of an earlier start, and its machine
-// have lost its power since: whether it has a replica it says itself.
+// have lost its power since: its replica is presumed until it says so itself.
 func (r *Registry) Committed(c state.Chunk, since uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.recent.add(c.ID)
 	for _, member := range c.Chain {
-		if n := r.nodes[member]; n != nil && n.arrival <= since && n.strays[c.ID].Version == 0 {
+		switch n := r.nodes[member]; {
+		case n == nil || n.strays[c.ID].Version != 0:
+		case n.arrival <= since:
 			r.set(n, c.ID, &c, Replica{Version: c.Version})
+		case n.queryable && r.holds(n, c.ID, &c).Version == 0 && len(n.claims[0]) < maxQueried:
+			if n.claims[0] == nil {
+				n.claims[0] = map[proto.ChunkID]struct{}{}
+			}
+			n.claims[0][c.ID] = struct{}{}
 		}
 	}
+}
+
+// claimed reports whether only a client says that n has a replica. It needs mu.
+func (n *node) claimed(id proto.ChunkID) bool {
+	_, newer := n.claims[0][id]
+	_, older := n.claims[1][id]
+	return newer || older
 }
 
 // Accuse notes that a reader got wrong bytes from a replica, and tells whether the

@@ -100,7 +100,10 @@ type node struct {
 	// queried holds the chunks that it has answered a query about while it is not known.
 	queried   map[proto.ChunkID]struct{}
 	queryable bool // it understands QueryReplica
-	reported  bool // some incarnation of it has been known in this term
+	// claims holds the chunks that were committed after its last heartbeat, and after the one before,
+	// and of which it has said nothing. The first heartbeat after a commit may predate the write.
+	claims   [2]map[proto.ChunkID]struct{}
+	reported bool // some incarnation of it has been known in this term
 }
 
 // New makes a registry of the chunkservers that the log knows.
@@ -158,7 +161,7 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 		clear(n.touched)
 		clear(n.wanted)
 		clear(n.doubts)
-		n.queried = nil
+		n.queried, n.claims = nil, [2]map[proto.ChunkID]struct{}{}
 	}
 	n.close()
 	n.queryable = who.Queryable

@@ -35,6 +35,7 @@ func (r *Registry) Heartbeat(s *Stream, req *pb.HeartbeatRequest, view Chunks) (
 	for _, result := range req.Results {
 		note(r.finish(n, result, view, req.Sequence))
 	}
+	n.claims[0], n.claims[1] = nil, n.claims[0]
 	return homeless, true
 }
 

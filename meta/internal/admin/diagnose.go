@@ -24,8 +24,8 @@ func (f *fsck) checkChunks() (complete bool) {
 			f.summary.Chunks++
 			if f.cfg.Nodes.Good(now) < f.replicas {
 				if reporting, _ := f.cfg.Nodes.Unreported(now); reporting > 0 {
-					complete = false
-					return false
+					complete = f.cfg.Nodes.Recent(c.ID) // a busy writer always has such chunks
+					return complete
 				}
 				f.checkDegraded(c.ID)
 			} else if f.cfg.Repair.Misplaced(topology, now) {
