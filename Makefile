@@ -14,7 +14,7 @@ BENCHFLAGS ?= -benchtime 1s
 # Only the race detector needs cgo. Without it, all targets share one build cache.
 export CGO_ENABLED = 0
 
-.PHONY: build up down test test-short soak test-upgrade test-kernels fuzz chaos bench bench-peers lint proto install install-helpers clean
+.PHONY: build up down test test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-peers lint proto install install-helpers clean
 
 build:
 	$(GO) build -o bin/ ./cmd/...
@@ -47,7 +47,8 @@ test-kernels:
 	test/deps kernels
 	GO=$(GO) test/kernels/run $(TESTS)
 
-# Upgrades a running cluster of the last release under load and rolls it back. Needs git history.
+# Upgrades a running cluster of the last release under load, rolls it back, and grows it to three
+# masters. Needs git history.
 RELEASE ?= 609711c
 test-upgrade:
 	test/deps test
@@ -60,16 +61,27 @@ fuzz:
 	GO=$(GO) test/fuzz $(or $(T),30s)
 
 # Faults of all kinds happen to a cluster with programs working on it, for 10 m or as T=1h says,
-# and a timeline is printed. SEED=1 repeats the plan of faults of a run.
+# and a timeline is printed. SEED=1 repeats the plan of faults of a run. MASTERS=1 runs a single master.
 chaos:
 	test/deps test
-	$(GO) test -count=1 -timeout 0 -run '^TestChaos$$' ./test/chaos -v -chaos.time $(or $(T),10m) -chaos.seed $(or $(SEED),0)
+	$(GO) test -count=1 -timeout 0 -run '^TestChaos$$' ./test/chaos -v -chaos.time $(or $(T),10m) -chaos.seed $(or $(SEED),0) \
+		-chaos.masters $(or $(MASTERS),3) $(CHAOSFLAGS)
+
+# SQLite and PostgreSQL through 20 failovers, or as FAILOVERS=100 says. Needs root.
+chaos-databases:
+	test/deps test
+	$(GO) test -count=1 -timeout 0 -tags failover -run '^TestDatabasesThroughFailovers$$' ./test/programs -v -failovers $(or $(FAILOVERS),20)
 
 # The parts print lines for benchstat; the whole cluster prints one table.
 bench:
 	test/deps test
 	$(GO) test -run '^$$' -bench . -benchmem $(BENCHFLAGS) $$($(GO) list ./... | grep -v /test/)
-	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 30m ./test/bench
+	$(GO) test -run '^$$' -bench . -skip Failover -benchtime 1x -timeout 30m ./test/bench
+
+# The longest call that a writer sees during each kind of failover: FILES=1000000 ROUNDS=20.
+bench-failover:
+	test/deps test
+	$(GO) test -run '^$$' -bench Failover -benchtime 1x -timeout 0 ./test/bench -failover.files $(or $(FILES),1000000) -failover.rounds $(or $(ROUNDS),20)
 
 # Beside MooseFS and GlusterFS, of Debian's packages, SeaweedFS if `weed` is installed and CubeFS if `cfs-server`
 # and `cfs-client` are, in one run: needs root.
@@ -81,7 +93,7 @@ bench-peers: build
 lint:
 	@files=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$files" ]; then echo "gofmt -w needed: $$files" >&2; exit 1; fi
 	$(GO) vet ./...
-	$(GO) vet -tags release ./test/upgrade
+	$(GO) vet -tags release,failover ./test/upgrade ./test/programs
 	$(GO) tool staticcheck ./...
 	$(GO) test -count=1 ./test/lint
 

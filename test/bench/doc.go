@@ -12,5 +12,8 @@
 // lost is replaced, and what that costs readers. Flags of theirs: -stall.files, -recovery.gib,
 // -recovery.replicas, -recovery.disk, -recovery.rate.
 //
+// BenchmarkFailover (`make bench-failover`) measures the longest call while a group of masters
+// replaces its leader. Its flags are -failover.files and -failover.rounds.
+//
 // Figures depend on the machine. `make bench-peers` measures other filesystems in the same run.
 package bench

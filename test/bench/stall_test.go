@@ -2,18 +2,20 @@ package bench
 
 import (
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
-	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
@@ -188,32 +190,26 @@ func BenchmarkStalls(b *testing.B) {
 	}
 }
 
-// makeFiles makes empty files, in folders of ten thousand.
+// makeFiles makes empty files, in directories of ten thousand. Metadata write-back batches them.
 func makeFiles(b *testing.B, c *cluster.Cluster, n int) {
 	b.Helper()
-	cl := c.Client()
-	var group errgroup.Group
-	group.SetLimit(64)
-	var failed sync.Once
-	for i := range n {
-		folder := fmt.Sprintf("/many-%d", i/10_000)
-		if i%10_000 == 0 {
-			if err := cl.MkdirAll(b.Context(), folder, 0o755); err != nil {
-				b.Fatal(err)
-			}
-		}
+	const each = 10_000
+	cl, err := client.Dial(b.Context(), c.MasterList(), client.Options{NamesBehind: true})
+	if err != nil {
+		b.Fatal(err)
+	}
+	group, ctx := errgroup.WithContext(b.Context())
+	group.SetLimit(4)
+	for first := 0; first < n; first += each {
 		group.Go(func() error {
-			f, err := cl.Create(b.Context(), fmt.Sprintf("%s/%d", folder, i))
-			if err == nil {
-				err = f.Close()
-			}
-			if err != nil {
-				failed.Do(func() { b.Error(err) })
+			dir, err := cl.Mkdir(ctx, client.Cred{}, cl.Root(), fmt.Sprint("many-", first/each), 0o755)
+			for i := first; i < min(n, first+each) && err == nil; i++ {
+				_, err = cl.Mknod(ctx, client.Cred{}, dir.Inode, strconv.Itoa(i), syscall.S_IFREG|0o644, 0)
 			}
 			return err
 		})
 	}
-	if err := group.Wait(); err != nil {
+	if err := errors.Join(group.Wait(), cl.Sync(b.Context()), cl.Close()); err != nil {
 		b.Fatal(err)
 	}
 }
