@@ -93,9 +93,7 @@ func (g *Group) watchDisk(call func() error) error {
 
 func (g *Group) write(w *consensus.Write) error {
 	if w.NewVote {
-		if err := g.watchDisk(func() error {
-			return g.updateMember(func(m *memberState) { m.term, m.vote = w.Term, w.Vote })
-		}); err != nil {
+		if err := g.updateMember(func(m *memberState) { m.term, m.vote = w.Term, w.Vote }); err != nil {
 			return err
 		}
 		g.mu.Lock()

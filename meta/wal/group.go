@@ -62,10 +62,11 @@ type Group struct {
 	closing  sync.Once
 	closeErr error // of the one close
 
-	member    atomic.Pointer[memberState] // as on disk; nil: there is no file
-	lead      atomic.Pointer[Leadership]  // the latest, which may have ended
-	applied   atomic.Uint64               // index; set before the record is answered
-	busySince atomic.Pointer[time.Time]   // nil unless the appender is waiting for the disk
+	member      atomic.Pointer[memberState] // as on disk; nil: there is no file
+	lead        atomic.Pointer[Leadership]  // the latest, which may have ended
+	applied     atomic.Uint64               // index; set before the record is answered
+	busySince   atomic.Pointer[time.Time]   // nil unless the appender is waiting for the disk
+	savingSince atomic.Pointer[time.Time]   // likewise for the member file
 
 	mu      sync.Mutex // protects the fields below
 	status  Status     // less applied and what segmentLog knows
@@ -178,8 +179,10 @@ func (g *Group) fault() string {
 	if g.status.Full != nil {
 		return "its disk is full"
 	}
-	if since := g.busySince.Load(); since != nil && time.Since(*since) > hangAfter {
-		return "its disk does not respond"
+	for _, since := range []*time.Time{g.busySince.Load(), g.savingSince.Load()} {
+		if since != nil && time.Since(*since) > hangAfter {
+			return "its disk does not respond"
+		}
 	}
 	return ""
 }

@@ -1,12 +1,15 @@
 package wal
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"io/fs"
+	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -15,13 +18,14 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// The file "member" exists once a group has been asked to take a second member. It is replaced as a
-// whole. Numbers are little-endian.
+// The file "member" exists once a group has been asked to take a second member. It holds two equal
+// copies of 4 KiB. They are overwritten and synced one after the other, so a member can vote on a
+// full disk, and the first intact copy is always current. Numbers are little-endian.
 //
 //	offset size
 //	     0    8  magic "DFS-MBR\n"
 //	     8    4  format version of what follows the checksum: 1
-//	    12    4  CRC-32C of bytes 0 to 11 and 16 to the end
+//	    12    4  CRC-32C of bytes 0 to 11 and 16 to 4095
 //	    16   16  cluster
 //	    32    8  group, never 0
 //	    40    8  id of this member
@@ -30,13 +34,15 @@ import (
 //	    64    8  an index that is committed and in this directory
 //	    72    1  1 while the checkpoint with that index is replacing the log (install.go), else 0
 //	    73    1  length n of the reason why this member may never take part again; 0: it may
-//	    74    n  the reason
-//	  74+n       the newest membership applied (consensus.Membership.Encode)
+//	    74    2  length m of the membership
+//	    76    n  the reason
+//	  76+n    m  the newest membership applied (consensus.Membership.Encode); zeros follow
 const (
 	memberName    = "member"
 	memberMagic   = "DFS-MBR\n"
 	memberVersion = 1
-	memberFixed   = 74
+	memberFixed   = 76
+	memberCopy    = 4096
 	maxMemberFile = 1 << 16
 )
 
@@ -56,6 +62,7 @@ type memberState struct {
 	members            consensus.Membership
 }
 
+// encode returns one copy.
 func (m *memberState) encode() []byte {
 	b := binary.LittleEndian.AppendUint32([]byte(memberMagic), memberVersion)
 	b = append(append(b, 0, 0, 0, 0), m.Cluster[:]...)
@@ -67,7 +74,10 @@ func (m *memberState) encode() []byte {
 		installing = 1
 	}
 	retired := m.retired[:min(len(m.retired), 255)]
-	b = m.members.Encode(append(append(b, installing, byte(len(retired))), retired...))
+	members := m.members.Encode(nil)
+	b = binary.LittleEndian.AppendUint16(append(b, installing, byte(len(retired))), uint16(len(members)))
+	b = append(append(b, retired...), members...)
+	b = append(b, make([]byte, memberCopy-len(b))...)
 	binary.LittleEndian.PutUint32(b[12:], memberSum(b))
 	return b
 }
@@ -78,22 +88,24 @@ func memberSum(b []byte) uint32 {
 
 func decodeMember(b []byte) (*memberState, error) {
 	damaged := proto.E(proto.Damaged, "", "", "it does not match its checksum or format; "+rejoin)
-	if len(b) < 16 || string(b[:8]) != memberMagic || binary.LittleEndian.Uint32(b[12:]) != memberSum(b) {
+	if len(b) != memberCopy || string(b[:8]) != memberMagic || binary.LittleEndian.Uint32(b[12:]) != memberSum(b) {
 		return nil, damaged
 	}
 	version := binary.LittleEndian.Uint32(b[8:])
 	if version > memberVersion {
 		return nil, newerFormat(version, memberVersion)
 	}
-	if version == 0 || len(b) < memberFixed || b[72] > 1 || len(b) < memberFixed+int(b[73]) {
+	start := memberFixed + int(b[73])
+	end := start + int(binary.LittleEndian.Uint16(b[74:]))
+	if version == 0 || b[72] > 1 || end > memberCopy || len(bytes.TrimLeft(b[end:], "\x00")) > 0 {
 		return nil, damaged
 	}
-	word, end := func(i int) uint64 { return binary.LittleEndian.Uint64(b[32+8*i:]) }, memberFixed+int(b[73])
-	members, err := consensus.DecodeMembership(b[end:])
+	word := func(i int) uint64 { return binary.LittleEndian.Uint64(b[32+8*i:]) }
+	members, err := consensus.DecodeMembership(b[start:end])
 	m := &memberState{
 		Identity: Identity{Cluster: proto.ClusterID(b[16:32]), Group: word(0), Self: word(1)},
 		term:     word(2), vote: word(3), commit: word(4),
-		installing: b[72] == 1, retired: string(b[memberFixed:end]), members: members,
+		installing: b[72] == 1, retired: string(b[memberFixed:start]), members: members,
 	}
 	if err != nil || m.Group == 0 || !consensus.ValidID(m.Self) {
 		return nil, damaged
@@ -113,7 +125,10 @@ func loadMember(fsys disk.FS, dir string) (*memberState, error) {
 	}
 	var m *memberState
 	if err == nil {
-		m, err = decodeMember(b)
+		first := min(len(b), memberCopy)
+		if m, err = decodeMember(b[:first]); proto.KindOf(err) == proto.Damaged {
+			m, err = decodeMember(b[first:])
+		}
 	}
 	if e := new(proto.Error); errors.As(err, &e) {
 		return nil, proto.E(e.Kind, "read", path, e.Detail)
@@ -121,8 +136,23 @@ func loadMember(fsys disk.FS, dir string) (*memberState, error) {
 	return m, err
 }
 
+func (m *memberState) create(fsys disk.FS, dir string) error {
+	return disk.ReplaceFile(fsys, filepath.Join(dir, memberName), bytes.Repeat(m.encode(), 2), disk.PrivateFile)
+}
+
+// save overwrites the file. Both copies must be intact, unless m is what they hold already.
 func (m *memberState) save(fsys disk.FS, dir string) error {
-	return disk.ReplaceFile(fsys, filepath.Join(dir, memberName), m.encode(), disk.PrivateFile)
+	f, err := fsys.OpenFile(filepath.Join(dir, memberName), os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	b := m.encode()
+	for offset := int64(0); err == nil && offset <= memberCopy; offset += memberCopy {
+		if _, err = f.WriteAt(b, offset); err == nil {
+			err = f.Sync()
+		}
+	}
+	return errors.Join(err, f.Close())
 }
 
 // ReadIdentity returns a directory's identity and the address at which the other members expect it.
@@ -146,7 +176,7 @@ func Join(fsys disk.FS, dir string, ask func() (Identity, consensus.Membership, 
 		if err != nil {
 			return err
 		}
-		return (&memberState{Identity: id, members: members}).save(fsys, dir)
+		return (&memberState{Identity: id, members: members}).create(fsys, dir)
 	})
 }
 
@@ -170,7 +200,7 @@ func (g *Group) Found(cluster proto.ClusterID) error {
 		Identity: Identity{Cluster: cluster, Group: binary.LittleEndian.Uint64(random[:]) | 1, Self: consensus.Founder},
 		term:     g.Status().Term, vote: consensus.Founder, commit: g.applied.Load(), members: founderAlone,
 	}
-	if err := m.save(g.opts.FS, g.opts.Dir); err != nil {
+	if err := m.create(g.opts.FS, g.opts.Dir); err != nil {
 		return &proto.Error{Kind: proto.KindOf(err), Op: "create the file of the master group in", Subject: g.opts.Dir, Err: err}
 	}
 	g.member.Store(m)
@@ -180,10 +210,13 @@ func (g *Group) Found(cluster proto.ClusterID) error {
 
 var founderAlone = consensus.Membership{Members: []consensus.Member{{ID: consensus.Founder}}}
 
-// updateMember durably changes the file. It waits for disk space and descriptors.
+// updateMember durably changes the file. It waits for descriptors, and for the space that a
+// copy-on-write filesystem needs.
 func (g *Group) updateMember(change func(*memberState)) error {
 	g.memberFile <- struct{}{}
 	defer func() { <-g.memberFile }()
+	g.savingSince.Store(new(time.Now()))
+	defer g.savingSince.Store(nil)
 	next := *g.member.Load()
 	change(&next)
 	for warned := false; ; warned = true {

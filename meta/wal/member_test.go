@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -24,6 +25,8 @@ var goldenMember = memberState{
 var withLearner = consensus.Membership{Members: []consensus.Member{
 	{ID: consensus.Founder, Address: "one:9420"}, {ID: 7, Address: "two:9420", Learner: true},
 }}
+
+func padded(b []byte) []byte { return slices.Concat(b, make([]byte, memberCopy))[:memberCopy] }
 
 // The fixture has the member file, a checkpoint of version 2, and every kind of record.
 func TestGoldenMemberDirectory(t *testing.T) {
@@ -45,8 +48,11 @@ func TestGoldenMemberDirectory(t *testing.T) {
 		must(t, fixture.Mkdir("/meta", 0o755))
 		for _, name := range []string{memberName, segmentName(1), checkpointName(4)} {
 			got := read(t, m, name)
-			if name == segmentName(1) {
-				got = bytes.TrimRight(got, "\x00") // the space prepared
+			if name == memberName {
+				got = got[memberCopy:]
+			}
+			if name != checkpointName(4) {
+				got = bytes.TrimRight(got, "\x00") // padding
 			}
 			path := filepath.Join("testdata", "group-"+name+".hex")
 			if *update {
@@ -57,7 +63,10 @@ func TestGoldenMemberDirectory(t *testing.T) {
 			if hex.Dump(got) != string(want) {
 				t.Errorf("%s:\n%swant\n%s", name, hex.Dump(got), want)
 			}
-			write(t, fixture, name, undump(t, want))
+			if want = undump(t, want); name == memberName {
+				want = bytes.Repeat(padded(want), 2)
+			}
+			write(t, fixture, name, want)
 		}
 		reopened, j := start(t, tiny(fixture))
 		defer reopened.Close()
@@ -73,10 +82,16 @@ func TestGoldenMemberDirectory(t *testing.T) {
 func TestUnreadableMemberFileIsRefused(t *testing.T) {
 	m := written(t, tiny(nil), 3)
 	good := goldenMember.encode()
-	for i := range good {
+	for _, i := range []int{0, 8, 12, 48, 72, 74, 80, memberCopy - 1} {
 		flipped := bytes.Clone(good)
 		flipped[i] ^= 1
-		write(t, m, memberName, flipped)
+		for _, oneIntact := range [][]byte{slices.Concat(flipped, good), slices.Concat(good, flipped)} {
+			write(t, m, memberName, oneIntact)
+			if id, _, err := ReadIdentity(m, "/meta"); id != goldenMember.Identity {
+				t.Errorf("with one copy damaged at %d: %v", i, err)
+			}
+		}
+		write(t, m, memberName, slices.Concat(flipped, flipped))
 		refused(t, tiny(m), proto.Damaged, memberName, "--join")
 	}
 	binary.LittleEndian.PutUint32(good[8:], memberVersion+1)
@@ -101,12 +116,11 @@ func TestRefusedJoinLeavesNothing(t *testing.T) {
 func FuzzMember(f *testing.F) {
 	retired := goldenMember
 	retired.retired, retired.installing, retired.members = "a reason", true, withLearner
-	f.Add(goldenMember.encode())
-	f.Add(retired.encode())
+	f.Add(goldenMember.encode()[:200])
+	f.Add(retired.encode()[:200])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if b = bytes.Clone(b); len(b) >= 16 {
-			binary.LittleEndian.PutUint32(b[12:], memberSum(b))
-		}
+		b = padded(b)
+		binary.LittleEndian.PutUint32(b[12:], memberSum(b))
 		if m, err := decodeMember(b); err == nil && !bytes.Equal(m.encode(), b) {
 			t.Fatalf("%x is encoded as %x", b, m.encode())
 		}

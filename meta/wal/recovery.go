@@ -78,6 +78,9 @@ func (r *recovery) loadMember() (err error) {
 	if !r.member.installing {
 		return nil
 	}
+	if err := r.member.save(r.opts.FS, r.opts.Dir); err != nil { // mends a torn copy
+		return err
+	}
 	if err := replaceLog(r.opts.FS, r.opts.Dir, r.member.commit); err != nil {
 		return err
 	}
@@ -269,6 +272,11 @@ func (r *recovery) settle() error {
 	fsys, dir := r.opts.FS, r.opts.Dir
 	r.term = max(r.term, 1)
 	makePrivate(r.opts, r.found)
+	if r.member != nil {
+		if err := r.member.save(fsys, dir); err != nil { // also mends a torn copy
+			return err
+		}
+	}
 	for _, name := range r.found.leftovers {
 		if err := fsys.Remove(r.path(name)); err != nil {
 			return err

@@ -192,7 +192,7 @@ func (n *Node) handOver(to uint64) bool {
 	var best *MemberState
 	for _, m := range n.view().Members {
 		fit := m.ID != n.cfg.Self && !m.Learner && m.Silence < electionTicks*TickEvery &&
-			m.Report.GetFault() == "" && m.Report.GetMembershipIndex() == n.members.Index
+			m.Report.GetFault() == "" && m.Report.GetMembershipIndex() >= n.members.Index
 		// A leader whose disk is merely as slow as the others' stays.
 		fit = fit && (m.Match == n.last || n.own.Fault == "" && m.Lag <= CaughtUp)
 		if fit && (to == raft.None || to == m.ID) && (best == nil || m.Match > best.Match) {

@@ -84,10 +84,14 @@ func New(cfg Config) (*Node, error) {
 	if cfg.Alone {
 		term-- // nobody else has seen its term, so it may win the same one again
 	}
+	// Raft must not campaign with a membership that is two changes old, whose majorities need not
+	// overlap with the newest one's. The commit index is not stored with every record, but a change
+	// is proposed only after the one before it is committed.
+	commit := max(cfg.Applied, cfg.Tail.changeBeforeLast())
 	var err error
 	n.raft, err = raft.NewRawNode(&raft.Config{
 		ID: cfg.Self, ElectionTick: electionTicks, HeartbeatTick: heartbeatTicks, Applied: cfg.Applied,
-		Storage: storage{n.tail, &raftpb.HardState{Term: &term, Vote: &cfg.Vote, Commit: &cfg.Applied}, cfg.Membership.confState()},
+		Storage: storage{n.tail, &raftpb.HardState{Term: &term, Vote: &cfg.Vote, Commit: &commit}, cfg.Membership.confState()},
 		Logger:  raftLogger{cfg.Logger}, AsyncStorageWrites: true,
 		MaxSizePerMsg: maxMessage, MaxCommittedSizePerReady: 16 * maxMessage,
 		MaxInflightMsgs: maxInflight, MaxInflightBytes: 16 * maxMessage,

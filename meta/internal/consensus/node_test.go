@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/proto/pb"
+	"go.etcd.io/raft/v3"
 )
 
 // group runs Nodes step by step, with a clock, disks and a network of its own.
@@ -420,4 +421,29 @@ func FuzzRecord(f *testing.F) {
 			t.Fatalf("%+v is encoded differently", r.Membership())
 		}
 	})
+}
+
+// With voters 1 to 3 it could win together with one other member, while 4 and 5 elect the third.
+func TestRestartedMemberKnowsAllButTheLastChange(t *testing.T) {
+	members := Membership{Members: []Member{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4, Learner: true}, {ID: 5, Learner: true}}}
+	tail, next := NewTail(7, 1), members
+	for id := uint64(4); id <= 5; id++ {
+		next = next.With(Member{ID: id})
+		change := ChangeTo(next, id)
+		change.Index, change.Term = tail.last()+1, 1
+		tail.Append(change)
+	}
+	n, err := New(Config{Self: 2, Membership: members, Term: 1, Applied: 7, Tail: tail, Now: time.Now, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 3 * electionTicks {
+		n.Tick("")
+	}
+	if state := n.raft.BasicStatus().RaftState; state != raft.StateFollower {
+		t.Errorf("it is a %v before it has applied the first change", state)
+	}
+	if c := n.TakeCommitted(); c == nil || len(c.Records) != 1 || c.Records[0].Index != 8 {
+		t.Errorf("it applies %+v, want the first change", c)
+	}
 }

@@ -27,6 +27,17 @@ func (t *Tail) Append(r Record) { t.put([]*raftpb.Entry{r.entry()}) }
 
 func (t *Tail) last() uint64 { return t.base + uint64(len(t.entries)) }
 
+// changeBeforeLast returns the index of the second newest Change, or 0.
+func (t *Tail) changeBeforeLast() (index uint64) {
+	var last uint64
+	for _, e := range t.entries {
+		if e.GetType() == raftpb.EntryConfChange {
+			index, last = last, e.GetIndex()
+		}
+	}
+	return index
+}
+
 // put appends entries, replacing any from their first index on.
 func (t *Tail) put(entries []*raftpb.Entry) {
 	if len(entries) == 0 {

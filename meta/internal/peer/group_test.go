@@ -470,3 +470,37 @@ func TestStrangerAtAMembersAddressGetsNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestLeaderThatCannotStoreAChangeStepsAside(t *testing.T) {
+	for _, file := range []string{"master-", "member"} {
+		inGroup(t, 0, func(c *cluster) {
+			old, repaired := c.members[0], make(chan struct{})
+			defer close(repaired)
+			old.disk.SetHook(func(op disk.Op, name string) error {
+				if op == disk.OpSync && strings.Contains(name, "/"+file) {
+					<-repaired
+				}
+				return nil
+			})
+			next := old.Node().View().Membership.With(consensus.Member{ID: 9, Address: "0", Learner: true})
+			if _, err := c.lead(old).Append(context.Background(), consensus.ChangeTo(next, 9)); proto.KindOf(err) != proto.Unavailable {
+				t.Errorf("got %v, want an unknown outcome", err)
+			}
+			c.write(c.leader(old), 1)
+		})
+	}
+}
+
+func TestElectionOnFullDisks(t *testing.T) {
+	inGroup(t, 0, func(c *cluster) {
+		for _, m := range c.members {
+			total, free, err := m.disk.Usage(dir)
+			must(t, err)
+			m.disk.SetCapacity(total - free)
+		}
+		c.stop(c.members[0])
+		if !c.lead(c.leader(nil)).Confirm() {
+			t.Error("the new leader cannot serve reads")
+		}
+	})
+}
