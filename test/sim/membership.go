@@ -25,6 +25,9 @@ func (r *round) resize(random *rand.Rand) error {
 	}
 	r.history.note("the operator resizes the group from %d to %d", len(members), size)
 	r.history.count(fmt.Sprintf("resizes from %d to %d", len(members), size))
+	if size > len(members) && coin(random) {
+		r.interruptChange(fork(random))
+	}
 	var joins sync.WaitGroup
 	for _, m := range someOf(random, max(0, size-len(members)), without(r.group.all, members...)) {
 		own := fork(random)
@@ -34,6 +37,9 @@ func (r *round) resize(random *rand.Rand) error {
 	joins.Wait()
 	for len(r.group.members()) > size {
 		m := oneOf(random, r.group.members()...)
+		if coin(random) {
+			r.interruptChange(fork(random))
+		}
 		if err := r.remove(m); err != nil {
 			return err
 		}
@@ -41,6 +47,16 @@ func (r *round) resize(random *rand.Rand) error {
 		m.kill()
 	}
 	return r.awaitMasters()
+}
+
+// interruptChange has a member lose power while it stores the next membership, or a vote.
+func (r *round) interruptChange(random *rand.Rand) {
+	m := r.oneMember(random)
+	r.ends.Go(func() {
+		r.interrupt(m, "member", 1+random.Int32N(4), random.Uint64(), "changes of membership or vote")
+		time.Sleep(upTo(random, time.Second))
+		m.power(random)
+	})
 }
 
 // join starts a member that is down on an empty disk.
