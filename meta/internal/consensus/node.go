@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -172,6 +173,23 @@ func (n *Node) Tick(fault string) {
 		n.tickOrphan()
 	}
 	n.advance(false)
+	n.finishRemoval()
+}
+
+// finishRemoval commits a logged Change that leaves this member as the only voter of two. The other
+// may have applied it and stopped for good before this one learned of the commit, and then no leader
+// could ever be elected. This is safe because every quorum of the two includes this member, so no
+// leader can be elected without the record.
+func (n *Node) finishRemoval() {
+	if n.leader != raft.None || len(n.members.Voters()) != 2 {
+		return
+	}
+	change, logged := n.tail.changeAfter(max(n.applied, n.members.Index))
+	status := n.raft.BasicStatus()
+	if logged && change.Index > status.GetCommit() && slices.Equal(change.Membership().Voters(), []uint64{n.cfg.Self}) {
+		_ = n.raft.Step(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), Term: new(status.GetTerm()), Commit: &change.Index})
+		n.advance(false)
+	}
 }
 
 // advance takes Raft's output. It follows every call that gives Raft input.

@@ -350,6 +350,23 @@ func TestRolledBackMemberIsDisqualified(t *testing.T) {
 	}
 }
 
+// The removed member may have stopped for good, without telling the other of the commit.
+func TestLastVoterFinishesARemovalAlone(t *testing.T) {
+	g := newGroup(t, 2)
+	stays := g.settled()
+	leaves := g.after(stays)
+	index, _ := stays.Propose(stays.Leadership(), []Record{ChangeTo(stays.members.Without(leaves.id), leaves.id)})
+	g.exchange()
+	g.work(leaves)
+	g.isolate(stays)
+	g.start(stays)
+	g.start(leaves)
+	g.run(2 * time.Second)
+	if stays.applied != index || leaves.applied != 0 {
+		t.Errorf("record %d is the removal; the last voter has applied %d, the other %d", index, stays.applied, leaves.applied)
+	}
+}
+
 func TestOnlyAMajorityDisqualifiesAState(t *testing.T) {
 	g := newGroup(t, 3)
 	g.settled()

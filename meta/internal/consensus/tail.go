@@ -53,6 +53,16 @@ func (t *Tail) put(entries []*raftpb.Entry) {
 	t.entries = append(t.entries[:keep], entries...)
 }
 
+// changeAfter returns the first Change that follows an index.
+func (t *Tail) changeAfter(index uint64) (Record, bool) {
+	for _, e := range t.entries[min(max(index, t.base), t.last())-t.base:] {
+		if e.GetType() == raftpb.EntryConfChange {
+			return recordOf(e), true
+		}
+	}
+	return Record{}, false
+}
+
 // Trim drops the records up to unneeded, and those up to applied while more than limit bytes remain.
 func (t *Tail) Trim(unneeded, applied uint64, limit int64) {
 	for len(t.entries) > 0 && t.base < applied && (t.base < unneeded || t.bytes > limit) {
