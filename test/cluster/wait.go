@@ -25,6 +25,17 @@ func Until(t testing.TB, limit time.Duration, what string, probe func() error) {
 	}
 }
 
+// sparingly slows the repetition of a probe that connects to every master.
+func sparingly(probe func() error) func() error {
+	return func() error {
+		err := probe()
+		if err != nil {
+			time.Sleep(50 * time.Millisecond)
+		}
+		return err
+	}
+}
+
 func poll(limit time.Duration, probe func() error) error {
 	deadline := time.Now().Add(limit)
 	for {

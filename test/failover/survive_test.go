@@ -59,7 +59,7 @@ func lockJob(args []string) error {
 
 // hold keeps files open, locked and mapped in a directory, and changes them until the stop file
 // exists. It syncs rarely, so that a failover finds unsynced data and pending metadata operations.
-// It prints the number of each round.
+// It prints the milliseconds that each round took.
 func hold(args []string) error {
 	if err := os.Chdir(args[0]); err != nil {
 		return err
@@ -86,6 +86,7 @@ func hold(args []string) error {
 		if _, err := os.Stat(args[1]); err == nil {
 			break
 		}
+		began := time.Now()
 		data, name := record(round), fmt.Sprint("pending/", round)
 		written = append(written, data...)
 		copy(mapping[round%mappedRecords*recordSize:], data)
@@ -99,7 +100,7 @@ func hold(args []string) error {
 		if err != nil {
 			return err
 		}
-		fmt.Println(round)
+		fmt.Println(time.Since(began).Milliseconds())
 		time.Sleep(20 * time.Millisecond) // bounds the space used
 	}
 	err = errors.Join(wantContent(files["unlinked"], written), unix.Munmap(mapping))
@@ -159,15 +160,19 @@ func TestProgramsKeepTheirStateThroughFailovers(t *testing.T) {
 		return func() { o.Network.Mend(t, nil, p.Host) }
 	}}
 	for _, f := range append([]cluster.Failover{deaf}, cluster.Failovers...) {
-		began := time.Now()
+		before := rounds()
 		undo := c.FailOver(f)
 		for _, try := range []*cluster.Job{c.Job("lock", locks[0], "try"), c.Job("lock", locks[1], "try")} {
 			try.Must()
 		}
 		progress()
-		resumed := time.Since(began)
 		undo()
-		t.Logf("%s: programs had gone on after %v, and the group was complete after %v", f.Name, resumed, time.Since(began))
+		longest := 0
+		for _, line := range strings.Fields(holder.Output())[before:] {
+			took, _ := strconv.Atoi(line) // progress reports an error
+			longest = max(longest, took)
+		}
+		t.Logf("%s: the longest round took %d ms", f.Name, longest)
 		for _, waiter := range waiters {
 			if waiter.Done() {
 				t.Fatalf("after %s, a waiter for a held lock ended: %s", f.Name, waiter.Output())
