@@ -1,7 +1,8 @@
-// Package sim runs the real master, chunkservers and clients in one process, in fake time, over a
+// Package sim runs the real masters, chunkservers and clients in one process, in fake time, over a
 // simulated network and simulated disks. Workers call the filesystem at random while rounds of
-// overlapping faults happen. The seed also chooses how chunkservers share hosts, the pace of the
-// workers, and whether clients use metadata write-back, which three seeds in four do.
+// overlapping faults happen. The seed also chooses whether 1, 3 or 5 masters start, how chunkservers
+// share hosts, the pace of the workers, and whether clients use metadata write-back, which three
+// seeds in four do.
 //
 // # What is checked
 //
@@ -16,6 +17,11 @@
 //     loses acknowledged changes, so it has its own runs: go test ./test/sim -run Restore -restores N
 //   - The cluster heals after each round. Repair ends with replicas on distinct hosts, and
 //     rebalancing keeps them there (placement.go).
+//   - The cluster makes changes while a minority of the masters is out (failover.go). A lock and an
+//     open, unlinked file survive everything but a blackout (holder.go).
+//   - A deposed leader answers nothing stale (partitions.go). No term has two leaders (observer.go).
+//   - After each round the group is whole and has one leader. The members' state hashes agree, and
+//     none is disqualified unless it was started from an older copy (group.go).
 //
 // A fault that may cause errors brings its own clients, files and checks, as an episode. Add such
 // a fault that way: shortening it until no worker sees an error leaves recovery untested.
@@ -25,6 +31,9 @@
 // There is no kernel, so no page cache or mapping. A pause holds a client's links; its timers keep
 // running. Faults that destroy data hit fewer chunkservers than there are replicas, a stale master
 // is reached by most of them at once, and a restored snapshot is older than snapshotWindow.
+// A frozen master loses its links, its disk, Raft's ticks and the clock that measures silence; its
+// other timers keep running. The older copy of a member starts only after the others have committed
+// something without it.
 //
 // # How to run it
 //
@@ -32,6 +41,7 @@
 //	go test ./test/sim -seeds 5000            so many seeds; -survey goes on after failures
 //	go test ./test/sim -for 8h -timeout 0     new seeds for so long
 //	go test ./test/sim -seed 4711             one seed; -log shows what the parts log
+//	go test ./test/sim -masters 3 -v          always start with so many; -v shows totals of events
 //	go test ./test/sim -cores 1               in one process, where -cpuprofile shows something
 //	go test ./test/sim -faults pause,full     only these kinds of faults (see faults.go), or none
 //
