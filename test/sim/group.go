@@ -44,6 +44,7 @@ type member struct {
 	joins     atomic.Bool // it is started with Join
 	mayRetire atomic.Bool // it has been removed or rolled back
 	retired   atomic.Bool
+	admitted  atomic.Pointer[time.Time]   // when its present disk was first opened; nil: not yet
 	clock     atomic.Pointer[masterClock] // of its latest process
 }
 
@@ -130,6 +131,9 @@ func (c *cluster) openMaster(m *member, p *process) (server, error) {
 	if err != nil {
 		return nil, judge(err)
 	}
+	if !p.dead.Load() {
+		m.admitted.CompareAndSwap(nil, new(time.Now()))
+	}
 	return judgedMaster{master, judge}, nil
 }
 
@@ -180,6 +184,7 @@ func (g *group) add(m *member) {
 	m.joins.Store(true)
 	m.mayRetire.Store(false)
 	m.retired.Store(false)
+	m.admitted.Store(nil)
 	m.wipeDisk()
 	m.start()
 }
@@ -194,7 +199,10 @@ func (g *group) drop(m *member) {
 func (g *group) check(list []*pb.MasterStatus) error {
 	wanted, leaders := g.members(), 0
 	for _, s := range list {
-		known := slices.ContainsFunc(wanted, func(m *member) bool { return address(m.name) == s.Address })
+		known := slices.ContainsFunc(wanted, func(m *member) bool {
+			at := m.admitted.Load() // what was heard earlier came from the member that it replaces
+			return address(m.name) == s.Address && at != nil && int64(s.LastHeardMs) <= time.Since(*at).Milliseconds()
+		})
 		if !known || s.Role == "learner" || !s.Reachable || s.Fault != "" || s.Lag > 16 {
 			return fmt.Errorf("unhealthy: %v", s)
 		}

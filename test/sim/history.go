@@ -95,7 +95,9 @@ func (h *history) violate(err error) {
 	h.note("VIOLATED: %v", err)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.violations = append(h.violations, err.Error())
+	if !slices.Contains(h.violations, err.Error()) {
+		h.violations = append(h.violations, err.Error())
+	}
 }
 
 // refuse ends a call that was rightly refused. The checks leave it out, so it must have no effect.
