@@ -191,7 +191,7 @@ func (n *Node) HandOver(to uint64) bool {
 func (n *Node) handOver(to uint64) bool {
 	var best *MemberState
 	for _, m := range n.view().Members {
-		fit := m.ID != n.cfg.Self && !m.Learner && m.Silence < electionTicks*TickEvery &&
+		fit := m.ID != n.cfg.Self && !m.Learner && m.Reachable && m.Silence < electionTicks*TickEvery &&
 			m.Report.GetFault() == "" && m.Report.GetMembershipIndex() >= n.members.Index
 		// A leader whose disk is merely as slow as the others' stays.
 		fit = fit && (m.Match == n.last || n.own.Fault == "" && m.Lag <= CaughtUp)
@@ -225,6 +225,9 @@ func (n *Node) abandonHandover() {
 func (n *Node) Disconnected(id uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if p := n.peers[id]; p != nil {
+		p.closed = true
+	}
 	if n.stopped || n.leader != id {
 		return
 	}

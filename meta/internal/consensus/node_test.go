@@ -306,6 +306,20 @@ func TestHandoverAndDisconnectNeedNoElectionTimeout(t *testing.T) {
 	}
 }
 
+func TestNoHandoverToAMemberThatHasJustExited(t *testing.T) {
+	g := newGroup(t, 3)
+	leader := g.settled()
+	gone := g.after(leader)
+	leader.Disconnected(gone.id)
+	if leader.View().Find(gone.id).Reachable || leader.HandOver(gone.id) {
+		t.Fatal("it counts as reachable")
+	}
+	g.run(time.Second)
+	if !leader.HandOver(gone.id) {
+		t.Error("it does not count again after it has reconnected")
+	}
+}
+
 func TestFailedHandoverLeadsToANewTerm(t *testing.T) {
 	g := newGroup(t, 3)
 	old := g.settled()

@@ -34,6 +34,7 @@ func (d Disqualified) Error() string { return string(d) }
 type peer struct {
 	link   *Link
 	heard  time.Time // zero: never
+	closed bool      // its connection has ended since
 	report *pb.MemberReport
 }
 
@@ -221,7 +222,7 @@ func (n *Node) hear(hello *pb.PeerHello) bool {
 	case p == nil:
 		p = n.addPeer(hello.From, hello.Address)
 	}
-	p.heard = n.cfg.Now()
+	p.heard, p.closed = n.cfg.Now(), false
 	return true
 }
 
@@ -236,7 +237,7 @@ func (n *Node) receiveReport(from uint64, report *pb.MemberReport) error {
 		}
 		return ErrRemoved
 	case p != nil:
-		p.heard, p.report = n.cfg.Now(), report
+		p.heard, p.closed, p.report = n.cfg.Now(), false, report
 	}
 	n.trim()
 	return n.compareHashes()

@@ -55,7 +55,7 @@ func (n *Node) view() View {
 			m.Silence, m.Reachable, m.Report, m.Match = 0, true, n.own, n.tail.last()
 		} else if p != nil && !p.heard.IsZero() {
 			m.Silence, m.Report, m.Differs = now.Sub(p.heard), p.report, differs(n.own, p.report)
-			m.Reachable, m.Match = m.Silence < unreachableAfter, max(matches[member.ID], p.report.GetApplied())
+			m.Reachable, m.Match = !p.closed && m.Silence < unreachableAfter, max(matches[member.ID], p.report.GetApplied())
 		}
 		newest = max(newest, m.Report.GetApplied())
 		v.Members = append(v.Members, m)
