@@ -16,6 +16,9 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/meta/backup"
+	"github.com/distrifs/distrifs/meta/internal/peer"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -183,6 +186,7 @@ func TestBadJoinChangesNothing(t *testing.T) {
 			{Config{Advertise: "m4:1", Join: "m2:1", Replicas: 5}, proto.Invalid, "--replicas 3"},
 			{Config{Advertise: "m2:1", Join: "m1:1"}, proto.Exists, "a running master has the address"},
 			{Config{Advertise: "127.0.0.1:1", Join: "m1:1"}, proto.Invalid, "cannot reach"},
+			{Config{Advertise: "m4:1", Join: "m4:1"}, proto.Invalid, "own address"},
 			{Config{Join: "m1:1"}, proto.Invalid, "HOST:PORT"},
 		} {
 			c.cfg.FS = disk.NewMem()
@@ -245,4 +249,34 @@ func TestLeadersOwnHostWaitsForTheCommit(t *testing.T) {
 			t.Errorf("spanning hosts %v: %v, %v", spans, batch, inner.sent)
 		}
 	}
+}
+
+func TestRestoreDoesNotDisplaceAWorkingGroup(t *testing.T) {
+	withMasters(t, 3, func(g *masters) {
+		fsys := g.stop("m3:1")
+		if err := fsys.Rename("/master", "/old"); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := backup.Restore(backup.RestoreOptions{FS: fsys, Source: "/old", Dir: "/master", Now: time.Now()}); err != nil {
+			t.Fatal(err)
+		}
+		g.start(Config{Advertise: "elsewhere:1", FS: fsys})
+		conn, err := leader.Dial("elsewhere:1,m2:1", peer.DialOptions(g.running["m1:1"].cfg.Dial)...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		if time.Sleep(2 * time.Second); conn.Target() != "m1:1" {
+			t.Errorf("peers go to %s", conn.Target())
+		}
+		g.start(Config{Advertise: "m3:1", FS: g.stop("elsewhere:1")})
+		wantRefusal(t, <-g.running["m3:1"].served, proto.Busy, `still has a leader at "m1:1"`)
+	})
+}
+
+func TestDirectoryOfAnotherHostIsRefused(t *testing.T) {
+	withMasters(t, 1, func(g *masters) {
+		g.start(Config{Advertise: "192.0.2.1:1", Join: "m1:1"})
+		wantRefusal(t, g.open(Config{Advertise: "0.0.0.0:1", FS: g.stop("192.0.2.1:1")}), proto.Invalid, "not an address of this host")
+	})
 }

@@ -5,6 +5,8 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"fmt"
+	"net"
+	"slices"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/backoff"
@@ -12,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/meta/internal/peer"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -34,6 +37,11 @@ func prepareMember(cfg *Config) error {
 	case address != "" && membership.Contradicts(cfg.Advertise, address):
 		return proto.E(proto.Invalid, "start master", cfg.Dir, fmt.Sprintf(
 			"its group knows it as %s, not %s; start it there, or join with an empty directory and remove the old address", address, cfg.Advertise))
+	case address != "" && wire.IsUnspecified(cfg.Advertise) && isElsewhere(address):
+		return proto.E(proto.Invalid, "start master", cfg.Dir, fmt.Sprintf(
+			"it belongs to the master at %s, which is not an address of this host; if that leads here, give it as --advertise", address))
+	case id.Group == 0 && cfg.Join != "" && cfg.Join == cfg.Advertise:
+		return proto.E(proto.Invalid, "join", cfg.Join, "that is this master's own address; name a running master, or omit --join for a new cluster")
 	case cfg.Join == "":
 		return nil
 	}
@@ -50,6 +58,16 @@ func prepareMember(cfg *Config) error {
 			"%s is not empty and may hold another cluster; a master joins with an empty directory", cfg.Dir))
 	}
 	return wal.Join(cfg.FS, cfg.Dir, func() (wal.Identity, consensus.Membership, error) { return askToJoin(cfg, conn) })
+}
+
+// isElsewhere reports whether an address has an IP address that no local interface has.
+func isElsewhere(address string) bool {
+	ip := net.ParseIP(wire.HostOf(address))
+	local, err := net.InterfaceAddrs()
+	return ip != nil && !ip.IsLoopback() && err == nil && !slices.ContainsFunc(local, func(a net.Addr) bool {
+		network, ok := a.(*net.IPNet)
+		return ok && network.IP.Equal(ip)
+	})
 }
 
 func checkSameCluster(cfg *Config, conn *leader.Conn, own proto.ClusterID) error {
@@ -110,7 +128,7 @@ func sendJoin(cfg *Config, conn *leader.Conn, req *pb.JoinMasterRequest) (*pb.Jo
 			}
 		}
 		if delays.Wait(ctx) != nil {
-			return nil, proto.E(proto.Unavailable, "", "", fmt.Sprintf("no leader answered in %v: %s", joinTimeout, proto.ToFailure(last).Detail))
+			return nil, proto.E(proto.Unavailable, "", "", fmt.Sprintf("no leader answered in %v; check that this is the address of a running master (%s)", joinTimeout, proto.ToFailure(last).Detail))
 		}
 	}
 }
@@ -129,10 +147,16 @@ func (t *term) admitMaster(req *pb.JoinMasterRequest) error {
 	return t.levels.Raise(&pb.OperateRequest{FeatureLevel: uint32(level)})
 }
 
-// checkForeign stops a master whose disk was wiped and that has therefore begun a new cluster at
-// the address of a member. One that chunkservers have joined is a cluster in its own right.
+// checkForeign stops a master that would do harm at the address of another group's member: one that
+// is being restored while the old group works, or one whose disk was wiped and that has begun a new
+// cluster. A cluster that has chunkservers or other masters is one in its own right.
 func (m *Master) checkForeign(hello *pb.PeerHello) {
-	if hello.Cluster == m.store.Config().Cluster.String() || m.store.HasChunkservers() {
+	if hello.Cluster == m.cluster.String() && hello.Leads && m.store.LastRestore().Pending {
+		m.fail(proto.E(proto.Busy, "restore into", m.cfg.Dir, fmt.Sprintf(
+			"the cluster still has a leader at %q, and a restore would discard its newer data; "+
+				"replace this master with --join and an empty directory, or stop all old masters first", hello.Address)))
+	}
+	if hello.Cluster == m.cluster.String() || m.store.HasChunkservers() || m.store.Group().Identity().Group != 0 {
 		return
 	}
 	m.fail(proto.E(proto.WrongCluster, "serve", m.cfg.Dir, fmt.Sprintf(

@@ -14,7 +14,8 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// reasonEvery is how often a master without a leader checks whether its explanation has changed.
+// reasonEvery is how often Watch looks for changes that are not signaled: of the explanation while
+// there is no leader, and the end of a restore.
 const reasonEvery = 500 * time.Millisecond
 
 // mastersServer implements pb.MastersServer.
@@ -33,7 +34,9 @@ func (s mastersServer) Watch(_ *pb.WatchMastersRequest, stream grpc.ServerStream
 		view := &pb.MasterView{Cluster: m.cluster.String(), Addresses: membership.Addresses(group), Address: group.Find(group.Self).Address}
 		var again <-chan time.Time
 		if view.Serving = t != nil && !syncx.IsClosed(t.store.Leadership().Done()); view.Serving {
-			view.Epoch = uint64(t.epoch)
+			if view.Epoch = uint64(t.epoch); m.store.LastRestore().Pending {
+				view.Epoch, again = 0, time.After(reasonEvery)
+			}
 		} else if view.Reason = group.WhyNotServing(); group.Leader == 0 {
 			again = time.After(reasonEvery)
 		}
@@ -65,12 +68,15 @@ func (s mastersServer) List(context.Context, *pb.ListMastersRequest) (*pb.ListMa
 	return reply, nil
 }
 
-// Join admits a master, once this one is known not to be stale or in the middle of a restore.
-func (s mastersServer) Join(ctx context.Context, req *pb.JoinMasterRequest) (*pb.JoinMasterReply, error) {
-	return unary(ctx, s.master, req, func(t *term, ctx context.Context, req *pb.JoinMasterRequest) (*pb.JoinMasterReply, error) {
-		reply, err := t.members.Join(ctx, req, wire.OriginOf(ctx))
-		return reply, about(err, "admit master", req.Address)
+// Join admits a master, unless this one is stale.
+func (s mastersServer) Join(ctx context.Context, req *pb.JoinMasterRequest) (reply *pb.JoinMasterReply, err error) {
+	err = inTerm(s.master, func(t *term) (err error) {
+		if err = t.freshness.Await(ctx); err == nil {
+			reply, err = t.members.Join(ctx, req, wire.OriginOf(ctx))
+		}
+		return about(err, "admit master", req.Address)
 	})
+	return reply, err
 }
 
 // Remove takes a member out of the group.

@@ -107,7 +107,8 @@ func (o *options) run(ctx context.Context) error {
 	if o.flags.Changed("join") {
 		masters, err := leader.ParseAddresses(o.join)
 		for i := 0; err == nil && i < len(masters); i++ {
-			_, _, err = net.SplitHostPort(masters[i])
+			_, port, _ := net.SplitHostPort(masters[i])
+			_, err = strconv.ParseUint(port, 10, 16)
 		}
 		if err != nil {
 			return cli.Usagef("--join takes the HOST:PORT of one or more masters, separated by commas, not %q", o.join)

@@ -45,7 +45,7 @@ func restore(o RestoreOptions) (Info, error) {
 	case err != nil:
 		return Info{}, err
 	case info.Cluster == proto.ClusterID{} || info.Index == 0:
-		return Info{}, refusal(proto.Invalid, "it holds no master's log or checkpoint")
+		return Info{}, refusal(proto.Invalid, "it holds no master's log or checkpoint; if it is a directory of backups, name one of its files")
 	case o.Cluster != proto.ClusterID{} && o.Cluster != info.Cluster:
 		return Info{}, refusal(proto.WrongCluster, "it belongs to cluster %v, not %v", info.Cluster, o.Cluster)
 	}

@@ -60,13 +60,14 @@ func (*WatchMastersRequest) Descriptor() ([]byte, []int) {
 }
 
 type MasterView struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`     // empty while a new member has no state
-	Serving       bool                   `protobuf:"varint,2,opt,name=serving,proto3" json:"serving,omitempty"`    // this member is the leader and takes calls
-	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`        // if serving; of two that serve, the higher epoch is the leader
-	Addresses     []string               `protobuf:"bytes,4,rep,name=addresses,proto3" json:"addresses,omitempty"` // of all members; empty if there has never been a second one
-	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`     // this member's entry in addresses
-	Reason        string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`       // if not serving: why, as one line for users
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Cluster string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`  // empty while a new member has no state
+	Serving bool                   `protobuf:"varint,2,opt,name=serving,proto3" json:"serving,omitempty"` // this member is the leader and takes calls
+	Epoch   uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`     // if serving; of two that serve, the higher epoch is the leader.
+	// 0 during a restore, which must not displace a working leader
+	Addresses     []string `protobuf:"bytes,4,rep,name=addresses,proto3" json:"addresses,omitempty"` // of all members; empty if there has never been a second one
+	Address       string   `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`     // this member's entry in addresses
+	Reason        string   `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`       // if not serving: why, as one line for users
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -673,6 +674,7 @@ type PeerHello struct {
 	From          uint64                 `protobuf:"fixed64,3,opt,name=from,proto3" json:"from,omitempty"`
 	To            uint64                 `protobuf:"fixed64,4,opt,name=to,proto3" json:"to,omitempty"`
 	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"` // of the sender
+	Leads         bool                   `protobuf:"varint,6,opt,name=leads,proto3" json:"leads,omitempty"`    // a majority of its group follows the sender
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -740,6 +742,13 @@ func (x *PeerHello) GetAddress() string {
 		return x.Address
 	}
 	return ""
+}
+
+func (x *PeerHello) GetLeads() bool {
+	if x != nil {
+		return x.Leads
+	}
+	return false
 }
 
 // MemberReport is what a member tells the others about itself, every second.
@@ -916,13 +925,14 @@ const file_masters_proto_rawDesc = "" +
 	"\x04raft\x18\x02 \x01(\fH\x00R\x04raft\x120\n" +
 	"\x06report\x18\x03 \x01(\v2\x16.distrifs.MemberReportH\x00R\x06report\x12\x16\n" +
 	"\x05state\x18\x04 \x01(\fH\x00R\x05stateB\t\n" +
-	"\amessage\"y\n" +
+	"\amessage\"\x8f\x01\n" +
 	"\tPeerHello\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\x06R\x05group\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\x06R\x04from\x12\x0e\n" +
 	"\x02to\x18\x04 \x01(\x06R\x02to\x12\x18\n" +
-	"\aaddress\x18\x05 \x01(\tR\aaddress\"\xf1\x01\n" +
+	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x14\n" +
+	"\x05leads\x18\x06 \x01(\bR\x05leads\"\xf1\x01\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12)\n" +
 	"\x10membership_index\x18\x02 \x01(\x04R\x0fmembershipIndex\x12\x1f\n" +

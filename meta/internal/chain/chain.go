@@ -8,6 +8,7 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
 
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/command"
@@ -74,6 +75,7 @@ type Manager struct {
 	spaceRetries *lru.Cache[proto.ChunkID, uint64]       // Reclaimer.Deleted at the last retry
 	patches      Backoffs
 	fencing      fenceQueue
+	fenceLog     rate.Sometimes
 	writers      writers
 	checks       *semaphore.Weighted
 }
@@ -85,6 +87,7 @@ func New(cfg Config) *Manager {
 	m.accusers, _ = lru.New[proto.ChunkID, proto.NodeID](maxRemembered) // fails only for a size below 1
 	m.spaceRetries, _ = lru.New[proto.ChunkID, uint64](maxRemembered)
 	m.fencing = fenceQueue{wake: make(chan struct{}, 1), queued: map[proto.ChunkID]bool{}, resyncing: map[proto.ChunkID]struct{}{}}
+	m.fenceLog.Interval = 10 * time.Second
 	m.checks = semaphore.NewWeighted(maxChecks)
 	m.writers.of = map[proto.ChunkID]assignment{}
 	return m

@@ -159,7 +159,9 @@ func (m *Manager) fenceQueued(ctx context.Context, id proto.ChunkID) {
 	defer unlock()
 	if c, live := m.cfg.Store.Chunk(id); live {
 		if err = m.Fence(ctx, c); err != nil {
-			m.cfg.Log.Info("cannot fence the chunk of an expired session yet", "chunk", id, "error", err)
+			m.fenceLog.Do(func() {
+				m.cfg.Log.Info("cannot fence the chunk of an expired session yet", "chunk", id, "error", err)
+			})
 		}
 	}
 	m.fencing.finish(id, err != nil)

@@ -33,6 +33,7 @@ func (d Disqualified) Error() string { return string(d) }
 // peer is another member, or a sender that has joined after the membership that is known here.
 type peer struct {
 	link   *Link
+	added  time.Time
 	heard  time.Time // zero: never
 	closed bool      // its connection has ended since
 	report *pb.MemberReport
@@ -107,7 +108,7 @@ func (n *Node) Unreachable(l *Link) {
 func (n *Node) addPeer(id uint64, address string) *peer {
 	link := &Link{ID: id, Address: address, queue: make(chan protobuf.Message, linkQueue), snapshots: make(chan struct{}, 1)}
 	link.ctx, link.cancel = context.WithCancel(context.Background())
-	n.peers[id] = &peer{link: link}
+	n.peers[id] = &peer{link: link, added: n.cfg.Now()}
 	n.broadcast()
 	return n.peers[id]
 }

@@ -28,7 +28,7 @@ type View struct {
 // MemberState is what is known of a member.
 type MemberState struct {
 	Member
-	Silence   time.Duration // since it was last heard from, or since this member started
+	Silence   time.Duration // since it was last heard from, or else since it has been known here
 	Reachable bool
 	Match     uint64           // its last durable record, as far as is known
 	Lag       uint64           // committed records that it lacks
@@ -56,6 +56,8 @@ func (n *Node) view() View {
 		} else if p != nil && !p.heard.IsZero() {
 			m.Silence, m.Report, m.Differs = now.Sub(p.heard), p.report, differs(n.own, p.report)
 			m.Reachable, m.Match = !p.closed && m.Silence < unreachableAfter, max(matches[member.ID], p.report.GetApplied())
+		} else if p != nil {
+			m.Silence = now.Sub(p.added)
 		}
 		newest = max(newest, m.Report.GetApplied())
 		v.Members = append(v.Members, m)

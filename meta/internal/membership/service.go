@@ -243,7 +243,7 @@ func (s *Service) Run(ctx context.Context) {
 func (s *Service) promote() error {
 	view := s.node.View()
 	i := slices.IndexFunc(view.Members, func(m consensus.MemberState) bool {
-		return m.Learner && m.Silence < answerWait/2 && m.Report.GetFault() == "" &&
+		return m.Learner && m.Reachable && m.Silence < answerWait/2 && m.Report.GetFault() == "" &&
 			m.Match >= view.Membership.Index && m.Lag <= consensus.CaughtUp
 	})
 	if i < 0 {

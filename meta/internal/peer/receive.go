@@ -79,16 +79,18 @@ func (t *Transport) check(hello *pb.PeerHello) error {
 		return proto.E(proto.Malformed, "", "", "the first message must be a valid hello")
 	}
 	id, why := t.cfg.Group.Identity(), ""
+	if id.Group != hello.Group {
+		t.cfg.Foreign(hello)
+	}
 	switch {
 	case id.Group == 0:
-		t.cfg.Foreign(hello)
 		why = "belongs to no group; its directory is new or restored"
 	case id.Cluster.String() != hello.Cluster:
 		why = fmt.Sprintf("belongs to cluster %v", id.Cluster)
 	case id.Group != hello.Group:
 		why = "belongs to another group of this cluster; one of the two was restored from a backup"
 	case id.Self != hello.To:
-		why = "has replaced the member that was there"
+		why = "is another member; it has replaced that one, or has the wrong directory"
 	default:
 		return nil
 	}

@@ -53,7 +53,7 @@ type Config struct {
 	Group *wal.Group
 	Dial  Dialer
 	Log   *slog.Logger
-	// Foreign is told when a member of another cluster takes this master for one of its own.
+	// Foreign is told when a member of another group takes this master for one of its own.
 	Foreign func(*pb.PeerHello)
 }
 
@@ -129,6 +129,7 @@ func (t *Transport) hello(link *consensus.Link) *pb.PeerMessage {
 	id := t.cfg.Group.Identity()
 	return &pb.PeerMessage{Message: &pb.PeerMessage_Hello{Hello: &pb.PeerHello{
 		Cluster: id.Cluster.String(), Group: id.Group, From: id.Self, To: link.ID, Address: t.node.View().Find(id.Self).Address,
+		Leads: t.node.Leadership() != nil,
 	}}}
 }
 
