@@ -20,7 +20,7 @@ var (
 )
 
 // termGoroutines returns the stacks of this test's goroutines that run, or were started by, code
-// that belongs to a term: all of meta except the log, Serve and the tests.
+// that belongs to a term: all of meta except what lasts as long as the Master, and the tests.
 func termGoroutines() (stacks []string) {
 	synctest.Wait()
 	buf := make([]byte, 16<<20)
@@ -31,7 +31,8 @@ func termGoroutines() (stacks []string) {
 			file := match[1]
 			return file != "master.go" && !strings.HasPrefix(file, "wal/") && !strings.HasSuffix(file, "_test.go")
 		})
-		if ofTerm && bubbleID.FindString(stack) == own {
+		ofMaster := strings.Contains(stack, "(*Master).lead(") || strings.Contains(stack, "(*Transport).Run(")
+		if ofTerm && !ofMaster && bubbleID.FindString(stack) == own {
 			stacks = append(stacks, stack)
 		}
 	}
