@@ -24,6 +24,9 @@ func (r *round) startStaleMaster(random *rand.Rand) error {
 	if len(r.group.members()) > 1 {
 		return r.rollBackMember(random)
 	}
+	if slices.Contains(r.faults, resizes) {
+		return nil // the round was planned for a group, and may keep the chunkservers away
+	}
 	master, operator := r.group.leader(), r.mounts[0]
 	stale := r.newMember(master.name)
 	stale.disk = master.copyDisk(random.Uint64())

@@ -42,6 +42,9 @@ func (r *round) splitMasters(random *rand.Rand) error {
 // freezeLeader pauses the leader. It resumes in the worst order: first it serves the calls that
 // have piled up, and only later do its timers fire and its peers' messages arrive.
 func (r *round) freezeLeader(random *rand.Rand) error {
+	if len(r.group.members()) == 1 {
+		return nil // a resize came first
+	}
 	old := r.group.leader()
 	self, clients := []string{old.name}, append([]string{"witness"}, r.chunkservers[:]...)
 	for _, m := range r.mounts {
