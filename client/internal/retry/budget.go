@@ -55,6 +55,11 @@ func (b *Budget) PauseUnless(progress <-chan struct{}) error {
 
 // Exhausted returns the operation's final error, given the error of its last attempt.
 func (b *Budget) Exhausted(op, subject string, last error) error {
+	// The budget can see the caller's deadline pass before the caller's own timer fires. The caller
+	// would then mistake that for the end of io-timeout.
+	if deadline, ok := b.caller.Deadline(); ok && !time.Now().Before(deadline) {
+		<-b.caller.Done()
+	}
 	e := &proto.Error{Kind: proto.Timeout, Op: op, Subject: subject, Err: last}
 	switch {
 	case b.caller.Err() != nil:
