@@ -56,7 +56,9 @@ func TestLeaderWithAFullDiskStepsAside(t *testing.T) {
 	c.Leader(p)
 	load.Verify()
 	replace(c, p)
-	p.Kill() // it cannot record its removal
+	if code := p.Wait(cluster.StopLimit); code != 0 {
+		t.Errorf("the removed master's exit code is %d", code)
+	}
 	finish(t, c, load)
 }
 

@@ -13,7 +13,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	flag.Set("test.parallel", "4") // the tests mostly wait for timeouts
+	flag.Set("test.parallel", "6") // the tests mostly wait for timeouts
 	cluster.Main(m)
 }
 

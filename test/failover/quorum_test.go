@@ -125,7 +125,9 @@ func TestMinorityRefusesAndSaysWhy(t *testing.T) {
 
 func TestOneLiveMemberInTheListIsEnough(t *testing.T) {
 	t.Parallel()
-	c := cluster.Start(t, group())
+	o := group()
+	o.Plain = false // this short test takes the race detector through a transfer and a failover
+	c := cluster.Start(t, o)
 	followers := c.Others(c.Leader())
 	known, dead := followers[0], followers[1]
 	dead.Kill()

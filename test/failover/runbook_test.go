@@ -30,6 +30,7 @@ func TestRunbookRollingRestart(t *testing.T) {
 }
 
 func TestRunbookRestoreAfterLosingTheMajority(t *testing.T) {
+	t.Parallel()
 	// Each function runs while the group is whole, and returns how to get the source after the loss.
 	for name, prepare := range map[string]func(*testing.T, *cluster.Cluster, *cluster.Process) (source func() string){
 		"backup": func(_ *testing.T, c *cluster.Cluster, _ *cluster.Process) func() string {

@@ -125,7 +125,7 @@ func wantContent(f *os.File, want []byte) error {
 func TestProgramsKeepTheirStateThroughFailovers(t *testing.T) {
 	t.Parallel()
 	o := group()
-	o.Network, o.Plain = newNetwork(t), false
+	o.Network = newNetwork(t)
 	c := cluster.Start(t, o)
 	first, second := c.Mount(), c.Mount()
 	stop := filepath.Join(c.Dir, "stop")
