@@ -12,21 +12,28 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-const (
-	maxRefusals      = 20 // of an exclusive lease, by a master whose lease table is full
-	maxShareAttempts = 4  // for a shared lease that is recalled before it arrives
-)
+// maxShareAttempts is for a shared lease that is recalled before it arrives.
+const maxShareAttempts = 4
 
-var refusalDelay = backoff.Policy{Min: 10 * time.Millisecond, Max: 10 * time.Millisecond}
+// refusalDelay paces the requests to a master whose lease table is full.
+var refusalDelay = backoff.Policy{Min: 10 * time.Millisecond, Max: 500 * time.Millisecond}
 
 // acquisition is a request for an exclusive lease that is in flight.
 type acquisition struct {
-	pinned *lease // pinned on arrival, so that each grant serves at least one write
+	pinned  *lease     // pinned on arrival, so that each grant serves at least one write
+	settled bool       // the master has processed every eviction of the inode before this request
+	grants  *pb.Grants // of its reply
 }
+
+// vouchesFor reports whether grants hold although the inode is uncacheable. Such a lease still caches
+// nothing, but it keeps other writers out. a may be nil.
+func (a *acquisition) vouchesFor(g *pb.Grants) bool { return a != nil && a.settled && a.grants == g }
 
 // Pin waits for the exclusive lease on an inode and holds off its recall until release is called.
 // Set mapped for a write that a recall itself waits for, such as the write-back of mapped pages.
-// If held is false the master grants no lease, and the write must be committed at once.
+// No other client can write while the lease is held, so without it a write waits, and then fails.
+// Only if leases are off, or the file has no name and is about to be freed, is held false. The write
+// must then be committed at once.
 func (c *Cache) Pin(ctx context.Context, files Refresher, ino proto.InodeID, mapped bool) (release func(), held bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -39,7 +46,7 @@ func (c *Cache) Pin(ctx context.Context, files Refresher, ino proto.InodeID, map
 	defer cancel()
 	defer c.wakeOn(limited)()
 	retry := refusalDelay.Start()
-	for refusals := 0; limited.Err() == nil; {
+	for limited.Err() == nil {
 		if release := c.tryPin(ino, mapped); release != nil {
 			return release, true, nil
 		}
@@ -49,16 +56,16 @@ func (c *Cache) Pin(ctx context.Context, files Refresher, ino proto.InodeID, map
 		case l != nil && l.exclusive() || c.session.resuming || c.acquiring[ino] != nil:
 			c.changed.Wait() // for a keepalive, the Welcome or the other request
 		default:
-			pinned, refused, err := c.acquireExclusive(limited, files, ino)
+			pinned, reply, err := c.acquireExclusive(limited, files, ino)
 			switch {
 			case err != nil:
 				return nil, false, err
 			case pinned != nil:
 				return c.unpinner(pinned), true, nil
-			case refused:
-				if refusals++; refusals > maxRefusals {
-					return func() {}, false, nil
-				}
+			case len(reply.GetGrants().GetExclusive()) > 0: // it was recalled before it arrived
+			case reply.GetAttr().GetNlink() == 0:
+				return func() {}, false, nil
+			default:
 				c.unlocked(func() { _ = retry.Wait(limited) }) // the loop checks the context
 			}
 		}
@@ -67,7 +74,7 @@ func (c *Cache) Pin(ctx context.Context, files Refresher, ino proto.InodeID, map
 		return nil, false, wire.Interrupted(ctx, "acquire lease")
 	}
 	return nil, false, proto.E(proto.Timeout, "acquire lease", wire.InodeName(ino),
-		"gave up after io-timeout; another client has not returned the lease, or the master is not responding")
+		"gave up after io-timeout; another client has not returned the lease, or the master does not respond or has no room for it")
 }
 
 // tryPin is Pin without waiting. It returns nil if it would have to wait.
@@ -116,26 +123,36 @@ func (c *Cache) awaitRecall(ctx context.Context, l *lease) {
 
 // acquireExclusive sends one request. The lease is nil if it was refused, or was recalled before it
 // arrived.
-func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto.InodeID) (pinned *lease, refused bool, err error) {
+func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto.InodeID) (pinned *lease, reply *pb.AcquireReply, err error) {
 	a, began := &acquisition{}, c.clock
 	c.acquiring[ino] = a
 	c.changed.Broadcast() // a recall of the shared lease must not wait for this writer
-	var reply *pb.AcquireReply
+	doubtful := c.uncacheable.Has(ino)
+	a.settled = doubtful
 	c.unlocked(func() {
-		if reply, err = c.cfg.Master.Acquire(ctx, ino, exclusive); err == nil {
-			files.Refresh(wire.Attr(reply.Attr)) // before any writer relies on the lease
-			c.acquired(files, began, reply)
+		if doubtful {
+			err = c.cfg.Master.AwaitReturned(ctx)
+		}
+		if err == nil {
+			reply, err = c.cfg.Master.Acquire(ctx, ino, exclusive)
 		}
 	})
+	if err == nil {
+		a.grants = reply.Grants
+		c.unlocked(func() {
+			files.Refresh(wire.Attr(reply.Attr)) // before any writer relies on the lease
+			c.acquired(files, began, reply)
+		})
+	}
 	delete(c.acquiring, ino)
 	c.changed.Broadcast()
 	if err != nil {
 		if a.pinned != nil { // another reply brought the lease
 			c.unpin(a.pinned)
 		}
-		return nil, false, err
+		return nil, nil, err
 	}
-	return a.pinned, len(reply.GetGrants().GetExclusive()) == 0 || c.uncacheable.Has(ino), nil
+	return a.pinned, reply, nil
 }
 
 // acquired caches the reply to Acquire. c.mu is not held.

@@ -46,6 +46,8 @@ type Master interface {
 	Closed(ino proto.InodeID)
 	// SendReturned signals that TakeReturned has work. It is called with the cache's mutex held.
 	SendReturned()
+	// AwaitReturned waits until the master has processed all that SendReturned has signaled.
+	AwaitReturned(ctx context.Context) error
 }
 
 // Refresher is told the attributes that come with an acquired lease. It is an alias so that callers
@@ -289,7 +291,8 @@ func (c *Cache) admit(began uint64, g *pb.Grants) {
 }
 
 func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.Grants) {
-	if c.session.recalls.voids(ino, g.Recalls) || c.uncacheable.Has(ino) {
+	a := c.acquiring[ino]
+	if c.session.recalls.voids(ino, g.Recalls) || c.uncacheable.Has(ino) && !a.vouchesFor(g) {
 		return
 	}
 	l := c.held[ino]
@@ -300,7 +303,7 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 		return
 	}
 	l.mode, l.grants = max(l.mode, mode), g
-	if a := c.acquiring[ino]; a != nil && a.pinned == nil && l.exclusive() {
+	if a != nil && a.pinned == nil && l.exclusive() {
 		a.pinned = l
 		l.pins++
 	}

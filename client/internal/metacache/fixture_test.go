@@ -72,6 +72,11 @@ func (f *fakes) Closed(ino proto.InodeID) {
 	f.unreserved = append(f.unreserved, ino)
 }
 
+func (f *fakes) AwaitReturned(context.Context) error {
+	f.log("await returned")
+	return nil
+}
+
 func (f *fakes) SendReturned()               {}
 func (f *fakes) Refresh(fstypes.Attr)        {}
 func (f *fakes) WriteBack(proto.InodeID)     { f.log("write back") }

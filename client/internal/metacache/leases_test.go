@@ -178,16 +178,38 @@ func TestTheKernelLosesEntriesThatTheCacheHasDropped(t *testing.T) { // G4
 	})
 }
 
-func TestPinGivesUpOnAMasterThatGrantsNothing(t *testing.T) {
+// Two appends without the lease would go to the same offset.
+func TestNoWriteWithoutTheLease(t *testing.T) {
 	run(t, func(f *fixture) {
-		calls := 0
+		reply := &pb.AcquireReply{Attr: &pb.Attr{Inode: 7, Nlink: 1}}
+		f.acquire = func(context.Context, proto.InodeID) (*pb.AcquireReply, error) { return reply, nil }
+		if _, _, err := f.Pin(f.ctx, &f.fakes, 7, false); proto.KindOf(err) != proto.Timeout {
+			t.Errorf("with a master that grants nothing: %v", err)
+		}
+		reply.Attr.Nlink = 0
+		if _, held, err := f.Pin(f.ctx, &f.fakes, 7, false); held || err != nil {
+			t.Errorf("a file that is about to be freed: held %v, error %v", held, err)
+		}
+	})
+}
+
+func TestAWriterGetsTheLeaseOfAnUncacheableInode(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.BeginMutation(7).End(nil, proto.Timeout)
 		f.acquire = func(context.Context, proto.InodeID) (*pb.AcquireReply, error) {
-			calls++
-			return &pb.AcquireReply{}, nil
+			f.log("acquire")
+			if f.give(exclusive, file(7)); f.HoldsExclusive(7) {
+				t.Error("the grant of another reply counts")
+			}
+			return &pb.AcquireReply{Attr: &pb.Attr{Inode: 7, Nlink: 1}, Grants: &pb.Grants{Exclusive: []uint64{7}}}, nil
 		}
-		if _, held, err := f.Pin(f.ctx, &f.fakes, 7, false); held || err != nil || calls != maxRefusals+1 {
-			t.Errorf("held %v, error %v, after %d requests", held, err, calls)
+		began := time.Now()
+		release, held, err := f.Pin(f.ctx, &f.fakes, 7, false)
+		if err != nil || !held || f.hasAttr(7) || time.Since(began) > 0 {
+			t.Fatalf("held %v, error %v, cached %v, after %v", held, err, f.hasAttr(7), time.Since(began))
 		}
+		release()
+		f.wantCalls("await returned", "acquire")
 	})
 }
 

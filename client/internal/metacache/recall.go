@@ -193,6 +193,9 @@ func (c *Cache) release(number uint64, keep pb.LeaseMode, inodes ...proto.InodeI
 		r.Inodes = append(r.Inodes, uint64(ino))
 		if number == 0 {
 			c.uncacheable.Add(ino)
+			if a := c.acquiring[ino]; a != nil {
+				a.settled = false
+			}
 		}
 	}
 	c.cfg.Master.SendReturned()

@@ -37,7 +37,7 @@ func (c *Cache) Admit(began Ticket, grants *pb.Grants) Reply {
 
 // lease returns the lease on an inode if it came with this reply and no mutation has overtaken it.
 func (r Reply) lease(ino proto.InodeID) *lease {
-	if l := r.c.held[ino]; l != nil && l.grantedBy(r.grants) && r.began >= l.since {
+	if l := r.c.held[ino]; l != nil && l.grantedBy(r.grants) && r.began >= l.since && !r.c.uncacheable.Has(ino) {
 		return l
 	}
 	return nil

@@ -69,6 +69,7 @@ type Manager struct {
 
 	resync   chan struct{} // requests another Hello
 	returns  chan struct{} // replies to recalls are ready
+	pings    chan struct{} // a keepalive is wanted now
 	releases chan struct{} // a Release is due
 	expired  chan struct{} // expiries has grown
 	bye      chan struct{} // closed by Goodbye
@@ -86,6 +87,8 @@ type Manager struct {
 	hellos    Ticket        // Hellos built
 	welcomes  uint64        // Hellos answered
 
+	pingsAsked, pingsDone uint64 // calls of AwaitReturned, and those that an answer has covered
+
 	opens     map[proto.InodeID]uint32 // the counts that the master should have
 	closed    map[proto.InodeID]uint32 // the part of opens that is to be released
 	delegated delegatedOpens
@@ -95,7 +98,7 @@ type Manager struct {
 func New(cfg Config) *Manager {
 	return &Manager{
 		cfg: cfg, master: pb.NewMasterClient(cfg.Conn),
-		resync: make(chan struct{}, 1), returns: make(chan struct{}, 1),
+		resync: make(chan struct{}, 1), returns: make(chan struct{}, 1), pings: make(chan struct{}, 1),
 		releases: make(chan struct{}, 1), expired: make(chan struct{}, 1),
 		bye: make(chan struct{}), done: make(chan struct{}), changed: make(chan struct{}),
 		opens: map[proto.InodeID]uint32{}, closed: map[proto.InodeID]uint32{},

@@ -114,6 +114,17 @@ func (m *Manager) Resync() { syncx.Notify(m.resync) }
 // SendReturned announces that Leases.TakeReturned has replies. It takes no lock.
 func (m *Manager) SendReturned() { syncx.Notify(m.returns) }
 
+// AwaitReturned waits until the master has processed what SendReturned has announced so far.
+func (m *Manager) AwaitReturned(ctx context.Context) error {
+	m.mu.Lock()
+	m.pingsAsked++
+	asked := m.pingsAsked
+	m.mu.Unlock()
+	syncx.Notify(m.pings)
+	_, err := m.await(ctx, func() bool { return m.pingsDone >= asked })
+	return err
+}
+
 // update runs fn under m.mu and wakes await.
 func (m *Manager) update(fn func()) {
 	m.mu.Lock()
@@ -133,8 +144,25 @@ type stream struct {
 	timeout    time.Duration // of the session
 	interval   time.Duration // between keepalives
 	helloSent  time.Time
-	keepAlives []time.Time // when the unanswered ones were sent
+	keepAlives []keepAlive // unanswered
 	welcomed   bool
+}
+
+type keepAlive struct {
+	sent   time.Time
+	covers uint64 // Manager.pingsAsked
+}
+
+// ping sends a keepalive behind the replies to recalls, so that its answer covers those too.
+func (s *stream) ping() error {
+	s.m.mu.Lock()
+	covers := s.m.pingsAsked
+	s.m.mu.Unlock()
+	if err := s.sendReturned(); err != nil {
+		return err
+	}
+	s.keepAlives = append(s.keepAlives, keepAlive{boottime.Now(), covers})
+	return s.sendKeepAlive(false)
 }
 
 // serve runs the stream until it breaks. It returns nil if another Hello is due at once.
@@ -211,9 +239,10 @@ func (s *stream) loop() (err error) {
 		case <-silence.C:
 			return proto.E(proto.Unavailable, "keep session alive", "", "the master does not respond")
 		case <-tick.C:
-			s.keepAlives = append(s.keepAlives, boottime.Now())
-			err = s.sendKeepAlive(false)
+			err = s.ping()
 			tick.Reset(s.interval)
+		case <-m.pings:
+			err = s.ping()
 		case <-m.returns:
 			err = s.sendReturned()
 		case <-m.resync:
@@ -352,10 +381,10 @@ func (s *stream) alive(masterNanos int64) {
 	if len(s.keepAlives) == 0 {
 		return
 	}
-	sent := s.keepAlives[0]
+	sent, covers := s.keepAlives[0].sent, s.keepAlives[0].covers
 	s.keepAlives = s.keepAlives[1:]
 	s.Leases.Renewed(sent)
-	s.m.update(func() { s.m.confirmed = sent.Add(s.timeout) })
+	s.m.update(func() { s.m.confirmed, s.m.pingsDone = sent.Add(s.timeout), covers })
 	if masterNanos != 0 {
 		s.m.clock.observe(time.Unix(0, masterNanos), sent, boottime.Now())
 	}

@@ -253,7 +253,12 @@ func (l *Leases) Return(s *session.Session, from *session.Feed, answer *pb.Retur
 		return
 	}
 	for inodes := range slices.Chunk(wire.IDs[proto.InodeID](answer.Inodes), batchSize) {
-		l.update(func(t *leases.Table) { t.Return(s.ID, answer.Number, leases.Mode(answer.Keep), inodes) })
+		l.update(func(t *leases.Table) {
+			// An eviction from a replaced stream could end a lease that was acquired since.
+			if answer.Number != 0 || l.cfg.Sessions.IsAttached(s, from) {
+				t.Return(s.ID, answer.Number, leases.Mode(answer.Keep), inodes)
+			}
+		})
 	}
 }
 
