@@ -201,7 +201,7 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 	t.chains = chain.New(chain.Config{
 		Store: t.store, Tasks: t.tasks, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks,
 		Sessions: t.sessions, Reclaimer: t.collector, Log: cfg.Logger, Now: cfg.Now,
-		RepairWake: t.repairWake, LengthRecovered: t.tombstones.NoteLengthRecovery,
+		RepairWake: t.repairWake, RecoveryOrigin: t.tombstones.RecoveryOrigin,
 		DeadAfter: cfg.DeadAfter, RepairDelay: cfg.RepairDelay, RetryEvery: cfg.RepairEvery,
 	})
 	// The previous term may not have fenced the writes of expired sessions, and a restore ends

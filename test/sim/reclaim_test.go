@@ -45,10 +45,11 @@ func (s *scene) wantExpired(what string, err error) {
 
 // absences are ways to lose a session in which no other client changes anything.
 var absences = map[string]func(s *scene, look func()){
-	"timeout":      func(*scene, func()) { time.Sleep(away) },
-	"five minutes": func(*scene, func()) { time.Sleep(5 * time.Minute) },
-	"a reader":     func(_ *scene, look func()) { look() },
-	"a restart":    func(s *scene, look func()) { s.crashMaster(); look() },
+	"timeout":                  func(*scene, func()) { time.Sleep(away) },
+	"five minutes":             func(*scene, func()) { time.Sleep(5 * time.Minute) },
+	"a reader":                 func(_ *scene, look func()) { look() },
+	"a restart":                func(s *scene, look func()) { s.crashMaster(); look() },
+	"a reader, then a restart": func(s *scene, look func()) { look(); s.crashMaster() },
 	"two restarts": func(s *scene, look func()) {
 		s.crashMaster()
 		time.Sleep(away)

@@ -56,8 +56,8 @@ type Config struct {
 	Log        *slog.Logger
 	Now        func() time.Time
 	RepairWake chan<- struct{} // requests a repair scan
-	// LengthRecovered is called before length recovery raises a file's change counter to change.
-	LengthRecovered func(ino proto.InodeID, change uint64)
+	// RecoveryOrigin returns the origin under which the recovery of a file's length is logged.
+	RecoveryOrigin func(proto.InodeID) state.Origin
 
 	DeadAfter   time.Duration // silence after which a chunkserver is dead
 	RepairDelay time.Duration // from its death to the first copy

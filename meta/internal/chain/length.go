@@ -56,11 +56,14 @@ func (m *Manager) RecoverLength(ctx context.Context, ino proto.InodeID) (known b
 			"no chunkserver with its last chunk answers")
 	}
 	attr := m.cfg.Store.Attr(ino)
-	m.cfg.LengthRecovered(ino, attr.Change+1)
+	commit.Origin = m.cfg.RecoveryOrigin(ino)
 	if commit.Mtime = attr.Mtime; commit.Size > attr.Size {
 		commit.Mtime = commit.Now
 	}
-	_, err = m.cfg.Store.Propose(commit)
+	result, err := m.cfg.Store.Propose(commit)
+	if result.Repeated || result.Kind == proto.SessionExpired { // the origin's slot is used or gone
+		return false, proto.Unavailable
+	}
 	return err == nil, err
 }
 

@@ -21,6 +21,9 @@ import (
 //
 // Numbers are decimal; see the fields of Tombstone. A master that cannot parse the name sees an
 // absent session, and fences all files when it expires it, which is safe.
+//
+// Its request slots hold the results of length recoveries, which raise a file's change counter
+// although no client has changed the file.
 const (
 	tombstonePrefix = "expired-session "
 	tombstoneFormat = tombstonePrefix + "v1 id=%d applied=%d after=%d at=%d"
@@ -43,7 +46,8 @@ type Tombstone struct {
 	// files maps the inodes that the session could change to their change counters at its end (0
 	// without a lease). It is not logged: nil means that any inode may be among them.
 	files    map[proto.InodeID]uint64
-	released bool // the client has reclaimed all it wants
+	slots    uint32 // how many have been given out
+	released bool   // the client has reclaimed all it wants
 }
 
 // Applied returns how many of the session's metadata write-back operations were applied.
@@ -54,7 +58,7 @@ func (t *Tombstone) name() string {
 }
 
 func parseTombstone(info state.SessionInfo) (*Tombstone, bool) {
-	t := &Tombstone{record: info.ID}
+	t := &Tombstone{record: info.ID, slots: info.Slots}
 	_, err := fmt.Sscanf(info.Client, tombstoneFormat, &t.session, &t.applied, &t.after, &t.at)
 	return t, err == nil && t.name() == info.Client
 }
@@ -80,19 +84,18 @@ type Tombstones struct {
 	started time.Time       // of this term
 	loaded  proto.SessionID // the newest record of an earlier term
 
-	mu         sync.Mutex
-	list       []*Tombstone             // oldest first
-	files      int                      // entries in all tombstones
-	retained   map[proto.InodeID]int    // how many unreleased tombstones list an inode
-	unlisted   int                      // unreleased tombstones whose files are unknown
-	lengthened map[proto.InodeID]uint64 // change counters that length recovery produced
+	mu       sync.Mutex
+	list     []*Tombstone          // oldest first
+	files    int                   // entries in all tombstones
+	retained map[proto.InodeID]int // how many unreleased tombstones list an inode
+	unlisted int                   // unreleased tombstones whose files are unknown
 }
 
 // LoadTombstones returns the tombstones that are in the log.
 func LoadTombstones(st *store.Store, now func() time.Time, log *slog.Logger) *Tombstones {
 	ts := &Tombstones{
 		store: st, now: now, log: log, started: now(),
-		retained: map[proto.InodeID]int{}, lengthened: map[proto.InodeID]uint64{},
+		retained: map[proto.InodeID]int{},
 	}
 	for _, info := range logged(st) {
 		if t, ok := parseTombstone(info); ok {
@@ -215,7 +218,7 @@ func (ts *Tombstones) Conflict(st *state.State, t *Tombstone, req *pb.ReclaimReq
 		return "another client may have written to it"
 	case req.CommitMtime != 0 && attr.Change == req.Change+1 && attr.Mtime.Sec*1e9+int64(attr.Mtime.Nsec) == req.CommitMtime:
 		// The one change that the client does not know of is its own commit.
-	case !ts.unchanged(attr, cmp.Or(t.files[ino], req.Change)) && !namesFree(st, attr, req.Names):
+	case !ts.unchanged(st, attr, cmp.Or(t.files[ino], req.Change)) && !namesFree(st, attr, req.Names):
 		return "another client has changed it"
 	}
 	for _, id := range req.Chunks {
@@ -246,20 +249,36 @@ func (ts *Tombstones) superseded(t *Tombstone, ino proto.InodeID, own []uint64) 
 	})
 }
 
-// NoteLengthRecovery records that the master, not a client, raises a counter to change.
-func (ts *Tombstones) NoteLengthRecovery(ino proto.InodeID, change uint64) {
+// RecoveryOrigin returns the origin for the command that recovers a file's length, so that the log
+// remembers who changed the file. It is zero if nobody could ask, or all slots are used.
+func (ts *Tombstones) RecoveryOrigin(ino proto.InodeID) state.Origin {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	if len(ts.list) > 0 && len(ts.lengthened) < maxTombstoneFiles {
-		ts.lengthened[ino] = change
+	for _, t := range slices.Backward(ts.list) {
+		if t.covers(ino) && !t.released && t.slots < state.StreamSlot {
+			t.slots++
+			return state.Origin{Session: t.record, Slot: t.slots - 1, Sequence: 1}
+		}
 	}
+	return state.Origin{}
 }
 
 // unchanged reports whether no client has changed an inode since its counter was at since.
-func (ts *Tombstones) unchanged(attr state.Attr, since uint64) bool {
+func (ts *Tombstones) unchanged(st *state.State, attr state.Attr, since uint64) bool {
+	if attr.Change != since+1 {
+		return attr.Change == since
+	}
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	return attr.Change == since || attr.Change == since+1 && ts.lengthened[attr.Inode] == attr.Change
+	for _, t := range ts.list {
+		for slot := range t.slots {
+			r, _ := st.Repeated(state.Origin{Session: t.record, Slot: slot, Sequence: 1})
+			if r.Inode == attr.Inode && r.Attr.Change == attr.Change {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // Retains reports whether uncommitted work on an inode may still be reclaimed. old says that the
@@ -317,6 +336,5 @@ func (ts *Tombstones) takeObsolete(deadline time.Time, fenced func() bool) (reco
 		ts.list = slices.Delete(ts.list, 0, 1)
 		records = append(records, t.record)
 	}
-	clear(ts.lengthened)
 	return records
 }

@@ -29,7 +29,7 @@ func (noGarbage) Deleted() uint64                                        { retur
 func New(c *nodetest.Cluster) *chain.Manager {
 	m := chain.New(chain.Config{
 		Store: c.Store, Tasks: c.Tasks, Nodes: c.Nodes, Commands: c.Commands, Locks: c.Locks, Log: c.Log, Now: time.Now,
-		Sessions: sessions{}, Reclaimer: noGarbage{}, LengthRecovered: func(proto.InodeID, uint64) {},
+		Sessions: sessions{}, Reclaimer: noGarbage{}, RecoveryOrigin: func(proto.InodeID) (none state.Origin) { return },
 		DeadAfter: nodetest.DeadAfter, RetryEvery: time.Second,
 	})
 	c.Store.Observe(func(_ *state.State, command state.Command, before []state.Chunk, r *state.Result) {
