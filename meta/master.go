@@ -42,6 +42,7 @@ type Master struct {
 	schedule *backup.Schedule
 	server   *grpc.Server
 	address  atomic.Pointer[string] // of the latest network listener
+	shortage shortage
 
 	tasks    *task.Group     // canceled when Close has handed over
 	failed   context.Context // its cause is why the master cannot continue
@@ -180,7 +181,7 @@ func (m *Master) Serve(l net.Listener) error {
 		m.address.Store(new(l.Addr().String()))
 	}
 	served := make(chan error, 1)
-	go func() { served <- m.server.Serve(l) }()
+	go func() { served <- m.server.Serve(watchedListener{l, &m.shortage}) }()
 	select {
 	case err := <-served:
 		select {

@@ -31,6 +31,9 @@ func (s *sessionService) expireSessions(ctx context.Context) {
 		for _, client := range s.sessions.Idle(limit.Session) {
 			s.endSession(client, endReason{text: "silent", idle: limit.Session})
 		}
+		if s.shortage.active() { // the silence may be this master's fault, so others wait longer
+			limit.Lease = limit.Session
+		}
 		overdue := limit.Lease
 		if s.cfg.LeaseTime == 0 { // the holders of inherited leases now send keepalives less often
 			overdue = limit.Session

@@ -30,6 +30,7 @@ type sessionService struct {
 	cfg      *Config
 	cluster  state.Config
 	stopping <-chan struct{}
+	shortage *shortage
 
 	timeouts   *timeouts.Keeper
 	tombstones *session.Tombstones

@@ -83,8 +83,15 @@ type term struct {
 	backupService
 }
 
+// process is what a term shares with the other terms of its master, besides the store.
+type process struct {
+	schedule *backup.Schedule
+	address  func() string
+	shortage *shortage
+}
+
 // newTerm logs a new epoch, rebuilds the soft state and starts the background loops.
-func newTerm(st *store.Store, cfg *Config, schedule *backup.Schedule, address func() string) (*term, error) {
+func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	t := &term{store: st, tasks: task.NewGroup(), repairWake: make(chan struct{}, 1)}
 	wait := chunkserverWait
 	if len(st.Group().Node().View().Membership.Voters()) > 1 {
@@ -107,13 +114,13 @@ func newTerm(st *store.Store, cfg *Config, schedule *backup.Schedule, address fu
 	t.epoch = cluster.Epoch
 	t.members = membership.New(membership.Config{
 		Group: st.Group(), Lead: st.Leadership(), Cluster: cluster.Cluster, Log: cfg.Logger,
-		Address: address, Admit: t.admitMaster, AuditEvery: cfg.AuditEvery,
+		Address: p.address, Admit: t.admitMaster, AuditEvery: cfg.AuditEvery,
 	})
 	t.buildPeers(cfg, cluster)
 	t.buildChunks(cfg, cluster)
 	t.buildCoherence(cfg)
 	t.buildMaintenance(cfg)
-	t.buildServices(cfg, cluster, schedule)
+	t.buildServices(cfg, cluster, p)
 
 	st.Observe(t.applied)
 	for _, loop := range []func(context.Context){
@@ -240,7 +247,7 @@ func (t *term) buildMaintenance(cfg *Config) {
 	})
 }
 
-func (t *term) buildServices(cfg *Config, cluster state.Config, schedule *backup.Schedule) {
+func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	clients := &requests{store: t.store, sessions: t.sessions, leases: t.leases}
 	chunks := &locator{cluster: cluster, nodes: t.nodes, chains: t.chains}
 	t.lookupService = lookupService{clients, chunks}
@@ -253,13 +260,13 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, schedule *backup
 	}
 	t.coherenceService = coherenceService{clients, t.locks, t.chains, cfg.Logger}
 	t.sessionService = sessionService{
-		requests: clients, cfg: cfg, cluster: cluster, stopping: t.tasks.Done(),
+		requests: clients, cfg: cfg, cluster: cluster, stopping: t.tasks.Done(), shortage: p.shortage,
 		tombstones: t.tombstones, locks: t.locks, writeback: t.writeback, chains: t.chains,
 		freshness: t.freshness, levels: t.levels, capacity: t.capacity, timeouts: t.timeouts,
 	}
 	t.backupService = newBackupService(t.store, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
 	t.adminService = adminService{
-		reconciler: t.reconciler, schedule: schedule, timeouts: t.timeouts,
+		reconciler: t.reconciler, schedule: p.schedule, timeouts: t.timeouts,
 		requests: clients, tasks: t.tasks, freshness: t.freshness, levels: t.levels, datanodes: t.datanodes,
 		admin: admin.New(admin.Config{
 			Store: t.store, Nodes: t.nodes, Locks: &t.chunkLocks, Chains: t.chains, Repair: t.repairs,

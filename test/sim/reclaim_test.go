@@ -373,3 +373,21 @@ func TestSessionExpiresDuringRecovery(t *testing.T) {
 		})
 	}
 }
+
+func TestMasterWithoutDescriptorsExpiresNoSessionEarly(t *testing.T) {
+	stage(t, func(s *scene) {
+		a, b := s.mount(), s.mount()
+		f := s.newFile(a, proto.RootInode, "f")
+		theirs := s.open(b, f.Inode())
+		s.write(f, 'a', 100, 0)
+		s.c.master.limits.noDescriptors.Add(1)
+		time.AfterFunc(leaseTime+5*time.Second, func() { s.c.master.limits.noDescriptors.Add(-1) })
+		for range 20 { // each call spares some
+			s.c.network.breakSome(s.c.random, link{a.process.host, "master"})
+		}
+		s.write(theirs, 'b', 10, 0)
+		s.must(theirs.Sync(s.Context()))
+		s.must(f.Sync(s.Context()))
+		s.want(f, "10b 90a")
+	})
+}

@@ -1,0 +1,35 @@
+package meta
+
+import (
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/disk"
+)
+
+// shortageLasts covers gRPC's longest pause between attempts to accept, and a client's reconnection.
+const shortageLasts = 2 * time.Second
+
+// shortage remembers when the master last could not accept a connection for lack of resources.
+type shortage struct{ last atomic.Pointer[time.Time] }
+
+// active reports whether a client may be silent only because its connection is not accepted.
+func (s *shortage) active() bool {
+	last := s.last.Load()
+	return last != nil && time.Since(*last) < shortageLasts
+}
+
+// watchedListener records shortages.
+type watchedListener struct {
+	net.Listener
+	shortage *shortage
+}
+
+func (l watchedListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if disk.IsExhausted(err) {
+		l.shortage.last.Store(new(time.Now()))
+	}
+	return conn, err
+}
