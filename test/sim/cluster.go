@@ -36,12 +36,13 @@ type cluster struct {
 
 	namesBehind bool // clients answer changes of names before they are durable
 
-	group  *group
-	master *machine // the one that has created the cluster
-	holder *holder  // nil outside simulate
-	chunks []*machine
-	mounts []*mount
-	ghosts sync.WaitGroup // clients that lost their power
+	group    *group
+	master   *machine // the one that has created the cluster
+	holder   *holder  // nil outside simulate
+	chunks   []*machine
+	mounts   []*mount
+	ghosts   sync.WaitGroup // clients that lost their power
+	anyGhost atomic.Bool
 
 	names       atomic.Int32 // see uniqueName
 	logFull     atomic.Bool  // the master may refuse changes with ENOSPC
