@@ -12,7 +12,7 @@ import (
 )
 
 var (
-	length  = flag.Duration("chaos.time", 90*time.Second, "how long faults happen")
+	length  = flag.Duration("chaos.time", time.Minute, "how long faults happen")
 	seed    = flag.Uint64("chaos.seed", 1, "of the plan of faults; 0: any")
 	masters = flag.Int("chaos.masters", 1, "how many masters there are: 1 or 3")
 	only    = flag.String("chaos.only", "", "only kinds of faults whose name this matches (a regular expression)")

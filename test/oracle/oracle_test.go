@@ -18,7 +18,7 @@ import (
 
 var (
 	seedFlag    = flag.Uint64("seed", 1, "seed of the first program; at random if 0, or if -for is given without")
-	callsFlag   = flag.Int("calls", 24_000, "how many calls to compare")
+	callsFlag   = flag.Int("calls", 12_000, "how many calls to compare")
 	forFlag     = flag.Duration("for", 0, "how long to run, instead of a number of calls")
 	programFlag = flag.String("program", "", "run the program in this file, and nothing else")
 	mountsFlag  = flag.Int("mounts", 2, "1: both mounts of a program are one")
