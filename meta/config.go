@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -72,8 +73,8 @@ type Config struct {
 	AuditEvery      time.Duration // between comparisons of the masters' states; default 10 min
 
 	Now func() time.Time // default: time.Now
-	// NewTicker makes the ticker that drives elections and heartbeats; default: time.NewTicker.
-	NewTicker func(time.Duration) *time.Ticker
+	// RaftClock drives elections and heartbeats; default: the system's.
+	RaftClock wal.Clock
 }
 
 func (c *Config) setDefaults() error {

@@ -82,7 +82,7 @@ func Open(cfg Config) (*Master, error) {
 	m.store, err = store.Open(wal.Options{
 		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Stopping: m.tasks.Done(), Version: cfg.Version,
 		CheckpointEvery: cfg.CheckpointEvery, CheckpointBytes: cfg.CheckpointBytes, RetainBytes: cfg.RetainBytes,
-		SegmentSize: cfg.SegmentBytes, NewTicker: cfg.NewTicker,
+		SegmentSize: cfg.SegmentBytes, Clock: cfg.RaftClock,
 	})
 	if err != nil {
 		return nil, err

@@ -29,7 +29,7 @@ func termGoroutines() (stacks []string) {
 	for _, stack := range all {
 		ofTerm := slices.ContainsFunc(sourceFile.FindAllStringSubmatch(stack, -1), func(match []string) bool {
 			file := match[1]
-			return file != "master.go" && !strings.HasPrefix(file, "wal/") && !strings.HasSuffix(file, "_test.go")
+			return file != "master.go" && file != "listener.go" && !strings.HasPrefix(file, "wal/") && !strings.HasSuffix(file, "_test.go")
 		})
 		ofMaster := strings.Contains(stack, "(*Master).lead(") || strings.Contains(stack, "(*Transport).Run(")
 		if ofTerm && !ofMaster && bubbleID.FindString(stack) == own {

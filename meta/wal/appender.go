@@ -119,17 +119,17 @@ func (g *Group) writeRecords(records []consensus.Record) error {
 			return err
 		}
 	}
-	g.buffer = g.buffer[:0]
+	g.log.buffer = g.log.buffer[:0]
 	for _, r := range records {
-		g.buffer = appendRecord(g.buffer, stored(r), durable)
+		g.log.buffer = appendRecord(g.log.buffer, stored(r), durable)
 	}
-	if bytes := int64(len(g.buffer)); bytes > g.admitted {
+	if bytes := int64(len(g.log.buffer)); bytes > g.admitted {
 		if err := g.awaitRoom(bytes); err != nil {
 			return err
 		}
 	}
 	g.admitted = 0
-	if err := g.watchDisk(func() error { return g.log.append(g.buffer, last) }); err != nil {
+	if err := g.watchDisk(func() error { return g.log.append(g.log.buffer, last) }); err != nil {
 		return err
 	}
 	g.mu.Lock()

@@ -27,7 +27,6 @@ type Group struct {
 	log      *segmentLog
 	full     fullness
 	admitted int64 // bytes for which admit has made room
-	buffer   []byte
 
 	// The applier's.
 	appliedTerm uint64
@@ -161,7 +160,7 @@ func (g *Group) tickAll() {
 	case <-g.quit:
 		return
 	}
-	ticker := g.opts.NewTicker(consensus.TickEvery)
+	ticker := g.opts.Clock.NewTicker(consensus.TickEvery)
 	defer ticker.Stop()
 	for {
 		select {

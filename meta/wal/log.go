@@ -30,6 +30,7 @@ type segmentLog struct {
 	ahead    chan error // result of the preparation under way; nil: none is
 	next     int64      // what prepared will then be
 	last     uint64     // index of the newest durable record
+	buffer   []byte     // reused to encode each batch
 
 	mu       sync.Mutex // protects segments
 	segments []uint64   // first index of each, oldest first; the last is file

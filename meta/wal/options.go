@@ -27,13 +27,22 @@ type Options struct {
 	// RetainBytes is the memory for records that other members lack; default 64 MiB, or half the
 	// size of a checkpoint. A member that needs more gets a snapshot.
 	RetainBytes int64
-	// NewTicker makes the ticker that drives Raft's timers; default: time.NewTicker.
-	NewTicker func(time.Duration) *time.Ticker
+	// Clock makes the ticker that drives Raft's timers; default: the system's.
+	Clock Clock
 
 	// Stopping, once closed, makes the group fail where it would wait for disk space or a file
 	// descriptor. An owner that waits for its proposers before it calls Close needs it.
 	Stopping <-chan struct{}
 }
+
+// Clock makes tickers. It is not a func type, because Options must stay comparable.
+type Clock interface {
+	NewTicker(time.Duration) *time.Ticker
+}
+
+type systemClock struct{}
+
+func (systemClock) NewTicker(period time.Duration) *time.Ticker { return time.NewTicker(period) }
 
 func (o *Options) setDefaults() error {
 	set := func(value *int64, standard int64) {
@@ -48,8 +57,8 @@ func (o *Options) setDefaults() error {
 	if o.CheckpointEvery == 0 {
 		o.CheckpointEvery = 10 * time.Minute
 	}
-	if o.NewTicker == nil {
-		o.NewTicker = time.NewTicker
+	if o.Clock == nil {
+		o.Clock = systemClock{}
 	}
 	if o.FS == nil {
 		o.FS = disk.OS

@@ -62,7 +62,7 @@ func (c *masterClock) now() time.Time {
 	return time.Now()
 }
 
-func (c *masterClock) newTicker(period time.Duration) *time.Ticker {
+func (c *masterClock) NewTicker(period time.Duration) *time.Ticker {
 	ticker := time.NewTicker(period)
 	c.period.Store(int64(period))
 	c.ticker.Store(ticker)
@@ -111,7 +111,7 @@ func (c *cluster) openMaster(m *member, p *process) (server, error) {
 		Dir: "/master", FS: m.view(p), Dial: p.dial, Logger: c.observe(m, p), LeaseTime: leaseTime,
 		ChunkSize: chunkSize, Replicas: replicas, MinReplicas: minReplicas, CheckpointEvery: c.checkpointEvery,
 		SegmentBytes: c.segmentBytes, RetainBytes: c.retainBytes, AuditEvery: auditEvery,
-		Now: clock.now, NewTicker: clock.newTicker,
+		Now: clock.now, RaftClock: clock,
 	}
 	if m.joins.Load() {
 		cfg.Advertise, cfg.Join = address(m.name), c.group.addresses(m)

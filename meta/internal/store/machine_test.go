@@ -20,11 +20,11 @@ func TestUnknownOperationIsRefusedAndKept(t *testing.T) {
 		t.Errorf("propose: %v", err)
 	}
 	crashed := fs.CrashClone(1)
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
+	if err := s.Close(); proto.KindOf(err) != proto.NewerFormat {
+		t.Errorf("close: %v", err)
 	}
-	for range 2 { // the first refusal changes nothing
-		if _, err = Open(wal.Options{Dir: "/master", FS: crashed}); proto.KindOf(err) != proto.NewerFormat {
+	for _, fs := range []disk.FS{crashed, crashed, fs} { // neither a refusal nor Close changes anything
+		if _, err = Open(wal.Options{Dir: "/master", FS: fs}); proto.KindOf(err) != proto.NewerFormat {
 			t.Errorf("open: %v", err)
 		}
 	}
