@@ -156,6 +156,19 @@ func TestGroupGrowsHandsOverAndShrinks(t *testing.T) {
 	})
 }
 
+// The operator may switch the removed master off, and the leader may be lost at that moment.
+func TestRemovalReturnsOnceAllVotersKnow(t *testing.T) {
+	withMasters(t, 4, func(g *masters) {
+		g.wantRoles("m1:1", threeMasters+" m4:1=follower")
+		wantKind(t, g.remove("m1:1", "m4:1"), proto.OK)
+		for _, address := range []string{"m2:1", "m3:1"} {
+			if members := g.running[address].store.Group().Node().View().Members; len(members) != 3 {
+				t.Errorf("%s counts %d members, so it could not elect a leader", address, len(members))
+			}
+		}
+	})
+}
+
 func TestRemovalKeepsTheQuorum(t *testing.T) {
 	withMasters(t, 3, func(g *masters) {
 		g.stop("m3:1") // no time passes, so it still looks reachable

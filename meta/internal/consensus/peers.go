@@ -233,6 +233,9 @@ func (n *Node) receiveReport(from uint64, report *pb.MemberReport) error {
 	_, member := n.members.Find(from)
 	switch p := n.peers[from]; {
 	case !member && report.MembershipIndex <= n.members.Index:
+		if !n.view().Settled() { // others may still need its vote
+			return nil
+		}
 		if p != nil {
 			n.dropPeer(from)
 		}

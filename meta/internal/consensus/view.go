@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -105,4 +106,12 @@ func (v View) WhyNotServing() string {
 			present, voters, voters/2+1, strings.Join(missing, ", "))
 	}
 	return "the masters are electing a leader"
+}
+
+// Settled reports whether every working voter has stored the membership. Until then, the loss of the
+// leader would leave some of them counting a removed member towards their quorum.
+func (v View) Settled() bool {
+	return !slices.ContainsFunc(v.Members, func(m MemberState) bool {
+		return !m.Learner && m.Reachable && m.Report.GetFault() == "" && m.Report.GetMembershipIndex() < v.Membership.Index
+	})
 }

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -144,15 +145,29 @@ func (s *Service) replace(ctx context.Context, previous consensus.MemberState) e
 	return s.remove(view, previous.Member)
 }
 
-// Remove takes the member with an address out of the group.
+// Remove takes the member with an address out of the group. It succeeds, or finds no such member,
+// only once the others know, because the operator may then switch that member off.
 func (s *Service) Remove(ctx context.Context, address string) error {
 	return s.exclusively(ctx, func() error {
 		member, err := s.find(address)
-		if err != nil {
-			return err
+		if err == nil {
+			if err = s.remove(s.poll(ctx), member.Member); err != nil {
+				return err
+			}
 		}
-		return s.remove(s.poll(ctx), member.Member)
+		return cmp.Or(s.awaitSettled(ctx), err)
 	})
+}
+
+func (s *Service) awaitSettled(ctx context.Context) error {
+	for !s.node.View().Settled() {
+		select {
+		case <-time.After(consensus.TickEvery):
+		case <-ctx.Done():
+			return proto.E(proto.Unavailable, "", "", "the other masters have not confirmed the change yet")
+		}
+	}
+	return nil
 }
 
 func (s *Service) remove(view consensus.View, member consensus.Member) error {
