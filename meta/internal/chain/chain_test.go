@@ -78,6 +78,24 @@ func TestReportFailureKeepsMinReplicas(t *testing.T) {
 	})
 }
 
+func TestOnlyFullChunkserversCauseNoSpace(t *testing.T) {
+	for others, want := range map[proto.Kind]proto.Kind{proto.NoSpace: proto.NoSpace, proto.Unavailable: proto.Unavailable} {
+		run(t, func(t *testing.T, f fixture) {
+			f.Intercept(func(node proto.NodeID, _ *pb.NodeCommand) proto.Kind {
+				if node == 1 {
+					return proto.NoSpace
+				}
+				return others
+			})
+			req := &pb.ReportChainFailureRequest{Chunk: uint64(f.chunk.ID), Version: 1, Failed: []uint32{1}, Full: true}
+			_, err := f.ReportFailure(t.Context(), req, "test", func(*state.State, proto.InodeID) proto.Kind { return proto.OK })
+			if proto.KindOf(err) != want {
+				t.Errorf("the others fail with %v: got %v, want %v", others, err, want)
+			}
+		})
+	}
+}
+
 func TestVersionIsLoggedAndHiddenBeforeTheSourceAdoptsIt(t *testing.T) {
 	run(t, func(t *testing.T, f fixture) {
 		proceed := make(chan struct{})

@@ -24,6 +24,7 @@ type failure struct {
 	unwritten bool           // no write to the chunk was ever acknowledged
 	full      bool           // the suspects themselves reported that they are out of space
 	tooSmall  []proto.NodeID // must not join: a copy would not fit
+	faulty    []proto.NodeID // suspects that have failed a command, and not for lack of space
 }
 
 // ReportFailure replaces a chain that failed for a writer:
@@ -154,6 +155,11 @@ func (m *Manager) replace(ctx context.Context, c state.Chunk, f failure) (state.
 		m.cfg.Nodes.Suspect(f.suspects)
 		accuser = m.swapAccuser(c, f.suspects)
 	}
+	ctx, full := command.TrackFull(ctx)
+	suspect := func(nodes []proto.NodeID) {
+		f.suspects, accuser = append(f.suspects, nodes...), 0
+		f.faulty = append(f.faulty, health.Filter(nodes, func(node proto.NodeID) bool { return !full.Contains(node) })...)
+	}
 	writable := c // the last chain that may have acknowledged a write
 	for ctx.Err() == nil {
 		h := m.Health(c)
@@ -168,7 +174,7 @@ func (m *Manager) replace(ctx context.Context, c state.Chunk, f failure) (state.
 			return c, err
 		}
 		if silent := m.unconfirmed(ctx, h, survivors, f.suspects); len(silent) > 0 {
-			f.suspects, accuser = append(f.suspects, silent...), 0
+			suspect(silent)
 			continue
 		}
 		if !m.VerifySoleSource(ctx, c, survivors) {
@@ -191,7 +197,7 @@ func (m *Manager) replace(ctx context.Context, c state.Chunk, f failure) (state.
 			syncx.Notify(m.cfg.RepairWake)
 			return m.reload(c)
 		}
-		f.suspects, accuser = append(f.suspects, failed...), 0
+		suspect(failed)
 	}
 	return c, unavailable("the chunkservers did not confirm the new chain; try again")
 }
@@ -278,6 +284,9 @@ func (m *Manager) nextChain(h health.Chain, f failure, accuser proto.NodeID) (su
 	all := h.Survivors(f.unwritten, nil, 0) // suspicion alone never takes a chain below min-replicas
 	if f.full && len(all) > len(survivors) {
 		const short = "%d of the chain's %d chunkservers have free space and %d are needed; "
+		if len(health.Without(all, f.faulty...)) < len(all) { // NoSpace would make the writer drop its data
+			return fail(proto.Unavailable, "a chunkserver of the chain is full and another has failed; try again")
+		}
 		if m.cfg.Nodes.Awaits(chain) {
 			return fail(proto.TooFewReplicas, short+"others may reconnect shortly", len(survivors), len(chain), m.minReplicas)
 		}

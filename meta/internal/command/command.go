@@ -46,7 +46,28 @@ func (s *Sender) send(ctx context.Context, timeout time.Duration, node proto.Nod
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	command.Epoch = uint64(s.Cluster.Epoch)
-	return s.Nodes.Order(ctx, node, chunk, command)
+	replica, err := s.Nodes.Order(ctx, node, chunk, command)
+	if full, ok := ctx.Value(fullKey{}).(*FullNodes); ok && proto.KindOf(err) == proto.NoSpace {
+		full.nodes.Store(node, nil)
+	}
+	return replica, err
+}
+
+type fullKey struct{}
+
+// FullNodes is a set of chunkservers that have refused a command for lack of space.
+type FullNodes struct{ nodes sync.Map }
+
+// Contains reports whether a chunkserver is in the set.
+func (f *FullNodes) Contains(node proto.NodeID) bool {
+	_, ok := f.nodes.Load(node)
+	return ok
+}
+
+// TrackFull returns a context, and the set that the commands sent with it fill.
+func TrackFull(ctx context.Context) (context.Context, *FullNodes) {
+	full := &FullNodes{}
+	return context.WithValue(ctx, fullKey{}, full), full
 }
 
 // Query has a node state what it holds of a chunk. The node must be queryable.
