@@ -62,10 +62,12 @@ func (s *sessionService) expireSessions(ctx context.Context) {
 //  3. After an expiry, the chunks that it may still write to are queued for fencing, which hides
 //     their locations before any other client is granted the files.
 //  4. Its leases and locks are freed, and the grace period may end.
-func (s *sessionService) endSession(client *session.Session, why endReason) {
+//
+// It returns false if step 2 fails.
+func (s *sessionService) endSession(client *session.Session, why endReason) bool {
 	writable, absent := s.sessions.Writable(client), s.sessions.IsAbsent(client)
 	if !s.sessions.Remove(client, why.idle, why.unrenewed) {
-		return
+		return true
 	}
 	s.writeback.Drain(client)
 	var err error
@@ -81,7 +83,7 @@ func (s *sessionService) endSession(client *session.Session, why endReason) {
 	}
 	if err != nil { // the log has failed or is closing
 		s.cfg.Logger.Warn("could not log the end of a session", "session", client.ID, "error", err)
-		return
+		return false
 	}
 	if why != goodbye {
 		s.fenceWrites(s.leases.Exclusive(client), false)
@@ -91,6 +93,7 @@ func (s *sessionService) endSession(client *session.Session, why endReason) {
 	s.sessions.Finish(client)
 	s.checkGrace()
 	s.cfg.Logger.Info("session ended", "session", client.ID, "client", client.Client, "why", why.text)
+	return true
 }
 
 // fenceWrites queues new versions for the chunks of an expired session's files. The files of an

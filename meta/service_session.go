@@ -94,7 +94,9 @@ func (s *sessionService) serve(stream sessionStream) error {
 			if answer := message.GetReturned(); answer != nil {
 				s.leases.Return(client, feed, answer)
 			} else if message.GetKeepAlive().GetGoodbye() {
-				s.endSession(client, goodbye)
+				if !s.endSession(client, goodbye) {
+					return proto.E(proto.Unavailable, "end session", wire.SessionName(client.ID), "its end could not be logged")
+				}
 				return nil
 			} else {
 				err = s.keepAlive(stream, client)

@@ -64,6 +64,12 @@ func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject
 // which it was sent. It fails with SessionExpired if that session ends after an attempt whose
 // outcome is unknown, because the next session could apply the request again.
 func Mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject string, send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
+	return mutate(ctx, m, cred, op, subject, false, send)
+}
+
+// mutate is Mutate. If the request's whole effect ends with its session, the next may repeat it.
+func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject string, endsWithSession bool,
+	send func(context.Context, *pb.Caller) (R, error)) (R, *Session, error) {
 	budget := retry.Start(ctx, m.cfg.Timeout)
 	defer budget.End()
 	var none R
@@ -108,7 +114,7 @@ func Mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subje
 		if !s.Expired() {
 			continue
 		}
-		if unknown {
+		if unknown && !endsWithSession {
 			const detail = "outcome unknown: the session expired before the reply arrived"
 			return none, s, &proto.Error{Kind: proto.SessionExpired, Op: op, Subject: subject, Detail: detail, Err: last}
 		}
@@ -117,7 +123,7 @@ func Mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subje
 			return none, s, budget.Exhausted(op, subject, last)
 		}
 		sl.release()
-		s, sl = next, nextSlot
+		s, sl, unknown = next, nextSlot, false
 	}
 }
 

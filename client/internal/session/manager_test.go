@@ -3,6 +3,7 @@ package session_test
 import (
 	"context"
 	"errors"
+	"os"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -96,6 +97,44 @@ func TestBarrierPrecedesMutations(t *testing.T) {
 		sessiontest.Run(t, m, session.Handler{})
 		if err := mkdir(t.Context(), m, "d"); proto.KindOf(err) != proto.Timeout || cluster.Count("Mkdir") != 0 {
 			t.Errorf("sent %d times: %v", cluster.Count("Mkdir"), err)
+		}
+	})
+}
+
+// An open ends with its session, so the next session can repeat it, unless it truncates.
+func TestUnansweredOpenIsRepeatedAfterAnExpiry(t *testing.T) {
+	for flags, want := range map[uint32]proto.Kind{0: proto.OK, uint32(os.O_TRUNC): proto.SessionExpired} {
+		run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, _ *session.Session) {
+			var attempts atomic.Int32
+			cluster.Hook(func(method string, _ any, after bool) error {
+				if method == "Open" && !after && attempts.Add(1) == 1 {
+					return proto.Unavailable
+				}
+				return nil
+			})
+			opened := make(chan error)
+			go func() {
+				_, err := m.Open(t.Context(), fstypes.Cred{}, proto.RootInode, flags)
+				opened <- err
+			}()
+			synctest.Wait()
+			cluster.Expire()
+			m.NextExpiry(t.Context())
+			m.Recovered(1)
+			if err := <-opened; proto.KindOf(err) != want {
+				t.Errorf("flags %#o: got %v, want %v", flags, err, want)
+			}
+		})
+	}
+}
+
+func TestGoodbyeOutlastsAFailover(t *testing.T) {
+	run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, _ *session.Session) {
+		cluster.Stop()
+		time.AfterFunc(500*time.Millisecond, cluster.Start)
+		m.Goodbye()
+		if n := cluster.Sessions(); n != 0 {
+			t.Errorf("%d sessions are left", n)
 		}
 	})
 }

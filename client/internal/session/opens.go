@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"maps"
+	"os"
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
@@ -37,9 +38,10 @@ func (m *Manager) Ticket() Ticket {
 // the file.
 func (m *Manager) Open(ctx context.Context, cred fstypes.Cred, ino proto.InodeID, flags uint32) (*pb.OpenReply, error) {
 	ticket := m.Ticket()
-	reply, s, err := Mutate(ctx, m, cred, "open", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.OpenReply, error) {
+	send := func(ctx context.Context, who *pb.Caller) (*pb.OpenReply, error) {
 		return m.master.Open(ctx, &pb.OpenRequest{Caller: who, Inode: uint64(ino), Flags: hostflags.ToWire(flags), Locations: openLocations})
-	})
+	}
+	reply, s, err := mutate(ctx, m, cred, "open", wire.InodeName(ino), flags&uint32(os.O_TRUNC) == 0, send)
 	if err != nil {
 		m.OpenFailed(err)
 		return nil, err

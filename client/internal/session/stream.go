@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"runtime/debug"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -69,11 +70,11 @@ type Locks interface {
 func (m *Manager) Run(ctx context.Context, h Handler) {
 	defer close(m.done)
 	delays, log := backoff.Reconnect.Start(), &rate.Sometimes{Interval: backoff.ReconnectLogInterval}
-	for {
+	for bye := m.bye; ; {
 		s := &stream{m: m, Handler: h, timeout: welcomeWait, interval: welcomeWait / 3}
 		rerouted := m.Rerouted()
 		err := s.serve(ctx)
-		if m.Closing() || ctx.Err() != nil {
+		if s.ended || ctx.Err() != nil || m.Closing() && !m.hasSession() {
 			return
 		}
 		if err == nil {
@@ -90,13 +91,21 @@ func (m *Manager) Run(ctx context.Context, h Handler) {
 		select {
 		case <-time.After(delays.Next()):
 		case <-rerouted:
-		case <-m.bye: // try once more, to end the session at the master
+		case <-bye:
+			bye, delays = nil, backoff.Reconnect.Start()
 		case <-ctx.Done():
 		}
 	}
 }
 
-// Goodbye ends the session at the master. It gives up soon if the master is unreachable.
+func (m *Manager) hasSession() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.current != nil
+}
+
+// Goodbye ends the session at the master. It tries for about as long as a failover takes, because
+// the next leader would make everybody wait for a session that is left behind.
 func (m *Manager) Goodbye() {
 	close(m.bye)
 	select {
@@ -140,12 +149,15 @@ type stream struct {
 	rpc    pb.Master_SessionClient
 	events chan *pb.SessionEvent
 	broken chan error
+	// finished is set by receive if the master closed the stream without an error.
+	finished atomic.Bool
 
 	timeout    time.Duration // of the session
 	interval   time.Duration // between keepalives
 	helloSent  time.Time
 	keepAlives []keepAlive // unanswered
 	welcomed   bool
+	ended      bool // the master has confirmed a goodbye
 }
 
 type keepAlive struct {
@@ -187,6 +199,7 @@ func (s *stream) receive(ctx context.Context) {
 	for {
 		event, err := s.rpc.Recv()
 		if err != nil {
+			s.finished.Store(err == io.EOF)
 			s.broken <- proto.FromStatus(err)
 			return
 		}
@@ -288,10 +301,11 @@ func (s *stream) goodbye() error {
 	for {
 		select {
 		case <-s.events:
-		case <-s.broken:
-			return nil
+		case err := <-s.broken:
+			s.ended = s.finished.Load()
+			return err
 		case <-timeout:
-			return nil
+			return proto.E(proto.Unavailable, "end session", "", "the master does not respond")
 		}
 	}
 }
