@@ -43,6 +43,7 @@ type cluster struct {
 	mounts   []*mount
 	ghosts   sync.WaitGroup // clients that lost their power
 	anyGhost atomic.Bool
+	vanished sync.Map // client name to time.Time: when its session ended with its files unknown
 
 	names       atomic.Int32 // see uniqueName
 	logFull     atomic.Bool  // the master may refuse changes with ENOSPC

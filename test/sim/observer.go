@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"time"
 )
 
 // counted maps the masters' log messages to the totals that they add to.
@@ -39,6 +40,8 @@ func (o observer) Handle(ctx context.Context, r slog.Record) error {
 		o.began()
 	case "the masters have a leader":
 		o.elected(r)
+	case "session ended":
+		o.sessionEnded(r)
 	default:
 		if what := counted[r.Message]; what != "" {
 			h.count(what)
@@ -81,5 +84,18 @@ func (o observer) elected(r slog.Record) {
 		h.note("%s is elected in term %d", leader, term)
 	} else if first != leader {
 		h.violate(fmt.Errorf("both %s and %s were elected in term %d", first, leader, term))
+	}
+}
+
+// sessionEnded notes a client that no leader has heard from since the term in which it worked.
+func (o observer) sessionEnded(r slog.Record) {
+	attrs := map[string]string{}
+	r.Attrs(func(a slog.Attr) bool {
+		attrs[a.Key] = a.Value.String()
+		return true
+	})
+	if attrs["why"] == "absent since the master started" {
+		o.cluster.history.note("the session of %s ends with its files unknown", attrs["client"])
+		o.cluster.vanished.Store(attrs["client"], time.Now())
 	}
 }

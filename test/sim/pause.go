@@ -20,6 +20,7 @@ import (
 type pause struct {
 	*round
 	absent, rival *mount
+	began         time.Time
 	lasts         time.Duration
 	over          chan struct{} // closed when the client is reachable again
 }
@@ -43,7 +44,7 @@ type pauseScript struct {
 
 // pauseClient takes a client away while it has files open, each with a random script.
 func (r *round) pauseClient(random *rand.Rand) (err error) {
-	p := &pause{round: r, over: make(chan struct{})}
+	p := &pause{round: r, began: time.Now(), over: make(chan struct{})}
 	// Within the lease time, beyond it, or beyond the session timeout.
 	p.lasts = oneOf(random, time.Second, leaseTime, 2*leaseTime, 3*leaseTime) + upTo(random, leaseTime)
 	if p.absent, err = r.visitor("absent"); err != nil {
@@ -175,14 +176,22 @@ func (r *round) readSharedFiles(m *mount, running *sync.WaitGroup, lasts time.Du
 func (f *pausedFile) step(name string, run func() error) {
 	f.history.note("inode %v: %s begins", f.file.Inode(), name)
 	err := run()
-	// The files of a client that died with its master are unknown, so it may have written to any.
-	if err != nil && f.anyGhost.Load() && strings.Contains(err.Error(), "another client may have written") {
+	// The files of a client that was lost with its master are unknown, so it may have written to any.
+	if err != nil && (f.anyGhost.Load() || f.anotherVanished()) && strings.Contains(err.Error(), "another client may have written") {
 		f.excused.Store(true)
 	}
 	if err != nil && !f.excused.Load() {
 		f.history.violate(fmt.Errorf("%s: inode %v, %s: %w", pauses, f.file.Inode(), name, err))
 	}
 	f.history.note("inode %v: %s ends", f.file.Inode(), name)
+}
+
+func (p *pause) anotherVanished() (found bool) {
+	p.vanished.Range(func(name, at any) bool {
+		found = name != p.absent.process.host && at.(time.Time).After(p.began)
+		return !found
+	})
+	return found
 }
 
 // write writes as the absent client, and sometimes syncs.
