@@ -28,6 +28,9 @@ func (s *fileSystem) GetXAttr(cancel <-chan struct{}, in *fuse.InHeader, name st
 		s.remounted() // who remounts asks for it afterwards
 		return fill(dest, s.description)
 	}
+	if name == processXattr && in.NodeId == fuse.FUSE_ROOT_ID {
+		return fill(dest, describeProcess())
+	}
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
 	value, err := s.getXattr(ctx, s.cred(&in.Caller, 0), s.inode(in.NodeId), name)

@@ -3,10 +3,14 @@ package main
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/fusefs"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
@@ -42,6 +46,26 @@ func TestInTheBackground(t *testing.T) {
 		}
 		return err
 	})
+}
+
+func TestUmountHelperWaitsForTheEndOfTheSession(t *testing.T) {
+	c := cluster.Start(t, cluster.Options{})
+	m := c.Mount()
+	pid, known := fusefs.ServingPID(m.Path)
+	if !known || pid != m.Pid() {
+		t.Fatalf("served by %d (%v), want %d", pid, known, m.Pid())
+	}
+	// A process that exits after a delay stands in for the mount's, whose goodbye is too quick to see.
+	slow := exec.Command("sleep", "0.3")
+	if err := slow.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer slow.Wait()
+	watchProcess(slow.Process.Pid, "no such device")()
+	var info unix.Siginfo
+	if err := unix.Waitid(unix.P_PID, slow.Process.Pid, &info, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil); err != nil || info.Signo == 0 {
+		t.Errorf("the wait ended before the process: %v", err)
+	}
 }
 
 func TestASubfolderReadOnly(t *testing.T) {

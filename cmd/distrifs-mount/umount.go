@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/fusefs"
+	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -60,8 +62,10 @@ func (u *umountCall) run(_ context.Context, names []string) error {
 		return err
 	}
 	var unsaved error
+	awaitExit := func() {}
 	if !*u.force && !*u.lazy {
 		unsaved = saveAll(mountpoint)
+		awaitExit = watchServer(mountpoint)
 	}
 	err = unix.Unmount(mountpoint, u.flags())
 	if errors.Is(err, unix.EBUSY) && *u.readOnly {
@@ -73,6 +77,7 @@ func (u *umountCall) run(_ context.Context, names []string) error {
 	if err != nil {
 		return fmt.Errorf("unmount %s: %w", mountpoint, err)
 	}
+	awaitExit()
 	if unsaved != nil {
 		return fmt.Errorf("%s was unmounted, but some written data could not be flushed: %w", mountpoint, unsaved)
 	}
@@ -102,6 +107,40 @@ func saveAll(mountpoint string) error {
 	}
 	defer root.Close()
 	return root.Sync()
+}
+
+// exitWait is limited, because a copy of the mount in another namespace keeps the process running.
+const exitWait = 3 * time.Second
+
+// watchServer returns a function that waits, after the unmount, until the mount's process has ended
+// its session and exited. A shutdown could otherwise leave the session for other clients to wait out.
+func watchServer(mountpoint string) (awaitExit func()) {
+	entry, mounted, _ := mounts.At(mountpoint)
+	pid, known := fusefs.ServingPID(mountpoint)
+	if !mounted || !known {
+		return func() {}
+	}
+	return watchProcess(pid, entry.Device)
+}
+
+// watchProcess returns a function that waits for a process, unless its device is still mounted.
+func watchProcess(pid int, device string) (awaitExit func()) {
+	pidfd, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return func() {}
+	}
+	return func() {
+		defer unix.Close(pidfd)
+		table, _ := mounts.Read()
+		if _, bound := table.Of(device); bound {
+			return
+		}
+		for end := time.Now().Add(exitWait); time.Now().Before(end); {
+			if _, err := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, int(time.Until(end).Milliseconds())); err != unix.EINTR {
+				return
+			}
+		}
+	}
 }
 
 func makeReadOnly(mountpoint string) error {
