@@ -147,9 +147,6 @@ func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto
 	delete(c.acquiring, ino)
 	c.changed.Broadcast()
 	if err != nil {
-		if a.pinned != nil { // another reply brought the lease
-			c.unpin(a.pinned)
-		}
 		return nil, nil, err
 	}
 	return a.pinned, reply, nil

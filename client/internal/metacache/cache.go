@@ -303,7 +303,8 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 		return
 	}
 	l.mode, l.grants = max(l.mode, mode), g
-	if a != nil && a.pinned == nil && l.exclusive() {
+	// Only its own reply pins: until then the request may be queued behind a recall of this lease.
+	if a != nil && a.grants == g && a.pinned == nil && l.exclusive() {
 		a.pinned = l
 		l.pins++
 	}

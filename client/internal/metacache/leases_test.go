@@ -58,14 +58,14 @@ func TestAReplyFromBeforeAMutationIsNotCached(t *testing.T) {
 func TestNoExclusiveLeaseWhileAHelloIsUnderWay(t *testing.T) {
 	for _, epoch := range []uint64{1, 2} {
 		run(t, func(f *fixture) {
-			a, began := &acquisition{}, f.Begin()
+			a, began := &acquisition{grants: &pb.Grants{Exclusive: []uint64{7}}}, f.Begin()
 			f.acquiring[7] = a
 			f.Suspend()
-			f.Admit(began, &pb.Grants{Exclusive: []uint64{7}})
+			f.Admit(began, a.grants)
 			if f.welcome(epoch, true); a.pinned != nil && f.held[7] != a.pinned {
 				t.Errorf("epoch %d: a writer got a lease that is lost", epoch)
 			}
-			if f.give(exclusive, file(7)); a.pinned == nil || f.held[7] != a.pinned {
+			if f.Admit(f.Begin(), a.grants); a.pinned == nil || f.held[7] != a.pinned {
 				t.Errorf("epoch %d: the writer did not get the next lease", epoch)
 			}
 		})
@@ -210,6 +210,24 @@ func TestAWriterGetsTheLeaseOfAnUncacheableInode(t *testing.T) {
 		}
 		release()
 		f.wantCalls("await returned", "acquire")
+	})
+}
+
+// The master queues an Acquire behind the recall of a lease that another reply has brought.
+func TestARecallDoesNotWaitForAnAcquireInFlight(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.acquire = func(_ context.Context, ino proto.InodeID) (*pb.AcquireReply, error) {
+			f.give(exclusive, file(ino))
+			if f.recall(noLease, ino); len(f.TakeReturned()) != 1 {
+				t.Error("the recall was not answered")
+			}
+			return &pb.AcquireReply{Attr: &pb.Attr{Inode: 7, Nlink: 1}, Grants: &pb.Grants{Exclusive: []uint64{7}, Recalls: 1}}, nil
+		}
+		release, held, err := f.Pin(f.ctx, &f.fakes, 7, false)
+		if err != nil || !held {
+			t.Fatalf("held %v, error %v", held, err)
+		}
+		release()
 	})
 }
 
