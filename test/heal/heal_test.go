@@ -13,6 +13,9 @@ import (
 
 func TestMain(m *testing.M) { cluster.Main(m) }
 
+// test/crash and test/chaos take repair through the race detector.
+func init() { cluster.WithoutRaceDetector() }
+
 // limit for everything that is to happen by itself.
 const limit = 2 * time.Minute
 

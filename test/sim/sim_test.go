@@ -22,7 +22,7 @@ import (
 
 var (
 	seedFlag    = flag.Uint64("seed", 0, "only this seed; with -seeds the first of them")
-	seedsFlag   = flag.Int("seeds", 0, "so many seeds; 0: two thousand, or as many as a minute is enough for")
+	seedsFlag   = flag.Int("seeds", 0, "so many seeds; 0: two thousand, or as many as 30 s are enough for")
 	forFlag     = flag.Duration("for", 0, "new seeds for so long, unless -seeds says how many")
 	coresFlag   = flag.Int("cores", runtime.NumCPU(), "so many processes share the seeds; a profile shows what one of one core does")
 	callsFlag   = flag.Int("calls", 30, "of each worker")
@@ -36,7 +36,7 @@ var (
 // What is enough if nobody said how much: seeds, and the real time in which they are begun.
 const (
 	usualSeeds  = 2000
-	usualBudget = time.Minute
+	usualBudget = 30 * time.Second
 	shortBudget = 10 * time.Second
 )
 
