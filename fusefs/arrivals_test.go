@@ -100,6 +100,7 @@ func (n *numbers) Lookup(_ <-chan struct{}, in *fuse.InHeader, _ string, _ *fuse
 
 // What arrivals builds on: it would wait in vain if the kernel numbered otherwise.
 func TestTheKernelNumbersItsRequestsTwoApart(t *testing.T) {
+	needFUSE(t)
 	dir := t.TempDir()
 	fs := &numbers{RawFileSystem: fuse.NewDefaultRawFileSystem()}
 	server, err := fuse.NewServer(fs, dir, &fuse.MountOptions{DirectMount: true})

@@ -37,7 +37,7 @@
 //
 // # How to run it
 //
-//	go test ./test/sim                        seeds from 1 on for a minute, as make test does
+//	go test ./test/sim                        seeds from 1 on for 30 s, as make test does
 //	go test ./test/sim -seeds 5000            so many seeds; -survey goes on after failures
 //	go test ./test/sim -for 8h -timeout 0     new seeds for so long
 //	go test ./test/sim -seed 4711             one seed; -log shows what the parts log
