@@ -10,7 +10,7 @@ import (
 // added at the end and never renumbered.
 type Kind uint32
 
-// The kinds. Those up to Stale, and from Conflict on, are answers that an application
+// The kinds. Those up to Stale, and from Conflict to Unauthenticated, are answers that an application
 // sees; the rest steer the parts among themselves and become EIO when they reach a syscall.
 const (
 	OK           Kind = iota
@@ -59,6 +59,9 @@ const (
 	Deadlock // the wait for a lock would never end
 	NoLocks  // too many locks, or requests for them
 	NoData   // nothing of that kind at or behind the offset
+
+	Unauthenticated // no valid credentials; waiting does not help
+	TokenRefused    // a chunkserver does not accept the token: ask the master for the location again
 	kindCount
 )
 
@@ -114,6 +117,9 @@ var kindTable = [kindCount]kindInfo{
 	Deadlock:       {"deadlock", syscall.EDEADLK, codes.FailedPrecondition},
 	NoData:         {"no data", syscall.ENXIO, codes.OutOfRange},
 	NoLocks:        {"no locks available", syscall.ENOLCK, codes.ResourceExhausted},
+
+	Unauthenticated: {"not authenticated", syscall.EACCES, codes.Unauthenticated},
+	TokenRefused:    {"token refused", syscall.EIO, codes.PermissionDenied},
 }
 
 func (k Kind) info() kindInfo {

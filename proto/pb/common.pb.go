@@ -24,6 +24,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// SecurityPhase says how far a cluster is from open to secure. It only advances.
+type SecurityPhase int32
+
+const (
+	SecurityPhase_PHASE_OPEN    SecurityPhase = 0
+	SecurityPhase_PHASE_SERVERS SecurityPhase = 1 // there is a CA, and servers are joining
+	SecurityPhase_PHASE_CLIENTS SecurityPhase = 2 // servers use TLS among themselves, and clients are joining
+	SecurityPhase_PHASE_SECURE  SecurityPhase = 3 // nobody is served without credentials
+)
+
+// Enum value maps for SecurityPhase.
+var (
+	SecurityPhase_name = map[int32]string{
+		0: "PHASE_OPEN",
+		1: "PHASE_SERVERS",
+		2: "PHASE_CLIENTS",
+		3: "PHASE_SECURE",
+	}
+	SecurityPhase_value = map[string]int32{
+		"PHASE_OPEN":    0,
+		"PHASE_SERVERS": 1,
+		"PHASE_CLIENTS": 2,
+		"PHASE_SECURE":  3,
+	}
+)
+
+func (x SecurityPhase) Enum() *SecurityPhase {
+	p := new(SecurityPhase)
+	*p = x
+	return p
+}
+
+func (x SecurityPhase) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SecurityPhase) Descriptor() protoreflect.EnumDescriptor {
+	return file_common_proto_enumTypes[0].Descriptor()
+}
+
+func (SecurityPhase) Type() protoreflect.EnumType {
+	return &file_common_proto_enumTypes[0]
+}
+
+func (x SecurityPhase) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SecurityPhase.Descriptor instead.
+func (SecurityPhase) EnumDescriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{0}
+}
+
 // Failure travels in the details of a gRPC status. `kind` indexes the one table
 // kind <-> errno <-> gRPC code in kinds.go; unknown kinds mean EIO.
 type Failure struct {
@@ -221,6 +274,7 @@ type Attr struct {
 	BtimeNsec     uint32                 `protobuf:"varint,16,opt,name=btime_nsec,json=btimeNsec,proto3" json:"btime_nsec,omitempty"`
 	Change        uint64                 `protobuf:"varint,17,opt,name=change,proto3" json:"change,omitempty"` // raised by every change of the inode (statx STATX_CHANGE_COOKIE)
 	Plain         bool                   `protobuf:"varint,18,opt,name=plain,proto3" json:"plain,omitempty"`   // it has no extended attributes; false: it may have some
+	Volume        uint32                 `protobuf:"varint,19,opt,name=volume,proto3" json:"volume,omitempty"` // links and renames cannot cross volumes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -381,6 +435,13 @@ func (x *Attr) GetPlain() bool {
 	return false
 }
 
+func (x *Attr) GetVolume() uint32 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
 // Replica is one chunkserver of a chain.
 type Replica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -440,10 +501,12 @@ type ChunkLocation struct {
 	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // file offset = index * chunk size
 	Chunk         uint64                 `protobuf:"varint,2,opt,name=chunk,proto3" json:"chunk,omitempty"` // 0: a hole
 	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	Committed     bool                   `protobuf:"varint,4,opt,name=committed,proto3" json:"committed,omitempty"` // false: assigned to a writer, holds nothing a reader may rely on
-	Chain         []*Replica             `protobuf:"bytes,5,rep,name=chain,proto3" json:"chain,omitempty"`          // in write order, head first
-	Shared        bool                   `protobuf:"varint,6,opt,name=shared,proto3" json:"shared,omitempty"`       // other places hold it, too: nobody may write to it; AssignChunk gives another
-	Fresh         bool                   `protobuf:"varint,7,opt,name=fresh,proto3" json:"fresh,omitempty"`         // made with this answer, for who gets it: nobody has written to it
+	Committed     bool                   `protobuf:"varint,4,opt,name=committed,proto3" json:"committed,omitempty"`                    // false: assigned to a writer, holds nothing a reader may rely on
+	Chain         []*Replica             `protobuf:"bytes,5,rep,name=chain,proto3" json:"chain,omitempty"`                             // in write order, head first
+	Shared        bool                   `protobuf:"varint,6,opt,name=shared,proto3" json:"shared,omitempty"`                          // other places hold it, too: nobody may write to it; AssignChunk gives another
+	Fresh         bool                   `protobuf:"varint,7,opt,name=fresh,proto3" json:"fresh,omitempty"`                            // made with this answer, for who gets it: nobody has written to it
+	ReadToken     []byte                 `protobuf:"bytes,8,opt,name=read_token,json=readToken,proto3" json:"read_token,omitempty"`    // a proto.ChunkToken for any replica; only for callers with credentials
+	ChainToken    []byte                 `protobuf:"bytes,9,opt,name=chain_token,json=chainToken,proto3" json:"chain_token,omitempty"` // likewise for this chain, to write and sync or only to sync
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -527,6 +590,150 @@ func (x *ChunkLocation) GetFresh() bool {
 	return false
 }
 
+func (x *ChunkLocation) GetReadToken() []byte {
+	if x != nil {
+		return x.ReadToken
+	}
+	return nil
+}
+
+func (x *ChunkLocation) GetChainToken() []byte {
+	if x != nil {
+		return x.ChainToken
+	}
+	return nil
+}
+
+// SecurityState is what a master announces to its peers.
+type SecurityState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Phase         SecurityPhase          `protobuf:"varint,1,opt,name=phase,proto3,enum=distrifs.SecurityPhase" json:"phase,omitempty"`
+	TrustVersion  uint64                 `protobuf:"varint,2,opt,name=trust_version,json=trustVersion,proto3" json:"trust_version,omitempty"` // a peer whose credentials have a lower one renews them
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SecurityState) Reset() {
+	*x = SecurityState{}
+	mi := &file_common_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SecurityState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SecurityState) ProtoMessage() {}
+
+func (x *SecurityState) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SecurityState.ProtoReflect.Descriptor instead.
+func (*SecurityState) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *SecurityState) GetPhase() SecurityPhase {
+	if x != nil {
+		return x.Phase
+	}
+	return SecurityPhase_PHASE_OPEN
+}
+
+func (x *SecurityState) GetTrustVersion() uint64 {
+	if x != nil {
+		return x.TrustVersion
+	}
+	return 0
+}
+
+// Export is what a client's identity is limited to. Absent means no limit.
+type Export struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // of the directory when it was exported
+	ReadOnly      bool                   `protobuf:"varint,2,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	RootSquash    bool                   `protobuf:"varint,3,opt,name=root_squash,json=rootSquash,proto3" json:"root_squash,omitempty"`
+	Root          uint64                 `protobuf:"varint,4,opt,name=root,proto3" json:"root,omitempty"`     // its inode
+	Volume        uint32                 `protobuf:"varint,5,opt,name=volume,proto3" json:"volume,omitempty"` // 0: the whole filesystem
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Export) Reset() {
+	*x = Export{}
+	mi := &file_common_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Export) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Export) ProtoMessage() {}
+
+func (x *Export) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Export.ProtoReflect.Descriptor instead.
+func (*Export) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Export) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *Export) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *Export) GetRootSquash() bool {
+	if x != nil {
+		return x.RootSquash
+	}
+	return false
+}
+
+func (x *Export) GetRoot() uint64 {
+	if x != nil {
+		return x.Root
+	}
+	return 0
+}
+
+func (x *Export) GetVolume() uint32 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
 var File_common_proto protoreflect.FileDescriptor
 
 const file_common_proto_rawDesc = "" +
@@ -547,7 +754,7 @@ const file_common_proto_rawDesc = "" +
 	"\x05umask\x18\a \x01(\rR\x05umask\x12\x1e\n" +
 	"\n" +
 	"privileges\x18\b \x01(\rR\n" +
-	"privileges\"\xc8\x03\n" +
+	"privileges\"\xe0\x03\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -571,10 +778,11 @@ const file_common_proto_rawDesc = "" +
 	"\n" +
 	"btime_nsec\x18\x10 \x01(\rR\tbtimeNsec\x12\x16\n" +
 	"\x06change\x18\x11 \x01(\x04R\x06change\x12\x14\n" +
-	"\x05plain\x18\x12 \x01(\bR\x05plain\"7\n" +
+	"\x05plain\x18\x12 \x01(\bR\x05plain\x12\x16\n" +
+	"\x06volume\x18\x13 \x01(\rR\x06volume\"7\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xca\x01\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"\x8a\x02\n" +
 	"\rChunkLocation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -582,7 +790,27 @@ const file_common_proto_rawDesc = "" +
 	"\tcommitted\x18\x04 \x01(\bR\tcommitted\x12'\n" +
 	"\x05chain\x18\x05 \x03(\v2\x11.distrifs.ReplicaR\x05chain\x12\x16\n" +
 	"\x06shared\x18\x06 \x01(\bR\x06shared\x12\x14\n" +
-	"\x05fresh\x18\a \x01(\bR\x05freshB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
+	"\x05fresh\x18\a \x01(\bR\x05fresh\x12\x1d\n" +
+	"\n" +
+	"read_token\x18\b \x01(\fR\treadToken\x12\x1f\n" +
+	"\vchain_token\x18\t \x01(\fR\n" +
+	"chainToken\"c\n" +
+	"\rSecurityState\x12-\n" +
+	"\x05phase\x18\x01 \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phase\x12#\n" +
+	"\rtrust_version\x18\x02 \x01(\x04R\ftrustVersion\"\x86\x01\n" +
+	"\x06Export\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
+	"\tread_only\x18\x02 \x01(\bR\breadOnly\x12\x1f\n" +
+	"\vroot_squash\x18\x03 \x01(\bR\n" +
+	"rootSquash\x12\x12\n" +
+	"\x04root\x18\x04 \x01(\x04R\x04root\x12\x16\n" +
+	"\x06volume\x18\x05 \x01(\rR\x06volume*W\n" +
+	"\rSecurityPhase\x12\x0e\n" +
+	"\n" +
+	"PHASE_OPEN\x10\x00\x12\x11\n" +
+	"\rPHASE_SERVERS\x10\x01\x12\x11\n" +
+	"\rPHASE_CLIENTS\x10\x02\x12\x10\n" +
+	"\fPHASE_SECURE\x10\x03B'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
 
 var (
 	file_common_proto_rawDescOnce sync.Once
@@ -596,21 +824,26 @@ func file_common_proto_rawDescGZIP() []byte {
 	return file_common_proto_rawDescData
 }
 
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_common_proto_goTypes = []any{
-	(*Failure)(nil),       // 0: distrifs.Failure
-	(*Caller)(nil),        // 1: distrifs.Caller
-	(*Attr)(nil),          // 2: distrifs.Attr
-	(*Replica)(nil),       // 3: distrifs.Replica
-	(*ChunkLocation)(nil), // 4: distrifs.ChunkLocation
+	(SecurityPhase)(0),    // 0: distrifs.SecurityPhase
+	(*Failure)(nil),       // 1: distrifs.Failure
+	(*Caller)(nil),        // 2: distrifs.Caller
+	(*Attr)(nil),          // 3: distrifs.Attr
+	(*Replica)(nil),       // 4: distrifs.Replica
+	(*ChunkLocation)(nil), // 5: distrifs.ChunkLocation
+	(*SecurityState)(nil), // 6: distrifs.SecurityState
+	(*Export)(nil),        // 7: distrifs.Export
 }
 var file_common_proto_depIdxs = []int32{
-	3, // 0: distrifs.ChunkLocation.chain:type_name -> distrifs.Replica
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	4, // 0: distrifs.ChunkLocation.chain:type_name -> distrifs.Replica
+	0, // 1: distrifs.SecurityState.phase:type_name -> distrifs.SecurityPhase
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_common_proto_init() }
@@ -623,13 +856,14 @@ func file_common_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   5,
+			NumEnums:      1,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_common_proto_goTypes,
 		DependencyIndexes: file_common_proto_depIdxs,
+		EnumInfos:         file_common_proto_enumTypes,
 		MessageInfos:      file_common_proto_msgTypes,
 	}.Build()
 	File_common_proto = out.File

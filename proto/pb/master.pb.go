@@ -914,6 +914,8 @@ type Welcome struct {
 	LogIndex      uint64                 `protobuf:"varint,11,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`             // of the newest durable record
 	FeatureLevel  uint32                 `protobuf:"varint,12,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"` // of the cluster; 0 means 1
 	Full          bool                   `protobuf:"varint,13,opt,name=full,proto3" json:"full,omitempty"`                                     // no new chunk can be placed: clients write through
+	Security      *SecurityState         `protobuf:"bytes,14,opt,name=security,proto3" json:"security,omitempty"`                              // absent in an open cluster
+	Export        *Export                `protobuf:"bytes,15,opt,name=export,proto3" json:"export,omitempty"`                                  // absent: the client is not limited
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1039,9 +1041,24 @@ func (x *Welcome) GetFull() bool {
 	return false
 }
 
+func (x *Welcome) GetSecurity() *SecurityState {
+	if x != nil {
+		return x.Security
+	}
+	return nil
+}
+
+func (x *Welcome) GetExport() *Export {
+	if x != nil {
+		return x.Export
+	}
+	return nil
+}
+
 type Alive struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	UnixNanos     int64                  `protobuf:"varint,1,opt,name=unix_nanos,json=unixNanos,proto3" json:"unix_nanos,omitempty"` // the master's wall clock; 0: not given
+	Security      *SecurityState         `protobuf:"bytes,2,opt,name=security,proto3" json:"security,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1081,6 +1098,13 @@ func (x *Alive) GetUnixNanos() int64 {
 		return x.UnixNanos
 	}
 	return 0
+}
+
+func (x *Alive) GetSecurity() *SecurityState {
+	if x != nil {
+		return x.Security
+	}
+	return nil
 }
 
 type Expired struct {
@@ -2712,11 +2736,13 @@ type Entries struct {
 	BtimeNsecs []uint32 `protobuf:"varint,26,rep,packed,name=btime_nsecs,json=btimeNsecs,proto3" json:"btime_nsecs,omitempty"`
 	Changes    []uint64 `protobuf:"varint,27,rep,packed,name=changes,proto3" json:"changes,omitempty"`
 	Plains     []bool   `protobuf:"varint,28,rep,packed,name=plains,proto3" json:"plains,omitempty"`
+	Volumes    []uint32 `protobuf:"varint,29,rep,packed,name=volumes,proto3" json:"volumes,omitempty"`
 	// Where the chunk of index 0 is, of files that were told.
 	Chunks        []uint64 `protobuf:"varint,40,rep,packed,name=chunks,proto3" json:"chunks,omitempty"` // 0: there is none, it cannot be read at present, or it was not asked for
 	Versions      []uint64 `protobuf:"varint,41,rep,packed,name=versions,proto3" json:"versions,omitempty"`
 	Shared        []bool   `protobuf:"varint,42,rep,packed,name=shared,proto3" json:"shared,omitempty"`
-	Chains        []uint32 `protobuf:"varint,43,rep,packed,name=chains,proto3" json:"chains,omitempty"` // places in ReadDirReply.chains
+	Chains        []uint32 `protobuf:"varint,43,rep,packed,name=chains,proto3" json:"chains,omitempty"`                   // places in ReadDirReply.chains
+	ReadTokens    []byte   `protobuf:"bytes,44,opt,name=read_tokens,json=readTokens,proto3" json:"read_tokens,omitempty"` // a proto.ChunkToken for every entry, zero without a chunk; or empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2926,6 +2952,13 @@ func (x *Entries) GetPlains() []bool {
 	return nil
 }
 
+func (x *Entries) GetVolumes() []uint32 {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
 func (x *Entries) GetChunks() []uint64 {
 	if x != nil {
 		return x.Chunks
@@ -2950,6 +2983,13 @@ func (x *Entries) GetShared() []bool {
 func (x *Entries) GetChains() []uint32 {
 	if x != nil {
 		return x.Chains
+	}
+	return nil
+}
+
+func (x *Entries) GetReadTokens() []byte {
+	if x != nil {
+		return x.ReadTokens
 	}
 	return nil
 }
@@ -5706,6 +5746,7 @@ type StatusReply struct {
 	Backup          *BackupStatus          `protobuf:"bytes,31,opt,name=backup,proto3" json:"backup,omitempty"`
 	Restore         *RestoreStatus         `protobuf:"bytes,32,opt,name=restore,proto3" json:"restore,omitempty"`
 	Masters         []*MasterStatus        `protobuf:"bytes,33,rep,name=masters,proto3" json:"masters,omitempty"`
+	Security        *SecurityStatus        `protobuf:"bytes,34,opt,name=security,proto3" json:"security,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -5971,6 +6012,82 @@ func (x *StatusReply) GetMasters() []*MasterStatus {
 	return nil
 }
 
+func (x *StatusReply) GetSecurity() *SecurityStatus {
+	if x != nil {
+		return x.Security
+	}
+	return nil
+}
+
+// SecurityStatus says whether the cluster authenticates its peers.
+type SecurityStatus struct {
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Mode               string                 `protobuf:"bytes,1,opt,name=mode,proto3" json:"mode,omitempty"`                                                        // "open", "converting" or "secure"
+	Identities         uint32                 `protobuf:"varint,2,opt,name=identities,proto3" json:"identities,omitempty"`                                           // that are not revoked
+	Rotating           bool                   `protobuf:"varint,3,opt,name=rotating,proto3" json:"rotating,omitempty"`                                               // the previous CA is still trusted
+	CertificateExpires int64                  `protobuf:"varint,4,opt,name=certificate_expires,json=certificateExpires,proto3" json:"certificate_expires,omitempty"` // the leader's, in seconds since 1970
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *SecurityStatus) Reset() {
+	*x = SecurityStatus{}
+	mi := &file_master_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SecurityStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SecurityStatus) ProtoMessage() {}
+
+func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SecurityStatus.ProtoReflect.Descriptor instead.
+func (*SecurityStatus) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *SecurityStatus) GetMode() string {
+	if x != nil {
+		return x.Mode
+	}
+	return ""
+}
+
+func (x *SecurityStatus) GetIdentities() uint32 {
+	if x != nil {
+		return x.Identities
+	}
+	return 0
+}
+
+func (x *SecurityStatus) GetRotating() bool {
+	if x != nil {
+		return x.Rotating
+	}
+	return false
+}
+
+func (x *SecurityStatus) GetCertificateExpires() int64 {
+	if x != nil {
+		return x.CertificateExpires
+	}
+	return 0
+}
+
 // MasterStatus describes one member of the group of masters.
 type MasterStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5988,7 +6105,7 @@ type MasterStatus struct {
 
 func (x *MasterStatus) Reset() {
 	*x = MasterStatus{}
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6000,7 +6117,7 @@ func (x *MasterStatus) String() string {
 func (*MasterStatus) ProtoMessage() {}
 
 func (x *MasterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6013,7 +6130,7 @@ func (x *MasterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
 func (*MasterStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{72}
+	return file_master_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *MasterStatus) GetAddress() string {
@@ -6085,7 +6202,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6097,7 +6214,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6110,7 +6227,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{73}
+	return file_master_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -6153,7 +6270,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6165,7 +6282,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6178,7 +6295,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{74}
+	return file_master_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -6213,7 +6330,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6225,7 +6342,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6238,7 +6355,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{75}
+	return file_master_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -6273,7 +6390,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6285,7 +6402,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6298,7 +6415,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{76}
+	return file_master_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -6386,7 +6503,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6398,7 +6515,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6411,7 +6528,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{77}
+	return file_master_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -6521,7 +6638,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6533,7 +6650,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6546,7 +6663,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{78}
+	return file_master_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -6573,7 +6690,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6585,7 +6702,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6598,7 +6715,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{79}
+	return file_master_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -6674,7 +6791,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6686,7 +6803,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6699,7 +6816,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{80}
+	return file_master_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -6779,7 +6896,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6791,7 +6908,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6804,7 +6921,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{81}
+	return file_master_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -6853,7 +6970,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6865,7 +6982,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6878,7 +6995,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{82}
+	return file_master_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -6917,7 +7034,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6929,7 +7046,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6942,7 +7059,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{83}
+	return file_master_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -7000,14 +7117,15 @@ type SessionStatus struct {
 	Client        string                 `protobuf:"bytes,2,opt,name=client,proto3" json:"client,omitempty"`
 	LastHeardMs   uint64                 `protobuf:"varint,3,opt,name=last_heard_ms,json=lastHeardMs,proto3" json:"last_heard_ms,omitempty"`
 	OpenFiles     uint32                 `protobuf:"varint,4,opt,name=open_files,json=openFiles,proto3" json:"open_files,omitempty"`
-	Levels        *LevelRange            `protobuf:"bytes,5,opt,name=levels,proto3" json:"levels,omitempty"` // absent: it has not connected since the master started
+	Levels        *LevelRange            `protobuf:"bytes,5,opt,name=levels,proto3" json:"levels,omitempty"`     // absent: it has not connected since the master started
+	Identity      string                 `protobuf:"bytes,6,opt,name=identity,proto3" json:"identity,omitempty"` // empty: it has no credentials
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7019,7 +7137,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7032,7 +7150,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -7070,6 +7188,13 @@ func (x *SessionStatus) GetLevels() *LevelRange {
 	return nil
 }
 
+func (x *SessionStatus) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
 type DiskStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -7092,7 +7217,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7104,7 +7229,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7117,7 +7242,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -7240,7 +7365,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7252,7 +7377,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7265,7 +7390,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -7335,7 +7460,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7347,7 +7472,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7360,7 +7485,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -7405,7 +7530,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7417,7 +7542,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7430,7 +7555,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -7519,7 +7644,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7531,7 +7656,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7544,7 +7669,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -7600,7 +7725,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06recall\x18\x05 \x01(\v2\x10.distrifs.RecallH\x00R\x06recall\x123\n" +
 	"\bposition\x18\x06 \x01(\v2\x15.distrifs.LogPositionH\x00R\bposition\x12\x14\n" +
 	"\x04full\x18\a \x01(\bH\x00R\x04fullB\a\n" +
-	"\x05event\"\xeb\x02\n" +
+	"\x05event\"\xca\x03\n" +
 	"\aWelcome\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -7617,10 +7742,13 @@ const file_master_proto_rawDesc = "" +
 	" \x01(\rR\aleaseMs\x12\x1b\n" +
 	"\tlog_index\x18\v \x01(\x04R\blogIndex\x12#\n" +
 	"\rfeature_level\x18\f \x01(\rR\ffeatureLevel\x12\x12\n" +
-	"\x04full\x18\r \x01(\bR\x04full\"&\n" +
+	"\x04full\x18\r \x01(\bR\x04full\x123\n" +
+	"\bsecurity\x18\x0e \x01(\v2\x17.distrifs.SecurityStateR\bsecurity\x12(\n" +
+	"\x06export\x18\x0f \x01(\v2\x10.distrifs.ExportR\x06export\"[\n" +
 	"\x05Alive\x12\x1d\n" +
 	"\n" +
-	"unix_nanos\x18\x01 \x01(\x03R\tunixNanos\"\t\n" +
+	"unix_nanos\x18\x01 \x01(\x03R\tunixNanos\x123\n" +
+	"\bsecurity\x18\x02 \x01(\v2\x17.distrifs.SecurityStateR\bsecurity\"\t\n" +
 	"\aExpired\"\"\n" +
 	"\bLockTurn\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\x04R\x06ticket\"X\n" +
@@ -7777,7 +7905,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06change\x18\x05 \x01(\x04R\x06change\x12'\n" +
 	"\x06chains\x18\x06 \x03(\v2\x0f.distrifs.ChainR\x06chains\x12\x14\n" +
 	"\x05inode\x18\a \x01(\x04R\x05inode\x12*\n" +
-	"\x04also\x18\b \x03(\v2\x16.distrifs.ReadDirReplyR\x04also\"\xfa\x05\n" +
+	"\x04also\x18\b \x03(\v2\x16.distrifs.ReadDirReplyR\x04also\"\xb5\x06\n" +
 	"\aEntries\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x14\n" +
 	"\x05names\x18\x02 \x01(\fR\x05names\x12\x1d\n" +
@@ -7813,11 +7941,14 @@ const file_master_proto_rawDesc = "" +
 	"\vbtime_nsecs\x18\x1a \x03(\rR\n" +
 	"btimeNsecs\x12\x18\n" +
 	"\achanges\x18\x1b \x03(\x04R\achanges\x12\x16\n" +
-	"\x06plains\x18\x1c \x03(\bR\x06plains\x12\x16\n" +
+	"\x06plains\x18\x1c \x03(\bR\x06plains\x12\x18\n" +
+	"\avolumes\x18\x1d \x03(\rR\avolumes\x12\x16\n" +
 	"\x06chunks\x18( \x03(\x04R\x06chunks\x12\x1a\n" +
 	"\bversions\x18) \x03(\x04R\bversions\x12\x16\n" +
 	"\x06shared\x18* \x03(\bR\x06shared\x12\x16\n" +
-	"\x06chains\x18+ \x03(\rR\x06chains\"6\n" +
+	"\x06chains\x18+ \x03(\rR\x06chains\x12\x1f\n" +
+	"\vread_tokens\x18, \x01(\fR\n" +
+	"readTokens\"6\n" +
 	"\x05Chain\x12-\n" +
 	"\breplicas\x18\x01 \x03(\v2\x11.distrifs.ReplicaR\breplicas\"Q\n" +
 	"\x0fReadLinkRequest\x12(\n" +
@@ -8012,7 +8143,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\xa4\t\n" +
+	"\rStatusRequest\"\xda\t\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -8050,7 +8181,15 @@ const file_master_proto_rawDesc = "" +
 	"\x0fstale_directory\x18\x1e \x01(\tR\x0estaleDirectory\x12.\n" +
 	"\x06backup\x18\x1f \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x121\n" +
 	"\arestore\x18  \x01(\v2\x17.distrifs.RestoreStatusR\arestore\x120\n" +
-	"\amasters\x18! \x03(\v2\x16.distrifs.MasterStatusR\amasters\"\xee\x01\n" +
+	"\amasters\x18! \x03(\v2\x16.distrifs.MasterStatusR\amasters\x124\n" +
+	"\bsecurity\x18\" \x01(\v2\x18.distrifs.SecurityStatusR\bsecurity\"\x91\x01\n" +
+	"\x0eSecurityStatus\x12\x12\n" +
+	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x1e\n" +
+	"\n" +
+	"identities\x18\x02 \x01(\rR\n" +
+	"identities\x12\x1a\n" +
+	"\brotating\x18\x03 \x01(\bR\brotating\x12/\n" +
+	"\x13certificate_expires\x18\x04 \x01(\x03R\x12certificateExpires\"\xee\x01\n" +
 	"\fMasterStatus\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x10\n" +
@@ -8142,14 +8281,15 @@ const file_master_proto_rawDesc = "" +
 	"\x10corrupt_replicas\x18\x04 \x01(\x04R\x0fcorruptReplicas\x12\x1a\n" +
 	"\bassigned\x18\x05 \x01(\x04R\bassigned\x12\x1b\n" +
 	"\tto_delete\x18\x06 \x01(\x04R\btoDelete\x12\x1c\n" +
-	"\tmisplaced\x18\a \x01(\x04R\tmisplaced\"\xb2\x01\n" +
+	"\tmisplaced\x18\a \x01(\x04R\tmisplaced\"\xce\x01\n" +
 	"\rSessionStatus\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\tR\x06client\x12\"\n" +
 	"\rlast_heard_ms\x18\x03 \x01(\x04R\vlastHeardMs\x12\x1d\n" +
 	"\n" +
 	"open_files\x18\x04 \x01(\rR\topenFiles\x12,\n" +
-	"\x06levels\x18\x05 \x01(\v2\x14.distrifs.LevelRangeR\x06levels\"\xb7\x03\n" +
+	"\x06levels\x18\x05 \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x1a\n" +
+	"\bidentity\x18\x06 \x01(\tR\bidentity\"\xb7\x03\n" +
 	"\n" +
 	"DiskStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -8284,7 +8424,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 90)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
 var file_master_proto_goTypes = []any{
 	(LeaseMode)(0),                    // 0: distrifs.LeaseMode
 	(LockMode)(0),                     // 1: distrifs.LockMode
@@ -8363,28 +8503,31 @@ var file_master_proto_goTypes = []any{
 	(*ReportCorruptReply)(nil),        // 74: distrifs.ReportCorruptReply
 	(*StatusRequest)(nil),             // 75: distrifs.StatusRequest
 	(*StatusReply)(nil),               // 76: distrifs.StatusReply
-	(*MasterStatus)(nil),              // 77: distrifs.MasterStatus
-	(*BackupStatus)(nil),              // 78: distrifs.BackupStatus
-	(*RestoreStatus)(nil),             // 79: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 80: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 81: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 82: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 83: distrifs.FsckRequest
-	(*FsckFinding)(nil),               // 84: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 85: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 86: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 87: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 88: distrifs.ChunkStatus
-	(*SessionStatus)(nil),             // 89: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 90: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 91: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 92: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 93: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 94: distrifs.ReclaimReply
-	(*Caller)(nil),                    // 95: distrifs.Caller
-	(*Attr)(nil),                      // 96: distrifs.Attr
-	(*ChunkLocation)(nil),             // 97: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 98: distrifs.Replica
+	(*SecurityStatus)(nil),            // 77: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 78: distrifs.MasterStatus
+	(*BackupStatus)(nil),              // 79: distrifs.BackupStatus
+	(*RestoreStatus)(nil),             // 80: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 81: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 82: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 83: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 84: distrifs.FsckRequest
+	(*FsckFinding)(nil),               // 85: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 86: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 87: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 88: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 89: distrifs.ChunkStatus
+	(*SessionStatus)(nil),             // 90: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 91: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 92: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 93: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 94: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 95: distrifs.ReclaimReply
+	(*SecurityState)(nil),             // 96: distrifs.SecurityState
+	(*Export)(nil),                    // 97: distrifs.Export
+	(*Caller)(nil),                    // 98: distrifs.Caller
+	(*Attr)(nil),                      // 99: distrifs.Attr
+	(*ChunkLocation)(nil),             // 100: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 101: distrifs.Replica
 }
 var file_master_proto_depIdxs = []int32{
 	6,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -8399,179 +8542,183 @@ var file_master_proto_depIdxs = []int32{
 	15,  // 9: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
 	17,  // 10: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	8,   // 11: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	0,   // 12: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
-	0,   // 13: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	95,  // 14: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
-	0,   // 15: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	96,  // 16: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
-	16,  // 17: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	95,  // 18: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	97,  // 19: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
-	16,  // 20: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
-	24,  // 21: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
-	4,   // 22: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
-	30,  // 23: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
-	30,  // 24: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	95,  // 25: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	95,  // 26: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	96,  // 27: distrifs.AttrReply.attr:type_name -> distrifs.Attr
-	16,  // 28: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	97,  // 29: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	95,  // 30: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	30,  // 31: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	30,  // 32: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	95,  // 33: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	33,  // 34: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	16,  // 35: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	34,  // 36: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	32,  // 37: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	98,  // 38: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	95,  // 39: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	16,  // 40: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	95,  // 41: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	95,  // 42: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	96,  // 43: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	97,  // 44: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	16,  // 45: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	95,  // 46: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	95,  // 47: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	95,  // 48: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	95,  // 49: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	95,  // 50: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	95,  // 51: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	95,  // 52: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	95,  // 53: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	95,  // 54: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	95,  // 55: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	95,  // 56: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	96,  // 57: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	97,  // 58: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	16,  // 59: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	95,  // 60: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	9,   // 61: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	58,  // 62: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	1,   // 63: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	95,  // 64: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	60,  // 65: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	96,  // 66: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	95,  // 67: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	60,  // 68: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	95,  // 69: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	60,  // 70: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	60,  // 71: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	95,  // 72: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	97,  // 73: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	16,  // 74: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	95,  // 75: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	95,  // 76: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	30,  // 77: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	95,  // 78: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	95,  // 79: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	95,  // 80: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	82,  // 81: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	88,  // 82: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	89,  // 83: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	81,  // 84: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	80,  // 85: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	7,   // 86: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	78,  // 87: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	79,  // 88: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	77,  // 89: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	7,   // 90: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	90,  // 91: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	7,   // 92: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	2,   // 93: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	85,  // 94: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	3,   // 95: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	7,   // 96: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	95,  // 97: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	96,  // 98: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	96,  // 99: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	16,  // 100: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	95,  // 101: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	5,   // 102: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	26,  // 103: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	27,  // 104: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	29,  // 105: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	31,  // 106: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	35,  // 107: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	37,  // 108: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	38,  // 109: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	40,  // 110: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	41,  // 111: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	42,  // 112: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	43,  // 113: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	44,  // 114: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	44,  // 115: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	46,  // 116: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	48,  // 117: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	27,  // 118: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	51,  // 119: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	52,  // 120: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	53,  // 121: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	55,  // 122: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	57,  // 123: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	61,  // 124: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	65,  // 125: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	63,  // 126: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	19,  // 127: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	21,  // 128: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	23,  // 129: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	67,  // 130: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	69,  // 131: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	70,  // 132: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	71,  // 133: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	72,  // 134: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	73,  // 135: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	75,  // 136: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	86,  // 137: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	83,  // 138: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	91,  // 139: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	93,  // 140: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	11,  // 141: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	28,  // 142: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	28,  // 143: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	28,  // 144: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	32,  // 145: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	36,  // 146: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	39,  // 147: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	39,  // 148: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	28,  // 149: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	28,  // 150: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	28,  // 151: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	28,  // 152: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	45,  // 153: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	45,  // 154: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	47,  // 155: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	49,  // 156: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	50,  // 157: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	28,  // 158: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	28,  // 159: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	54,  // 160: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	56,  // 161: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	59,  // 162: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	62,  // 163: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	66,  // 164: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	64,  // 165: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	20,  // 166: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	22,  // 167: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	25,  // 168: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	68,  // 169: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	68,  // 170: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	28,  // 171: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	28,  // 172: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	97,  // 173: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	74,  // 174: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	76,  // 175: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	87,  // 176: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	84,  // 177: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	92,  // 178: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	94,  // 179: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	141, // [141:180] is the sub-list for method output_type
-	102, // [102:141] is the sub-list for method input_type
-	102, // [102:102] is the sub-list for extension type_name
-	102, // [102:102] is the sub-list for extension extendee
-	0,   // [0:102] is the sub-list for field type_name
+	96,  // 12: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	97,  // 13: distrifs.Welcome.export:type_name -> distrifs.Export
+	96,  // 14: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	0,   // 15: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
+	0,   // 16: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
+	98,  // 17: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	0,   // 18: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
+	99,  // 19: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	16,  // 20: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
+	98,  // 21: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	100, // 22: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	16,  // 23: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
+	24,  // 24: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
+	4,   // 25: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
+	30,  // 26: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
+	30,  // 27: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
+	98,  // 28: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	98,  // 29: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	99,  // 30: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	16,  // 31: distrifs.AttrReply.grants:type_name -> distrifs.Grants
+	100, // 32: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	98,  // 33: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	30,  // 34: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	30,  // 35: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	98,  // 36: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	33,  // 37: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	16,  // 38: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	34,  // 39: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	32,  // 40: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	101, // 41: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	98,  // 42: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	16,  // 43: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	98,  // 44: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	98,  // 45: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	99,  // 46: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	100, // 47: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	16,  // 48: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	98,  // 49: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	98,  // 50: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	98,  // 51: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	98,  // 52: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	98,  // 53: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	98,  // 54: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	98,  // 55: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	98,  // 56: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	98,  // 57: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	98,  // 58: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	98,  // 59: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	99,  // 60: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	100, // 61: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	16,  // 62: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	98,  // 63: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	9,   // 64: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	58,  // 65: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	1,   // 66: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	98,  // 67: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	60,  // 68: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	99,  // 69: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	98,  // 70: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	60,  // 71: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	98,  // 72: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	60,  // 73: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	60,  // 74: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	98,  // 75: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	100, // 76: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	16,  // 77: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	98,  // 78: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	98,  // 79: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	30,  // 80: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	98,  // 81: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	98,  // 82: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	98,  // 83: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	83,  // 84: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	89,  // 85: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	90,  // 86: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	82,  // 87: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	81,  // 88: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	7,   // 89: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	79,  // 90: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	80,  // 91: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	78,  // 92: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	77,  // 93: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	7,   // 94: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	91,  // 95: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	7,   // 96: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	2,   // 97: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	86,  // 98: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	3,   // 99: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	7,   // 100: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	98,  // 101: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	99,  // 102: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	99,  // 103: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	16,  // 104: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	98,  // 105: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	5,   // 106: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	26,  // 107: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	27,  // 108: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	29,  // 109: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	31,  // 110: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	35,  // 111: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	37,  // 112: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	38,  // 113: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	40,  // 114: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	41,  // 115: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	42,  // 116: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	43,  // 117: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	44,  // 118: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	44,  // 119: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	46,  // 120: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	48,  // 121: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	27,  // 122: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	51,  // 123: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	52,  // 124: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	53,  // 125: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	55,  // 126: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	57,  // 127: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	61,  // 128: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	65,  // 129: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	63,  // 130: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	19,  // 131: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	21,  // 132: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	23,  // 133: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	67,  // 134: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	69,  // 135: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	70,  // 136: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	71,  // 137: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	72,  // 138: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	73,  // 139: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	75,  // 140: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	87,  // 141: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	84,  // 142: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	92,  // 143: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	94,  // 144: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	11,  // 145: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	28,  // 146: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	28,  // 147: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	28,  // 148: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	32,  // 149: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	36,  // 150: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	39,  // 151: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	39,  // 152: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	28,  // 153: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	28,  // 154: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	28,  // 155: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	28,  // 156: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	45,  // 157: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	45,  // 158: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	47,  // 159: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	49,  // 160: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	50,  // 161: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	28,  // 162: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	28,  // 163: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	54,  // 164: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	56,  // 165: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	59,  // 166: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	62,  // 167: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	66,  // 168: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	64,  // 169: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	20,  // 170: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	22,  // 171: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	25,  // 172: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	68,  // 173: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	68,  // 174: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	28,  // 175: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	28,  // 176: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	100, // 177: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	74,  // 178: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	76,  // 179: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	88,  // 180: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	85,  // 181: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	93,  // 182: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	95,  // 183: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	145, // [145:184] is the sub-list for method output_type
+	106, // [106:145] is the sub-list for method input_type
+	106, // [106:106] is the sub-list for extension type_name
+	106, // [106:106] is the sub-list for extension extendee
+	0,   // [0:106] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -8601,7 +8748,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   90,
+			NumMessages:   91,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

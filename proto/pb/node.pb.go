@@ -69,7 +69,7 @@ func (x Reconciliation_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Reconciliation_Step.Descriptor instead.
 func (Reconciliation_Step) EnumDescriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{3, 0}
+	return file_node_proto_rawDescGZIP(), []int{4, 0}
 }
 
 type RegisterDataNodeRequest struct {
@@ -243,6 +243,7 @@ type RegisterDataNodeReply struct {
 	FeatureLevel   uint32          `protobuf:"varint,10,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"` // of the cluster; 0 means 1
 	Reconciliation *Reconciliation `protobuf:"bytes,11,opt,name=reconciliation,proto3" json:"reconciliation,omitempty"`                  // present: not registered
 	Restored       *RestoreMark    `protobuf:"bytes,12,opt,name=restored,proto3" json:"restored,omitempty"`                              // to be stored in every data directory; absent: never restored
+	Security       *NodeSecurity   `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`                              // only for a chunkserver with credentials
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -361,6 +362,74 @@ func (x *RegisterDataNodeReply) GetRestored() *RestoreMark {
 	return nil
 }
 
+func (x *RegisterDataNodeReply) GetSecurity() *NodeSecurity {
+	if x != nil {
+		return x.Security
+	}
+	return nil
+}
+
+// NodeSecurity is what a chunkserver needs to check its peers. It replaces any earlier one.
+type NodeSecurity struct {
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	State         *SecurityState           `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
+	TokenKeys     []*NodeSecurity_TokenKey `protobuf:"bytes,2,rep,name=token_keys,json=tokenKeys,proto3" json:"token_keys,omitempty"` // oldest first
+	Revoked       []uint64                 `protobuf:"fixed64,3,rep,packed,name=revoked,proto3" json:"revoked,omitempty"`             // identities
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeSecurity) Reset() {
+	*x = NodeSecurity{}
+	mi := &file_node_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeSecurity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeSecurity) ProtoMessage() {}
+
+func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeSecurity.ProtoReflect.Descriptor instead.
+func (*NodeSecurity) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *NodeSecurity) GetState() *SecurityState {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *NodeSecurity) GetTokenKeys() []*NodeSecurity_TokenKey {
+	if x != nil {
+		return x.TokenKeys
+	}
+	return nil
+}
+
+func (x *NodeSecurity) GetRevoked() []uint64 {
+	if x != nil {
+		return x.Revoked
+	}
+	return nil
+}
+
 // RestoreMark says that a data directory was reconciled with a restored master.
 type RestoreMark struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -372,7 +441,7 @@ type RestoreMark struct {
 
 func (x *RestoreMark) Reset() {
 	*x = RestoreMark{}
-	mi := &file_node_proto_msgTypes[2]
+	mi := &file_node_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -384,7 +453,7 @@ func (x *RestoreMark) String() string {
 func (*RestoreMark) ProtoMessage() {}
 
 func (x *RestoreMark) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[2]
+	mi := &file_node_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -397,7 +466,7 @@ func (x *RestoreMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreMark.ProtoReflect.Descriptor instead.
 func (*RestoreMark) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{2}
+	return file_node_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RestoreMark) GetEpoch() uint64 {
@@ -429,7 +498,7 @@ type Reconciliation struct {
 
 func (x *Reconciliation) Reset() {
 	*x = Reconciliation{}
-	mi := &file_node_proto_msgTypes[3]
+	mi := &file_node_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -441,7 +510,7 @@ func (x *Reconciliation) String() string {
 func (*Reconciliation) ProtoMessage() {}
 
 func (x *Reconciliation) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[3]
+	mi := &file_node_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -454,7 +523,7 @@ func (x *Reconciliation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconciliation.ProtoReflect.Descriptor instead.
 func (*Reconciliation) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{3}
+	return file_node_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Reconciliation) GetQuarantine() []uint64 {
@@ -505,7 +574,7 @@ type Inventory struct {
 
 func (x *Inventory) Reset() {
 	*x = Inventory{}
-	mi := &file_node_proto_msgTypes[4]
+	mi := &file_node_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -517,7 +586,7 @@ func (x *Inventory) String() string {
 func (*Inventory) ProtoMessage() {}
 
 func (x *Inventory) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[4]
+	mi := &file_node_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -530,7 +599,7 @@ func (x *Inventory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inventory.ProtoReflect.Descriptor instead.
 func (*Inventory) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{4}
+	return file_node_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Inventory) GetStep() Reconciliation_Step {
@@ -579,7 +648,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_node_proto_msgTypes[5]
+	mi := &file_node_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -591,7 +660,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[5]
+	mi := &file_node_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -604,7 +673,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{5}
+	return file_node_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HeartbeatRequest) GetNode() uint32 {
@@ -695,7 +764,7 @@ type ReplicaState struct {
 
 func (x *ReplicaState) Reset() {
 	*x = ReplicaState{}
-	mi := &file_node_proto_msgTypes[6]
+	mi := &file_node_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -707,7 +776,7 @@ func (x *ReplicaState) String() string {
 func (*ReplicaState) ProtoMessage() {}
 
 func (x *ReplicaState) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[6]
+	mi := &file_node_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -720,7 +789,7 @@ func (x *ReplicaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaState.ProtoReflect.Descriptor instead.
 func (*ReplicaState) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{6}
+	return file_node_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReplicaState) GetChunk() uint64 {
@@ -802,14 +871,18 @@ type NodeCommand struct {
 	//	*NodeCommand_Position
 	//	*NodeCommand_DeleteQuarantined
 	//	*NodeCommand_Query
-	Command       isNodeCommand_Command `protobuf_oneof:"command"`
+	Command isNodeCommand_Command `protobuf_oneof:"command"`
+	// For a chunkserver with credentials: on the first command of a stream, and after each change.
+	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
+	// For one without: the phase, so that it looks for credentials.
+	Phase         SecurityPhase `protobuf:"varint,14,opt,name=phase,proto3,enum=distrifs.SecurityPhase" json:"phase,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeCommand) Reset() {
 	*x = NodeCommand{}
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -821,7 +894,7 @@ func (x *NodeCommand) String() string {
 func (*NodeCommand) ProtoMessage() {}
 
 func (x *NodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -834,7 +907,7 @@ func (x *NodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCommand.ProtoReflect.Descriptor instead.
 func (*NodeCommand) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{7}
+	return file_node_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *NodeCommand) GetId() uint64 {
@@ -948,6 +1021,20 @@ func (x *NodeCommand) GetQuery() *QueryReplica {
 	return nil
 }
 
+func (x *NodeCommand) GetSecurity() *NodeSecurity {
+	if x != nil {
+		return x.Security
+	}
+	return nil
+}
+
+func (x *NodeCommand) GetPhase() SecurityPhase {
+	if x != nil {
+		return x.Phase
+	}
+	return SecurityPhase_PHASE_OPEN
+}
+
 type isNodeCommand_Command interface {
 	isNodeCommand_Command()
 }
@@ -1022,7 +1109,7 @@ type QueryReplica struct {
 
 func (x *QueryReplica) Reset() {
 	*x = QueryReplica{}
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1034,7 +1121,7 @@ func (x *QueryReplica) String() string {
 func (*QueryReplica) ProtoMessage() {}
 
 func (x *QueryReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1047,7 +1134,7 @@ func (x *QueryReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryReplica.ProtoReflect.Descriptor instead.
 func (*QueryReplica) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{8}
+	return file_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *QueryReplica) GetChunk() uint64 {
@@ -1072,7 +1159,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1084,7 +1171,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1097,7 +1184,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{9}
+	return file_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -1161,7 +1248,7 @@ type CopyChunk struct {
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1173,7 +1260,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1186,7 +1273,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{10}
+	return file_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -1251,7 +1338,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1350,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1363,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{11}
+	return file_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -1312,7 +1399,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1324,7 +1411,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1337,7 +1424,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{12}
+	return file_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -1376,7 +1463,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1388,7 +1475,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1401,7 +1488,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{13}
+	return file_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -1434,7 +1521,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1446,7 +1533,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1459,7 +1546,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{14}
+	return file_node_proto_rawDescGZIP(), []int{15}
 }
 
 type Acknowledge struct {
@@ -1471,7 +1558,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1570,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1583,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{15}
+	return file_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -1514,7 +1601,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1526,7 +1613,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1539,7 +1626,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{16}
+	return file_node_proto_rawDescGZIP(), []int{17}
 }
 
 type CommandResult struct {
@@ -1553,7 +1640,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1565,7 +1652,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1578,7 +1665,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{17}
+	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -1615,7 +1702,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1627,7 +1714,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1640,7 +1727,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -1688,7 +1775,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1700,7 +1787,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1713,7 +1800,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -1739,7 +1826,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1751,7 +1838,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1764,12 +1851,64 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
 	if x != nil {
 		return x.Wanted
+	}
+	return nil
+}
+
+type NodeSecurity_TokenKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Generation    uint32                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeSecurity_TokenKey) Reset() {
+	*x = NodeSecurity_TokenKey{}
+	mi := &file_node_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeSecurity_TokenKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeSecurity_TokenKey) ProtoMessage() {}
+
+func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeSecurity_TokenKey.ProtoReflect.Descriptor instead.
+func (*NodeSecurity_TokenKey) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{2, 0}
+}
+
+func (x *NodeSecurity_TokenKey) GetGeneration() uint32 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *NodeSecurity_TokenKey) GetKey() []byte {
+	if x != nil {
+		return x.Key
 	}
 	return nil
 }
@@ -1784,7 +1923,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1796,7 +1935,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1809,7 +1948,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{11, 0}
+	return file_node_proto_rawDescGZIP(), []int{12, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -1848,7 +1987,7 @@ const file_node_proto_rawDesc = "" +
 	"\rnewest_chunks\x18\f \x03(\x04R\fnewestChunks\x12\x16\n" +
 	"\x06starts\x18\x0e \x03(\x04R\x06starts\x121\n" +
 	"\brestored\x18\x0f \x01(\v2\x15.distrifs.RestoreMarkR\brestored\x121\n" +
-	"\tinventory\x18\x10 \x01(\v2\x13.distrifs.InventoryR\tinventoryJ\x04\b\r\x10\x0e\"\xaa\x03\n" +
+	"\tinventory\x18\x10 \x01(\v2\x13.distrifs.InventoryR\tinventoryJ\x04\b\r\x10\x0e\"\xde\x03\n" +
 	"\x15RegisterDataNodeReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x14\n" +
@@ -1863,7 +2002,18 @@ const file_node_proto_rawDesc = "" +
 	"\rfeature_level\x18\n" +
 	" \x01(\rR\ffeatureLevel\x12@\n" +
 	"\x0ereconciliation\x18\v \x01(\v2\x18.distrifs.ReconciliationR\x0ereconciliation\x121\n" +
-	"\brestored\x18\f \x01(\v2\x15.distrifs.RestoreMarkR\brestored\"C\n" +
+	"\brestored\x18\f \x01(\v2\x15.distrifs.RestoreMarkR\brestored\x122\n" +
+	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\"\xd5\x01\n" +
+	"\fNodeSecurity\x12-\n" +
+	"\x05state\x18\x01 \x01(\v2\x17.distrifs.SecurityStateR\x05state\x12>\n" +
+	"\n" +
+	"token_keys\x18\x02 \x03(\v2\x1f.distrifs.NodeSecurity.TokenKeyR\ttokenKeys\x12\x18\n" +
+	"\arevoked\x18\x03 \x03(\x06R\arevoked\x1a<\n" +
+	"\bTokenKey\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\rR\n" +
+	"generation\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"C\n" +
 	"\vRestoreMark\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1e\n" +
 	"\n" +
@@ -1908,7 +2058,7 @@ const file_node_proto_rawDesc = "" +
 	"\bcomplete\x18\x06 \x01(\bR\bcomplete\x12\x16\n" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
-	"\afailing\x18\t \x01(\bR\afailing\"\xdf\x04\n" +
+	"\afailing\x18\t \x01(\bR\afailing\"\xc2\x05\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -1923,7 +2073,9 @@ const file_node_proto_rawDesc = "" +
 	"\bposition\x18\n" +
 	" \x01(\v2\x15.distrifs.LogPositionH\x00R\bposition\x12L\n" +
 	"\x12delete_quarantined\x18\v \x01(\v2\x1b.distrifs.DeleteQuarantinedH\x00R\x11deleteQuarantined\x12.\n" +
-	"\x05query\x18\f \x01(\v2\x16.distrifs.QueryReplicaH\x00R\x05queryB\t\n" +
+	"\x05query\x18\f \x01(\v2\x16.distrifs.QueryReplicaH\x00R\x05query\x122\n" +
+	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
+	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phaseB\t\n" +
 	"\acommand\"$\n" +
 	"\fQueryReplica\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"\x9e\x01\n" +
@@ -1996,80 +2148,89 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_node_proto_goTypes = []any{
 	(Reconciliation_Step)(0),        // 0: distrifs.Reconciliation.Step
 	(*RegisterDataNodeRequest)(nil), // 1: distrifs.RegisterDataNodeRequest
 	(*RegisterDataNodeReply)(nil),   // 2: distrifs.RegisterDataNodeReply
-	(*RestoreMark)(nil),             // 3: distrifs.RestoreMark
-	(*Reconciliation)(nil),          // 4: distrifs.Reconciliation
-	(*Inventory)(nil),               // 5: distrifs.Inventory
-	(*HeartbeatRequest)(nil),        // 6: distrifs.HeartbeatRequest
-	(*ReplicaState)(nil),            // 7: distrifs.ReplicaState
-	(*NodeCommand)(nil),             // 8: distrifs.NodeCommand
-	(*QueryReplica)(nil),            // 9: distrifs.QueryReplica
-	(*SetVersion)(nil),              // 10: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 11: distrifs.CopyChunk
-	(*MendChunk)(nil),               // 12: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 13: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 14: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 15: distrifs.DeleteQuarantined
-	(*Acknowledge)(nil),             // 16: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 17: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 18: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 19: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 20: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 21: distrifs.BlockReportReply
-	(*MendChunk_Holder)(nil),        // 22: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 23: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 24: distrifs.LevelRange
-	(*LogPosition)(nil),             // 25: distrifs.LogPosition
-	(*Replica)(nil),                 // 26: distrifs.Replica
-	(*Failure)(nil),                 // 27: distrifs.Failure
+	(*NodeSecurity)(nil),            // 3: distrifs.NodeSecurity
+	(*RestoreMark)(nil),             // 4: distrifs.RestoreMark
+	(*Reconciliation)(nil),          // 5: distrifs.Reconciliation
+	(*Inventory)(nil),               // 6: distrifs.Inventory
+	(*HeartbeatRequest)(nil),        // 7: distrifs.HeartbeatRequest
+	(*ReplicaState)(nil),            // 8: distrifs.ReplicaState
+	(*NodeCommand)(nil),             // 9: distrifs.NodeCommand
+	(*QueryReplica)(nil),            // 10: distrifs.QueryReplica
+	(*SetVersion)(nil),              // 11: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 12: distrifs.CopyChunk
+	(*MendChunk)(nil),               // 13: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 14: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 15: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 16: distrifs.DeleteQuarantined
+	(*Acknowledge)(nil),             // 17: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 18: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 19: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 20: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 21: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 22: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 23: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 24: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 25: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 26: distrifs.LevelRange
+	(*LogPosition)(nil),             // 27: distrifs.LogPosition
+	(*SecurityState)(nil),           // 28: distrifs.SecurityState
+	(SecurityPhase)(0),              // 29: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 30: distrifs.Replica
+	(*Failure)(nil),                 // 31: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	23, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	24, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	25, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
-	3,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
-	5,  // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
-	4,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
-	3,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
-	0,  // 7: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
-	3,  // 8: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
-	0,  // 9: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
-	7,  // 10: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
-	23, // 11: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
-	7,  // 12: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	18, // 13: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	10, // 14: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	11, // 15: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	13, // 16: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	16, // 17: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	17, // 18: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	12, // 19: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	14, // 20: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	25, // 21: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	15, // 22: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
-	9,  // 23: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	26, // 24: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	22, // 25: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	27, // 26: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	7,  // 27: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	20, // 28: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	7,  // 29: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	26, // 30: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	1,  // 31: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	6,  // 32: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	19, // 33: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	2,  // 34: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	8,  // 35: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	21, // 36: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	34, // [34:37] is the sub-list for method output_type
-	31, // [31:34] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	25, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	26, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	27, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	4,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
+	6,  // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
+	5,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
+	4,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
+	3,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
+	28, // 8: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	23, // 9: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	0,  // 10: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
+	4,  // 11: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
+	0,  // 12: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
+	8,  // 13: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
+	25, // 14: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	8,  // 15: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
+	19, // 16: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	11, // 17: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	12, // 18: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	14, // 19: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	17, // 20: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	18, // 21: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	13, // 22: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	15, // 23: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	27, // 24: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	16, // 25: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	10, // 26: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
+	3,  // 27: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	29, // 28: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	30, // 29: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	24, // 30: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	31, // 31: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	8,  // 32: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	21, // 33: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	8,  // 34: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	30, // 35: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	1,  // 36: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	7,  // 37: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	20, // 38: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	2,  // 39: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	9,  // 40: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	22, // 41: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	39, // [39:42] is the sub-list for method output_type
+	36, // [36:39] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -2079,7 +2240,7 @@ func file_node_proto_init() {
 	}
 	file_common_proto_init()
 	file_master_proto_init()
-	file_node_proto_msgTypes[7].OneofWrappers = []any{
+	file_node_proto_msgTypes[8].OneofWrappers = []any{
 		(*NodeCommand_SetVersion)(nil),
 		(*NodeCommand_Copy)(nil),
 		(*NodeCommand_Delete)(nil),
@@ -2097,7 +2258,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   22,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
