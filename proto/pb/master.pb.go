@@ -695,7 +695,9 @@ func (x *OpenCount) GetCount() uint32 {
 
 type KeepAlive struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Goodbye       bool                   `protobuf:"varint,1,opt,name=goodbye,proto3" json:"goodbye,omitempty"` // the client is leaving: end the session now
+	Goodbye       bool                   `protobuf:"varint,1,opt,name=goodbye,proto3" json:"goodbye,omitempty"`                      // the client is leaving: end the session now
+	ReadBytes     uint64                 `protobuf:"varint,2,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"` // of file data since the previous keepalive, for operators
+	WrittenBytes  uint64                 `protobuf:"varint,3,opt,name=written_bytes,json=writtenBytes,proto3" json:"written_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -735,6 +737,20 @@ func (x *KeepAlive) GetGoodbye() bool {
 		return x.Goodbye
 	}
 	return false
+}
+
+func (x *KeepAlive) GetReadBytes() uint64 {
+	if x != nil {
+		return x.ReadBytes
+	}
+	return 0
+}
+
+func (x *KeepAlive) GetWrittenBytes() uint64 {
+	if x != nil {
+		return x.WrittenBytes
+	}
+	return 0
 }
 
 type SessionEvent struct {
@@ -6099,6 +6115,8 @@ type MasterStatus struct {
 	Fault         string                 `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"` // a full or hanging disk, or a state that differs; empty: none
 	Version       string                 `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
 	Levels        *LevelRange            `protobuf:"bytes,8,opt,name=levels,proto3" json:"levels,omitempty"`
+	WebAddress    string                 `protobuf:"bytes,9,opt,name=web_address,json=webAddress,proto3" json:"web_address,omitempty"`           // host:port of its web page; empty: none
+	ClockAheadMs  int64                  `protobuf:"varint,10,opt,name=clock_ahead_ms,json=clockAheadMs,proto3" json:"clock_ahead_ms,omitempty"` // of the answering member, to within a second
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6187,6 +6205,20 @@ func (x *MasterStatus) GetLevels() *LevelRange {
 		return x.Levels
 	}
 	return nil
+}
+
+func (x *MasterStatus) GetWebAddress() string {
+	if x != nil {
+		return x.WebAddress
+	}
+	return ""
+}
+
+func (x *MasterStatus) GetClockAheadMs() int64 {
+	if x != nil {
+		return x.ClockAheadMs
+	}
+	return 0
 }
 
 // BackupStatus describes the master's scheduled backups.
@@ -6497,6 +6529,7 @@ type NodeStatus struct {
 	Maintenance    int64                  `protobuf:"varint,12,opt,name=maintenance,proto3" json:"maintenance,omitempty"`       // until then, in seconds since 1970, it may be away; 0: it may not
 	Reporting      bool                   `protobuf:"varint,13,opt,name=reporting,proto3" json:"reporting,omitempty"`           // what it has is not known for sure: it has registered, and not reported all of it yet
 	Levels         *LevelRange            `protobuf:"bytes,14,opt,name=levels,proto3" json:"levels,omitempty"`                  // absent: it has not connected since the master started
+	Rack           string                 `protobuf:"bytes,15,opt,name=rack,proto3" json:"rack,omitempty"`                      // empty: it has stated none
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -6627,6 +6660,13 @@ func (x *NodeStatus) GetLevels() *LevelRange {
 		return x.Levels
 	}
 	return nil
+}
+
+func (x *NodeStatus) GetRack() string {
+	if x != nil {
+		return x.Rack
+	}
+	return ""
 }
 
 type FsckRequest struct {
@@ -7714,9 +7754,12 @@ const file_master_proto_rawDesc = "" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\"7\n" +
 	"\tOpenCount\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\rR\x05count\"%\n" +
+	"\x05count\x18\x02 \x01(\rR\x05count\"i\n" +
 	"\tKeepAlive\x12\x18\n" +
-	"\agoodbye\x18\x01 \x01(\bR\agoodbye\"\xc8\x02\n" +
+	"\agoodbye\x18\x01 \x01(\bR\agoodbye\x12\x1d\n" +
+	"\n" +
+	"read_bytes\x18\x02 \x01(\x04R\treadBytes\x12#\n" +
+	"\rwritten_bytes\x18\x03 \x01(\x04R\fwrittenBytes\"\xc8\x02\n" +
 	"\fSessionEvent\x12-\n" +
 	"\awelcome\x18\x01 \x01(\v2\x11.distrifs.WelcomeH\x00R\awelcome\x12'\n" +
 	"\x05alive\x18\x02 \x01(\v2\x0f.distrifs.AliveH\x00R\x05alive\x12-\n" +
@@ -8189,7 +8232,7 @@ const file_master_proto_rawDesc = "" +
 	"identities\x18\x02 \x01(\rR\n" +
 	"identities\x12\x1a\n" +
 	"\brotating\x18\x03 \x01(\bR\brotating\x12/\n" +
-	"\x13certificate_expires\x18\x04 \x01(\x03R\x12certificateExpires\"\xee\x01\n" +
+	"\x13certificate_expires\x18\x04 \x01(\x03R\x12certificateExpires\"\xb5\x02\n" +
 	"\fMasterStatus\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x10\n" +
@@ -8198,7 +8241,11 @@ const file_master_proto_rawDesc = "" +
 	"\rlast_heard_ms\x18\x05 \x01(\x04R\vlastHeardMs\x12\x14\n" +
 	"\x05fault\x18\x06 \x01(\tR\x05fault\x12\x18\n" +
 	"\aversion\x18\a \x01(\tR\aversion\x12,\n" +
-	"\x06levels\x18\b \x01(\v2\x14.distrifs.LevelRangeR\x06levels\"k\n" +
+	"\x06levels\x18\b \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x1f\n" +
+	"\vweb_address\x18\t \x01(\tR\n" +
+	"webAddress\x12$\n" +
+	"\x0eclock_ahead_ms\x18\n" +
+	" \x01(\x03R\fclockAheadMs\"k\n" +
 	"\fBackupStatus\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x12\x1f\n" +
@@ -8222,7 +8269,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05limit\x18\x06 \x01(\x04R\x05limit\x12\x18\n" +
 	"\astreams\x18\a \x01(\x04R\astreams\x12\x1a\n" +
 	"\brepaired\x18\b \x01(\x04R\brepaired\x12\x16\n" +
-	"\x06moving\x18\t \x01(\x04R\x06moving\"\xc1\x03\n" +
+	"\x06moving\x18\t \x01(\x04R\x06moving\"\xd5\x03\n" +
 	"\n" +
 	"NodeStatus\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
@@ -8241,7 +8288,8 @@ const file_master_proto_rawDesc = "" +
 	"\ato_move\x18\v \x01(\x04R\x06toMove\x12 \n" +
 	"\vmaintenance\x18\f \x01(\x03R\vmaintenance\x12\x1c\n" +
 	"\treporting\x18\r \x01(\bR\treporting\x12,\n" +
-	"\x06levels\x18\x0e \x01(\v2\x14.distrifs.LevelRangeR\x06levels\"%\n" +
+	"\x06levels\x18\x0e \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x12\n" +
+	"\x04rack\x18\x0f \x01(\tR\x04rack\"%\n" +
 	"\vFsckRequest\x12\x16\n" +
 	"\x06repair\x18\x01 \x01(\bR\x06repair\"\xec\x01\n" +
 	"\vFsckFinding\x12\x12\n" +

@@ -761,6 +761,8 @@ type MemberReport struct {
 	Fault           string                 `protobuf:"bytes,5,opt,name=fault,proto3" json:"fault,omitempty"` // why it should not lead; empty: it may
 	Version         string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
 	Levels          *LevelRange            `protobuf:"bytes,7,opt,name=levels,proto3" json:"levels,omitempty"`
+	WebAddress      string                 `protobuf:"bytes,8,opt,name=web_address,json=webAddress,proto3" json:"web_address,omitempty"`
+	UnixMs          int64                  `protobuf:"varint,9,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // its clock
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -842,6 +844,20 @@ func (x *MemberReport) GetLevels() *LevelRange {
 		return x.Levels
 	}
 	return nil
+}
+
+func (x *MemberReport) GetWebAddress() string {
+	if x != nil {
+		return x.WebAddress
+	}
+	return ""
+}
+
+func (x *MemberReport) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
+	}
+	return 0
 }
 
 type PeerReply struct {
@@ -932,7 +948,7 @@ const file_masters_proto_rawDesc = "" +
 	"\x04from\x18\x03 \x01(\x06R\x04from\x12\x0e\n" +
 	"\x02to\x18\x04 \x01(\x06R\x02to\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x14\n" +
-	"\x05leads\x18\x06 \x01(\bR\x05leads\"\xf1\x01\n" +
+	"\x05leads\x18\x06 \x01(\bR\x05leads\"\xab\x02\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12)\n" +
 	"\x10membership_index\x18\x02 \x01(\x04R\x0fmembershipIndex\x12\x1f\n" +
@@ -942,7 +958,10 @@ const file_masters_proto_rawDesc = "" +
 	"audit_hash\x18\x04 \x01(\x06R\tauditHash\x12\x14\n" +
 	"\x05fault\x18\x05 \x01(\tR\x05fault\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x12,\n" +
-	"\x06levels\x18\a \x01(\v2\x14.distrifs.LevelRangeR\x06levels\"\v\n" +
+	"\x06levels\x18\a \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x1f\n" +
+	"\vweb_address\x18\b \x01(\tR\n" +
+	"webAddress\x12\x17\n" +
+	"\aunix_ms\x18\t \x01(\x03R\x06unixMs\"\v\n" +
 	"\tPeerReply2\xdd\x02\n" +
 	"\aMasters\x12>\n" +
 	"\x05Watch\x12\x1d.distrifs.WatchMastersRequest\x1a\x14.distrifs.MasterView0\x01\x12@\n" +

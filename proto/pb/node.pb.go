@@ -642,6 +642,7 @@ type HeartbeatRequest struct {
 	Removed          []uint64               `protobuf:"varint,8,rep,packed,name=removed,proto3" json:"removed,omitempty"` // chunk ids
 	Results          []*CommandResult       `protobuf:"bytes,9,rep,name=results,proto3" json:"results,omitempty"`
 	SavedIncarnation uint64                 `protobuf:"varint,15,opt,name=saved_incarnation,json=savedIncarnation,proto3" json:"saved_incarnation,omitempty"` // durable in its directories, and advancing while it is written to; 0: not stated
+	UnixMs           int64                  `protobuf:"varint,16,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                               // its clock, for operators; 0: not stated
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -742,6 +743,13 @@ func (x *HeartbeatRequest) GetResults() []*CommandResult {
 func (x *HeartbeatRequest) GetSavedIncarnation() uint64 {
 	if x != nil {
 		return x.SavedIncarnation
+	}
+	return 0
+}
+
+func (x *HeartbeatRequest) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
 	}
 	return 0
 }
@@ -2037,7 +2045,7 @@ const file_node_proto_rawDesc = "" +
 	"\x04step\x18\x01 \x01(\x0e2\x1d.distrifs.Reconciliation.StepR\x04step\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x122\n" +
 	"\breplicas\x18\x03 \x03(\v2\x16.distrifs.ReplicaStateR\breplicas\x12\x12\n" +
-	"\x04last\x18\x04 \x01(\bR\x04last\"\xe8\x02\n" +
+	"\x04last\x18\x04 \x01(\bR\x04last\"\x81\x03\n" +
 	"\x10HeartbeatRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -2048,7 +2056,8 @@ const file_node_proto_rawDesc = "" +
 	"\achanged\x18\a \x03(\v2\x16.distrifs.ReplicaStateR\achanged\x12\x18\n" +
 	"\aremoved\x18\b \x03(\x04R\aremoved\x121\n" +
 	"\aresults\x18\t \x03(\v2\x17.distrifs.CommandResultR\aresults\x12+\n" +
-	"\x11saved_incarnation\x18\x0f \x01(\x04R\x10savedIncarnation\"\xec\x01\n" +
+	"\x11saved_incarnation\x18\x0f \x01(\x04R\x10savedIncarnation\x12\x17\n" +
+	"\aunix_ms\x18\x10 \x01(\x03R\x06unixMs\"\xec\x01\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
