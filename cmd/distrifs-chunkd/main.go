@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/distrifs/distrifs/chunk"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -36,9 +34,10 @@ SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the lo
 	config := chunk.Config{Version: cli.Version()}
 	flags := cmd.Flags()
 	flags.StringArrayVar(&config.Dirs, "dir", nil, "data `directory`, created if missing; repeat for each disk (required)")
-	flags.StringVar(&config.Master, "master", "127.0.0.1:9420", "`address` (host:port) of the master, or a comma-separated list")
-	listen := flags.String("listen", "127.0.0.1:0", "`address` (host:port) to listen on; port 0 picks a free port; a master on another host rejects loopback addresses")
-	flags.StringVar(&config.Advertise, "advertise", "", "`address` (host:port) at which others reach this server, if different from --listen")
+	flags.StringVar(&config.Master, "master", "127.0.0.1:9420", "`address` (host[:port]) of the master, or a comma-separated list")
+	listen := flags.String("listen", "127.0.0.1:0", "`address` (host[:port]) to listen on; a host alone means port 9421; port 0 picks a free port; a master on another host rejects loopback addresses")
+	cli.DefaultPort(flags, "listen", cli.ChunkserverPort)
+	flags.StringVar(&config.Advertise, "advertise", "", "`address` (host[:port]) at which others reach this server, if different from --listen")
 	flags.IntVar(&config.OpenChunks, "open-chunks", 16384, "maximum open chunk files; capped at 3/4 of the open file limit")
 	tables := cli.Size(256 << 20)
 	flags.Var(&tables, "checksum-cache", "memory for caching the checksums of open chunks")
@@ -52,19 +51,13 @@ SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the lo
 		if len(config.Dirs) == 0 {
 			return cli.Usagef("--dir is required")
 		}
+		if *listen == "" {
+			return cli.Usagef("--listen must not be empty")
+		}
 		if config.OpenChunks < 1 || tables < 1 {
 			return cli.Usagef("--open-chunks and --checksum-cache must be positive")
 		}
 		config.OpenChunks = withinLimit(config.OpenChunks)
-		masters, err := leader.ParseAddresses(config.Master)
-		if err != nil {
-			return cli.Usagef("invalid --master %q: expected HOST:PORT, or up to %d of them separated by commas", config.Master, leader.MaxAddresses)
-		}
-		for _, address := range append(masters, *listen, cmp.Or(config.Advertise, *listen)) {
-			if _, _, err := net.SplitHostPort(address); err != nil {
-				return cli.Usagef("invalid address %q: expected HOST:PORT", address)
-			}
-		}
 		return serve(cmd.Context(), config, *listen)
 	}
 	cli.Main(cmd)
@@ -87,6 +80,9 @@ func serve(ctx context.Context, config chunk.Config, address string) error {
 	}
 	if err != nil {
 		return fmt.Errorf("listen on %s: %w", address, err)
+	}
+	if config.Advertise, err = cli.Advertised(config.Advertise, listener); err != nil {
+		return errors.Join(err, listener.Close())
 	}
 	server, err := chunk.Open(config)
 	if err != nil {

@@ -16,7 +16,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/meta"
 	"github.com/distrifs/distrifs/proto"
@@ -76,9 +75,10 @@ distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 	}
 	o := options{flags: cmd.Flags()}
 	o.flags.StringVar(&o.dir, "dir", "", "`directory` for the write-ahead log and checkpoints (required)")
-	o.flags.StringVar(&o.listen, "listen", "127.0.0.1:9420", "`address` (host:port) to listen on for clients, chunkservers and other masters")
-	o.flags.StringVar(&o.advertise, "advertise", "", "`address` (host:port) at which the others reach this master, if that is not --listen")
-	o.flags.StringVar(&o.join, "join", "", "join the cluster of these `masters` (host:port, comma-separated); may stay set on later starts")
+	o.flags.StringVar(&o.listen, "listen", "127.0.0.1:9420", "`address` (host[:port]) to listen on for clients, chunkservers and other masters")
+	cli.DefaultPort(o.flags, "listen", cli.MasterPort)
+	o.flags.StringVar(&o.advertise, "advertise", "", "`address` (host[:port]) at which the others reach this master, if that is not --listen")
+	o.flags.StringVar(&o.join, "join", "", "join the cluster of these `masters` (host[:port], comma-separated); may stay set on later starts")
 	o.chunkSize = cli.SizeFlag(o.flags, "chunk-size", proto.DefaultChunkSize, "chunk size, a power of two from 1MiB to 1GiB; fixed at the first start")
 	o.flags.Uint32Var(&o.replicas, "replicas", 3, "replicas per chunk, 1 to 8; fixed at the first start")
 	o.flags.Uint32Var(&o.least, "min-replicas", 2, "minimum replicas for a write to succeed; fixed at the first start; the default is capped at --replicas")
@@ -104,16 +104,6 @@ func (o *options) run(ctx context.Context) error {
 	if o.dir == "" {
 		return cli.Usagef("--dir is required")
 	}
-	if o.flags.Changed("join") {
-		masters, err := leader.ParseAddresses(o.join)
-		for i := 0; err == nil && i < len(masters); i++ {
-			_, port, _ := net.SplitHostPort(masters[i])
-			_, err = strconv.ParseUint(port, 10, 16)
-		}
-		if err != nil {
-			return cli.Usagef("--join takes the HOST:PORT of one or more masters, separated by commas, not %q", o.join)
-		}
-	}
 	if o.streams < 1 {
 		return cli.Usagef("--repair-streams must be positive")
 	}
@@ -130,6 +120,9 @@ func (o *options) run(ctx context.Context) error {
 	listener, err := listen(o.listen)
 	if err != nil {
 		return err
+	}
+	if o.advertise, err = cli.Advertised(o.advertise, listener); err != nil {
+		return errors.Join(err, listener.Close())
 	}
 	log := o.logging.DaemonLogger(os.Stderr)
 	listeners := append(neighbours(listener, log), listener)

@@ -42,7 +42,7 @@ func TestRefusedStarts(t *testing.T) {
 	}{
 		{"no folder", []string{"--listen", "127.0.0.1:0"}, "--dir is required"},
 		{"port in use", []string{"--dir", dir, "--listen", busy.Addr().String()}, "another process is using the port"},
-		{"no address", []string{"--dir", dir, "--listen", "nowhere"}, "listen on nowhere"},
+		{"no address", []string{"--dir", dir, "--listen", "no:where"}, `invalid address "no:where"`},
 		{"other chunk size", []string{"--dir", dir, "--listen", "127.0.0.1:0", "--chunk-size", "2MiB"}, "created with --chunk-size"},
 		{"odd chunk size", []string{"--dir", dir, "--listen", "127.0.0.1:0", "--chunk-size", "3MiB"}, "power of two"},
 		{"folder is a file", []string{"--dir", "/dev/null", "--listen", "127.0.0.1:0"}, "/dev/null"},

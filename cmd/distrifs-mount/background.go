@@ -98,7 +98,9 @@ func takeReadyPipe() *readyPipe {
 
 // failBackground tells a parent, if there is one, why the command line is no good.
 func failBackground(err error) error {
-	takeReadyPipe().failed(err)
+	if err != nil {
+		takeReadyPipe().failed(err)
+	}
 	return err
 }
 

@@ -43,7 +43,12 @@ func helperOf(program string) *cobra.Command {
 func runHelper(cmd *cobra.Command) int {
 	ctx, stop := cli.SignalContext(context.Background())
 	defer stop()
-	err := cli.Execute(ctx, cmd, os.Args[1:], os.Stdout, os.LookupEnv)
+	err := cli.Execute(ctx, cmd, os.Args[1:], os.Stdout, func(name string) (string, bool) {
+		if name == "DISTRIFS_CONFIG" { // holds the settings of the mount, not of its helper
+			return "", false
+		}
+		return os.LookupEnv(name)
+	})
 	var elsewhere *namespaceExit
 	if errors.As(err, &elsewhere) {
 		return elsewhere.code // it has said why

@@ -58,6 +58,7 @@ Mount options (-o):
   fsname=NAME, subtype=NAME
                        source and type shown in the mount table
   debug                log every FUSE request
+  config=FILE          read settings from FILE, like --config
   FLAG=VALUE           a timeout, size or log flag listed below, such as io-timeout=5m
 Options meant for mount(8) itself (_netdev, nofail, x-*) are ignored. Any other option is
 an error.
@@ -71,6 +72,8 @@ distrifs-mount -f --log-level debug localhost /mnt/distrifs
 umount /mnt/distrifs`,
 	}
 	s := newSettings(cmd.Flags())
+	cli.AcceptSpellings(cmd.Flags()) // a remount sets flags without executing the command
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return failBackground(s.loadConfig(cmd)) }
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
 		p, err := s.plan(names[0], names[1])
 		if err != nil {

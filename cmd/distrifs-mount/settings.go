@@ -59,7 +59,7 @@ func (s *settings) effectiveIOTimeout() time.Duration {
 func (s *settings) mountOptions(fn func(*pflag.Flag)) {
 	s.flags.VisitAll(func(f *pflag.Flag) {
 		switch f.Name {
-		case "foreground", "options", "sloppy", "help", "version":
+		case "foreground", "options", "sloppy", "config", "help", "version":
 		default:
 			fn(f)
 		}
@@ -70,6 +70,8 @@ func (s *settings) mountOptions(fn func(*pflag.Flag)) {
 // flags as name=value.
 func (s *settings) setOption(name, value string) (known bool, err error) {
 	switch name {
+	case "config": // see loadConfig
+		return value != "", nil
 	case "hard", "soft":
 		if value != "" {
 			return true, errors.New(name + " takes no value")

@@ -1,15 +1,11 @@
 package main
 
 import (
-	"net"
 	"path"
 	"strings"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/internal/leader"
 )
-
-const defaultPort = "9420"
 
 // source is what to mount.
 type source struct {
@@ -24,25 +20,19 @@ func parseSource(text string) (source, error) {
 	if i := strings.Index(text, ":/"); i >= 0 {
 		master, folder = text[:i], path.Clean(text[i+1:])
 	}
-	masters, err := leader.ParseAddresses(master)
+	masters, err := cli.ParseMasters(master)
 	if err != nil {
 		return source{}, badSource(text)
 	}
-	for i, master := range masters {
-		host, port, err := net.SplitHostPort(master)
-		if err != nil {
-			port = defaultPort
-			host = strings.TrimSuffix(strings.TrimPrefix(master, "["), "]")
-			if strings.Contains(host, ":") != strings.HasPrefix(master, "[") {
-				return source{}, badSource(text)
-			}
-		}
-		if host == "" || port == "" || strings.ContainsAny(host, "/[] ") {
+	// A source is stricter than a flag: it needs a host, commas, and brackets around IPv6.
+	for address := range strings.SplitSeq(master, ",") {
+		address = strings.TrimSpace(address)
+		if strings.HasPrefix(address, ":") || strings.Contains(address, " ") ||
+			strings.Count(address, ":") > 1 && !strings.HasPrefix(address, "[") {
 			return source{}, badSource(text)
 		}
-		masters[i] = net.JoinHostPort(host, port)
 	}
-	return source{master: strings.Join(masters, ","), folder: folder}, nil
+	return source{master: masters, folder: folder}, nil
 }
 
 func badSource(text string) error {

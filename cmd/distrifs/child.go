@@ -53,6 +53,7 @@ func (c *child) start(exits chan<- exit, extraArgs ...string) error {
 	defer log.Close()
 	cmd := exec.Command(c.argv[0], slices.Concat(c.argv[1:], extraArgs)...)
 	cmd.Stdout, cmd.Stderr, cmd.Dir = log, log, "/"
+	cmd.Env = append(os.Environ(), "DISTRIFS_CONFIG=") // that file holds the settings of distrifs
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", c, err)

@@ -28,7 +28,7 @@ distrifs ls -l localhost:9420:/documents
 distrifs status
 distrifs down`,
 	}
-	master := root.PersistentFlags().String("master", defaultMasters(), "`address` (host:port) of the default master, or a comma-separated list")
+	master := root.PersistentFlags().String("master", defaultMasters(), "`address` (host[:port]) of the default master, or a comma-separated list")
 	group := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title})
 		for _, c := range commands {

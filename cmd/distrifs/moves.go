@@ -62,7 +62,7 @@ Maintenance ends automatically after the time given by --for.`,
 		Example: `distrifs maintenance 4 on --for 20m
 distrifs maintenance 4 off`,
 	}
-	length := c.Flags().Duration("for", time.Hour, "duration of the maintenance, at most 7 days (168h)")
+	length := c.Flags().Duration("for", time.Hour, "duration of the maintenance, at most 7d")
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		if args[1] != "on" && args[1] != "off" {
 			return cli.Usagef("invalid argument %q: expected on or off", args[1])

@@ -90,7 +90,7 @@ var commandLines = []struct {
 	{"distrifs-master --chunk-size big", 1, "64MiB"},
 	{"DISTRIFS_LOG_LEVEL=loud distrifs-master", 1, "DISTRIFS_LOG_LEVEL"},
 	{"distrifs-chunkd", 1, "--dir is required"},
-	{"distrifs-chunkd --dir $D --listen nowhere", 1, "HOST:PORT"},
+	{"distrifs-chunkd --dir $D --listen no:where", 1, "HOST:PORT"},
 	{"distrifs-mount $M", 1, "MOUNTPOINT"},
 	{"distrifs-mount $M $D -o nonsense", 1, "nonsense"},
 

@@ -98,7 +98,7 @@ func TestErrorsAreOneLineWithARemedyAndNothingRuns(t *testing.T) {
 		{"rm", nil, []string{"missing arguments: expected PATH"}},
 		{"rm a b", nil, []string{`unexpected argument "b"`}},
 		{"rm --force a", nil, []string{"unknown flag: --force", "see 'tool rm --help'"}},
-		{"cp --chunk-size 64MB a b", nil, []string{"--chunk-size", "64MiB"}},
+		{"cp --chunk-size 64Mbit a b", nil, []string{"--chunk-size", "64MiB"}},
 		{"cp a b", map[string]string{"DISTRIFS_CHUNK_SIZE": "much"}, []string{"DISTRIFS_CHUNK_SIZE", `"much"`, "64MiB"}},
 		{"cp a b", map[string]string{"DISTRIFS_IO_TIMEOUT": "3"}, []string{"DISTRIFS_IO_TIMEOUT", "--io-timeout"}},
 		{"rm /", nil, []string{"/ cannot be removed; see 'tool rm --help'"}},
@@ -168,7 +168,9 @@ func TestBuildVersion(t *testing.T) {
 }
 
 func TestSize(t *testing.T) {
-	for text, want := range map[string]Size{"0": 0, "4096": 4096, "7B": 7, "3KiB": 3 << 10, "64MiB": 64 << 20, "1GiB": 1 << 30, "2TiB": 2 << 40, "8191PiB": 8191 << 50, "007": 7} {
+	for text, want := range map[string]Size{"0": 0, "4096": 4096, "7B": 7, "3KiB": 3 << 10, "64MiB": 64 << 20, "1GiB": 1 << 30, "2TiB": 2 << 40, "8191PiB": 8191 << 50, "007": 7,
+		"64M": 64 << 20, "64mb": 64 << 20, "64 MiB": 64 << 20, "64Mi": 64 << 20, "64mib": 64 << 20, " 64": 64, "010k": 10 << 10,
+		"1.5GiB": 3 << 29, "0.1K": 102, "100 MB/s": 100 << 20, "512 bytes": 512} {
 		got, err := ParseSize(text)
 		if err != nil || got != want {
 			t.Errorf("ParseSize(%q) = %d, %v; want %d", text, got, err, want)
@@ -177,7 +179,7 @@ func TestSize(t *testing.T) {
 			t.Errorf("%d prints as %q, which reads as %d, %v", got, got.String(), again, err)
 		}
 	}
-	for _, text := range []string{"", "MiB", "-1", "+1", "1.5GiB", "64 MiB", " 64", "64MB", "64M", "64mib", "0x10", "1_000", "1e3", "8192PiB", "9223372036854775808", "1MiBMiB", "٣"} {
+	for _, text := range []string{"", "MiB", "-1", "+1", "1,5GiB", "1.024", "64Mbps", "64iB", "6 4", "0x10", "1_000", "1e3", "8192PiB", "9223372036854775808", "1MiBMiB", "٣"} {
 		if got, err := ParseSize(text); err == nil {
 			t.Errorf("ParseSize(%q) = %d, want an error", text, got)
 		}

@@ -15,7 +15,8 @@ import (
 
 const environmentHelp = `
 Every flag can also be set in the environment: --log-level is DISTRIFS_LOG_LEVEL.
-A flag on the command line overrides the variable.
+A --config file holds such variables, one NAME=VALUE per line. The command line overrides
+the environment, which overrides the file.
 `
 
 func init() { cobra.EnableCommandSorting = false }
@@ -36,9 +37,16 @@ func Main(root *cobra.Command) {
 // Execute runs the command that args select, and returns its error without printing it. A root
 // can be executed only once.
 func Execute(ctx context.Context, root *cobra.Command, args []string, stdout io.Writer, lookupEnv func(string) (string, bool)) error {
+	configs := root.PersistentFlags().StringArray(configFlag, nil, "read settings from this `file`; may be repeated")
 	configure(root)
+	acceptSpellings(root)
 	root.SetOut(stdout)
-	root.PersistentPreRunE = func(c *cobra.Command, _ []string) error { return setFromEnvironment(c.Flags(), lookupEnv) }
+	root.PersistentPreRunE = func(c *cobra.Command, _ []string) error {
+		if err := setFromEnvironment(c.Flags(), lookupEnv); err != nil {
+			return err
+		}
+		return LoadConfig(c, *configs...)
+	}
 	cmd := root
 	args, err := parseGlobalFlags(root, args)
 	if err == nil {
@@ -68,6 +76,14 @@ func configure(root *cobra.Command) {
 	// Declared here so that subcommands inherit them, and so that cobra does not claim -v.
 	root.PersistentFlags().Bool("help", false, "print this help and exit")
 	root.PersistentFlags().Bool("version", false, "print the version and exit")
+}
+
+func acceptSpellings(c *cobra.Command) {
+	AcceptSpellings(c.Flags())
+	AcceptSpellings(c.PersistentFlags())
+	for _, sub := range c.Commands() {
+		acceptSpellings(sub)
+	}
 }
 
 func flagError(_ *cobra.Command, err error) error {
@@ -141,7 +157,7 @@ func Run(run func(ctx context.Context, args []string) error) func(*cobra.Command
 // is empty.
 func setFromEnvironment(flags *pflag.FlagSet, lookup func(string) (string, bool)) (failed error) {
 	flags.VisitAll(func(f *pflag.Flag) {
-		name := "DISTRIFS_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
+		name := variableName(f.Name)
 		text, _ := lookup(name)
 		if text == "" || failed != nil || f.Changed || f.Name == "help" || f.Name == "version" {
 			return

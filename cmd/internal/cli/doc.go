@@ -1,13 +1,14 @@
 // Package cli holds what the DistriFS programs share: the conventions they add to cobra,
-// environment variables, size flags, logging, signal handling and error reporting.
+// environment variables, settings files, sizes, durations, addresses, logging, signal handling and
+// error reporting.
 //
 // A program builds a cobra.Command and passes it to Main, which does not return.
 //
 // # Invariants
 //
-// A flag overrides its environment variable, which overrides the default. A command runs only if
-// every value parsed. Help and version go to standard output. A command that fails prints one line
-// on standard error, "program: subject: cause; remedy", and exits with status 1.
+// A flag overrides its environment variable, which overrides settings files and the default. A
+// command runs only if every value parsed. Help and version go to standard output. A command that
+// fails prints one line on standard error, "program: subject: cause; remedy", and exits with 1.
 //
 // The package has no locks.
 package cli

@@ -2,7 +2,7 @@ package cli
 
 import (
 	"fmt"
-	"math"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -10,7 +10,6 @@ import (
 )
 
 // Size is a number of bytes, 0 or more, as a flag's value: "4096", "64MiB".
-// The units are B, KiB, MiB, GiB, TiB and PiB, spelled like that.
 type Size int64
 
 var sizeUnits = []struct {
@@ -20,24 +19,24 @@ var sizeUnits = []struct {
 	{"PiB", 1 << 50}, {"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}, {"B", 1},
 }
 
-// ParseSize is strict: decimal digits and at most one unit, without spaces,
-// signs or fractions.
+var sizePattern = regexp.MustCompile(`^(\d+|\d*\.\d+)[\s\p{Zs}]*(?:([kmgtp])i?)?(?:b|bytes?)?(?:/s)?$`)
+
+// ParseSize reads a decimal number with an optional unit in any case. All units are binary, so
+// "64M", "64mb" and "64 MiB" are the same size. A fraction of a unit is rounded down to bytes.
 func ParseSize(text string) (Size, error) {
-	digits, unit := text, int64(1)
-	for _, u := range sizeUnits {
-		if rest, ok := strings.CutSuffix(text, u.suffix); ok {
-			digits, unit = rest, u.bytes
-			break
-		}
+	match := sizePattern.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
+	if match == nil || match[2] == "" && strings.Contains(match[1], ".") {
+		return 0, fmt.Errorf("%q is not a size: expected a value such as 64MiB, 1.5GiB or 4096", text)
 	}
-	if digits == "" || strings.Trim(digits, "0123456789") != "" {
-		return 0, fmt.Errorf("%q is not a size: expected a value such as 64MiB, 1GiB or 4096", text)
+	unit := int64(1)
+	if match[2] != "" {
+		unit <<= 10 * (1 + strings.Index("kmgtp", match[2]))
 	}
-	n, err := strconv.ParseInt(digits, 10, 64)
-	if err != nil || n > math.MaxInt64/unit {
-		return 0, fmt.Errorf("size %s is too large: the maximum is 8191PiB", text)
+	n, ok := floor(times(match[1], unit))
+	if !ok {
+		return 0, fmt.Errorf("size %q is too large: the maximum is 8191PiB", text)
 	}
-	return Size(n * unit), nil
+	return Size(n), nil
 }
 
 // String is exact, in the largest unit that leaves no fraction.

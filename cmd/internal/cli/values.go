@@ -1,0 +1,66 @@
+package cli
+
+import (
+	"errors"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+)
+
+// AcceptSpellings makes the durations, booleans and lists of masters among flags accept the common
+// ways of writing them. Execute calls it for every command; a second call changes nothing.
+func AcceptSpellings(flags *pflag.FlagSet) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		switch kind := f.Value.Type(); {
+		case kind == "duration":
+			if d, err := time.ParseDuration(f.DefValue); err == nil && d == 0 {
+				f.DefValue = "0" // which the help omits
+			} else if err == nil {
+				f.DefValue = formatDuration(d)
+			}
+			normalize(f, func(text string) (string, error) {
+				d, err := ParseDuration(text)
+				return d.String(), err
+			})
+		case kind == "bool":
+			normalize(f, canonicalBool)
+		case kind == "string" && (f.Name == "master" || f.Name == "join"):
+			normalize(f, ParseMasters)
+		}
+	})
+}
+
+func canonicalBool(text string) (string, error) {
+	switch text = strings.ToLower(strings.TrimSpace(text)); text {
+	case "yes", "y", "on":
+		return "true", nil
+	case "no", "n", "off":
+		return "false", nil
+	}
+	if _, err := strconv.ParseBool(text); err != nil {
+		return "", errors.New("expected true or false")
+	}
+	return text, nil
+}
+
+// normalized rewrites text to the form that the wrapped value parses.
+type normalized struct {
+	pflag.Value
+	canonical func(string) (string, error)
+}
+
+func (v *normalized) Set(text string) error {
+	text, err := v.canonical(text)
+	if err != nil {
+		return err
+	}
+	return v.Value.Set(text)
+}
+
+func normalize(f *pflag.Flag, canonical func(string) (string, error)) {
+	if _, done := f.Value.(*normalized); !done {
+		f.Value = &normalized{f.Value, canonical}
+	}
+}
