@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -183,5 +184,25 @@ func FromStatus(err error) error {
 			return FromFailure(f)
 		}
 	}
+	if refusal := handshakeError(st.Message()); refusal != nil {
+		return refusal
+	}
 	return &Error{Kind: kindOfCode(st.Code()), Detail: st.Message()}
+}
+
+// handshakeError recovers the *Error with which a client's own TLS handshake refused a server. gRPC
+// passes on only its text, quoted inside its own message.
+func handshakeError(message string) error {
+	const prefix = "transport: authentication handshake failed: "
+	quoted, err := strconv.QuotedPrefix(message[max(strings.Index(message, `"`+prefix), 0):])
+	if err != nil {
+		return nil
+	}
+	text, _ := strconv.Unquote(quoted)
+	for _, kind := range []Kind{WrongCluster, Invalid} {
+		if detail, ok := strings.CutPrefix(text, prefix+kind.String()+": "); ok {
+			return &Error{Kind: kind, Detail: detail}
+		}
+	}
+	return nil
 }

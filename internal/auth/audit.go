@@ -1,0 +1,92 @@
+package auth
+
+import (
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+	"golang.org/x/time/rate"
+)
+
+// Refusals and actions have separate budgets, so that a stranger cannot keep an action out of the
+// log. Repetitions have a smaller one, so that one retrying peer does not hide the others.
+const (
+	recordsPerSecond = 20
+	recordsBurst     = 1000
+	repeatEvery      = 10 * time.Second
+	repeatBurst      = 5
+	maxRepeaters     = 1024
+	maxAuditText     = 512
+)
+
+// Audit records administrative actions and refusals at a bounded rate. A nil Audit records nothing.
+type Audit struct {
+	log *slog.Logger
+
+	mu                sync.Mutex
+	actions, refusals budget
+	repeats           *simplelru.LRU[[2]string, *rate.Limiter]
+}
+
+type budget struct {
+	limiter    *rate.Limiter
+	suppressed int
+}
+
+// NewAudit returns an Audit that writes to log.
+func NewAudit(log *slog.Logger) *Audit {
+	a := &Audit{log: log}
+	a.actions.limiter = rate.NewLimiter(recordsPerSecond, recordsBurst)
+	a.refusals.limiter = rate.NewLimiter(recordsPerSecond, recordsBurst)
+	a.repeats, _ = simplelru.NewLRU[[2]string, *rate.Limiter](maxRepeaters, nil) // the size is valid
+	return a
+}
+
+// take returns the attributes of a record, which count those suppressed before it, or nil.
+func (b *budget) take(allowed bool, who, what string) []any {
+	if !allowed || !b.limiter.Allow() {
+		b.suppressed++
+		return nil
+	}
+	attrs := []any{"who", who, "what", what}
+	if b.suppressed > 0 {
+		attrs, b.suppressed = append(attrs, "suppressed", b.suppressed), 0
+	}
+	return attrs
+}
+
+// Refused records that a peer was denied something.
+func (a *Audit) Refused(who, what string, why error) {
+	if a == nil {
+		return
+	}
+	who, what = clip(who), clip(what)
+	a.mu.Lock()
+	repeats, ok := a.repeats.Get([2]string{who, what})
+	if !ok {
+		repeats = rate.NewLimiter(rate.Every(repeatEvery), repeatBurst)
+		a.repeats.Add([2]string{who, what}, repeats)
+	}
+	attrs := a.refusals.take(repeats.Allow(), who, what)
+	a.mu.Unlock()
+	if attrs != nil {
+		a.log.Warn("audit: refused", append(attrs, "why", clip(fmt.Sprint(why)))...)
+	}
+}
+
+// Action records what an administrator, or a machine that joins, has done.
+func (a *Audit) Action(who, what string, details ...any) {
+	if a == nil {
+		return
+	}
+	a.mu.Lock()
+	attrs := a.actions.take(true, clip(who), clip(what))
+	a.mu.Unlock()
+	if attrs != nil {
+		a.log.Info("audit: action", append(attrs, details...)...)
+	}
+}
+
+func clip(text string) string { return text[:min(len(text), maxAuditText)] }

@@ -1,0 +1,126 @@
+package auth
+
+import (
+	"context"
+	"errors"
+	"net"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// DialFunc opens a connection. Nil stands for TCP.
+type DialFunc = func(ctx context.Context, address string) (net.Conn, error)
+
+// transport adapts a client's handshake to gRPC.
+type transport struct {
+	handshake func(ctx context.Context, address string, conn net.Conn) (net.Conn, error)
+}
+
+type transportInfo struct{}
+
+func (transportInfo) AuthType() string { return uriScheme }
+
+func (t transport) ClientHandshake(ctx context.Context, address string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	conn, err := t.handshake(ctx, address, raw)
+	return conn, transportInfo{}, err
+}
+
+func (transport) ServerHandshake(net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return nil, nil, errors.ErrUnsupported
+}
+
+func (transport) Info() credentials.ProtocolInfo {
+	return credentials.ProtocolInfo{SecurityProtocol: uriScheme}
+}
+func (t transport) Clone() credentials.TransportCredentials { return t }
+func (transport) OverrideServerName(string) error           { return nil }
+
+// DialOption secures gRPC connections to masters, whatever dialer makes them. They are plaintext
+// only while there are no credentials, and are closed when they are outdated.
+func (s *Source) DialOption() grpc.DialOption {
+	return grpc.WithTransportCredentials(transport{handshake: s.connectMaster})
+}
+
+func (s *Source) handshakeMaster(ctx context.Context, _ string, conn net.Conn) (net.Conn, error) {
+	return s.Handshake(ctx, conn, RoleMaster)
+}
+
+// masterConn is a connection that its Source may close.
+type masterConn struct {
+	net.Conn
+	source  *Source
+	ca      uint32 // of the certificate that was presented; 0: none
+	expired bool   // it was only good for a renewal
+}
+
+func (c *masterConn) Close() error {
+	c.source.mu.Lock()
+	delete(c.source.conns, c)
+	c.source.mu.Unlock()
+	return c.Conn.Close()
+}
+
+func (s *Source) connectMaster(ctx context.Context, address string, raw net.Conn) (_ net.Conn, err error) {
+	changed := s.Changed()
+	secured, _ := raw.(*Conn)
+	if secured == nil && !s.usePlaintext(address) {
+		if secured, err = s.Handshake(ctx, raw, RoleMaster); err != nil {
+			s.handshakeFailed(address)
+			return nil, err
+		}
+	}
+	conn := &masterConn{Conn: raw, source: s}
+	if secured != nil {
+		conn.Conn, conn.ca, conn.expired = secured, secured.own.CA, time.Now().After(secured.own.Expires)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c := s.Credentials(); c != nil && s.changed != changed && (conn.ca != c.Peer.CA || conn.expired) {
+		raw.Close()
+		return nil, errors.New("the credentials changed during the handshake")
+	}
+	s.conns[conn] = struct{}{}
+	return conn, nil
+}
+
+// mayFallBack reports whether this is a master whose peers may not have joined yet. It needs mu.
+func (s *Source) mayFallBack() bool {
+	c := s.Credentials()
+	return c != nil && c.Peer.Role == RoleMaster && s.phase() <= pb.SecurityPhase_PHASE_SERVERS
+}
+
+func (s *Source) handshakeFailed(address string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mayFallBack() {
+		s.openNext[address] = true
+	}
+}
+
+func (s *Source) usePlaintext(address string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer delete(s.openNext, address)
+	return s.Credentials() == nil || s.openNext[address] && s.mayFallBack()
+}
+
+// callEnrollment makes one call on a connection of its own.
+func callEnrollment(ctx context.Context, address string, dial DialFunc, timeout time.Duration, t transport, call func(context.Context, pb.EnrollmentClient) error) error {
+	options := []grpc.DialOption{grpc.WithTransportCredentials(t), grpc.WithNoProxy()}
+	if dial != nil {
+		options = append(options, grpc.WithContextDialer(dial))
+	}
+	conn, err := grpc.NewClient("passthrough:///"+address, options...)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return proto.FromStatus(call(ctx, pb.NewEnrollmentClient(conn)))
+}

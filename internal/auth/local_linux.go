@@ -1,0 +1,30 @@
+package auth
+
+import (
+	"errors"
+	"net"
+	"os"
+	"sync"
+
+	"golang.org/x/sys/unix"
+)
+
+var bootID = sync.OnceValues(func() (id [bootIDSize]byte, err error) {
+	text, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	copy(id[:], text)
+	return id, err
+})
+
+func peerUID(conn *net.UnixConn) (uid uint32, err error) {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return 0, err
+	}
+	closed := raw.Control(func(fd uintptr) {
+		var peer *unix.Ucred
+		if peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
+			uid = peer.Uid
+		}
+	})
+	return uid, errors.Join(closed, err)
+}
