@@ -14,7 +14,7 @@ import (
 // A checkpoint is the whole state in a stream of bytes. Parts are written as in
 // codec.go (little-endian, nothing padded); name is u8 length and so many bytes.
 //
-//	header  8 bytes "DFSCHECK", u32 format (9), u64 log index applied last,
+//	header  8 bytes "DFSCHECK", u32 format (10), u64 log index applied last,
 //	        u32 CRC-32C of the 20 bytes before
 //	block   u8 section, u32 length (1 to 2^20), u32 CRC-32C of the 5 bytes before and
 //	        the payload, payload
@@ -54,6 +54,8 @@ import (
 //	14 restore     at most one record: u64 epoch, u32 generation, flag pending
 //	15 timeouts    at most one record: u64 lease time, u64 session timeout, u64 dead-after, in ns
 //	16 silences    in order of ids: u64 session, u32 milliseconds that it has been absent (not 0)
+//	17 records     in order of keys: bytes key, bytes value (not empty)
+//	18 bindings    in order of ids: u64 session, u64 identity (not 0)
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -61,13 +63,14 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
-// Format 8 is the same without sections 15 and 16, 7 also without section 14, and 6 also without
-// the feature level. They are written while the cluster is at level 3, 2 and 1.
+// Format 9 is the same without the sections from 17 on, 8 also without sections 15 and 16, 7 also
+// without section 14, and 6 also without the feature level. They are written while the cluster is
+// at level 4, 3, 2 and 1.
 // Older formats are still read: 5 is the same without section 13, 4 is the same without section 12, 3 also without move 4, 2 also without form 3 of inodes, 1 also
 // without forms 3 and 4 of chunks.
 const (
 	checkpointMagic  = "DFSCHECK"
-	checkpointFormat = 9
+	checkpointFormat = 10
 	checkpointHead   = 8 + 4 + 8 + 4
 	blockHeader      = 1 + 4 + 4
 	maxBlockPayload  = 1 << 20
@@ -78,6 +81,7 @@ const (
 	checkpointFormatLevel1 = 6
 	checkpointFormatLevel2 = 7
 	checkpointFormatLevel3 = 8
+	checkpointFormatLevel4 = 9
 )
 
 const (
@@ -97,6 +101,8 @@ const (
 	sectionRestore
 	sectionTimeouts
 	sectionSilences
+	sectionRecords
+	sectionBindings
 	sectionEnd uint8 = 255
 )
 
@@ -263,6 +269,8 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.restore(t)
 	w.timeouts(t)
 	w.silences(t)
+	w.records(t)
+	w.bindings(t)
 }
 
 func (w *checkpointWriter) growing(t *tables) {

@@ -53,6 +53,10 @@ import (
 //	29 RaiseFeatureLevel  u32 level
 //	30 Restore       u64 epoch, u32 generation, flag pending
 //	31 RestoreNode   u32 node, uuid instance, bytes address
+//	32 Timeouts      see there
+//	33 SetSilence    see there
+//	34 PutRecords    flag reset, list of (bytes key, bytes value)
+//	35 BindSession   u64 session, u64 identity
 //
 // An answer that a session's slot keeps:
 //
@@ -534,6 +538,10 @@ func decode(op Op, t *take) Command {
 		return t.timeoutsRecord()
 	case OpSetSilence:
 		return decodeSetSilence(t)
+	case OpPutRecords:
+		return decodePutRecords(t)
+	case OpBindSession:
+		return t.binding()
 	case OpRestoreNode:
 		return &RestoreNode{Node: proto.NodeID(t.u32()), Instance: t.uuid(), Address: string(t.bytes())}
 	case OpOperate:

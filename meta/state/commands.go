@@ -46,6 +46,8 @@ const (
 	OpRestoreNode
 	OpSetTimeouts
 	OpSetSilence
+	OpPutRecords
+	OpBindSession
 	opEnd
 )
 

@@ -45,6 +45,8 @@ func checkpointFormatAt(level proto.FeatureLevel) uint32 {
 		return checkpointFormatLevel2
 	case proto.FeatureLevel3:
 		return checkpointFormatLevel3
+	case proto.FeatureLevel4:
+		return checkpointFormatLevel4
 	}
 	return checkpointFormat
 }

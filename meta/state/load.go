@@ -46,6 +46,8 @@ func Load(r io.Reader) (*State, error) {
 	l.each(sectionRestore, l.loadRestore)
 	l.each(sectionTimeouts, l.loadTimeouts)
 	l.each(sectionSilences, l.loadSilence)
+	l.each(sectionRecords, l.loadRecord)
+	l.each(sectionBindings, l.loadBinding)
 	l.end()
 	if l.err != nil {
 		return nil, l.err
@@ -77,6 +79,7 @@ type loader struct {
 	dir        dirGroup
 	answers    slotGroup
 	silent     proto.SessionID // of the record before, in the section of silences
+	bound      proto.SessionID // likewise, of bindings
 }
 
 // xattrTail is the end of the list of attributes of the inode read last.

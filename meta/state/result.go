@@ -90,10 +90,11 @@ func (c Config) LastChunk() uint64 { return MaxFileSize / c.ChunkSize }
 
 // SessionInfo is a session in a listing.
 type SessionInfo struct {
-	ID      proto.SessionID
-	Client  string
-	Slots   uint32        // in use
-	Silence time.Duration // see SetSilence
+	ID       proto.SessionID
+	Client   string
+	Slots    uint32        // in use
+	Silence  time.Duration // see SetSilence
+	Identity uint64        // see BindSession; 0: none
 }
 
 // NodeInfo is a chunkserver in a listing.

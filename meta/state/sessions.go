@@ -8,11 +8,12 @@ import (
 
 // session is a client's presence.
 type session struct {
-	id      uint64
-	client  ref    // blob
-	slots   uint32 // root of the trie of its slots
-	count   uint32 // of slots
-	silence uint32 // milliseconds, see SetSilence
+	id       uint64
+	identity uint64 // see BindSession; 0: none
+	client   ref    // blob
+	slots    uint32 // root of the trie of its slots
+	count    uint32 // of slots
+	silence  uint32 // milliseconds, see SetSilence
 }
 
 func (s *session) freeLink() *uint32 { return &s.slots }
@@ -199,7 +200,7 @@ func (s *State) Sessions() []SessionInfo {
 		r := s.sessions.get(i)
 		list = append(list, SessionInfo{
 			ID: proto.SessionID(r.id), Client: string(s.arena.blob(nil, r.client)), Slots: r.count,
-			Silence: time.Duration(r.silence) * time.Millisecond,
+			Silence: time.Duration(r.silence) * time.Millisecond, Identity: r.identity,
 		})
 		return true
 	})

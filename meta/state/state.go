@@ -72,6 +72,10 @@ func (s *State) execute(c Command) Result {
 		return s.setTimeouts(c)
 	case *SetSilence:
 		return s.setSilence(c)
+	case *PutRecords:
+		return s.putRecords(c)
+	case *BindSession:
+		return s.bindSession(c)
 	case *EndSession:
 		return s.endSession(c)
 	case *Unlink:

@@ -14,6 +14,7 @@ type tables struct {
 	epochs      []proto.Epoch // the last ones, ascending; see epochs.go
 	restore     Restore
 	timeouts    Timeouts
+	records     *Records
 
 	inodes   slab[inode, *inode]
 	owners   owners
@@ -45,6 +46,7 @@ type limits struct {
 func newTables() tables {
 	return tables{
 		level:    proto.FeatureLevel1,
+		records:  &Records{},
 		inodes:   newSlab[inode](11), // 40 B: 80 KiB
 		owners:   newOwners(),
 		colds:    newSlab[cold](11), // 32 B: 64 KiB

@@ -3,6 +3,7 @@ package listing
 import (
 	"errors"
 
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -21,7 +22,8 @@ type Entry struct {
 type First struct {
 	Chunk, Version uint64 // 0: there is none, or that is not told
 	Shared         bool
-	Chain          uint32 // place in ReadDirReply.chains
+	Chain          uint32           // place in ReadDirReply.chains
+	Token          proto.ChunkToken // to read the chunk; see SetTokens
 }
 
 // Add puts an entry behind the others. Attributes are told in all or, but for what is untold, in none: see
@@ -59,6 +61,7 @@ func Add(to *pb.Entries, e *Entry) {
 	put(&to.BtimeNsecs, i, a.BtimeNsec)
 	put(&to.Changes, i, a.Change)
 	put(&to.Plains, i, a.Plain)
+	put(&to.Volumes, i, a.Volume)
 	put(&to.Chunks, i, e.First.Chunk)
 	put(&to.Versions, i, e.First.Version)
 	put(&to.Shared, i, e.First.Shared)
@@ -88,6 +91,26 @@ func Withhold(of *pb.Entries, tell func(inode uint64, known bool) bool) {
 			of.Untold = append(of.Untold, uint32(i))
 		}
 	}
+}
+
+const tokenBytes = len(proto.ChunkToken{})
+
+// SetTokens gives a token to each entry whose first chunk is told. Add does not store tokens,
+// because Withhold may still take an entry's attributes away.
+func SetTokens(of *pb.Entries, issue func(*Entry) proto.ChunkToken) {
+	r, err := Read(of)
+	if err != nil || len(of.GetChunks()) == 0 {
+		return
+	}
+	tokens := make([]byte, 0, r.Len()*tokenBytes)
+	for e := new(Entry); r.Next(e); {
+		var token proto.ChunkToken
+		if e.First.Chunk != 0 {
+			token = issue(e)
+		}
+		tokens = append(tokens, token[:]...)
+	}
+	of.ReadTokens = tokens
 }
 
 // maxCount is of entries in an answer.
@@ -159,8 +182,12 @@ func (r *Reader) Next(e *Entry) bool {
 	a.CtimeSec, a.CtimeNsec = at(from.CtimeSecs, i), at(from.CtimeNsecs, i)
 	a.BtimeSec, a.BtimeNsec = at(from.BtimeSecs, i), at(from.BtimeNsecs, i)
 	a.Change, a.Plain = at(from.Changes, i), at(from.Plains, i)
+	a.Volume = at(from.Volumes, i)
 	e.Attr = a
 	e.First = First{Chunk: at(from.Chunks, i), Version: at(from.Versions, i), Shared: at(from.Shared, i), Chain: at(from.Chains, i)}
+	if end := (i + 1) * tokenBytes; end <= len(from.ReadTokens) {
+		e.First.Token = proto.ChunkToken(from.ReadTokens[end-tokenBytes : end])
+	}
 	return true
 }
 

@@ -3,6 +3,7 @@ package store
 import (
 	"io"
 	"sync"
+	"sync/atomic"
 
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/meta/wal"
@@ -11,6 +12,8 @@ import (
 
 // machine adapts the state to the log.
 type machine struct {
+	records atomic.Pointer[published]
+
 	mu       sync.RWMutex // protects the fields below and everything in st
 	st       *state.State
 	observer Observer // nil between terms
@@ -31,6 +34,7 @@ func (m *machine) Apply(record wal.Record) any {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	defer m.publish()
 	if m.observer == nil {
 		return m.st.Apply(record.Index, command)
 	}
@@ -73,6 +77,7 @@ func (m *machine) Restore(r io.Reader) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.st = st
+	m.publish()
 	return nil
 }
 
@@ -86,6 +91,8 @@ func (*machine) Essential(op uint8) bool {
 		return true // they fence failed chunkservers and clients
 	case state.OpBeginEpoch, state.OpRegisterNode, state.OpOpenSession, state.OpSetTimeouts, state.OpSetSilence:
 		return true // without them a restarted process cannot even read
+	case state.OpPutRecords, state.OpBindSession:
+		return true // peers must be able to connect, and operators to revoke them
 	case state.OpReap, state.OpDropAssigned:
 		return true // they free chunks, which may be on the same disk
 	}

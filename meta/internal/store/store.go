@@ -19,7 +19,7 @@ type Store struct {
 
 // Open locks the directory and recovers the state. Its errors are those of wal.Open.
 func Open(opts wal.Options) (*Store, error) {
-	m := &machine{st: state.New()}
+	m := newMachine()
 	opts.Replicated = true
 	log, err := wal.Open(opts, m)
 	if err != nil {
@@ -59,7 +59,7 @@ func (s *Store) proposer() proposer {
 // Load returns the state in a master's directory without changing anything there. Its errors are
 // those of wal.Replay.
 func Load(fsys disk.FS, dir string) (*state.State, error) {
-	m := &machine{st: state.New()}
+	m := newMachine()
 	err := wal.Replay(wal.Options{FS: fsys, Dir: dir, Replicated: true}, m)
 	return m.st, err
 }

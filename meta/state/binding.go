@@ -1,0 +1,55 @@
+package state
+
+import "github.com/distrifs/distrifs/proto"
+
+// BindSession records the identity that a session belongs to. It needs feature level 5. A session
+// that is bound to another identity fails with NotPermitted.
+type BindSession struct {
+	Session  proto.SessionID
+	Identity uint64 // not 0
+}
+
+// Op returns the operation code.
+func (*BindSession) Op() Op { return OpBindSession }
+
+// Encode appends the payload to dst.
+func (c *BindSession) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.u64(uint64(c.Session))
+	p.u64(c.Identity)
+	return dst
+}
+
+func (t *take) binding() *BindSession { return &BindSession{proto.SessionID(t.u64()), t.u64()} }
+
+func (s *State) bindSession(c *BindSession) Result {
+	i := s.session(c.Session)
+	switch {
+	case s.level < proto.FeatureLevel5 || c.Identity == 0:
+		return Result{Kind: proto.Invalid}
+	case i == 0:
+		return Result{Kind: proto.SessionExpired}
+	}
+	if bound := s.sessions.get(i).identity; bound != 0 && bound != c.Identity {
+		return Result{Kind: proto.NotPermitted}
+	}
+	s.sessions.mut(i).identity = c.Identity
+	return Result{}
+}
+
+func (w *checkpointWriter) bindings(t *tables) {
+	w.begin(sectionBindings)
+	t.sessionTrie().walk(t.sessionRoot, 0, func(i uint32) bool {
+		if s := t.sessions.get(i); s.identity != 0 {
+			w.put = (&BindSession{proto.SessionID(s.id), s.identity}).Encode(w.put)
+			w.next()
+		}
+		return true
+	})
+}
+
+func (l *loader) loadBinding() {
+	c := l.binding()
+	l.check(c.Session > l.bound && l.bindSession(c).Kind == proto.OK, "a session's identity out of order or range")
+	l.bound = c.Session
+}

@@ -1,0 +1,131 @@
+package state
+
+import (
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Limits of the record table.
+const (
+	MaxRecords     = 40_000
+	MaxRecordKey   = 255      // bytes
+	MaxRecordValue = 64 << 10 // bytes
+)
+
+// KeyValue is a record that the state stores without interpreting it.
+type KeyValue struct {
+	Key   string
+	Value []byte
+}
+
+// PutRecords changes the record table atomically, in the order given. An empty value deletes its
+// key. It needs feature level 5, and fails with NoSpace beyond MaxRecords.
+type PutRecords struct {
+	Records []KeyValue
+	Reset   bool // first delete every record
+}
+
+// Op returns the operation code.
+func (*PutRecords) Op() Op { return OpPutRecords }
+
+// Encode appends the payload to dst.
+func (c *PutRecords) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.flag(c.Reset)
+	p.u32(uint32(len(c.Records)))
+	for _, r := range c.Records {
+		p.keyValue(r)
+	}
+	return dst
+}
+
+func (p *put) keyValue(r KeyValue) {
+	p.bytes([]byte(r.Key))
+	p.bytes(r.Value)
+}
+
+func (t *take) keyValue() KeyValue { return KeyValue{string(t.bytes()), t.bytes()} }
+
+func decodePutRecords(t *take) *PutRecords {
+	c := &PutRecords{Reset: t.flag()}
+	for range t.count(4 + 4) {
+		c.Records = append(c.Records, t.keyValue())
+	}
+	return c
+}
+
+// Records is one version of the record table. It is immutable: a change replaces it, so comparing
+// pointers detects changes.
+type Records struct{ sorted []KeyValue }
+
+// All yields the records in order of keys. The values must not be modified.
+func (r *Records) All() iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		for _, kv := range r.sorted {
+			if !yield(kv.Key, kv.Value) {
+				return
+			}
+		}
+	}
+}
+
+// Records returns the record table, which is never nil.
+func (s *State) Records() *Records { return s.records }
+
+// Records returns the record table, which is never nil.
+func (sn *Snapshot) Records() *Records { return sn.records }
+
+func (r KeyValue) valid() bool {
+	return r.Key != "" && len(r.Key) <= MaxRecordKey && len(r.Value) <= MaxRecordValue
+}
+
+func (s *State) putRecords(c *PutRecords) Result {
+	if s.level < proto.FeatureLevel5 {
+		return Result{Kind: proto.Invalid}
+	}
+	var sorted []KeyValue
+	if !c.Reset {
+		sorted = slices.Clone(s.records.sorted)
+	}
+	for _, r := range c.Records {
+		if !r.valid() {
+			return Result{Kind: proto.Invalid}
+		}
+		r.Value = slices.Clone(r.Value)
+		i, found := slices.BinarySearchFunc(sorted, r.Key, func(kv KeyValue, key string) int {
+			return strings.Compare(kv.Key, key)
+		})
+		switch remove := len(r.Value) == 0; {
+		case found && remove:
+			sorted = slices.Delete(sorted, i, i+1)
+		case found:
+			sorted[i] = r
+		case !remove:
+			sorted = slices.Insert(sorted, i, r)
+		}
+	}
+	if len(sorted) > MaxRecords {
+		return Result{Kind: proto.NoSpace}
+	}
+	s.records = &Records{sorted}
+	return Result{}
+}
+
+func (w *checkpointWriter) records(t *tables) {
+	w.begin(sectionRecords)
+	for _, r := range t.records.sorted {
+		w.keyValue(r)
+		w.next()
+	}
+}
+
+func (l *loader) loadRecord() {
+	r, sorted := l.keyValue(), l.records.sorted
+	inOrder := len(sorted) == 0 || sorted[len(sorted)-1].Key < r.Key
+	ok := l.level >= proto.FeatureLevel5 && r.valid() && len(r.Value) > 0 && len(sorted) < MaxRecords
+	l.check(ok && inOrder, "a record out of order or range")
+	l.records.sorted = append(sorted, r)
+}
