@@ -13,6 +13,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/service"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -42,6 +43,7 @@ SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the lo
 	tables := cli.Size(256 << 20)
 	flags.Var(&tables, "checksum-cache", "memory for caching the checksums of open chunks")
 	scrub := flags.Duration("scrub-period", 14*24*time.Hour, "verify every replica in the background once per this period; 0 disables scrubbing")
+	formatting := service.FormatFlags(flags)
 	logging := cli.LogFlags(flags)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		config.TableBytes, config.Logger = int64(tables), logging.DaemonLogger(os.Stderr)
@@ -58,6 +60,12 @@ SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the lo
 			return cli.Usagef("--open-chunks and --checksum-cache must be positive")
 		}
 		config.OpenChunks = withinLimit(config.OpenChunks)
+		if formatting.Requested {
+			return storage.Format(os.Stdout, chunk.Format, config.Dirs...)
+		}
+		if err := formatting.Check(storage, config.Dirs...); err != nil {
+			return err
+		}
 		return serve(cmd.Context(), config, *listen)
 	}
 	cli.Main(cmd)
@@ -84,10 +92,14 @@ func serve(ctx context.Context, config chunk.Config, address string) error {
 	if config.Advertise, err = cli.Advertised(config.Advertise, listener); err != nil {
 		return errors.Join(err, listener.Close())
 	}
+	if config.Advertise == "" && listener.Addr().(*net.TCPAddr).IP.IsUnspecified() { // before reporting a start
+		return errors.Join(proto.E(proto.Invalid, "serve on", address, "other hosts cannot connect to this address; set --advertise"), listener.Close())
+	}
 	server, err := chunk.Open(config)
 	if err != nil {
 		return errors.Join(err, listener.Close())
 	}
+	service.NotifyStarted(config.Logger)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()
 	select {

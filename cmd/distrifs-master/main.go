@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/service"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/meta"
 	"github.com/distrifs/distrifs/proto"
@@ -26,28 +27,30 @@ import (
 const gcPercent = 50
 
 type options struct {
-	flags     *pflag.FlagSet
-	dir       string
-	listen    string
-	advertise string
-	join      string
-	chunkSize *cli.Size
-	replicas  uint32
-	least     uint32
-	session   time.Duration
-	lease     time.Duration
-	reclaim   time.Duration
-	dead      time.Duration
-	delay     time.Duration
-	rate      *cli.Size
-	streams   int
-	every     time.Duration
-	bytes     *cli.Size
-	level     uint32
-	backups   string
-	interval  time.Duration
-	keep      int
-	logging   *cli.Logging
+	flags      *pflag.FlagSet
+	dir        string
+	listen     string
+	advertise  string
+	join       string
+	chunkSize  *cli.Size
+	replicas   uint32
+	least      uint32
+	session    time.Duration
+	lease      time.Duration
+	reclaim    time.Duration
+	dead       time.Duration
+	delay      time.Duration
+	rate       *cli.Size
+	streams    int
+	every      time.Duration
+	bytes      *cli.Size
+	level      uint32
+	backups    string
+	interval   time.Duration
+	keep       int
+	logging    *cli.Logging
+	root       owner
+	formatting *service.Formatting
 }
 
 func main() {
@@ -95,6 +98,10 @@ distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 	o.flags.StringVar(&o.backups, "backup-dir", "", "take scheduled backups of the metadata into this `directory`, which should be on another disk")
 	o.flags.DurationVar(&o.interval, "backup-every", time.Hour, "time between scheduled backups")
 	o.flags.IntVar(&o.keep, "backup-keep", 24, "number of scheduled backups to keep")
+	o.root = owner{uint32(os.Geteuid()), uint32(os.Getegid())}
+	o.flags.Var(&o.root, "root-owner", "owner of a new cluster's root directory; the default is the user that runs the master")
+	o.flags.Lookup("root-owner").DefValue = ""
+	o.formatting = service.FormatFlags(o.flags)
 	o.logging = cli.LogFlags(o.flags)
 	cmd.RunE = func(c *cobra.Command, _ []string) error { return o.run(c.Context()) }
 	return cmd
@@ -112,6 +119,12 @@ func (o *options) run(ctx context.Context) error {
 	}
 	if o.backups == "" && (o.flags.Changed("backup-every") || o.flags.Changed("backup-keep")) {
 		return cli.Usagef("--backup-every and --backup-keep need --backup-dir")
+	}
+	if o.formatting.Requested {
+		return o.format(o.logging.LoggerTo(os.Stderr))
+	}
+	if err := o.formatting.Check(storage, o.dir); err != nil {
+		return err
 	}
 	if os.Getenv("GOGC") == "" { // GOMEMLIMIT is heeded by the runtime
 		debug.SetGCPercent(gcPercent)
@@ -135,6 +148,7 @@ func (o *options) run(ctx context.Context) error {
 		return errors.Join(err, listener.Close()) // what is beside it ends with the process
 	}
 	log.Info("serving", "address", listener.Addr().String())
+	service.NotifyStarted(log)
 	served := make(chan error, len(listeners))
 	for _, l := range listeners {
 		go func() { served <- master.Serve(l) }()
@@ -163,7 +177,7 @@ func (o *options) config(log *slog.Logger) meta.Config {
 		CheckpointEvery: o.every, CheckpointBytes: int64(*o.bytes),
 		InitialFeatureLevel: proto.FeatureLevel(o.level),
 		BackupDir:           o.backups, BackupEvery: o.interval, BackupKeep: o.keep,
-		RootUID: uint32(os.Geteuid()), RootGID: uint32(os.Getegid()),
+		RootUID: o.root.uid, RootGID: o.root.gid,
 	}
 	if o.flags.Changed("chunk-size") {
 		c.ChunkSize = uint64(*o.chunkSize)

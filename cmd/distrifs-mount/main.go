@@ -42,7 +42,8 @@ default. A mount made by another user does not honour them, and needs user_allow
 /etc/fuse.conf to be accessible to others. Permissions are always checked.
 
 To unmount, run umount (or fusermount3 -u), or send SIGTERM or SIGINT. Buffered writes are
-flushed first. A background mount logs only if --log-file is set. SIGHUP reopens the log.
+flushed first. A background mount logs to syslog or the journal, unless --log-file is set.
+SIGHUP reopens the log.
 
 Mount options (-o):
   ro, rw, [no]exec, [no]suid, [no]dev, allow_other, default_permissions
@@ -91,10 +92,11 @@ umount /mnt/distrifs`,
 func (s *settings) serve(ctx context.Context, p plan) (err error) {
 	ready := takeReadyPipe()
 	defer func() { ready.failed(err) }()
-	log, err := s.openLog(p.options.Debug)
+	log, finishLog, err := s.openLog(p.options.Debug, ready.pipe != nil, p.mountpoint)
 	if err != nil {
 		return err
 	}
+	defer func() { finishLog(err) }()
 	if err := ready.leaveFolder(); err != nil {
 		return err
 	}
@@ -178,19 +180,4 @@ func (s *settings) dial(ctx context.Context, p plan, log *slog.Logger) (*client.
 
 		PermissionsChecked: true, // by the kernel
 	})
-}
-
-// openLog gives the log, which stays open until the process ends.
-func (s *settings) openLog(debug bool) (*slog.Logger, error) {
-	if debug {
-		s.logging.SetLevel(slog.LevelDebug)
-	}
-	if *s.logFile == "" {
-		return s.logging.DaemonLogger(os.Stderr), nil
-	}
-	f, err := os.OpenFile(*s.logFile, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
-	if err != nil {
-		return nil, fmt.Errorf("log file: %w", err)
-	}
-	return s.logging.DaemonLogger(f), nil
 }

@@ -40,7 +40,7 @@ func newSettings(flags *pflag.FlagSet) *settings {
 		ioTimeout:   flags.Duration("io-timeout", time.Minute, "how long an operation waits for unreachable servers before it fails"),
 		readAhead:   cli.SizeFlag(flags, "read-ahead", 8<<20, "maximum read-ahead per open file"),
 		writeBuffer: cli.SizeFlag(flags, "write-buffer", 64<<20, "maximum written data not yet acknowledged by all replicas"),
-		logFile:     flags.String("log-file", "", "append the log to this `file` instead of standard error"),
+		logFile:     flags.String("log-file", "", "append the log to this `file` instead of standard error or syslog"),
 		logging:     cli.LogFlags(flags),
 	}
 }

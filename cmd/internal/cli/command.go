@@ -38,6 +38,9 @@ func Main(root *cobra.Command) {
 // can be executed only once.
 func Execute(ctx context.Context, root *cobra.Command, args []string, stdout io.Writer, lookupEnv func(string) (string, bool)) error {
 	configs := root.PersistentFlags().StringArray(configFlag, nil, "read settings from this `file`; may be repeated")
+	if len(args) == 2 && args[0] == "--generate" {
+		return generate(root, args[1], stdout)
+	}
 	configure(root)
 	acceptSpellings(root)
 	root.SetOut(stdout)
@@ -97,7 +100,7 @@ func flagError(_ *cobra.Command, err error) error {
 // on. Left to itself, cobra would guess which unknown flags take a value, and could then mistake
 // an operand for the subcommand. It also accepts "help" with an unknown name.
 func parseGlobalFlags(root *cobra.Command, args []string) ([]string, error) {
-	if !root.HasSubCommands() {
+	if !root.HasSubCommands() || isCompletion(args) {
 		return args, nil
 	}
 	flags := root.Flags()

@@ -1,0 +1,35 @@
+package main
+
+import (
+	"fmt"
+	"log/slog"
+	"os"
+
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/service"
+)
+
+// openLog returns the log, which stays open until the process ends, and a function to call with
+// the process's result. A background process has no standard error, so it logs that result.
+func (s *settings) openLog(debug, background bool, mountpoint string) (log *slog.Logger, finish func(error), err error) {
+	if debug {
+		s.logging.SetLevel(slog.LevelDebug)
+	}
+	out, flush := os.Stderr, func() {}
+	if *s.logFile != "" {
+		if out, err = os.OpenFile(*s.logFile, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644); err != nil {
+			return nil, nil, fmt.Errorf("log file: %w", err)
+		}
+	}
+	log = s.logging.DaemonLogger(out) // also keeps SIGHUP from ending the process
+	if background && *s.logFile == "" {
+		syslog := service.NewSyslog("", "distrifs-mount")
+		log, flush = syslog.Logger(s.logging.LoggerTo).With("mount", mountpoint), syslog.Flush
+	}
+	return log, func(result error) {
+		if background && result != nil {
+			log.Error("mount process failed", "error", cli.OneLine(result.Error()))
+		}
+		flush()
+	}, nil
+}

@@ -1,0 +1,11 @@
+// Package service holds what the long-running programs need under a service manager: the startup
+// notification, explicit formatting of directories, and logging to syslog.
+//
+// # Invariants
+//
+// A start that --require-formatted refuses has changed nothing. Formatting never erases anything.
+// Logging to syslog never blocks the caller: when the queue is full, messages are dropped and
+// counted.
+//
+// Syslog's mutex is a leaf lock and is not held across I/O.
+package service
