@@ -266,6 +266,7 @@ func (s *session) compose(ctx context.Context) (request *pb.HeartbeatRequest, mo
 		Node:        uint32(s.store.membership.Load().node),
 		Incarnation: s.store.incarnation,
 		Sequence:    s.sequence.Add(1), // before the replicas are looked at (L5)
+		UnixMs:      time.Now().UnixMilli(),
 		Chunks:      uint64(s.store.count()),
 		Load:        uint32(s.store.load.now.Load()),
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta/backup"
+	"github.com/distrifs/distrifs/meta/internal/activity"
 	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/meta/internal/feature"
 	"github.com/distrifs/distrifs/meta/internal/peer"
@@ -43,6 +44,7 @@ type Master struct {
 	server   *grpc.Server
 	address  atomic.Pointer[string] // of the latest network listener
 	shortage shortage
+	events   activity.Events
 
 	tasks    *task.Group     // canceled when Close has handed over
 	failed   context.Context // its cause is why the master cannot continue
@@ -77,6 +79,8 @@ func Open(cfg Config) (*Master, error) {
 		return nil, err
 	}
 	m := &Master{cfg: cfg, tasks: task.NewGroup(), termChanged: make(chan struct{})}
+	cfg.Logger = m.events.Logger(cfg.Logger)
+	m.cfg.Logger = cfg.Logger
 	m.failed, m.fail = context.WithCancelCause(context.Background())
 	var err error
 	m.store, err = store.Open(wal.Options{

@@ -231,7 +231,7 @@ func (m *Master) Session(stream grpc.BidiStreamingServer[pb.SessionRequest, pb.S
 // ChangeBehind serves a session's stream of metadata write-back.
 func (m *Master) ChangeBehind(stream grpc.BidiStreamingServer[pb.ChangesBehind, pb.DurableBehind]) error {
 	return inTerm(m, func(t *term) error {
-		var conn writeback.Conn = guarded(t, stream, t.freshness)
+		var conn writeback.Conn = &meteredWriteBack{Conn: guarded(t, stream, t.freshness), meter: t.meter}
 		if wire.OriginOf(stream.Context()).Local {
 			conn = localWriteBack{conn, t.members.SpansHosts}
 		}
@@ -249,7 +249,7 @@ func (m *Master) RegisterDataNode(ctx context.Context, req *pb.RegisterDataNodeR
 // Heartbeat receives a chunkserver's heartbeats and sends it commands.
 func (m *Master) Heartbeat(stream grpc.BidiStreamingServer[pb.HeartbeatRequest, pb.NodeCommand]) error {
 	return inTerm(m, func(t *term) error {
-		return t.datanodes.Heartbeat(guarded(t, stream, t.freshness))
+		return t.datanodes.Heartbeat(meteredHeartbeats{guarded(t, stream, t.freshness), t})
 	})
 }
 

@@ -46,6 +46,7 @@ func unary[Q, R any](ctx context.Context, m *Master, req Q, handle func(*term, c
 		if err := t.reconciler.Check(refusal); err != nil {
 			return err
 		}
+		defer t.countRequest(ctx, req, m.cfg.Now())
 		if reply, err = handle(t, ctx, req); err != nil {
 			return err
 		}

@@ -37,6 +37,7 @@ func newServer(m *Master, peers pb.PeersServer) *grpc.Server {
 	pb.RegisterBackupsServer(server, backupServer{master: m})
 	pb.RegisterDataNodesServer(server, m)
 	pb.RegisterMastersServer(server, mastersServer{master: m})
+	pb.RegisterMonitorServer(server, monitorServer{master: m})
 	pb.RegisterPeersServer(server, peers)
 	return server
 }

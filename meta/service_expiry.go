@@ -34,6 +34,7 @@ func (s *sessionService) expireSessions(ctx context.Context) {
 		if s.shortage.active() { // the silence may be this master's fault, so others wait longer
 			limit.Lease = limit.Session
 		}
+		s.endEvicted(limit)
 		overdue := limit.Lease
 		if s.cfg.LeaseTime == 0 { // the holders of inherited leases now send keepalives less often
 			overdue = limit.Session

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/meta/internal/activity"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/datanode"
@@ -31,6 +32,7 @@ type sessionService struct {
 	cluster  state.Config
 	stopping <-chan struct{}
 	shortage *shortage
+	meter    *activity.Meter
 
 	timeouts   *timeouts.Keeper
 	tombstones *session.Tombstones
@@ -91,6 +93,7 @@ func (s *sessionService) serve(stream sessionStream) error {
 	for err == nil {
 		select {
 		case message := <-messages:
+			s.meter.KeepAlive(client.ID, message.GetKeepAlive())
 			if answer := message.GetReturned(); answer != nil {
 				s.leases.Return(client, feed, answer)
 			} else if message.GetKeepAlive().GetGoodbye() {
@@ -177,6 +180,8 @@ func (s *sessionService) resume(hello *pb.Hello) (*session.Session, error) {
 	switch {
 	case client == nil:
 		return nil, errExpired
+	case client.Evicted():
+		return nil, proto.E(proto.Unavailable, "resume session", wire.SessionName(client.ID), "an operator is ending it")
 	case s.leases.IgnoresRecall(client):
 		return nil, proto.E(proto.Unavailable, "resume session", wire.SessionName(client.ID),
 			"it has ignored a lease recall and is about to expire")
@@ -230,7 +235,7 @@ func (s *sessionService) checkGrace() {
 // keepAlive answers a keepalive, which renews the session's leases.
 func (s *sessionService) keepAlive(stream sessionStream, client *session.Session) error {
 	switch {
-	case s.leases.IgnoresRecall(client):
+	case client.Evicted() || s.leases.IgnoresRecall(client):
 		return nil
 	case !s.sessions.KeepAlive(client):
 		return errExpired

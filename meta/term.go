@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/backup"
+	"github.com/distrifs/distrifs/meta/internal/activity"
 	"github.com/distrifs/distrifs/meta/internal/admin"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
@@ -52,6 +53,7 @@ type term struct {
 	timeouts   *timeouts.Keeper
 	sessions   *session.Table
 	tombstones *session.Tombstones
+	meter      *activity.Meter
 	nodes      *registry.Registry
 	levels     *feature.Levels
 	commands   *command.Sender
@@ -124,7 +126,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 
 	st.Observe(t.applied)
 	for _, loop := range []func(context.Context){
-		t.expireSessions, t.datanodes.Run, t.chains.Run, t.collector.Run, t.reaper.Run, t.repairs.Run,
+		t.expireSessions, t.datanodes.Run, t.chains.Run, t.collector.Run, t.reaper.Run, t.repairs.Run, t.sampleLoad,
 		t.reconciler.Run, t.members.Run, func(ctx context.Context) { t.timeouts.Run(ctx, t.leases.Any) },
 	} {
 		t.tasks.Go(loop)
@@ -179,6 +181,7 @@ func (t *term) inSafeMode() bool {
 func (t *term) buildPeers(cfg *Config, cluster state.Config) {
 	clock := session.NewClock(cfg.Now)
 	t.sessions = session.NewTable(t.store, clock)
+	t.meter = activity.NewMeter(t.sessions, cfg.Now)
 	t.tombstones = session.LoadTombstones(t.store, cfg.Now, cfg.Logger)
 	t.store.Read(func(st *state.State) {
 		t.nodes = registry.New(registry.Options{
@@ -260,7 +263,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	}
 	t.coherenceService = coherenceService{clients, t.locks, t.chains, cfg.Logger}
 	t.sessionService = sessionService{
-		requests: clients, cfg: cfg, cluster: cluster, stopping: t.tasks.Done(), shortage: p.shortage,
+		requests: clients, cfg: cfg, cluster: cluster, stopping: t.tasks.Done(), shortage: p.shortage, meter: t.meter,
 		tombstones: t.tombstones, locks: t.locks, writeback: t.writeback, chains: t.chains,
 		freshness: t.freshness, levels: t.levels, capacity: t.capacity, timeouts: t.timeouts,
 	}

@@ -20,7 +20,7 @@ var layers = map[string][][]string{
 	},
 	"meta": {
 		{"consensus"},
-		{"task", "wire", "store", "peer", "health", "chunklock", "command"},
+		{"activity", "task", "wire", "store", "peer", "health", "chunklock", "command"},
 		{"membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "nodetest"},
 		{"coherence", "writeback", "repair"},
 		{"admin"},

@@ -53,6 +53,7 @@ func (h *Handle) ReadDirect(ctx context.Context, p []byte, off int64) (int, erro
 // the file never held those zeros. So a read that met either is repeated if the file changed
 // meanwhile. The same goes for a block of zeros, which may be a freed tail.
 func (i *Inode) read(ctx context.Context, ahead *readahead.Stream, p []byte, off int64) (n int, err error) {
+	defer func() { i.Session.Traffic.Read.Add(uint64(n)) }()
 	if off < 0 {
 		return 0, proto.E(proto.Invalid, "read", i.name(), "negative offset")
 	}

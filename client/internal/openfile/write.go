@@ -40,6 +40,7 @@ func (h *Handle) Write(ctx context.Context, w Write) (int, error) {
 		return 0, err
 	}
 	n, err := h.write(ctx, w)
+	h.ino.Session.Traffic.Written.Add(uint64(n))
 	if err == nil {
 		err = h.SyncAs(ctx, h.flags)
 	}

@@ -58,6 +58,8 @@ func (s *Session) caller(cred fstypes.Cred) *pb.Caller {
 
 // Manager keeps the successive sessions of one client, at most one at a time.
 type Manager struct {
+	Traffic Traffic
+
 	cfg    Config
 	master pb.MasterClient
 	clock  clock

@@ -278,7 +278,7 @@ func (s *stream) send(request *pb.SessionRequest) error {
 }
 
 func (s *stream) sendKeepAlive(goodbye bool) error {
-	return s.send(&pb.SessionRequest{Request: &pb.SessionRequest_KeepAlive{KeepAlive: &pb.KeepAlive{Goodbye: goodbye}}})
+	return s.send(&pb.SessionRequest{Request: &pb.SessionRequest_KeepAlive{KeepAlive: s.m.Traffic.keepAlive(goodbye)}})
 }
 
 func (s *stream) sendReturned() error {

@@ -27,6 +27,9 @@ func Main(root *cobra.Command) {
 	ctx, stop := SignalContext(context.Background())
 	err := Execute(ctx, root, os.Args[1:], os.Stdout, os.LookupEnv)
 	stop()
+	if status, ok := errors.AsType[ExitStatus](err); ok {
+		os.Exit(int(status))
+	}
 	if err != nil {
 		PrintError(err)
 		os.Exit(1)

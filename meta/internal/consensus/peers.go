@@ -154,10 +154,18 @@ func (n *Node) send(m *raftpb.Message) {
 func (n *Node) report(update func(*pb.MemberReport)) {
 	n.own = protobuf.CloneOf(n.own)
 	n.own.Applied, n.own.MembershipIndex = n.applied, n.members.Index
+	n.own.UnixMs = time.Now().UnixMilli()
 	update(n.own)
 	for _, p := range n.peers {
 		p.link.put(n.own)
 	}
+}
+
+// SetWebAddress tells the other members where this one serves its web page.
+func (n *Node) SetWebAddress(address string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.report(func(r *pb.MemberReport) { r.WebAddress = address })
 }
 
 // Receive takes a message from the member that sent hello. An error ends their stream: ErrRemoved

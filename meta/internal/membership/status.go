@@ -2,6 +2,7 @@ package membership
 
 import (
 	"slices"
+	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -38,6 +39,10 @@ func Status(view consensus.View, own string) (masters []*pb.MasterStatus) {
 		status := &pb.MasterStatus{
 			Address: m.Address, Role: "follower", Lag: m.Lag, Reachable: m.Reachable, LastHeardMs: uint64(m.Silence.Milliseconds()),
 			Fault: m.Report.GetFault(), Version: m.Report.GetVersion(), Levels: m.Report.GetLevels(),
+			WebAddress: m.Report.GetWebAddress(),
+		}
+		if stated := m.Report.GetUnixMs(); stated != 0 && m.Reachable && m.ID != view.Self {
+			status.ClockAheadMs = stated + m.Silence.Milliseconds() - time.Now().UnixMilli()
 		}
 		if m.Learner {
 			status.Role = "learner"

@@ -33,8 +33,9 @@ type Session struct {
 	ID     proto.SessionID
 	Client string
 
-	ended  chan struct{}
-	leased atomic.Bool
+	ended   chan struct{}
+	leased  atomic.Bool
+	evicted atomic.Bool
 
 	slotsMu sync.Mutex
 	slots   []*slot // by number, allocated on first use: many sessions change nothing
