@@ -15,7 +15,9 @@ import (
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/boottime"
+	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
@@ -40,6 +42,8 @@ type agentOptions struct {
 	borrow  borrower              // of those on this host; nil: there are none
 	lease   *lease                // nil: of nobody's concern
 	forget  func(chunk uuid.UUID) // told after a replica was removed or replaced
+	source  *auth.Source          // nil: there are no credentials
+	guard   *dataauth.Guard       // set with source
 	log     *slog.Logger
 }
 
@@ -58,11 +62,15 @@ func newAgent(store *Store, o agentOptions) *agent {
 	if o.lease == nil {
 		o.lease = newLease()
 	}
+	if o.source == nil {
+		o.source, _ = auth.Open(auth.Options{Dir: auth.None}) // it reads nothing that could fail
+		o.guard = dataauth.NewGuard(o.source, o.lease.valid, o.log)
+	}
 	return &agent{agentOptions: o, store: store}
 }
 
 // run keeps a session with the master until ctx ends. It fails only when the first
-// master that answers is another cluster's.
+// master that answers is another cluster's, or refuses the credentials.
 func (a *agent) run(ctx context.Context) error {
 	conn, err := a.connect()
 	if err != nil {
@@ -70,6 +78,9 @@ func (a *agent) run(ctx context.Context) error {
 	}
 	defer conn.Close()
 	defer a.under.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	a.under.Go(func() { a.source.Run(ctx, func() []string { return a.masters(conn) }, a.dial) })
 	if a.store.reused { // the master ignores numbers that the previous process has used
 		a.sequence.Store(uint64(time.Now().UnixNano()))
 	}
@@ -80,7 +91,7 @@ func (a *agent) run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		if errors.Is(err, proto.WrongCluster) && !a.joined {
+		if (errors.Is(err, proto.WrongCluster) || errors.Is(err, proto.Unauthenticated)) && !a.joined {
 			return err
 		}
 		if registered {
@@ -173,6 +184,7 @@ func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) 
 	a.store.storeMark(reply.Restored)
 	a.joined = true
 	conn.SetCluster(reply.Cluster)
+	a.applySecurity(reply.Security, pb.SecurityPhase_PHASE_OPEN) // before the lease lets requests in
 	a.lease.renew(sent, time.Duration(reply.DeadAfterMs)*time.Millisecond)
 	a.log.Info("registered with the master", "master", conn.Target(), "cluster", reply.Cluster, "node", reply.Node, "epoch", reply.Epoch)
 	milliseconds := func(ms uint32) time.Duration { return time.Duration(ms) * time.Millisecond }
@@ -304,6 +316,9 @@ func (s *session) receive(ctx context.Context) error {
 		select {
 		case s.answered <- struct{}{}:
 		default:
+		}
+		if s.applySecurity(command.Security, command.Phase) && command.Command == nil && command.Id == 0 {
+			continue
 		}
 		switch c := command.Command.(type) {
 		case *pb.NodeCommand_Acknowledge:

@@ -1,11 +1,11 @@
 package chunk
 
 import (
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
 	grpcbackoff "google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/distrifs/distrifs/internal/backoff"
@@ -30,7 +30,7 @@ func (a *agent) connect() (*leader.Conn, error) {
 	}
 	redial := grpcbackoff.Config{BaseDelay: reconnect.Min, MaxDelay: reconnect.Max, Multiplier: 1.6, Jitter: 0.2}
 	conn, err := leader.DialCluster(cluster, a.master,
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		a.source.DialOption(),
 		grpc.WithContextDialer(a.dial),
 		grpc.WithStaticStreamWindowSize(proto.StreamWindow),
 		grpc.WithStaticConnWindowSize(proto.ConnectionWindow),
@@ -40,4 +40,11 @@ func (a *agent) connect() (*leader.Conn, error) {
 		return nil, &proto.Error{Kind: proto.Invalid, Op: "connect to master", Subject: a.master, Err: err}
 	}
 	return conn, nil
+}
+
+// masters lists where to renew the certificate: first the master that conn uses.
+func (a *agent) masters(conn *leader.Conn) []string {
+	given, _ := leader.ParseAddresses(a.master) // connect has accepted them
+	current, _ := leader.ParseAddresses(conn.Target())
+	return slices.Concat(current, slices.DeleteFunc(given, func(address string) bool { return slices.Contains(current, address) }))
 }

@@ -117,7 +117,7 @@ type peers interface {
 	Sums(ctx context.Context, chunk uuid.UUID, version proto.Version, from pipeline.Hop) (uint64, []uint32, error)
 }
 
-// borrower is loan.Borrow.
+// borrower is like loan.Borrow.
 type borrower func(address string, chunk uuid.UUID, version proto.Version) (*loan.Replica, error)
 
 // remote is a replica on another chunkserver, as a Source. It is read by one goroutine at a time.

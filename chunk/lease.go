@@ -36,9 +36,11 @@ func (l *lease) renew(sent time.Time, period time.Duration) {
 	}
 }
 
+func (l *lease) valid() bool { return int64(boottime.Now().Sub(l.start)) < l.until.Load() }
+
 // check refuses when the lease is over.
 func (l *lease) check(op string, chunk uuid.UUID) error {
-	if int64(boottime.Now().Sub(l.start)) < l.until.Load() {
+	if l.valid() {
 		return nil
 	}
 	return proto.E(proto.Unavailable, op, chunk.String(), "this chunkserver has no valid lease; it refuses requests until the master responds")

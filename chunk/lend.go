@@ -71,7 +71,7 @@ func (s *Server) lend(chunk uuid.UUID, v proto.Version) (loan.File, loan.Geometr
 
 // lender serves readers on this host until Close. Without it they read as all others do.
 func (s *Server) lender(address string) func() {
-	server, err := loan.Listen(address, s.lend, s.config.Logger)
+	server, err := loan.ListenGuarded(address, s.lend, s.guard, s.config.Logger)
 	if err != nil {
 		s.config.Logger.Warn("short-circuit reads are disabled", "error", err)
 		return func() {}

@@ -11,10 +11,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/pipeline"
-	"github.com/distrifs/distrifs/pipeline/loan"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -24,6 +25,11 @@ type Config struct {
 	Master    string   // host:port
 	Advertise string   // host:port of the data plane as others reach it; empty: the listener's address
 	Version   string   // of the software
+
+	// Credentials is the directory with the chunkserver's credentials, or "none". If it is empty,
+	// those of CredentialsSearch are tried, also later while the cluster is converted.
+	Credentials       string
+	CredentialsSearch []string
 
 	Boot   string                                                      // see StoreOptions; empty: ThisBoot, if FS is disk.OS
 	FS     disk.FS                                                     // nil: disk.OS
@@ -50,6 +56,8 @@ type Server struct {
 	config Config
 	store  *Store
 	lease  *lease
+	source *auth.Source
+	guard  *dataauth.Guard
 	client *pipeline.Client
 	plane  *pipeline.Server
 	borrow borrower // of chunkservers on this host; nil: who has a network of its own has none
@@ -74,21 +82,26 @@ func Open(c Config) (*Server, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
+	source, err := c.openCredentials()
+	if err != nil {
+		return nil, err
+	}
 	var borrow borrower
-	dial := c.Dial // of the data plane
+	dialer := dataauth.Dialer{Source: source, Network: c.Dial}
 	if c.Dial == nil {
-		borrow, dial = loan.Borrow, samehost.Dial
-		c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", address)
-		}
+		borrow, c.Dial = newBorrower(dialer), dataauth.TCP
 	}
 	store, err := OpenStore(StoreOptions{Dirs: c.Dirs, FS: c.FS, Logger: c.Logger, Boot: c.Boot, OpenChunks: c.OpenChunks, TableBytes: c.TableBytes, Together: c.Together})
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{config: c, store: store, lease: newLease(), borrow: borrow}
-	s.client = pipeline.NewClient(pipeline.ClientOptions{Dial: dial, Logger: c.Logger, Levels: proto.SupportedLevels()})
-	s.plane = pipeline.NewServer(&leased{store, s.lease}, s.client, pipeline.ServerOptions{Logger: c.Logger, Broken: store.noteBroken, Lags: store.doubtDisks, Node: store.node})
+	if err := checkCredentials(source.Credentials(), store); err != nil {
+		return nil, errors.Join(err, store.Close())
+	}
+	s := &Server{config: c, source: source, store: store, lease: newLease(), borrow: borrow}
+	s.guard = dataauth.NewGuard(source, s.lease.valid, c.Logger)
+	s.client = pipeline.NewClient(pipeline.ClientOptions{Dial: dialer.Data, Outdated: source.Changed, Logger: c.Logger, Levels: proto.SupportedLevels()})
+	s.plane = pipeline.NewServer(&leased{store, s.lease}, s.client, pipeline.ServerOptions{Logger: c.Logger, Broken: store.noteBroken, Lags: store.doubtDisks, Node: store.node, Guard: s.guard})
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s, nil
 }
@@ -104,7 +117,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	}
 	failed := make(chan error, 2)
 	a := newAgent(s.store, agentOptions{
-		lease:  s.lease,
+		lease: s.lease, source: s.source, guard: s.guard,
 		master: s.config.Master, address: address, version: s.config.Version, dial: s.config.Dial,
 		peers: s.client, borrow: s.borrow, forget: s.plane.Forget, log: s.config.Logger,
 	})
@@ -121,6 +134,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	if !s.start(append(run,
 		func() { failed <- s.plane.Serve(listener) },
 		func() { failed <- a.run(s.ctx) },
+		func() { s.guard.Run(s.ctx) },
 		func() { s.every(settleEvery, func() { s.settle() }) },
 		func() {
 			s.every(refreshEvery, func() { s.store.refresh(); s.store.lookForFolders() })

@@ -23,7 +23,6 @@ import (
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/leader"
-	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -109,10 +108,7 @@ func checkMasters(list string) error {
 func newClient(opts Options, conn *leader.Conn) *Client {
 	background, stop := context.WithCancel(context.Background())
 	workers, log := new(sync.WaitGroup), opts.Logger
-	var data dataPlane = pipeline.NewClient(pipeline.ClientOptions{Dial: opts.dialData(), Logger: log, Levels: proto.SupportedLevels()})
-	if opts.wrapData != nil {
-		data = opts.wrapData(data)
-	}
+	data := opts.newDataPlane()
 	queue, locks := writeback.New(opts.IOTimeout, log), filelock.NewTable()
 	sessions := session.New(session.Config{
 		Conn: conn, Name: opts.Name, Leases: !opts.NoLeases, Timeout: opts.IOTimeout, Barrier: queue.Drain, Logger: log,

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/backoff"
-	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/pipeline/loan"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -82,12 +82,13 @@ type Options struct {
 
 	// Dial connects to a chunkserver. Default: TCP, or a unix socket on this host.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	// Borrow opens a replica on this host for short-circuit reads. Default: [loan.Borrow], or none if
-	// Dial is set.
+	// Borrow opens a replica on this host for short-circuit reads. Default: [loan.Borrow] with the
+	// client's credentials, or none if Dial is set.
 	Borrow func(address string, chunk uuid.UUID, version proto.Version) (*loan.Replica, error)
 	// DialOptions are added to those of the gRPC connection to the master.
 	DialOptions []grpc.DialOption
 
+	source       *auth.Source              // the credentials; nil: there are none
 	processUmask bool                      // Cred is the default; see creator
 	maxLeases    int                       // for tests; 0 selects the default
 	wrapData     func(dataPlane) dataPlane // for tests; may be nil
@@ -116,28 +117,6 @@ func (o *Options) setDefaults() {
 
 func positiveOr[T ~int64](value, fallback T) T { return cmp.Or(max(value, 0), fallback) }
 
-// shortCircuits reports whether servers on this host are reached through unix sockets.
-func (o *Options) shortCircuits() bool { return o.Dial == nil && !o.NoShortCircuit }
-
-// dialData returns the dialer for chunkservers, or nil for TCP.
-func (o *Options) dialData() func(ctx context.Context, address string) (net.Conn, error) {
-	if o.shortCircuits() {
-		return samehost.Dial
-	}
-	return o.Dial
-}
-
-// openLocal returns how replicas on this host are opened for short-circuit reads, or nil.
-func (o *Options) openLocal() func(string, uuid.UUID, proto.Version) (*loan.Replica, error) {
-	switch {
-	case o.NoShortCircuit:
-		return nil
-	case o.Borrow == nil && o.shortCircuits():
-		return loan.Borrow
-	}
-	return o.Borrow
-}
-
 // processCred returns the identity of this process.
 func processCred() Cred {
 	cred := Cred{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())}
@@ -163,7 +142,7 @@ func (o *Options) grpcOptions() []grpc.DialOption {
 		}),
 	}
 	if o.shortCircuits() {
-		options = append(options, grpc.WithContextDialer(samehost.DialControl))
+		options = append(options, grpc.WithContextDialer(o.dialer().Control))
 	}
 	return append(options, o.DialOptions...)
 }

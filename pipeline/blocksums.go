@@ -45,7 +45,7 @@ func (c *Client) sumsOfRange(ctx context.Context, chunk uuid.UUID, version proto
 	answer := buffer.Bytes
 	call := c.newCall(&h)
 	call.hop, call.dst, call.want = from, answer, len(answer)
-	call.head = append(call.head[:0], make([]byte, headerSize)...)
+	call.begin(&h, proto.ChunkToken{}) // only chunkservers ask
 	err = call.started(c.send(ctx, call, &h, laneBulkRead))
 	n := 0
 	if err == nil {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -34,6 +35,8 @@ type WriteRequest struct {
 	Create  bool     // make the replica where it is absent
 	Sync    bool     // every replica syncs before it acknowledges
 	Chain   []Hop    // head first; 1 to MaxChain
+
+	Token proto.ChunkToken // to write down Chain; none in an open cluster
 }
 
 // ReadRequest says what to read, and from which replica.
@@ -43,6 +46,8 @@ type ReadRequest struct {
 	Offset  uint64 // in the chunk, bytes
 	From    Hop
 	Sums    []uint32 // not nil: gets the CRC-32C of each of the pieces read, and has room for them; for at most MaxPayload
+
+	Token proto.ChunkToken // to read; none in an open cluster
 }
 
 // ClientOptions tune a Client; zero values mean the defaults.
@@ -57,6 +62,10 @@ type ClientOptions struct {
 
 	// Levels are stated in a handshake on each connection. The default is no handshake.
 	Levels proto.LevelRange
+
+	// Outdated, if set, returns a channel that is closed when the connections made so far should be
+	// replaced. That fails no request.
+	Outdated func() <-chan struct{}
 }
 
 func (o ClientOptions) withDefaults() ClientOptions {
@@ -72,6 +81,9 @@ func (o ClientOptions) withDefaults() ClientOptions {
 	setDefault(&o.IdleTimeout, 60*time.Second)
 	setDefault(&o.Window, 8<<20)
 	o.Window = max(o.Window, 2*MaxPayload)
+	if o.Outdated == nil {
+		o.Outdated = func() <-chan struct{} { return nil }
+	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -105,9 +117,10 @@ type peer struct{ lanes [laneCount]*clientConn }
 // Client sends requests to chunkservers over connections that it keeps and shares.
 // All methods may be called concurrently.
 type Client struct {
-	options ClientOptions
-	stop    chan struct{} // ends watch
-	calls   sync.Pool
+	options  ClientOptions
+	stop     chan struct{} // ends watch
+	calls    sync.Pool
+	retiring atomic.Int64 // connections; see retire.go
 
 	mu     sync.Mutex
 	peers  map[string]*peer // by address
@@ -117,7 +130,7 @@ type Client struct {
 // NewClient starts a client; Close ends it.
 func NewClient(options ClientOptions) *Client {
 	c := &Client{options: options.withDefaults(), stop: make(chan struct{}), peers: map[string]*peer{}}
-	go c.watch()
+	go c.watch(c.options.Outdated())
 	return c
 }
 
@@ -195,6 +208,12 @@ func (c *Client) queue(ctx context.Context, call *call, h *header, lane int) (*c
 		if err != nil {
 			return nil, err
 		}
+		if cc.retiring.Load() {
+			if err := cc.awaitGone(ctx); err != nil {
+				return nil, err
+			}
+			continue
+		}
 		call.cost = int64(requestCost + len(call.data) + call.want)
 		if !cc.window.TryAcquire(call.cost) {
 			cc.out.flush()
@@ -260,9 +279,14 @@ func (c *Client) startWrite(ctx context.Context, w *WriteRequest, done func(erro
 // Sync makes every replica of the chain put the chunk on stable storage: all that
 // was acknowledged before the call.
 func (c *Client) Sync(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []Hop) error {
+	return c.SyncWithToken(ctx, chunk, version, chain, proto.ChunkToken{})
+}
+
+// SyncWithToken is Sync with a token to sync or write down the chain.
+func (c *Client) SyncWithToken(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []Hop, token proto.ChunkToken) error {
 	var call *call
 	h := header{kind: kindSync, chunk: chunk, version: version}
-	if err := c.startChain(ctx, &h, &WriteRequest{Chain: chain}, nil, &call); err != nil {
+	if err := c.startChain(ctx, &h, &WriteRequest{Chain: chain, Token: token}, nil, &call); err != nil {
 		return err
 	}
 	_, err := call.await(ctx)
@@ -278,7 +302,7 @@ func (c *Client) startChain(ctx context.Context, h *header, w *WriteRequest, don
 	call := c.newCall(h)
 	call.hop, call.behind, call.data, call.buffer, call.done = chain[0], len(chain)-1, w.Data, w.Buffer, done
 	h.node, h.hops = chain[0].Node, len(chain)-1
-	call.head = append(call.head[:0], make([]byte, headerSize)...)
+	call.begin(h, w.Token)
 	for _, hop := range chain[1:] {
 		call.head = appendHop(call.head, hop)
 	}
@@ -337,7 +361,7 @@ func (c *Client) newRead(r *ReadRequest, dst []byte) (*call, header) {
 	h := header{kind: kindRead, chunk: r.Chunk, version: r.Version, offset: r.Offset, length: uint64(len(dst)), node: r.From.Node}
 	call := c.newCall(&h)
 	call.hop, call.dst, call.sums, call.want = r.From, dst, r.Sums, len(dst)
-	call.head = append(call.head[:0], make([]byte, headerSize)...)
+	call.begin(&h, r.Token)
 	return call, h
 }
 

@@ -44,6 +44,9 @@ type clientConn struct {
 	gone    chan struct{} // closed when every call has ended
 	reading sync.WaitGroup
 
+	retiring   atomic.Bool
+	unanswered atomic.Int64 // pending calls, and one whose answer is being delivered
+
 	mu      sync.Mutex
 	conn    net.Conn // nil while dialling
 	err     error    // why it broke
@@ -120,6 +123,7 @@ func (c *clientConn) enqueue(call *call, h *header) error {
 	h.put(call.head)
 	call.conn, call.id, call.tick = c, h.id, c.tick.Load()
 	c.pending[h.id] = call
+	c.unanswered.Add(1)
 	c.out.enqueue(outgoing{head: call.head, data: data, owner: call})
 	return nil
 }
@@ -250,6 +254,8 @@ func (c *clientConn) readReply() error {
 	if s := call.answered(result); s != nil {
 		c.flushLater(s)
 	}
+	c.unanswered.Add(-1)
+	c.closeIfRetired()
 	return c.in.discard(left)
 }
 

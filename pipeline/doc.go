@@ -48,6 +48,13 @@
 // sent again: only another version keeps it out. So do not repeat a failed write at the
 // same version while others may write to the same range.
 //
+// # Security
+//
+// ServerOptions.Guard admits connections and checks the token of each request before the request
+// has any effect (token.go). A refused request was applied nowhere, so it may be repeated at the same
+// version. The sender encrypts a bounded piece at a time and writes it as it would plaintext
+// (seal.go). Connections are replaced without a failure when credentials change (retire.go).
+//
 // # Time-outs
 //
 // A peer that owes answers and is silent for ProgressTimeout has failed. A server with

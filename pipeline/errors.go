@@ -12,6 +12,7 @@ import (
 // Kinds that a caller meets: ChainBroken (FailedNode cannot be reached or gave no
 // sign of life: report it to the master), Unavailable (the same, of a read: try
 // another replica), WrongVersion and NoReplica (ask the master for the chain),
+// TokenRefused (nothing was done: ask the master for the location again),
 // DataCorrupt (FailedNode received or holds wrong bytes), and whatever the Store
 // answered (NoSpace, IO, ...).
 type ChainError struct {

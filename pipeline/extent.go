@@ -20,6 +20,7 @@ type ExtentRequest struct {
 	Offset  uint64 // in the chunk, bytes; a border of blocks
 	Length  uint64 // bytes; not 0
 	From    Hop
+	Token   proto.ChunkToken // to read; none in an open cluster
 }
 
 // Extent finds the first extent of data in a range of a replica: before its start
@@ -36,7 +37,7 @@ func (c *Client) Extent(ctx context.Context, r ExtentRequest) (start, end uint64
 	var answer [extentSize]byte
 	call := c.newCall(&h)
 	call.hop, call.dst, call.want = r.From, answer[:], len(answer)
-	call.head = append(call.head[:0], make([]byte, headerSize)...)
+	call.begin(&h, r.Token)
 	if err := call.started(c.send(ctx, call, &h, laneSmallRead)); err != nil {
 		return 0, 0, err
 	}

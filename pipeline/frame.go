@@ -9,7 +9,7 @@ package pipeline
 //	 0  3  magic "DFP"
 //	 3  1  format version, 1
 //	 4  1  kind: 1 write, 2 zero, 3 read, 4 sync, 5 reply, 6 alive, 7 extent, 8 sums
-//	 5  1  flags: 1 create, 2 sync, 4 shared
+//	 5  1  flags: 1 create, 2 sync, 4 shared, 8 token
 //	 6  2  hops: replicas of the chain behind the receiver, 0 to 15
 //	 8  8  request id, chosen by the sender of the request; its reply repeats it
 //	16 16  chunk, as a UUID's bytes
@@ -49,6 +49,11 @@ package pipeline
 //	hop    = node (4 bytes) | bytes of address (1 byte, not 0) | address
 //	pieces = what the borders of 4 KiB blocks cut offset..offset+length into
 //
+// Any request, and no other frame, may have the flag "token". Its meta then starts with a
+// proto.ChunkToken of 16 bytes, followed by what is listed above. Only a cluster at feature level 5
+// issues tokens, so older servers never meet the flag. In a secure cluster, frames travel in TLS
+// over TCP, and follow a TLS handshake on a unix socket (package dataauth).
+//
 // The reply to a request comes after its last byte was received.
 // A connection may start with a handshake: see handshake.go.
 
@@ -75,7 +80,7 @@ const (
 	hopSize       = 5 // without the address
 	maxText       = 1024
 	maxPieces     = MaxPayload/proto.BlockSize + 1
-	maxMeta       = (MaxChain-1)*(hopSize+maxAddress) + 4*maxPieces
+	maxMeta       = tokenSize + (MaxChain-1)*(hopSize+maxAddress) + 4*maxPieces
 	maxLength     = proto.MaxChunkSize
 )
 
@@ -103,7 +108,8 @@ const (
 	flagCreate = 1 << iota
 	flagSync
 	flagShared
-	knownFlags = flagCreate | flagSync | flagShared
+	flagToken
+	knownFlags = flagCreate | flagSync | flagShared | flagToken
 )
 
 // header is the fixed part of a frame.
@@ -180,7 +186,7 @@ func parseHeader(b []byte) (h header, err error) {
 		metaSum: le.Uint32(b[68:]),
 	}
 	metaLen := le.Uint32(b[64:])
-	if h.offset > maxLength || h.length > maxLength-h.offset || metaLen > maxMeta || h.hops >= MaxChain {
+	if h.offset > maxLength || h.length > maxLength-h.offset || metaLen > uint32(maxMeta) || h.hops >= MaxChain {
 		return h, malformed("range, metadata or chain exceeds the limit")
 	}
 	h.metaLen = int(metaLen)
@@ -190,19 +196,20 @@ func parseHeader(b []byte) (h header, err error) {
 // check enforces the rules of each kind.
 func (h *header) check() error {
 	ok := true
+	bare := h.flags&^flagToken == 0 && h.hops == 0 && h.failure == 0 && h.metaLen == h.tokenBytes()
 	switch h.kind {
 	case kindWrite:
 		ok = h.length > 0 && h.length <= MaxPayload && h.failure == 0 && h.metaFits(4*Pieces(h.offset, int(h.length)))
 	case kindZero:
 		ok = h.flags&flagShared == 0 && h.failure == 0 && h.metaFits(0)
 	case kindRead:
-		ok = h.length > 0 && h.length <= MaxPayload && h.flags == 0 && h.hops == 0 && h.failure == 0 && h.metaLen == 0
+		ok = h.length > 0 && h.length <= MaxPayload && bare
 	case kindExtent:
-		ok = h.length > 0 && h.offset%proto.BlockSize == 0 && h.flags == 0 && h.hops == 0 && h.failure == 0 && h.metaLen == 0
+		ok = h.length > 0 && h.offset%proto.BlockSize == 0 && bare
 	case kindSums:
-		ok = h.length > 0 && h.length <= maxSumsRange && h.offset%proto.BlockSize == 0 && h.flags == 0 && h.hops == 0 && h.failure == 0 && h.metaLen == 0
+		ok = h.length > 0 && h.length <= maxSumsRange && h.offset%proto.BlockSize == 0 && bare
 	case kindSync:
-		ok = h.offset == 0 && h.length == 0 && h.flags == 0 && h.failure == 0 && h.metaFits(0)
+		ok = h.offset == 0 && h.length == 0 && h.flags&^flagToken == 0 && h.failure == 0 && h.metaFits(0)
 	case kindReply:
 		ok = h.flags == 0 && h.hops == 0 && h.chunk == uuid.Nil && h.version == 0 && h.checkReply()
 	case kindAlive:
@@ -223,7 +230,7 @@ func (h *header) checkReply() bool {
 
 // metaFits says whether meta can hold the hops and sums bytes of checksums.
 func (h *header) metaFits(sums int) bool {
-	hops := h.metaLen - sums
+	hops := h.metaLen - h.tokenBytes() - sums
 	return hops >= h.hops*(hopSize+1) && hops <= h.hops*(hopSize+maxAddress)
 }
 
@@ -251,7 +258,7 @@ func (h *header) checkMeta(meta []byte) error {
 }
 
 // hopBytes is the part of a request's meta that holds the hops.
-func (h *header) hopBytes(meta []byte) []byte { return meta[:len(meta)-h.sumBytes()] }
+func (h *header) hopBytes(meta []byte) []byte { return meta[h.tokenBytes() : len(meta)-h.sumBytes()] }
 
 // sumBytes is the length of the checksums in meta.
 func (h *header) sumBytes() int {

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,15 +20,17 @@ var update = flag.Bool("update", false, "rewrite the golden files")
 
 // sample is a frame as a test describes it.
 type sample struct {
-	name string
-	h    header
-	hops []Hop
-	text string
-	data []byte
+	name  string
+	h     header
+	token []byte
+	hops  []Hop
+	text  string
+	data  []byte
 }
 
 func (s sample) encode() []byte {
 	frame := make([]byte, headerSize)
+	frame = append(frame, s.token...)
 	s.h.hops = len(s.hops)
 	for _, hop := range s.hops {
 		frame = appendHop(frame, hop)
@@ -42,7 +45,7 @@ func samples() []sample {
 	chunk := uuid.MustParse("01234567-89ab-4def-0000-000300000007")
 	data := bytes.Repeat([]byte("DistriFS"), 4)
 	hops := []Hop{{Node: 2, Address: "10.0.0.2:9421"}, {Node: 3, Address: "[::1]:9422"}}
-	return []sample{
+	all := []sample{
 		{name: "write", h: header{kind: kindWrite, flags: flagCreate | flagSync, id: 1, chunk: chunk, version: 5, offset: 4080, length: 32, node: 1}, hops: hops, data: data},
 		{name: "zero", h: header{kind: kindZero, id: 2, chunk: chunk, version: 5, offset: 1 << 20, length: 1 << 21, node: 1}, hops: hops[:1]},
 		{name: "read", h: header{kind: kindRead, id: 3, chunk: chunk, version: 5, offset: 4080, length: 32, node: 1}},
@@ -53,6 +56,23 @@ func samples() []sample {
 		{name: "alive", h: header{kind: kindAlive}},
 		{name: "extent", h: header{kind: kindExtent, id: 5, chunk: chunk, version: 5, offset: 8192, length: 1 << 26, node: 1}},
 		{name: "sums", h: header{kind: kindSums, id: 6, chunk: chunk, version: 5, length: 1 << 29, node: 1}},
+	}
+	for _, s := range all {
+		if s.h.kind != kindReply && s.h.kind != kindAlive {
+			s.name, s.token = s.name+"-token", []byte("\x03\x01fourteen bytes")
+			s.h.flags |= flagToken
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+// The table of test/security takes the kinds from the golden file.
+func TestEveryKindHasASample(t *testing.T) {
+	for k := kindWrite; int(k) < len(kindNames); k++ {
+		if !slices.ContainsFunc(samples(), func(s sample) bool { return s.h.kind == k }) {
+			t.Errorf("kind %v has no sample", k)
+		}
 	}
 }
 
@@ -142,7 +162,11 @@ func TestHeadersOverALimitAreMalformed(t *testing.T) {
 		{"kind 0", 0, func(h *header) { h.kind = 0 }},
 		{"kind 7", 0, func(h *header) { h.kind = 7 }},
 		{"kind 9", 9, func(h *header) { h.kind = 9 }},
-		{"unknown flag", 0, func(h *header) { h.flags = 8 }},
+		{"unknown flag", 0, func(h *header) { h.flags = 16 }},
+		{"token missing", 2, func(h *header) { h.flags = flagToken }},
+		{"token in place of hops", 3, func(h *header) { h.flags = flagToken }},
+		{"token without its flag", 12, func(h *header) { h.flags = 0 }},
+		{"reply with a token", 6, func(h *header) { h.flags = flagToken }},
 		{"zeros in shared memory", 1, func(h *header) { h.flags = flagShared }},
 		{"empty write", 0, func(h *header) { h.length = 0 }},
 		{"too much data", 0, func(h *header) { h.length = MaxPayload + 1 }},

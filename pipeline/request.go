@@ -14,6 +14,7 @@ type request struct {
 	header
 	conn   *serverConn
 	ticket uint64 // of the connection's reading role
+	token  proto.ChunkToken
 	meta   []byte // hops and checksums, as received
 	sums   []uint32
 	data   []byte  // of a write

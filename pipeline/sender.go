@@ -54,6 +54,7 @@ type sender struct {
 	left    [][]byte // what is not written yet of batch
 	iovecs  []unix.Iovec
 	scratch []byte
+	sealer  sealer
 	block   bool // for writev
 	count   int  // result of writev
 	errno   syscall.Errno
@@ -70,6 +71,9 @@ func newSender(failed func(error)) *sender {
 
 // run writes to conn until close; it starts with the writing role.
 func (s *sender) run(conn net.Conn) {
+	if secured, ok := conn.(tlsConn); ok {
+		s.sealer.conn, conn = secured, secured.NetConn()
+	}
 	s.conn = conn
 	if sc, ok := conn.(syscall.Conn); ok {
 		s.raw, _ = sc.SyscallConn()
@@ -151,7 +155,9 @@ func (s *sender) take() bool {
 	clear(s.queue[rest:])
 	s.queue = s.queue[:rest]
 	s.mu.Unlock()
-	s.gather()
+	if s.gather(); s.sealer.conn != nil {
+		s.sealer.plain, s.left = s.left, s.sealer.plain
+	}
 	return true
 }
 
@@ -159,9 +165,16 @@ func (s *sender) take() bool {
 func (s *sender) gather() {
 	s.left, s.scratch = s.left[:0], s.scratch[:0]
 	open := false // the last buffer in left is the end of scratch
+	limit := copyBelow
+	switch {
+	case s.sealer.conn != nil: // each buffer takes a record of its own
+		limit = recordSize / 2
+	case len(s.batch) == 1:
+		limit = 0
+	}
 	for _, o := range s.batch {
 		size := len(o.head) + len(o.data)
-		if len(s.batch) == 1 || size > copyBelow || len(s.scratch)+size > scratchSize {
+		if size > limit || len(s.scratch)+size > scratchSize {
 			s.left = append(s.left, o.head)
 			if len(o.data) > 0 {
 				s.left = append(s.left, o.data)
@@ -188,7 +201,14 @@ func (s *sender) gather() {
 // without blocking.
 func (s *sender) write(block bool) error {
 	s.block = block
-	for len(s.left) > 0 {
+	for len(s.left) > 0 || len(s.sealer.plain) > 0 {
+		if len(s.left) == 0 {
+			piece, err := s.sealer.next()
+			if err != nil {
+				return err
+			}
+			s.left = append(s.left, piece)
+		}
 		n, err := s.writeSome()
 		if err != nil {
 			return err
@@ -250,6 +270,7 @@ func (s *sender) freeBatch() {
 		s.batch[i].owner.sent()
 	}
 	clear(s.batch)
+	s.sealer.reset()
 	s.batch, s.left = s.batch[:0], s.left[:0]
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/overseer"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -38,6 +39,9 @@ type ServerOptions struct {
 	// Node, if set, returns the id of this chunkserver. Writes and syncs that name another are
 	// refused: an address can pass to another server while clients still have it cached.
 	Node func() proto.NodeID
+
+	// Guard, if set, authenticates peers and checks their tokens.
+	Guard *dataauth.Guard
 
 	Logger *slog.Logger // default: none
 }
@@ -121,7 +125,11 @@ func (s *Server) Serve(listener net.Listener) error {
 		switch {
 		case err == nil:
 			retry.Reset()
-			s.accept(conn)
+			if s.options.Guard == nil {
+				s.accept(conn)
+			} else {
+				go s.accept(conn)
+			}
 		case s.draining.Load():
 			return nil
 		case errors.Is(err, net.ErrClosed):
@@ -144,18 +152,24 @@ func (s *Server) add(listener net.Listener) bool {
 	return true
 }
 
+// accept blocks for the handshake, during which conn does not count among MaxConnections.
 func (s *Server) accept(conn net.Conn) {
 	if err := limitSilence(conn); err != nil {
 		s.options.Logger.Debug("cannot enable keepalive on a data connection", "error", err)
+	}
+	conn, peer, err := s.options.Guard.Admit(conn)
+	if err != nil {
+		return // the Guard has logged a refusal
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.draining.Load() || len(s.conns) >= s.options.MaxConnections {
 		s.options.Logger.Warn("data connection refused", "peer", conn.RemoteAddr().String(), "connections", len(s.conns))
 		conn.Close()
+		peer.Leave()
 		return
 	}
-	c := s.newConn(conn)
+	c := s.newConn(conn, peer)
 	s.conns[c] = struct{}{}
 	c.start()
 }

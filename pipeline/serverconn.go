@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -28,6 +29,7 @@ var errDraining = errors.New("the server is shutting down")
 type serverConn struct {
 	server   *Server
 	conn     net.Conn
+	peer     *dataauth.Peer
 	in       *input           // of who has the reading role
 	memory   *samehost.Access // to that of the other end; nil: it shares none
 	out      *sender
@@ -52,8 +54,8 @@ type serverConn struct {
 	closed bool
 }
 
-func (s *Server) newConn(conn net.Conn) *serverConn {
-	c := &serverConn{server: s, conn: conn}
+func (s *Server) newConn(conn net.Conn, peer *dataauth.Peer) *serverConn {
+	c := &serverConn{server: s, conn: conn, peer: peer}
 	c.out = newSender(c.fail)
 	c.in = newInput(conn, c.flush, c.interrupted)
 	return c
@@ -89,9 +91,10 @@ func (c *serverConn) read() {
 			c.memory.End()
 			return
 		}
-		if c.negotiate(r) {
+		if c.negotiate(r) || c.refuse(r) {
 			continue
 		}
+		c.awaitNextHop(r)
 		c.ticket++
 		ticket := c.ticket
 		r.ticket = ticket
@@ -200,7 +203,7 @@ func (c *serverConn) receive() (*request, error) {
 		return nil, err
 	}
 	r := newRequest(c, &h)
-	r.meta = append(r.meta[:0], meta...)
+	r.takeMeta(meta)
 	c.inflight.Add(1)
 	c.server.inflight.Add(1)
 	if err := c.admitCost(r); err != nil {
@@ -294,6 +297,7 @@ func (c *serverConn) fail(err error) {
 	go func() {
 		c.out.close()
 		c.server.remove(c)
+		c.peer.Leave()
 	}()
 	logger, peer := c.server.options.Logger, c.conn.RemoteAddr().String()
 	switch kind := proto.KindOf(err); {

@@ -8,12 +8,16 @@ const ticksPerTimeout = 6
 
 // watch ends connections that make no progress, and those that nobody uses.
 // Progress, not a count, is what keeps a connection alive (L18).
-func (c *Client) watch() {
+func (c *Client) watch(outdated <-chan struct{}) {
 	ticker := time.NewTicker(c.options.ProgressTimeout / ticksPerTimeout)
 	defer ticker.Stop()
 	for {
 		select {
 		case <-ticker.C:
+		case <-outdated:
+			outdated = c.options.Outdated()
+			c.retireAll()
+			continue
 		case <-c.stop:
 			return
 		}

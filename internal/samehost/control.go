@@ -19,6 +19,12 @@ func ListenControl(beside net.Listener) (Listener, error) {
 // DialControl connects to the gRPC server at an address, host:port: by TCP where it is not on this host. Whether it is
 // shows when TCP has connected, for then both ends have the same address. A name may have several, and not all answer.
 func DialControl(ctx context.Context, address string) (net.Conn, error) {
+	return DialControlVerified(ctx, address, func(conn *net.UnixConn) (net.Conn, error) { return conn, Trust(conn) })
+}
+
+// DialControlVerified is DialControl with another check in place of Trust. verify returns the
+// connection to use instead of the unix socket; if it fails, the TCP connection is returned.
+func DialControlVerified(ctx context.Context, address string, verify func(*net.UnixConn) (net.Conn, error)) (net.Conn, error) {
 	byTCP, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
@@ -28,7 +34,11 @@ func DialControl(ctx context.Context, address string) (net.Conn, error) {
 		return byTCP, nil
 	}
 	for _, beside := range []string{server.String(), anyAddress(server.Port)} {
-		if conn, err := Connect(Control, beside); err == nil {
+		var conn net.Conn
+		if _, err := ConnectVerified(Control, beside, func(socket *net.UnixConn) (err error) {
+			conn, err = verify(socket)
+			return err
+		}); err == nil {
 			byTCP.Close() // nothing was sent
 			return conn, nil
 		}

@@ -7,6 +7,7 @@
 // only: who finds the socket of an address is on its host. Their names are anybody's, so who connects
 // makes sure that the other side is root or has its own user id (SO_PEERCRED, unix(7)). Who accepts does so
 // where a service gives more than TCP would: master and data plane serve anybody, chunk files are lent to the trusted.
+// A process with credentials verifies the server by a handshake instead, whichever user that runs as.
 //
 // All of this needs Linux. Elsewhere Listen and Connect fail, Take returns nil, and dialing uses TCP.
 //

@@ -61,6 +61,14 @@ func (l Listener) Accept() (net.Conn, error) {
 // Connect connects to a service beside an address. It fails at once if there is none on this host, or
 // a stranger's.
 func Connect(s Service, address string) (*net.UnixConn, error) {
+	return ConnectVerified(s, address, Trust)
+}
+
+// Verify checks who is at the other end of a new connection.
+type Verify func(*net.UnixConn) error
+
+// ConnectVerified is Connect with another check in place of Trust.
+func ConnectVerified(s Service, address string, verify Verify) (*net.UnixConn, error) {
 	if !supported {
 		return nil, errors.ErrUnsupported
 	}
@@ -68,7 +76,7 @@ func Connect(s Service, address string) (*net.UnixConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := Trust(conn); err != nil {
+	if err := verify(conn); err != nil {
 		conn.Close()
 		return nil, err
 	}
@@ -78,15 +86,28 @@ func Connect(s Service, address string) (*net.UnixConn, error) {
 
 // Dial connects to the data plane at an address: by TCP where it is not on this host, else as a Sender, if both sides can.
 func Dial(ctx context.Context, address string) (net.Conn, error) {
-	if own() != nil {
-		if conn, err := Connect(Shared, address); err == nil {
-			return share(conn)
-		}
-	}
-	if conn, err := Connect(Data, address); err == nil {
+	if conn, err := DialLocal(address, Trust); err == nil {
 		return conn, nil
 	}
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
+}
+
+// DialLocal connects to the data plane on this host. It passes memory only to a verified server.
+func DialLocal(address string, verify Verify) (net.Conn, error) {
+	if own() != nil {
+		conn, err := ConnectVerified(Shared, address, verify)
+		if err == nil {
+			return share(conn)
+		}
+		if errors.Is(err, context.DeadlineExceeded) { // leave time for TCP
+			return nil, err
+		}
+	}
+	conn, err := ConnectVerified(Data, address, verify)
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
 }
 
 // Trust refuses a peer that is neither root nor this process's user.

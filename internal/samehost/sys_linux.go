@@ -27,7 +27,13 @@ func sealSize(fd int) error {
 	return err
 }
 
+// cannotShrink also refuses huge pages: reading them can fault, and their inode numbers could match
+// those of another process's memory.
 func cannotShrink(fd int) bool {
+	var fs unix.Statfs_t
+	if unix.Fstatfs(fd, &fs) != nil || fs.Type != unix.TMPFS_MAGIC {
+		return false
+	}
 	seals, err := unix.FcntlInt(uintptr(fd), unix.F_GET_SEALS, 0)
 	return err == nil && seals&unix.F_SEAL_SHRINK != 0
 }

@@ -22,33 +22,44 @@ const borrowTime = time.Second
 func Borrow(address string, chunk uuid.UUID, version proto.Version) (*Replica, error) {
 	conn, err := samehost.Connect(samehost.Chunks, address)
 	if err != nil {
-		return nil, &proto.Error{Kind: proto.Unavailable, Op: "open for short-circuit read", Subject: "chunk " + chunk.String(), Err: err}
+		return nil, unreachable(chunk, err)
 	}
 	defer conn.Close()
+	replica, _, err := exchange(conn, request{chunk: chunk, version: version})
+	return replica, err
+}
+
+func unreachable(chunk uuid.UUID, cause error) error {
+	return &proto.Error{Kind: proto.Unavailable, Op: "open for short-circuit read", Subject: "chunk " + chunk.String(), Err: cause}
+}
+
+// exchange makes one request. Unless it was answered, conn cannot take another.
+func exchange(conn *net.UnixConn, r request) (_ *Replica, answered bool, err error) {
 	if err := conn.SetDeadline(time.Now().Add(borrowTime)); err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	if _, err := conn.Write(request{chunk, version}.encode()); err != nil {
-		return nil, err
+	if _, err := conn.Write(r.encode()); err != nil {
+		return nil, false, err
 	}
 	reply, file, err := receive(conn)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	refusal, geometry, err := decodeReply(reply)
+	answered = err == nil
 	switch {
 	case err == nil && refusal != 0:
-		err = proto.E(refusal, "open for short-circuit read", fmt.Sprintf("chunk %s version %d", chunk, version), "the chunkserver refused")
+		err = proto.E(refusal, "open for short-circuit read", fmt.Sprintf("chunk %s version %d", r.chunk, r.version), "the chunkserver refused")
 	case err == nil && file == nil:
-		err = proto.E(proto.Malformed, "open for short-circuit read", "chunk "+chunk.String(), "the reply contains no file descriptor")
+		err = proto.E(proto.Malformed, "open for short-circuit read", "chunk "+r.chunk.String(), "the reply contains no file descriptor")
 	}
 	if err != nil {
 		if file != nil {
 			file.Close()
 		}
-		return nil, err
+		return nil, answered, err
 	}
-	return NewReplica(file, geometry), nil
+	return NewReplica(file, geometry), true, nil
 }
 
 // receive takes one reply and the descriptor that came with it, if any.

@@ -25,5 +25,7 @@
 //
 // # Who may borrow
 //
-// Who is on the chunkserver's host, and root or its user (package samehost).
+// Who is on the chunkserver's host, and root or its user (package samehost). In a secure cluster
+// the borrower also needs credentials and a token, as for any read (package dataauth). A descriptor
+// cannot be taken back and can be reopened for writing, so other users never get one.
 package loan

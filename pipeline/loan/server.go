@@ -13,6 +13,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/proto"
@@ -37,6 +39,7 @@ type Lend func(chunk uuid.UUID, version proto.Version) (File, Geometry, error)
 type Server struct {
 	listener samehost.Listener
 	lend     Lend
+	guard    *dataauth.Guard
 	log      *slog.Logger
 
 	mu     sync.Mutex
@@ -47,11 +50,16 @@ type Server struct {
 
 // Listen makes the server of the chunkserver whose data plane has that address.
 func Listen(address string, lend Lend, log *slog.Logger) (*Server, error) {
+	return ListenGuarded(address, lend, nil, log)
+}
+
+// ListenGuarded is Listen with a Guard that authenticates borrowers and checks their tokens.
+func ListenGuarded(address string, lend Lend, guard *dataauth.Guard, log *slog.Logger) (*Server, error) {
 	listener, err := samehost.Listen(samehost.Chunks, address)
 	if err != nil {
 		return nil, err
 	}
-	return &Server{listener: listener, lend: lend, log: log, conns: map[*net.UnixConn]struct{}{}}, nil
+	return &Server{listener: listener, lend: lend, guard: guard, log: log, conns: map[*net.UnixConn]struct{}{}}, nil
 }
 
 // Serve answers until ctx ends.
@@ -112,26 +120,36 @@ func (s *Server) close() {
 
 // answer serves a connection.
 func (s *Server) answer(conn *net.UnixConn) error {
-	raw := make([]byte, requestSize)
+	_, peer, err := s.guard.Admit(conn)
+	if err != nil {
+		return err
+	}
+	defer peer.Leave()
 	for {
 		if err := conn.SetDeadline(time.Now().Add(answerTime)); err != nil {
 			return err
 		}
-		if _, err := io.ReadFull(conn, raw); err != nil {
-			return err
-		}
-		r, err := decodeRequest(raw)
+		r, err := readRequest(conn)
 		if err != nil {
 			return err
 		}
-		if err := s.reply(conn, r); err != nil {
+		if err := s.reply(conn, peer, r); err != nil {
 			return err
 		}
 	}
 }
 
-func (s *Server) reply(conn *net.UnixConn, r request) error {
-	file, geometry, err := s.lend(r.chunk, r.version)
+// open is lend for a peer that may read the chunk.
+func (s *Server) open(peer *dataauth.Peer, r request) (File, Geometry, error) {
+	access := auth.ChunkAccess{Chunk: r.chunk, Version: r.version, Right: proto.RightRead}
+	if err := peer.Allow("short-circuit read", r.token, access); err != nil {
+		return nil, Geometry{}, err
+	}
+	return s.lend(r.chunk, r.version)
+}
+
+func (s *Server) reply(conn *net.UnixConn, peer *dataauth.Peer, r request) error {
+	file, geometry, err := s.open(peer, r)
 	if err != nil {
 		_, err := conn.Write(encodeReply(proto.KindOf(err), &geometry))
 		return err

@@ -4,21 +4,24 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"io"
 
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/proto"
 )
 
-// What travels over the socket, format 2. Numbers are little endian. A connection carries
-// any number of requests, each answered before the next.
+// What travels over the socket, formats 2 and 3. Numbers are little endian. A connection carries
+// any number of requests, each answered before the next. In a secure cluster it starts with a
+// handshake (package dataauth). A request without a token has format 2, which older servers know.
 //
 // Request:
 //
 //	 0   4   magic "DFSB"
-//	 4   4   format: 2
+//	 4   4   format: 2 or 3
 //	 8  16   chunk UUID
 //	24   8   version
+//	32  16   only in format 3: a proto.ChunkToken to read, not all zero
 //
 // Reply, with one descriptor (SCM_RIGHTS) if the kind is 0:
 //
@@ -34,7 +37,9 @@ const (
 	requestMagic = "DFSB"
 	replyMagic   = "DFSL"
 	format       = 2
-	requestSize  = 32
+	formatToken  = 3
+	requestSize  = 32 // without a token
+	tokenSize    = len(proto.ChunkToken{})
 	replySize    = 40 + sealSize
 	sealSize     = 24
 	entrySize    = 4
@@ -44,24 +49,46 @@ const (
 type request struct {
 	chunk   uuid.UUID
 	version proto.Version
+	token   proto.ChunkToken
 }
 
 func (r request) encode() []byte {
-	b := append(make([]byte, 0, requestSize), requestMagic...)
+	b := append(make([]byte, 0, requestSize+tokenSize), requestMagic...)
 	b = binary.LittleEndian.AppendUint32(b, format)
 	b = append(b, r.chunk[:]...)
-	return binary.LittleEndian.AppendUint64(b, uint64(r.version))
+	b = binary.LittleEndian.AppendUint64(b, uint64(r.version))
+	if r.token != (proto.ChunkToken{}) {
+		b[4], b = formatToken, append(b, r.token[:]...)
+	}
+	return b
+}
+
+// readRequest reads exactly one request.
+func readRequest(from io.Reader) (request, error) {
+	b := make([]byte, requestSize, requestSize+tokenSize)
+	_, err := io.ReadFull(from, b)
+	if err == nil && binary.LittleEndian.Uint32(b[4:]) == formatToken {
+		b = b[:cap(b)]
+		_, err = io.ReadFull(from, b[requestSize:])
+	}
+	if err != nil {
+		return request{}, err
+	}
+	return decodeRequest(b)
 }
 
 func decodeRequest(b []byte) (r request, err error) {
-	if len(b) != requestSize || string(b[:4]) != requestMagic {
+	if len(b) < requestSize || string(b[:4]) != requestMagic {
 		return r, proto.E(proto.Malformed, "receive request for a chunk file", "", "invalid message")
 	}
-	if f := binary.LittleEndian.Uint32(b[4:]); f != format {
+	if f := binary.LittleEndian.Uint32(b[4:]); f != format && f != formatToken {
 		return r, proto.E(proto.NewerFormat, "receive request for a chunk file", "", fmt.Sprintf("format %d", f))
 	}
 	copy(r.chunk[:], b[8:])
 	r.version = proto.Version(binary.LittleEndian.Uint64(b[24:]))
+	if r.token = proto.ChunkTokenOf(b[requestSize:]); !bytes.Equal(r.encode(), b) {
+		return r, proto.E(proto.Malformed, "receive request for a chunk file", "", "the token does not match the format")
+	}
 	return r, nil
 }
 

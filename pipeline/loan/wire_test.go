@@ -12,17 +12,20 @@ import (
 
 var (
 	someChunk    = uuid.MustParse("01234567-89ab-4def-8123-456789abcdef")
-	someRequest  = request{someChunk, 0x0102030405060708}
+	someRequest  = request{chunk: someChunk, version: 0x0102030405060708}
+	tokenRequest = request{chunk: someChunk, version: 0x0102030405060708, token: proto.ChunkToken{1, 2, 15: 3}}
 	someGeometry = Geometry{Capacity: 1 << 20, TableAt: 1<<20 + 4096, SealAt: 1<<20 + 16, Seal: [sealSize]byte{1, 23: 2}, Length: 1 << 19}
 )
 
-// What is sent is what it was in format 2.
+// What is sent is what it was in formats 2 and 3.
 func TestWireFormat(t *testing.T) {
 	for name, frame := range map[string]struct {
 		got  []byte
 		want string
 	}{
 		"request": {someRequest.encode(), "4446534202000000" + "0123456789ab4def8123456789abcdef" + "0807060504030201"},
+		"request with a token": {tokenRequest.encode(), "4446534203000000" + "0123456789ab4def8123456789abcdef" + "0807060504030201" +
+			"01020000000000000000000000000003"},
 		"loan": {encodeReply(0, &someGeometry), "4446534c00000000" + "0000100000000000" + "0010100000000000" + "1000100000000000" +
 			"01000000000000000000000000000000000000000000" + "0002" + "0000080000000000"},
 		"refusal": {encodeReply(5, &Geometry{}), "4446534c05000000" + hex.EncodeToString(make([]byte, 56))},
@@ -35,10 +38,16 @@ func TestWireFormat(t *testing.T) {
 
 func FuzzDecodeRequest(f *testing.F) {
 	f.Add(someRequest.encode())
+	f.Add(tokenRequest.encode())
+	f.Add(tokenRequest.encode()[:requestSize])
 	f.Add([]byte(requestMagic))
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		if r, err := decodeRequest(raw); err == nil && !bytes.Equal(r.encode(), raw) {
 			t.Errorf("%x was read as %v", raw, r)
+		}
+		stream := bytes.NewReader(raw)
+		if r, err := readRequest(stream); err == nil && !bytes.Equal(r.encode(), raw[:len(raw)-stream.Len()]) {
+			t.Errorf("%x was read from a stream as %v", raw, r)
 		}
 	})
 }

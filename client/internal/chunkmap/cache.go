@@ -90,7 +90,7 @@ func (m *Map) Take(ino proto.InodeID, index uint64) (Location, bool) {
 	f, _ := m.files.Peek(ino)
 	e, _ := f.get(index)
 	loc := e.Location
-	if loc.Chunk == 0 || loc.Shared || !loc.Committed && !loc.Fresh {
+	if loc.Chunk == 0 || loc.Shared || loc.ReadOnly() || !loc.Committed && !loc.Fresh {
 		return Location{}, false
 	}
 	if e.Fresh {

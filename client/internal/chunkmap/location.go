@@ -17,6 +17,10 @@ type Location struct {
 	Shared    bool // reflinked, so a writer must ask for a copy
 	Fresh     bool // assigned to this client, which has not written to it yet
 	Chain     []pipeline.Hop
+
+	// Only a client with credentials gets tokens. A listing has no ChainToken.
+	ReadToken  proto.ChunkToken
+	ChainToken proto.ChunkToken // to write and sync, or only to sync; valid with Chain alone
 }
 
 // FromWire converts a location from the master. Nil is a hole.
@@ -24,7 +28,8 @@ func FromWire(l *pb.ChunkLocation) Location {
 	return Location{
 		Chunk: proto.ChunkID(l.GetChunk()), Version: proto.Version(l.GetVersion()),
 		Committed: l.GetCommitted(), Shared: l.GetShared(), Fresh: l.GetFresh(),
-		Chain: hops(l.GetChain()),
+		Chain:     hops(l.GetChain()),
+		ReadToken: proto.ChunkTokenOf(l.GetReadToken()), ChainToken: proto.ChunkTokenOf(l.GetChainToken()),
 	}
 }
 
@@ -48,6 +53,11 @@ func (l Location) Writable(op string) error {
 		return nil
 	}
 	return proto.E(proto.ChainBroken, op, "chunk "+l.Chunk.String(), "the master has no address for one of its replicas")
+}
+
+// ReadOnly reports whether the location came with tokens, but not with one to write.
+func (l Location) ReadOnly() bool {
+	return l.ReadToken.Right() != 0 && l.ChainToken.Right() != proto.RightWrite
 }
 
 // replaces reports whether a write that failed at old may be retried at l: in another chunk, at a
@@ -90,6 +100,6 @@ func (t ChainTable) Location(first listing.First) Location {
 	}
 	return Location{
 		Chunk: proto.ChunkID(first.Chunk), Version: proto.Version(first.Version),
-		Committed: true, Shared: first.Shared, Chain: t[first.Chain],
+		Committed: true, Shared: first.Shared, Chain: t[first.Chain], ReadToken: first.Token,
 	}
 }

@@ -33,7 +33,9 @@ type Failure struct {
 }
 
 // Replace returns the location that takes the place of a failed one: the same chunk at a higher
-// version, another chunk, or a hole. It retries until the budget is exhausted.
+// version, another chunk, or a hole. After TokenRefused it may be the same version with new tokens,
+// so the cause must be that only if no request failed otherwise. It retries until the budget is
+// exhausted.
 func (m *Map) Replace(budget *retry.Budget, f Failure) (Location, error) {
 	m.Drop(f.Inode, f.Index, f.Location)
 	ctx, began := budget.Context(), time.Now()
@@ -46,6 +48,9 @@ func (m *Map) Replace(budget *retry.Budget, f Failure) (Location, error) {
 	}
 	for ; spent == nil; spent = budget.Pause() {
 		loc, err := m.askForChain(ctx, f)
+		if err == nil && proto.KindOf(f.Cause) == proto.TokenRefused {
+			return loc, nil
+		}
 		if err == nil && loc.replaces(f.Location) {
 			if loc.Chunk != 0 {
 				m.Put(f.Inode, f.Index, loc)
@@ -63,6 +68,9 @@ func (m *Map) Replace(budget *retry.Budget, f Failure) (Location, error) {
 // askForChain reports the failure, unless an outdated location explains it.
 func (m *Map) askForChain(ctx context.Context, f Failure) (Location, error) {
 	kind := proto.KindOf(f.Cause)
+	if kind == proto.TokenRefused {
+		return m.Refresh(ctx, f.Inode, f.Index)
+	}
 	if kind == proto.WrongVersion || kind == proto.NoReplica || f.Incomplete() {
 		if loc, err := m.Refresh(ctx, f.Inode, f.Index); err != nil || loc.replaces(f.Location) {
 			return loc, err

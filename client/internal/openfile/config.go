@@ -87,5 +87,5 @@ type Cache interface {
 // Chains is the write side of pipeline.Client.
 type Chains interface {
 	StartWrite(w *pipeline.WriteRequest, done func(error))
-	Sync(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []pipeline.Hop) error
+	SyncWithToken(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []pipeline.Hop, token proto.ChunkToken) error
 }

@@ -250,9 +250,19 @@ func (i *Inode) readFrame(ctx context.Context, p []byte, off int64) error {
 		if i.pauseRead(budget) != nil {
 			return budget.Exhausted("read", subject, last)
 		}
-		if _, err := i.Chunks.Refresh(budget.Context(), i.id, index); err != nil {
+		if loc, err = i.Chunks.Refresh(budget.Context(), i.id, index); err != nil {
 			return i.locateError(index, err, last)
 		}
+		i.renewReadToken(index, loc)
+	}
+}
+
+// renewReadToken passes a token on to the chunk's stream, whose location locate prefers.
+func (i *Inode) renewReadToken(index uint64, fresh chunkmap.Location) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if st := i.streams[index]; st != nil && st.loc.Chunk == fresh.Chunk && st.loc.Version == fresh.Version {
+		st.loc.ReadToken = fresh.ReadToken
 	}
 }
 

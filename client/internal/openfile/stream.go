@@ -181,7 +181,7 @@ func (st *stream) send() {
 	}
 	w := &pipeline.WriteRequest{
 		Chunk: i.Session.ChunkUUID(loc.Chunk), Version: loc.Version, Chain: loc.Chain, Offset: uint64(e.off),
-		Create: st.next == 0 && !st.created && !loc.Committed, Sync: e.sync,
+		Create: st.next == 0 && !st.created && !loc.Committed, Sync: e.sync, Token: loc.ChainToken,
 	}
 	if e.buf != nil {
 		w.Data, w.Buffer, w.Sums = e.buf[:e.n], e.mem, e.sums
@@ -206,7 +206,8 @@ func (st *stream) replied(e *extent, loc chunkmap.Location, err error) {
 		st.retire()
 	} else {
 		i.Replicas.Forget(i.id) // a local replica may have bytes that will never be acknowledged
-		if st.failure == nil || st.failedAt.Version < loc.Version {
+		// Any other failure outranks a refused token, because it rules out the same version.
+		if st.failure == nil || st.failedAt.Version < loc.Version || proto.KindOf(st.failure) == proto.TokenRefused {
 			st.failure, st.failedAt = err, loc
 		}
 	}
@@ -355,7 +356,11 @@ func (st *stream) recover() {
 		failure := chunkmap.Failure{Inode: i.id, Index: st.index, Location: st.loc, Unwritten: !st.created, Cause: st.failure}
 		var loc chunkmap.Location
 		var err error
-		if i.unlocked(func() { loc, err = i.Chunks.Replace(recovery, failure) }); err != nil {
+		i.unlocked(func() { loc, err = i.Chunks.Replace(recovery, failure) })
+		if err == nil && loc.ReadOnly() && !loc.Shared {
+			err = proto.E(proto.Access, "write", st.subject(), "the master does not let this client write to the file")
+		}
+		if err != nil {
 			st.giveUp(err)
 			return
 		}

@@ -117,7 +117,7 @@ func (h *hedge) finish(succeeded bool) {
 func (r *Reader) record(ctx context.Context, loc chunkmap.Location, hop pipeline.Hop, n int, start time.Time, err error) {
 	how := succeeded
 	switch {
-	case ctx.Err() != nil:
+	case ctx.Err() != nil, proto.KindOf(err) == proto.TokenRefused: // not the replica's fault
 		how = abandoned
 	case err != nil:
 		how = failed

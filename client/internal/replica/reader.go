@@ -43,7 +43,7 @@ type Config struct {
 		StableGeneration(proto.InodeID) (generation uint64, ok bool)
 	}
 	// OpenLocal opens a replica on this host. Nil turns short-circuit reads off.
-	OpenLocal func(address string, chunk uuid.UUID, version proto.Version) (*loan.Replica, error)
+	OpenLocal func(address string, chunk uuid.UUID, version proto.Version, token proto.ChunkToken) (*loan.Replica, error)
 
 	Background context.Context // of work that no caller waits for
 	Go         func(func())    // starts such work
@@ -145,7 +145,7 @@ func (r *Reader) Extent(ctx context.Context, loc chunkmap.Location, from, to int
 		attempt, cancel := context.WithTimeout(ctx, readTimeout)
 		start, end, err := r.cfg.Transport.Extent(attempt, pipeline.ExtentRequest{
 			Chunk: r.cfg.Cluster.ChunkUUID(loc.Chunk), Version: loc.Version,
-			Offset: uint64(block), Length: uint64(to - block), From: hop,
+			Offset: uint64(block), Length: uint64(to - block), From: hop, Token: loc.ReadToken,
 		})
 		cancel()
 		if err == nil {
@@ -160,13 +160,13 @@ func (r *Reader) Extent(ctx context.Context, loc chunkmap.Location, from, to int
 }
 
 func (r *Reader) request(loc chunkmap.Location, from pipeline.Hop, off int64) pipeline.ReadRequest {
-	return pipeline.ReadRequest{Chunk: r.cfg.Cluster.ChunkUUID(loc.Chunk), Version: loc.Version, Offset: uint64(off), From: from}
+	return pipeline.ReadRequest{Chunk: r.cfg.Cluster.ChunkUUID(loc.Chunk), Version: loc.Version, Offset: uint64(off), From: from, Token: loc.ReadToken}
 }
 
 func (r *Reader) logFailure(loc chunkmap.Location, hop pipeline.Hop, err error) {
 	level := slog.LevelWarn
-	if kind := proto.KindOf(err); kind == proto.NoReplica || kind == proto.WrongVersion {
-		level = slog.LevelDebug // a chunk that moved or got a new version is routine
+	if kind := proto.KindOf(err); kind == proto.NoReplica || kind == proto.WrongVersion || kind == proto.TokenRefused {
+		level = slog.LevelDebug // a chunk that moved or got a new version or token is routine
 	}
 	r.cfg.Logger.Log(context.Background(), level, "replica failed; trying another",
 		"chunk", loc.Chunk.String(), "node", uint32(hop.Node), "address", hop.Address, "error", err)

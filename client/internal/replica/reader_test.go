@@ -147,7 +147,7 @@ func openZeros(t *testing.T, r *Reader) (readsLocally func(Chunk) bool) {
 	if err := os.WriteFile(path, make([]byte, int(g.SealAt)+len(g.Seal)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r.cfg.OpenLocal = func(string, uuid.UUID, proto.Version) (*loan.Replica, error) {
+	r.cfg.OpenLocal = func(string, uuid.UUID, proto.Version, proto.ChunkToken) (*loan.Replica, error) {
 		file, err := os.Open(path)
 		return loan.NewReplica(file, g), err
 	}

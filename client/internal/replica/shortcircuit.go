@@ -130,7 +130,7 @@ func (r *Reader) countReads(c Chunk, reads int) {
 		id, version := r.cfg.Cluster.ChunkUUID(c.Chunk), c.Version
 		r.cfg.Go(func() {
 			for _, hop := range hops {
-				file, err := r.cfg.OpenLocal(hop.Address, id, version)
+				file, err := r.cfg.OpenLocal(hop.Address, id, version, c.ReadToken)
 				if err == nil {
 					r.local.opened(e, file, hop.Node)
 					return
