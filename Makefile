@@ -14,7 +14,7 @@ BENCHFLAGS ?= -benchtime 1s
 # Only the race detector needs cgo. Without it, all targets share one build cache.
 export CGO_ENABLED = 0
 
-.PHONY: build up down test test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-peers lint proto install install-helpers clean
+.PHONY: build up down test test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-peers lint proto install install-helpers dist clean
 
 build:
 	$(GO) build -o bin/ ./cmd/...
@@ -116,5 +116,9 @@ ifneq ($(SBIN),)
 	done
 endif
 
+# Packages for amd64 and arm64 in dist/. ARCHS=amd64 builds one; see docs/PACKAGES.md.
+dist:
+	GO=$(GO) packaging/build
+
 clean:
-	rm -rf bin
+	rm -rf bin dist

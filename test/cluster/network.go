@@ -108,7 +108,7 @@ func (n *Network) connect(h *Host) error {
 	err := n.router.do(func() error {
 		// Reverse paths are not looked at: a cut in one direction must not cut the other.
 		return errors.Join(
-			ip("link", "add", cable, "type", "veth", "peer", "name", "eth0", "netns", fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), h.namespace.Fd())),
+			ip("link", "add", cable, "type", "veth", "peer", "name", "eth0", "netns", h.NamespacePath()),
 			ip("addr", "add", subnet+"1/24", "dev", cable),
 			ip("link", "set", cable, "up"),
 			os.WriteFile("/proc/sys/net/ipv4/conf/"+cable+"/rp_filter", []byte("0"), 0),
@@ -169,6 +169,11 @@ func ip(args ...string) error {
 		return fmt.Errorf("ip %v: %w: %s", args, err, out)
 	}
 	return nil
+}
+
+// NamespacePath names the host's network namespace for programs such as nsenter.
+func (h *Host) NamespacePath() string {
+	return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), h.namespace.Fd())
 }
 
 // enter moves the calling thread, which is locked to its goroutine, to the host.

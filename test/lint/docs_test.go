@@ -43,7 +43,7 @@ func loadRepository(t *testing.T, files fs.FS) *repository {
 		switch {
 		case err != nil:
 			return err
-		case name == ".git" || name == "bin" || d.Name() == "testdata":
+		case name == ".git" || name == "bin" || name == "dist" || d.Name() == "testdata":
 			return fs.SkipDir
 		case !d.Type().IsRegular():
 			return nil
