@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -27,6 +28,7 @@ command fails and lists those peers.`,
 		Example: `distrifs feature-level
 distrifs feature-level 3`,
 	}
+	asJSON := jsonFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) (err error) {
 		var level uint64
 		if len(args) > 0 {
@@ -47,6 +49,11 @@ distrifs feature-level 3`,
 					return err
 				}
 				status.FeatureLevel = level
+			}
+			if *asJSON {
+				return writeJSON(os.Stdout, map[string]any{
+					"feature_level": max(status.FeatureLevel, 1), "newest_level": proto.LevelRangeOf(status.Levels).Max,
+				})
 			}
 			_, err = fmt.Println("feature level", featureLevelText(status))
 			return err

@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"time"
 
@@ -36,8 +38,12 @@ background scrub; 'distrifs status --disks' shows its progress.
 distrifs fsck --repair`,
 	}
 	repair := c.Flags().Bool("repair", false, "apply repairs that cannot lose data")
+	asJSON := jsonFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
 		return withRemotes(ctx, "fsck", []string{":/"}, *master, func(c *client.Client, _ location) error {
+			if *asJSON {
+				return fsckJSON(ctx, c, *repair)
+			}
 			return fsck(ctx, c, *repair)
 		})
 	})
@@ -50,15 +56,36 @@ type master interface {
 	Status(ctx context.Context) (*pb.StatusReply, error)
 }
 
-func fsck(ctx context.Context, m master, repair bool) error {
-	found, summary, err := check(ctx, m, repair)
-	if repair && err == nil && found.healable > 0 {
-		fmt.Println("waiting for repair, then checking again")
-		if err := awaitRepair(ctx, m, uint64(len(found.lost))); err != nil {
-			return err
-		}
-		found, summary, err = check(ctx, m, repair)
+// checkAndRepair checks, and after starting repairs waits for them and checks again.
+func checkAndRepair(ctx context.Context, m master, repair bool, each func(*pb.FsckFinding), again func()) (findings, *pb.FsckSummary, error) {
+	found, summary, err := check(ctx, m, repair, each)
+	if !repair || err != nil || found.healable == 0 {
+		return found, summary, err
 	}
+	again()
+	if err := awaitRepair(ctx, m, uint64(len(found.lost))); err != nil {
+		return found, nil, err
+	}
+	return check(ctx, m, repair, each)
+}
+
+// fsckJSON prints the findings of the last check.
+func fsckJSON(ctx context.Context, m master, repair bool) error {
+	list := []any{}
+	found, summary, err := checkAndRepair(ctx, m, repair, func(f *pb.FsckFinding) {
+		row := plain(f.ProtoReflect())
+		row["kind"], row["chunk"] = findingKind(f), fmt.Sprintf("%016x", f.Chunk)
+		delete(row, "summary")
+		list = append(list, row)
+	}, func() { list = list[:0] })
+	if err != nil {
+		return err
+	}
+	return errors.Join(writeJSON(os.Stdout, map[string]any{"findings": list, "summary": plain(summary.ProtoReflect())}), found.err())
+}
+
+func fsck(ctx context.Context, m master, repair bool) error {
+	found, summary, err := checkAndRepair(ctx, m, repair, printFinding, func() { fmt.Println("waiting for repair, then checking again") })
 	if err != nil {
 		return err
 	}
@@ -69,6 +96,10 @@ func fsck(ctx context.Context, m master, repair bool) error {
 	fmt.Printf("%s, %s, %s: %s lost, %s under-replicated, %s stale, %s orphaned%s\n",
 		counted(summary.Files, "file"), counted(summary.Directories, "directory"), chunksText(summary.Chunks),
 		count(summary.Lost), count(summary.UnderReplicated), count(summary.Stale), count(summary.Orphaned), misplaced)
+	return found.err()
+}
+
+func (found findings) err() error {
 	if found.total > 0 {
 		return fmt.Errorf("fsck found %s %s", count(found.total), english.PluralWord(int(found.total), "problem", ""))
 	}
@@ -82,8 +113,8 @@ type findings struct {
 	lost     map[uint64]bool // by chunk id
 }
 
-// check prints and counts everything that is wrong.
-func check(ctx context.Context, m master, repair bool) (found findings, summary *pb.FsckSummary, err error) {
+// check passes on and counts everything that is wrong.
+func check(ctx context.Context, m master, repair bool, each func(*pb.FsckFinding)) (found findings, summary *pb.FsckSummary, err error) {
 	found.lost = map[uint64]bool{}
 	summary, err = m.Fsck(ctx, repair, func(f *pb.FsckFinding) {
 		found.total++
@@ -92,9 +123,13 @@ func check(ctx context.Context, m master, repair bool) (found findings, summary 
 		} else if !found.lost[f.Chunk] {
 			found.healable++
 		}
-		printFinding(f)
+		each(f)
 	})
 	return found, summary, err
+}
+
+func findingKind(f *pb.FsckFinding) string {
+	return strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(f.Kind.String(), "FSCK_")), "_", "-")
 }
 
 func printFinding(f *pb.FsckFinding) {
@@ -102,7 +137,7 @@ func printFinding(f *pb.FsckFinding) {
 	if f.Path != "" {
 		path = printable(f.Path)
 	}
-	kind := strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(f.Kind.String(), "FSCK_")), "_", "-")
+	kind := findingKind(f)
 	switch {
 	case f.Chunk != 0 && f.Inode != 0:
 		kind += fmt.Sprintf(": chunk %d of the file, id %016x", f.Index, f.Chunk)

@@ -25,6 +25,8 @@ type lister struct {
 	headings        bool // name each directory before its entries
 	printed         bool // something was: the next heading stands off
 	names           userNames
+	asJSON          *bool
+	files           []fileInfo // for JSON
 }
 
 func listCommand(master *string) *cobra.Command {
@@ -39,15 +41,17 @@ distrifs ls -l -R localhost:9420:/docs`,
 	l := &lister{names: userNames{}}
 	c.Flags().BoolVarP(&l.long, "long", "l", false, "also show mode, link count, owner, group, size and modification time")
 	c.Flags().BoolVarP(&l.recursive, "recursive", "R", false, "list subdirectories recursively")
+	l.asJSON = jsonFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		if len(args) == 0 {
 			args = []string{":/"}
 		}
 		l.out = bufio.NewWriter(stdout(ctx))
-		l.headings = len(args) > 1 || l.recursive
-		return withRemotes(ctx, "ls", args, *master, func(c *client.Client, at location) error {
+		l.headings = (len(args) > 1 || l.recursive) && !*l.asJSON
+		err := withRemotes(ctx, "ls", args, *master, func(c *client.Client, at location) error {
 			return cmp.Or(l.list(ctx, c, at), l.out.Flush())
 		})
+		return finishJSON(stdout(ctx), *l.asJSON, l.files, err)
 	})
 	return c
 }
@@ -63,7 +67,7 @@ func (l *lister) list(ctx context.Context, c *client.Client, at location) error 
 	if attr, err = c.Lstat(ctx, at.path); err != nil {
 		return err
 	}
-	return l.entries(ctx, c, []client.DirEntry{{Name: displayPath(at.path), Inode: attr.Inode, Attr: &attr}})
+	return l.entries(ctx, c, "", []client.DirEntry{{Name: displayPath(at.path), Inode: attr.Inode, Attr: &attr}})
 }
 
 func (l *lister) directory(ctx context.Context, c *client.Client, name string) error {
@@ -78,7 +82,7 @@ func (l *lister) directory(ctx context.Context, c *client.Client, name string) e
 		fmt.Fprintf(l.out, "%s:\n", printable(name))
 	}
 	l.printed = true
-	if err := l.entries(ctx, c, entries); err != nil || !l.recursive {
+	if err := l.entries(ctx, c, joinPath(name, ""), entries); err != nil || !l.recursive {
 		return err
 	}
 	if err := l.out.Flush(); err != nil { // the reader may be gone
@@ -94,8 +98,18 @@ func (l *lister) directory(ctx context.Context, c *client.Client, name string) e
 	return nil
 }
 
-// entries prints the entries of one directory; with -l in columns.
-func (l *lister) entries(ctx context.Context, c *client.Client, entries []client.DirEntry) error {
+// entries prints the entries of one directory; with -l in columns. Their paths begin with prefix.
+func (l *lister) entries(ctx context.Context, c *client.Client, prefix string, entries []client.DirEntry) error {
+	if *l.asJSON {
+		for _, entry := range entries {
+			file, err := describeFile(ctx, c, prefix+entry.Name, entry.Attr)
+			if err != nil {
+				return err
+			}
+			l.files = append(l.files, file)
+		}
+		return nil
+	}
 	if !l.long {
 		for _, entry := range entries {
 			fmt.Fprintln(l.out, printable(entry.Name))

@@ -37,10 +37,12 @@ distrifs down`,
 		}
 	}
 	group("Local Cluster Commands:", upCommand(), downCommand())
+	group("Monitoring Commands:", healthCommand(master), topCommand(master), eventsCommand(master), doctorCommand(master))
 	group("Administration Commands:", statusCommand(master), mastersCommand(master), dfCommand(master), fsckCommand(master),
-		decommissionCommand(master), maintenanceCommand(master), rebalanceCommand(master), featureLevelCommand(master))
+		decommissionCommand(master), maintenanceCommand(master), rebalanceCommand(master), featureLevelCommand(master),
+		sessionsCommand(master))
 	group("Backup Commands:", backupCommand(master), restoreCommand(), writeOffCommand(master), quarantineCommand(master))
 	group("File Commands:", copyCommand(master), listCommand(master), catCommand(master),
-		removeCommand(master), mkdirCommand(master), moveCommand(master), statCommand(master))
+		removeCommand(master), mkdirCommand(master), moveCommand(master), statCommand(master), duCommand(master))
 	return root
 }

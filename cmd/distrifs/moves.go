@@ -10,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/verdict"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -126,8 +127,35 @@ func operate(ctx context.Context, master, name string, req *pb.OperateRequest, t
 			return err
 		}
 		fmt.Println(tell(req.Node, reply))
+		if name == "" || !req.On {
+			return nil
+		}
+		status, err := c.Status(ctx)
+		if err != nil {
+			return fmt.Errorf("check whether writes can continue: %w", err)
+		}
+		fmt.Print(writesWarning(status, req))
 		return nil
 	})
+}
+
+// writesWarning says what it means for writes that a chunkserver no longer takes new chunks.
+func writesWarning(s *pb.StatusReply, req *pb.OperateRequest) string {
+	undo := fmt.Sprintf("distrifs maintenance %d off", req.Node)
+	if req.Move == pb.Move_MOVE_DECOMMISSION {
+		undo = fmt.Sprintf("distrifs decommission %d --cancel", req.Node)
+	}
+	left := verdict.Writable(s)
+	remain := counted(uint64(left), "chunkserver") + " left for new chunks"
+	switch {
+	case left < s.MinReplicas:
+		return fmt.Sprintf("warning: writes stop: %s, but a write needs %d; undo with '%s'\n", remain, s.MinReplicas, undo)
+	case left == s.MinReplicas:
+		return fmt.Sprintf("warning: writes stop if one more chunkserver fails: %s\n", remain)
+	case left < s.Replicas:
+		return fmt.Sprintf("warning: new chunks get fewer than %d replicas: %s\n", s.Replicas, remain)
+	}
+	return ""
 }
 
 // findNode finds a chunkserver by number or address. One that came back with empty folders

@@ -68,21 +68,26 @@ of files that were created after the backup. Nothing deletes them automatically.
 distrifs quarantine --purge 1 2 3`,
 	}
 	purge := c.Flags().Bool("purge", false, "permanently delete the quarantined replicas of each NODE")
+	asJSON := jsonFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		if *purge != (len(args) > 0) {
 			return cli.Usagef("give both --purge and a NODE, or neither")
 		}
 		return withNodes(ctx, "quarantine", *master, args, func(c *client.Client, all []*pb.NodeStatus, named []uint32) error {
-			if !*purge {
+			if !*purge && *asJSON {
+				return writeJSON(os.Stdout, quarantineRows(all))
+			} else if !*purge {
 				return printQuarantine(all)
 			}
 			for _, node := range named {
 				if err := c.PurgeQuarantine(ctx, node); err != nil {
 					return fmt.Errorf("purge the quarantine of chunkserver %d: %w", node, err)
 				}
-				fmt.Printf("emptied the quarantine of chunkserver %d\n", node)
+				if !*asJSON {
+					fmt.Printf("emptied the quarantine of chunkserver %d\n", node)
+				}
 			}
-			return nil
+			return finishJSON(os.Stdout, *asJSON, named, nil)
 		})
 	})
 	return c
@@ -95,6 +100,20 @@ func quarantined(nodes ...*pb.NodeStatus) (replicas uint64) {
 		}
 	}
 	return replicas
+}
+
+func quarantineRows(nodes []*pb.NodeStatus) []map[string]any {
+	rows := []map[string]any{}
+	for _, n := range nodes {
+		for _, d := range n.Disks {
+			if d.Quarantined > 0 {
+				rows = append(rows, map[string]any{
+					"node": n.Node, "address": n.Address, "replicas": d.Quarantined, "directory": path.Join(d.Path, "quarantine"),
+				})
+			}
+		}
+	}
+	return rows
 }
 
 func printQuarantine(nodes []*pb.NodeStatus) error {

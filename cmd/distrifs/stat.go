@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"math/big"
 	"os"
 	"syscall"
 	"text/tabwriter"
@@ -24,26 +26,67 @@ func statCommand(master *string) *cobra.Command {
 		Example: "distrifs stat :/docs/notes.txt",
 	}
 	names := userNames{}
+	asJSON := jsonFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		return withRemotes(ctx, "stat", args, *master, func(c *client.Client, at location) error {
-			return printStat(ctx, c, at, names)
+		var files []fileInfo
+		err := withRemotes(ctx, "stat", args, *master, func(c *client.Client, at location) error {
+			attr, err := c.Lstat(ctx, at.path)
+			if err != nil {
+				return err
+			}
+			file, err := describeFile(ctx, c, displayPath(at.path), &attr)
+			if err == nil && *asJSON {
+				files = append(files, file)
+			} else if err == nil {
+				printStat(file, attr, names)
+			}
+			return err
 		})
+		return finishJSON(os.Stdout, *asJSON, files, err)
 	})
 	return c
 }
 
-func printStat(ctx context.Context, c *client.Client, at location, names userNames) error {
-	a, err := c.Lstat(ctx, at.path)
-	if err != nil {
-		return err
+// fileInfo is a file as stat and ls print it in JSON. Times are seconds since 1970, to the
+// nanosecond, because a file's times need not lie in the years that RFC 3339 can express.
+type fileInfo struct {
+	Path   string      `json:"path"`
+	Type   string      `json:"type"`
+	Target string      `json:"target"` // of a symbolic link
+	Inode  uint64      `json:"inode"`
+	Mode   string      `json:"mode"` // the permissions, in octal
+	Links  uint32      `json:"links"`
+	UID    uint32      `json:"uid"`
+	GID    uint32      `json:"gid"`
+	Size   uint64      `json:"size"`
+	Blocks uint64      `json:"blocks"`
+	Atime  json.Number `json:"atime"`
+	Mtime  json.Number `json:"mtime"`
+	Ctime  json.Number `json:"ctime"`
+	Btime  json.Number `json:"btime"`
+}
+
+func describeFile(ctx context.Context, c *client.Client, name string, a *client.Attr) (file fileInfo, err error) {
+	file = fileInfo{
+		Path: name, Type: kindText(a.Mode), Inode: uint64(a.Inode), Mode: fmt.Sprintf("%04o", a.Mode&0o7777),
+		Links: a.Nlink, UID: a.UID, GID: a.GID, Size: a.Size, Blocks: a.Blocks,
+		Atime: unixSeconds(a.Atime), Mtime: unixSeconds(a.Mtime), Ctime: unixSeconds(a.Ctime), Btime: unixSeconds(a.Btime),
 	}
-	name := printable(displayPath(at.path))
 	if a.Mode&syscall.S_IFMT == syscall.S_IFLNK {
-		target, err := c.ReadLink(ctx, a.Inode)
-		if err != nil {
-			return err
-		}
-		name += " -> " + printable(target)
+		file.Target, err = c.ReadLink(ctx, a.Inode)
+	}
+	return file, err
+}
+
+func unixSeconds(t time.Time) json.Number {
+	seconds := big.NewRat(int64(t.Nanosecond()), 1e9)
+	return json.Number(seconds.Add(seconds, big.NewRat(t.Unix(), 1)).FloatString(9))
+}
+
+func printStat(file fileInfo, a client.Attr, names userNames) {
+	name := printable(file.Path)
+	if file.Target != "" {
+		name += " -> " + printable(file.Target)
 	}
 	const layout = "2006-01-02 15:04:05.000000000 -0700"
 	fmt.Printf("  File: %s\n", name)
@@ -56,7 +99,6 @@ func printStat(ctx context.Context, c *client.Client, at location, names userNam
 	}{{"Access", a.Atime}, {"Modify", a.Mtime}, {"Change", a.Ctime}, {" Birth", a.Btime}} {
 		fmt.Printf("%s: %s\n", row.name, row.t.Local().Format(layout))
 	}
-	return nil
 }
 
 func kindText(mode uint32) string {
@@ -80,7 +122,9 @@ Each PATH selects a cluster; the default is the one at --master.`,
 		Example: `distrifs df
 distrifs df localhost:9420:/`,
 	}
+	asJSON := jsonFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
+		var rows []map[string]any
 		if len(args) == 0 {
 			args = []string{":/"}
 		}
@@ -92,12 +136,15 @@ distrifs df localhost:9420:/`,
 				return err
 			}
 			used := s.TotalBytes - min(s.FreeBytes, s.TotalBytes)
+			rows = append(rows, map[string]any{
+				"master": at.master, "total_bytes": s.TotalBytes, "used_bytes": used, "free_bytes": s.FreeBytes, "files": s.Inodes,
+			})
 			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t\n", at.master, humanize.IBytes(s.TotalBytes), humanize.IBytes(used),
 				humanize.IBytes(s.FreeBytes), percent(used, s.TotalBytes), count(s.Inodes))
 			return nil
 		})
-		if err != nil {
-			return err
+		if err != nil || *asJSON {
+			return finishJSON(os.Stdout, *asJSON, rows, err)
 		}
 		return table.Flush()
 	})

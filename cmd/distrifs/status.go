@@ -13,6 +13,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/verdict"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/dustin/go-humanize"
@@ -99,7 +100,7 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 	}
 	dead := 0
 	for _, n := range s.Nodes {
-		if isDead(n) {
+		if verdict.Dead(n) {
 			dead++
 		}
 	}
@@ -169,6 +170,7 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 	for _, r := range s.Refused {
 		fmt.Fprintf(w, "chunkserver on %s REFUSED: %s\n", printable(r.Address), printable(r.Reason))
 	}
+	fmt.Fprintln(w)
 	return printSessions(w, s.Sessions)
 }
 
@@ -185,7 +187,7 @@ func backupText(b *pb.BackupStatus) string {
 
 func printSessions(w io.Writer, sessions []*pb.SessionStatus) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprint(table, "\nsession\tclient\tlast seen\topen files\n")
+	fmt.Fprint(table, "session\tclient\tlast seen\topen files\n")
 	for _, s := range sessions {
 		fmt.Fprintf(table, "%d\t%s\t%s\t%d\n", s.Session, printable(s.Client), ago(s.LastHeardMs), s.OpenFiles)
 	}

@@ -11,15 +11,10 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/distrifs/distrifs/internal/verdict"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
-
-// isDead tells whether a chunkserver is away that ought to be there.
-func isDead(n *pb.NodeStatus) bool { return !n.Alive && n.Maintenance == 0 && !isEmptied(n) }
-
-// isEmptied tells whether a chunkserver has given up all it had, and may go.
-func isEmptied(n *pb.NodeStatus) bool { return n.Decommissioned && n.ToMove == 0 }
 
 // inService counts the chunkservers that can be given new replicas.
 func inService(s *pb.StatusReply) (count uint32) {
@@ -53,7 +48,7 @@ func printNodes(w io.Writer, nodes []*pb.NodeStatus) error {
 func nodeState(n *pb.NodeStatus) string {
 	states := []string{"alive"}
 	switch {
-	case isDead(n):
+	case verdict.Dead(n):
 		states[0] = "DEAD"
 	case !n.Alive:
 		states[0] = "offline"
@@ -61,7 +56,7 @@ func nodeState(n *pb.NodeStatus) string {
 		states = append(states, "reporting chunks")
 	}
 	switch {
-	case isEmptied(n):
+	case verdict.Emptied(n):
 		states = append(states, "decommissioned: safe to remove")
 	case n.Decommissioned:
 		states = append(states, fmt.Sprintf("decommissioning: %s left", chunksText(n.ToMove)))

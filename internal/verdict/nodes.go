@@ -1,0 +1,36 @@
+package verdict
+
+import (
+	"slices"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Dead reports whether a chunkserver is down that is expected to run.
+func Dead(n *pb.NodeStatus) bool { return !n.Alive && n.Maintenance == 0 && !Emptied(n) }
+
+// Emptied reports whether a decommissioned chunkserver has given up all its chunks.
+func Emptied(n *pb.NodeStatus) bool { return n.Decommissioned && n.ToMove == 0 }
+
+func staying(n *pb.NodeStatus) bool { return n.Alive && !n.Decommissioned && n.Maintenance == 0 }
+
+// Writable counts the chunkservers that can be given new chunks.
+func Writable(s *pb.StatusReply) uint32 {
+	return uint32(len(filter(s.Nodes, func(n *pb.NodeStatus) bool {
+		return staying(n) && slices.ContainsFunc(n.Disks, func(d *pb.DiskStatus) bool { return d.Fault == "" })
+	})))
+}
+
+func hasFullDisk(n *pb.NodeStatus) bool {
+	return slices.ContainsFunc(n.Disks, func(d *pb.DiskStatus) bool { return d.Fault == proto.DiskFull })
+}
+
+func filter[T any](all []T, keep func(T) bool) (kept []T) {
+	for _, v := range all {
+		if keep(v) {
+			kept = append(kept, v)
+		}
+	}
+	return kept
+}

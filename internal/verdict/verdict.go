@@ -1,0 +1,285 @@
+package verdict
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Severity orders problems. Its value is the exit status of 'distrifs health'.
+type Severity int
+
+const (
+	OK       Severity = iota // worth knowing, but nothing is wrong
+	Warning                  // the cluster works, with less redundancy or margin
+	Critical                 // data is unavailable, or changes are refused
+)
+
+func (s Severity) String() string { return [...]string{"ok", "warning", "critical"}[s] }
+
+// MarshalText implements encoding.TextMarshaler.
+func (s Severity) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// Problem is one thing that an operator should know.
+type Problem struct {
+	Code     string   `json:"code"` // stable, for scripts
+	Severity Severity `json:"severity"`
+	Summary  string   `json:"summary"`
+	Remedy   string   `json:"remedy"`
+}
+
+// Verdict is the result of a check.
+type Verdict struct {
+	Severity Severity  `json:"severity"` // of the worst problem
+	Headline string    `json:"headline"`
+	Problems []Problem `json:"problems"` // the worst first
+}
+
+// NoLeader is the verdict on a cluster that gives no status, for the given reason.
+func NoLeader(reason string) Verdict {
+	return Verdict{Critical, "The cluster is unavailable: no master is serving.", []Problem{{
+		"no_leader", Critical, reason,
+		"Check the address. Start the master, or a majority of a group's masters; 'distrifs masters list' shows what a member knows.",
+	}}}
+}
+
+// Of judges a status.
+func Of(s *pb.StatusReply, now time.Time) Verdict {
+	j := &judge{s, []Problem{}}
+	j.service()
+	j.chunks()
+	j.writes()
+	j.chunkservers()
+	j.disks()
+	j.masters()
+	j.security(now)
+	j.moves()
+	slices.SortStableFunc(j.problems, func(a, b Problem) int { return cmp.Compare(b.Severity, a.Severity) })
+	v := Verdict{Problems: j.problems}
+	if len(v.Problems) > 0 {
+		v.Severity = v.Problems[0].Severity
+	}
+	v.Headline = j.headline(v.Severity)
+	return v
+}
+
+type judge struct {
+	*pb.StatusReply
+	problems []Problem
+}
+
+func (j *judge) add(severity Severity, code, summary, remedy string) {
+	j.problems = append(j.problems, Problem{code, severity, summary, remedy})
+}
+
+func (j *judge) has(codes ...string) bool {
+	return slices.ContainsFunc(j.problems, func(p Problem) bool { return slices.Contains(codes, p.Code) })
+}
+
+func (j *judge) headline(worst Severity) string {
+	switch {
+	case j.has("stale_directory", "restore_pending"):
+		return "The master is not serving clients."
+	case j.has("missing_chunks"):
+		return "Some data is unavailable."
+	case j.has("log_fault", "writes_blocked", "cluster_full"):
+		return "Your data can be read, but writes are failing."
+	case j.has("under_replicated"):
+		return "Your data is available, but some of it has too few replicas."
+	case j.has("safe_mode"):
+		return "The master is still finding out which replicas exist."
+	case worst > OK:
+		return "Your data is safe, but the cluster needs attention."
+	case j.Replicas == 1:
+		return "Everything works, but data has only one replica."
+	}
+	return "Your data is safe."
+}
+
+func (j *judge) service() {
+	if j.StaleDirectory != "" {
+		j.add(Critical, "stale_directory", "The master refuses to serve: "+j.StaleDirectory,
+			"Start it on its newest directory, or use 'distrifs restore'.")
+	}
+	if pending := j.Restore.GetPending(); pending != "" {
+		j.add(Critical, "restore_pending", "A restore has not finished: "+pending,
+			"Start the chunkservers that it waits for, or give them up with 'distrifs write-off'.")
+	}
+	if j.LogFault != "" {
+		j.add(Critical, "log_fault", "The master accepts no changes: "+j.LogFault, "Free space on the master's disk; it then resumes by itself.")
+	}
+	if j.SafeMode {
+		j.add(Warning, "safe_mode", "Repair and deletion are paused until enough chunks have been reported.",
+			"This ends by itself after a start. Start any chunkserver that is down.")
+	}
+	if fault := j.Backup.GetFault(); fault != "" {
+		j.add(Warning, "backup_failed", "The scheduled backup failed: "+fault, "Make "+j.Backup.Dir+" writable, with enough free space.")
+	}
+}
+
+func (j *judge) chunks() {
+	if n := j.Chunks.GetMissing(); n > 0 {
+		j.add(Critical, "missing_chunks", counted(n, "chunk has", "chunks have")+" no usable replica.",
+			"Start the chunkservers that are down, and do not erase their disks. 'distrifs fsck' names the files.")
+	}
+	if n := j.Chunks.GetUnderReplicated(); n > 0 {
+		j.add(Warning, "under_replicated", fmt.Sprintf("%s fewer than %d replicas.", counted(n, "chunk has", "chunks have"), j.Replicas), j.repairRemedy())
+	}
+	if n := j.Chunks.GetCorruptReplicas(); n > 0 {
+		j.add(Warning, "corrupt_replicas", counted(n, "replica is", "replicas are")+" corrupt.",
+			"Repair replaces them from intact ones. If this recurs, check the disk that the master's log names.")
+	}
+	if n := j.Chunks.GetMisplaced(); n > 0 {
+		j.add(Warning, "misplaced", counted(n, "chunk has", "chunks have")+" replicas that share a host.", j.repairRemedy())
+	}
+}
+
+func (j *judge) repairRemedy() string {
+	switch r := j.Repair; {
+	case r.GetWaiting()+r.GetActive() > 0 && r.SecondsLeft > 0:
+		return fmt.Sprintf("Wait: repair needs about %v more. Stop no chunkserver meanwhile.", time.Duration(r.SecondsLeft)*time.Second)
+	case r.GetWaiting()+r.GetActive() > 0:
+		return "Wait: repair is running. Stop no chunkserver meanwhile."
+	case slices.ContainsFunc(j.Nodes, func(n *pb.NodeStatus) bool { return n.Maintenance != 0 && !n.Alive }):
+		return "Start the chunkservers in maintenance, or end it with 'distrifs maintenance NODE off' to have their chunks copied."
+	case Writable(j.StatusReply) < j.Replicas:
+		return fmt.Sprintf("Start or add chunkservers, or free space: repair needs %d that take new chunks.", j.Replicas)
+	}
+	return "Repair begins when the chunks are idle. If it does not, 'distrifs fsck' says why."
+}
+
+func (j *judge) writes() {
+	writable := Writable(j.StatusReply)
+	few := counted(uint64(writable), "chunkserver takes", "chunkservers take") + " new chunks, but "
+	const more = "Start or add chunkservers, end a maintenance, or free space."
+	switch stay := filter(j.Nodes, staying); {
+	case writable < j.MinReplicas && len(stay) >= int(j.MinReplicas) && slices.ContainsFunc(stay, hasFullDisk):
+		j.add(Critical, "cluster_full", "The cluster is full.", "Delete files, or add disks or chunkservers.")
+		return
+	case writable < j.MinReplicas:
+		j.add(Critical, "writes_blocked", fmt.Sprintf("%sa write needs %d.", few, j.MinReplicas), more)
+	case writable < j.Replicas:
+		j.add(Warning, "too_few_chunkservers", fmt.Sprintf("%seach chunk should have %d replicas.", few, j.Replicas), more)
+	}
+	if j.FreeBytes < j.TotalBytes/lowSpace {
+		j.add(Warning, "low_space", fmt.Sprintf("Only %s of %s is free.", humanize.IBytes(j.FreeBytes), humanize.IBytes(j.TotalBytes)),
+			"Delete files, or add disks or chunkservers; 'distrifs du' shows what takes the space.")
+	}
+}
+
+// lowSpace is the fraction (one in so many) of space or inodes below which an operator is warned.
+const lowSpace = 10
+
+func (j *judge) chunkservers() {
+	if dead := filter(j.Nodes, Dead); len(dead) > 0 {
+		j.add(Warning, "dead_chunkservers", listed(dead, "chunkserver is down", "chunkservers are down", nodeName),
+			"Start each one again. If one is gone for good, run 'distrifs decommission NODE'.")
+	}
+	if len(j.Refused) > 0 {
+		j.add(Warning, "refused_chunkservers", listed(j.Refused, "chunkserver is refused", "chunkservers are refused",
+			func(r *pb.RefusedNode) string { return r.Address + " (" + r.Reason + ")" }), "Remove the stated cause, or stop the chunkserver.")
+	}
+}
+
+func (j *judge) disks() {
+	var failed, full, sick, inodes []string
+	var quarantined uint64
+	for _, n := range filter(j.Nodes, func(n *pb.NodeStatus) bool { return n.Alive && !Emptied(n) }) {
+		for _, d := range n.Disks {
+			name := func() string { return d.Path + " on " + nodeName(n) }
+			switch quarantined += d.Quarantined; {
+			case d.Fault != "" && d.Fault != proto.DiskFull:
+				failed = append(failed, name()+": "+d.Fault)
+			case d.FreeInodes < d.TotalInodes/lowSpace:
+				inodes = append(inodes, name())
+			case d.Fault != "":
+				full = append(full, name())
+			case d.Sick:
+				sick = append(sick, name())
+			}
+		}
+	}
+	for _, group := range []struct {
+		disks               []string
+		code, state, remedy string
+	}{
+		{failed, "failed_disks", "out of service", "Repair or replace the disk, then restart its chunkserver."},
+		{sick, "sick_disks", "slow or failing", "Check the disk. Its replicas are being moved elsewhere."},
+		{full, "full_disks", "full", "Free space on the disk, or run 'distrifs rebalance'."},
+		{inodes, "low_inodes", "short of inodes", "Delete small files, or add disks: each replica takes an inode."},
+	} {
+		if len(group.disks) > 0 {
+			j.add(Warning, group.code, listed(group.disks, "disk is "+group.state, "disks are "+group.state, func(s string) string { return s }), group.remedy)
+		}
+	}
+	if quarantined > 0 {
+		j.add(OK, "quarantine", counted(quarantined, "replica is", "replicas are")+" in quarantine.", "See 'distrifs quarantine'.")
+	}
+}
+
+func (j *judge) masters() {
+	if down := filter(j.Masters, func(m *pb.MasterStatus) bool { return !m.Reachable }); len(down) > 0 {
+		j.add(Warning, "unreachable_masters", listed(down, "master is unreachable", "masters are unreachable", (*pb.MasterStatus).GetAddress),
+			"Start each one again: the cluster stops without a majority. If one is gone for good, run 'distrifs masters remove ADDR'.")
+	}
+	for _, m := range j.Masters {
+		if m.Reachable && m.Fault != "" {
+			j.add(Warning, "faulty_master", "Master "+m.Address+": "+m.Fault, "Check its disk and its log.")
+		}
+	}
+}
+
+func (j *judge) security(now time.Time) {
+	if at := j.Security.GetCertificateExpires(); at != 0 && at < now.Unix() {
+		j.add(Critical, "certificate_expired", "The leader's certificate has expired.",
+			"Check the clocks with 'distrifs doctor'. The master's log says why it was not renewed.")
+	}
+	if j.Security.GetMode() == "converting" {
+		j.add(Warning, "converting", "The conversion to a secure cluster is unfinished: peers without credentials are still admitted.",
+			"Run 'distrifs secure' again.")
+	}
+	if j.Security.GetRotating() {
+		j.add(OK, "ca_rotating", "The previous certificate authority is still trusted.", "Run 'distrifs ca rotate' again to retire it.")
+	}
+}
+
+func (j *judge) moves() {
+	note := func(code, state, remedy string, applies func(*pb.NodeStatus) bool) {
+		if nodes := filter(j.Nodes, applies); len(nodes) > 0 {
+			j.add(OK, code, listed(nodes, "chunkserver is "+state, "chunkservers are "+state, nodeName), remedy)
+		}
+	}
+	note("maintenance", "in maintenance", "End it with 'distrifs maintenance NODE off'.", func(n *pb.NodeStatus) bool { return n.Maintenance != 0 })
+	note("decommissioning", "being decommissioned", "Keep each one running until it is empty.", func(n *pb.NodeStatus) bool { return n.Alive && n.Decommissioned && !Emptied(n) })
+	note("decommissioned", "decommissioned and empty", "Each one can be stopped and removed.", func(n *pb.NodeStatus) bool { return n.Alive && Emptied(n) })
+	if j.Rebalancing {
+		j.add(OK, "rebalancing", "Chunks are being rebalanced.", "It ends by itself, or with 'distrifs rebalance --cancel'.")
+	}
+}
+
+func nodeName(n *pb.NodeStatus) string { return fmt.Sprintf("%d (%s)", n.Node, n.Address) }
+
+func counted(n uint64, one, many string) string {
+	return humanize.Comma(int64(n)) + " " + english.PluralWord(int(n), one, many)
+}
+
+// listed counts items and names the first few.
+func listed[T any](items []T, one, many string, name func(T) string) string {
+	const most = 5
+	var names []string
+	for _, item := range items[:min(len(items), most)] {
+		names = append(names, name(item))
+	}
+	if len(items) > most {
+		names = append(names, fmt.Sprintf("and %d more", len(items)-most))
+	}
+	return counted(uint64(len(items)), one, many) + ": " + strings.Join(names, ", ") + "."
+}

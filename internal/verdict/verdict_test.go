@@ -1,0 +1,91 @@
+package verdict
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+type status = pb.StatusReply
+
+func healthy(nodes int) *status {
+	s := &status{Replicas: 3, MinReplicas: 2, TotalBytes: 1000, FreeBytes: 500, Chunks: &pb.ChunkStatus{Total: 9}}
+	for i := range nodes {
+		s.Nodes = append(s.Nodes, &pb.NodeStatus{
+			Node: uint32(i + 1), Address: fmt.Sprintf("h%d:9421", i), Alive: true, Disks: []*pb.DiskStatus{{Path: "/d"}},
+		})
+	}
+	return s
+}
+
+func each(change func(*pb.NodeStatus), first int) func(*status) {
+	return func(s *status) {
+		for _, n := range s.Nodes[:first] {
+			change(n)
+		}
+	}
+}
+
+func die(n *pb.NodeStatus) { n.Alive = false }
+
+func TestVerdicts(t *testing.T) {
+	for i, c := range []struct {
+		change   func(*status)
+		severity Severity
+		codes    string
+		safe     bool // the headline says so
+	}{
+		{func(*status) {}, OK, "", true},
+		{func(s *status) { s.Replicas, s.MinReplicas = 1, 1 }, OK, "", false},
+		{each(die, 1), Warning, "dead_chunkservers", true},
+		{each(die, 2), Warning, "too_few_chunkservers dead_chunkservers", true},
+		{each(die, 4), Critical, "writes_blocked dead_chunkservers", false},
+		{func(s *status) { s.Nodes = nil }, Critical, "writes_blocked", false},
+		{each(func(n *pb.NodeStatus) { n.Alive, n.Maintenance = false, 1 }, 1), OK, "maintenance", true},
+		{each(func(n *pb.NodeStatus) { n.Maintenance = 1 }, 3), Critical, "writes_blocked maintenance", false},
+		{each(func(n *pb.NodeStatus) { n.Alive, n.Decommissioned = false, true }, 1), OK, "", true},
+		{each(func(n *pb.NodeStatus) { n.Decommissioned = true }, 1), OK, "decommissioned", true},
+		{each(func(n *pb.NodeStatus) { n.Decommissioned, n.ToMove = true, 1 }, 1), OK, "decommissioning", true},
+		{each(func(n *pb.NodeStatus) { n.Disks[0].Fault = proto.DiskFull }, 3), Critical, "cluster_full full_disks", false},
+		{each(func(n *pb.NodeStatus) { n.Disks[0].Fault = "EIO" }, 1), Warning, "failed_disks", true},
+		{each(func(n *pb.NodeStatus) { n.Disks[0].Sick = true }, 1), Warning, "sick_disks", true},
+		{each(func(n *pb.NodeStatus) { n.Disks[0].TotalInodes = 100 }, 1), Warning, "low_inodes", true},
+		{each(func(n *pb.NodeStatus) { n.Disks[0].Quarantined = 1 }, 1), OK, "quarantine", true},
+		{func(s *status) { s.FreeBytes = 99 }, Warning, "low_space", true},
+		{func(s *status) { s.Chunks.UnderReplicated = 1 }, Warning, "under_replicated", false},
+		{func(s *status) { s.Chunks.Missing, s.SafeMode = 1, true }, Critical, "missing_chunks safe_mode", false},
+		{func(s *status) { s.Chunks.CorruptReplicas, s.Chunks.Misplaced = 1, 1 }, Warning, "corrupt_replicas misplaced", true},
+		{func(s *status) { s.LogFault = "ENOSPC" }, Critical, "log_fault", false},
+		{func(s *status) { s.StaleDirectory = "old" }, Critical, "stale_directory", false},
+		{func(s *status) { s.Restore = &pb.RestoreStatus{Pending: "waiting"} }, Critical, "restore_pending", false},
+		{func(s *status) { s.Backup = &pb.BackupStatus{Fault: "EIO"} }, Warning, "backup_failed", true},
+		{func(s *status) { s.Refused = []*pb.RefusedNode{{}} }, Warning, "refused_chunkservers", true},
+		{func(s *status) { s.Masters = []*pb.MasterStatus{{}, {Reachable: true, Fault: "x"}} }, Warning, "unreachable_masters faulty_master", true},
+		{func(s *status) { s.Security = &pb.SecurityStatus{Mode: "converting", CertificateExpires: 1} }, Critical, "certificate_expired converting", true},
+	} {
+		s := healthy(4)
+		c.change(s)
+		v := Of(s, time.Now())
+		var codes []string
+		for _, p := range v.Problems {
+			if codes = append(codes, p.Code); p.Summary == "" || p.Remedy == "" {
+				t.Errorf("case %d: incomplete problem %+v", i, p)
+			}
+		}
+		if v.Severity != c.severity || strings.Join(codes, " ") != c.codes || strings.Contains(v.Headline, "safe") != c.safe {
+			t.Errorf("case %d: got %v, %q, %q; want %v, %q", i, v.Severity, codes, v.Headline, c.severity, c.codes)
+		}
+	}
+}
+
+func TestVerdictOnALargeClusterIsShort(t *testing.T) {
+	s := healthy(1000)
+	each(die, 900)(s)
+	if p := Of(s, time.Now()).Problems; len(p) != 1 || len(p[0].Summary) > 200 || !strings.HasSuffix(p[0].Summary, "and 895 more.") {
+		t.Errorf("problems %+v", p)
+	}
+}
