@@ -5,23 +5,30 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+
+	"github.com/distrifs/distrifs/internal/auth/authtest"
+	"github.com/distrifs/distrifs/proto"
 )
 
 func BenchmarkWriteChain(b *testing.B) {
 	for _, replicas := range []int{1, 3} {
 		for _, size := range []int{4 << 10, 256 << 10, 1 << 20} {
 			b.Run(fmt.Sprintf("replicas=%d/size=%dK", replicas, size>>10), func(b *testing.B) {
-				benchmarkWrite(b, replicas, size)
+				benchmarkWrite(b, replicas, size, clusterOptions{})
+			})
+			b.Run(fmt.Sprintf("replicas=%d/size=%dK,secure", replicas, size>>10), func(b *testing.B) {
+				benchmarkWrite(b, replicas, size, clusterOptions{ca: authtest.NewCA(b)})
 			})
 		}
 	}
 }
 
-func benchmarkWrite(b *testing.B, replicas, size int) {
+func benchmarkWrite(b *testing.B, replicas, size int, options clusterOptions) {
 	PoisonBuffers(false)
 	defer PoisonBuffers(true)
-	c := newCluster(b, replicas, clusterOptions{})
+	c := newCluster(b, replicas, options)
 	w := &WriteRequest{Chunk: testChunk(1), Version: 1, Data: make([]byte, size), Create: true, Chain: c.chain()}
+	w.Token = c.token(proto.RightWrite, 1, w.Chain)
 	if err := c.client.Write(context.Background(), w); err != nil {
 		b.Fatal(err)
 	}

@@ -12,6 +12,9 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/auth/authtest"
+	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -245,6 +248,9 @@ type cluster struct {
 	members []*member
 	client  *Client
 	network *network
+
+	ca     *authtest.CA // nil: open
+	source *auth.Source // of client
 }
 
 // network connects the parts of a test: over loopback, or in memory.
@@ -327,6 +333,7 @@ type clusterOptions struct {
 	server ServerOptions
 	pipes  bool
 	near   bool
+	ca     *authtest.CA // makes the cluster secure
 	// wrap may change the connections that member i (-1: the client) dials.
 	wrap func(i int, conn net.Conn) net.Conn
 	lags func(i int) // ServerOptions.Lags of member i
@@ -342,6 +349,14 @@ func (o clusterOptions) dialer(network *network, i int) func(context.Context, st
 	}
 }
 
+// secureDialer replaces dialer in a secure cluster.
+func (o clusterOptions) secureDialer(network *network, source *auth.Source) func(context.Context, string) (net.Conn, error) {
+	if o.near {
+		return dataauth.Dialer{Source: source}.Data
+	}
+	return dataauth.Dialer{Source: source, Network: network.dial}.Data
+}
+
 func newCluster(t testing.TB, n int, options clusterOptions) *cluster {
 	t.Helper()
 	network := &network{near: options.near}
@@ -354,9 +369,21 @@ func newCluster(t testing.TB, n int, options clusterOptions) *cluster {
 	}
 	options.client.Logger, options.server.Logger = logger, logger
 	options.client.Dial = options.dialer(network, -1)
-	c := &cluster{client: NewClient(options.client), network: network}
+	c := &cluster{network: network, ca: options.ca}
+	if c.ca != nil {
+		c.source = c.ca.Source(auth.RoleClient)
+		options.client.Dial = options.secureDialer(network, c.source)
+	}
+	c.client = NewClient(options.client)
 	for i := range n {
 		options.client.Dial = options.dialer(network, i)
+		if c.ca != nil {
+			source := c.ca.Source(auth.RoleChunkserver)
+			options.client.Dial = options.secureDialer(network, source)
+			options.server.Node = func() proto.NodeID { return proto.NodeID(i + 1) }
+			options.server.Guard = dataauth.NewGuard(source, func() bool { return true }, logger)
+			options.server.Guard.Update(c.ca.Cluster, c.ca.Security())
+		}
 		m := &member{store: newMemStore(), client: NewClient(options.client)}
 		if options.lags != nil {
 			options.server.Lags = func() { options.lags(i) }

@@ -6,8 +6,11 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/google/uuid"
 	"golang.org/x/sys/unix"
@@ -106,4 +109,43 @@ func TestBadAnswersAreRefused(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+}
+
+func TestBorrowerReusesItsConnectionWhileItLasts(t *testing.T) {
+	path, _ := chunkFile(t)
+	address := serve(t, func(_ uuid.UUID, v proto.Version) (File, Geometry, error) {
+		if v != 7 {
+			return nil, Geometry{}, proto.WrongVersion
+		}
+		file, err := os.Open(path)
+		return file, someGeometry, err
+	})
+	synctest.Test(t, func(t *testing.T) { // the connection must not expire by itself
+		var conns []*net.UnixConn
+		b := NewBorrower(func(address string) (*net.UnixConn, error) {
+			conn, err := samehost.Connect(samehost.Chunks, address)
+			conns = append(conns, conn)
+			return conn, err
+		})
+		time.Sleep(100 * 365 * 24 * time.Hour) // sockets compare deadlines with the real clock
+		borrow := func(version proto.Version, want proto.Kind, connections int) {
+			t.Helper()
+			r, err := b.Borrow(address, someChunk, version, tokenRequest.token)
+			if err == nil {
+				r.Close()
+			}
+			if proto.KindOf(err) != want || len(conns) != connections {
+				t.Errorf("got %v after %d connections, want %v after %d", err, len(conns), want, connections)
+			}
+		}
+		borrow(7, proto.OK, 1)
+		borrow(8, proto.WrongVersion, 1)
+		borrow(7, proto.OK, 1)
+		conns[0].Close()
+		borrow(7, proto.OK, 2)
+		time.Sleep(2 * keepIdle)
+		if err := conns[1].Close(); !errors.Is(err, net.ErrClosed) {
+			t.Errorf("an unused connection stayed open: %v", err)
+		}
+	})
 }

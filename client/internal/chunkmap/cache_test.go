@@ -131,3 +131,20 @@ func TestSharedChunksAreNotTaken(t *testing.T) {
 		t.Error("a writer got a shared chunk")
 	}
 }
+
+func TestTakeNeedsTheRightToWrite(t *testing.T) {
+	read := proto.ChunkToken{byte(proto.RightRead)}
+	for loc, want := range map[*Location]bool{
+		{}:                true,
+		{ReadToken: read}: false,
+		{ReadToken: read, ChainToken: proto.ChunkToken{byte(proto.RightSync)}}:  false,
+		{ReadToken: read, ChainToken: proto.ChunkToken{byte(proto.RightWrite)}}: true,
+	} {
+		m := newMap(&fakeMaster{})
+		loc.Chunk, loc.Committed = 7, true
+		m.Put(1, 0, *loc)
+		if _, ok := m.Take(1, 0); ok != want {
+			t.Errorf("rights %d and %d: taken is %v", loc.ReadToken.Right(), loc.ChainToken.Right(), ok)
+		}
+	}
+}
