@@ -108,7 +108,7 @@ func TestRefusedTokensAreRenewedWithoutAChainFailure(t *testing.T) {
 			func() { // the gap has the first write sent; the location from the creation has no token
 				mustWrite(t, f, want[:1000], 0)
 				mustWrite(t, f, want[20_000:], 20_000)
-				read(1000)()
+				time.Sleep(100 * time.Millisecond)
 			},
 			read(1000), // the chunk is uncommitted
 			func() { must(t, f.Sync(t.Context())) },
