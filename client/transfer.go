@@ -1,12 +1,12 @@
 package client
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"io"
 	"os"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -34,8 +34,8 @@ func (o TransferOptions) report(done, total int64) {
 	}
 }
 
-// Upload copies a local regular file to a path. It returns when the copy is on every replica of
-// its chains.
+// Upload copies a local regular file to a path, and keeps its holes. It returns when the copy is on
+// every replica of its chains.
 func (c *Client) Upload(ctx context.Context, local, remote string, opts TransferOptions) (err error) {
 	src, info, err := openLocal(local)
 	if err != nil {
@@ -47,14 +47,75 @@ func (c *Client) Upload(ctx context.Context, local, remote string, opts Transfer
 		return err
 	}
 	defer func() { err = cmp.Or(err, pathError("upload", remote, dst.Close())) }()
-	source := copySource{info.Size(), func(_ context.Context, p []byte, off int64) (int, error) {
+	return localSource(src, info).copyToFile(ctx, dst, 0, opts)
+}
+
+func localSource(src *os.File, info os.FileInfo) copySource {
+	if info.Size() == 0 { // a file of /proc, which may not be seekable
+		return streamSource(src, src.Name())
+	}
+	source := copySource{size: info.Size(), readAt: func(_ context.Context, p []byte, off int64) (int, error) {
 		n, err := src.ReadAt(p, off)
 		if err == io.EOF {
 			return n, err
 		}
-		return n, localError("read", local, err)
+		return n, localError("read", src.Name(), err)
 	}}
-	return source.copyToFile(ctx, dst, 0, opts)
+	if source.sparse = info.Sys().(*syscall.Stat_t).Blocks*512 < info.Size(); source.sparse {
+		source.seekData = func(_ context.Context, off int64) int64 {
+			next, err := src.Seek(off, unix.SEEK_DATA)
+			if errors.Is(err, unix.ENXIO) {
+				return info.Size()
+			}
+			return max(next, off) // after another error, reading decides
+		}
+	}
+	return source
+}
+
+// streamSource ignores offsets: a source of size 0 is read one piece at a time, in order.
+func streamSource(r io.Reader, name string) copySource {
+	return copySource{readAt: func(_ context.Context, p []byte, _ int64) (n int, err error) {
+		for n < len(p) && err == nil { // io.ReadFull would hide an io.ErrUnexpectedEOF of r
+			var more int
+			more, err = r.Read(p[n:])
+			n += more
+		}
+		if err == io.EOF {
+			return n, err
+		}
+		return n, localError("read", name, err)
+	}}
+}
+
+// UploadStream is Upload for data of unknown size, such as a pipe. A new file gets mode less the
+// umask. If the copy ends early, one Read of src may still be in progress when it returns.
+func (c *Client) UploadStream(ctx context.Context, src io.Reader, remote string, mode uint32, opts TransferOptions) (err error) {
+	name, id := "input", fileid.ID{}
+	if f, ok := src.(*os.File); ok {
+		info, err := f.Stat()
+		if name = f.Name(); err == nil && info.IsDir() {
+			err = unix.EISDIR
+		}
+		if err != nil {
+			return localError("read", name, err)
+		}
+		id = fileid.Local(name, info)
+	}
+	dst, err := c.openDestination(ctx, remote, mode&0o777, id)
+	if err != nil {
+		return err
+	}
+	defer func() { err = cmp.Or(err, pathError("upload", remote, dst.Close())) }()
+	// A Read of src cannot be interrupted, but one of the pipe can.
+	r, w := io.Pipe()
+	defer r.Close()
+	defer context.AfterFunc(ctx, func() { w.CloseWithError(wire.Interrupted(ctx, "upload")) })()
+	go func() {
+		_, err := io.Copy(w, src)
+		w.CloseWithError(err)
+	}()
+	return streamSource(r, name).copyToFile(ctx, dst, 0, opts)
 }
 
 // Download copies a file to a local path. In a regular file, blocks of zeros become holes.
@@ -82,11 +143,18 @@ func (c *Client) Download(ctx context.Context, remote, local string, opts Transf
 	defer func() { err = cmp.Or(err, localError("download", local, dst.Close())) }()
 	// This ends a write to a full pipe; other files have no deadline.
 	defer context.AfterFunc(ctx, func() { _ = dst.SetWriteDeadline(time.Now()) })()
-	end, err := src.asSource().copyInOrder(ctx, 0, opts, func(p []byte, off int64) (err error) {
-		if !regular {
+	source := src.asSource()
+	if !regular {
+		source.seekData = nil
+	}
+	end, err := source.copyInOrder(ctx, 0, opts, func(p []byte, off int64) (err error) {
+		if regular {
+			err = writeData(p, off, localHole, func(p []byte, off int64) error {
+				_, err := dst.WriteAt(p, off)
+				return err
+			})
+		} else {
 			_, err = dst.Write(p)
-		} else if !bytes.Equal(p, zeroPiece[:len(p)]) {
-			_, err = dst.WriteAt(p, off)
 		}
 		return localError("write", local, err)
 	})
@@ -96,10 +164,8 @@ func (c *Client) Download(ctx context.Context, remote, local string, opts Transf
 	return localError("truncate", local, dst.Truncate(end))
 }
 
-var zeroPiece [PieceSize]byte
-
 // Copy copies a file to a path of the client target. If that is c, whole chunks are shared, so they
-// cost nothing and holes stay holes.
+// cost nothing. Holes stay holes.
 func (c *Client) Copy(ctx context.Context, from string, target *Client, to string, opts TransferOptions) (err error) {
 	src, err := c.Open(ctx, from)
 	if err != nil {
@@ -128,7 +194,18 @@ func (c *Client) Copy(ctx context.Context, from string, target *Client, to strin
 }
 
 func (f *File) asSource() copySource {
-	return copySource{int64(f.Attr().Size), f.h.ReadDirect}
+	attr := f.Attr()
+	source := copySource{size: int64(attr.Size), readAt: f.h.ReadDirect, sparse: true}
+	if attr.Blocks*512 < attr.Size {
+		source.seekData = func(ctx context.Context, off int64) int64 {
+			next, err := f.SeekData(ctx, off)
+			if proto.KindOf(err) == proto.NoData {
+				return source.size
+			}
+			return max(next, off) // after another error, reading decides
+		}
+	}
+	return source
 }
 
 func (c *Client) fileID(attr Attr) fileid.ID {

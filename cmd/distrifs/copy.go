@@ -8,13 +8,14 @@ import (
 	"os"
 	"path"
 	"slices"
-	"sync"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/fileid"
+	"github.com/distrifs/distrifs/proto"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -25,17 +26,30 @@ const (
 
 // copier is one run of cp.
 type copier struct {
-	recursive bool // folders too, and symlinks as links
-	keep      bool // mode, times and, where permitted, owner
+	recursive bool // directories too, and symlinks and special files as they are
+	keep      bool // mode, ACLs, times and, where permitted, owner
+	archive   bool // also hard links and extended attributes
+	force     bool
+	noClobber bool
+	update    bool
+	noTarget  bool // DST is never the directory to copy into
+	verbose   bool
 
 	src, dst sides
 	progress *progress
+	failures failures
 	created  map[string]fileid.ID          // the source of each destination named so far, directories aside
+	linked   map[inodeKey]*firstCopy       // sources with several names, for archive
 	top      *fileid.ID                    // the directory that the present source is copied to, once it exists
-	failed   <-chan struct{}               // closed when one of files has failed
-	files    *errgroup.Group               // copies of regular files under way
-	writing  sync.WaitGroup                // the same, to be waited for while more may follow
+	files    errgroup.Group                // copies of regular files under way; they return no error
 	finish   []func(context.Context) error // attributes of directories, to be set when all is in them
+}
+
+// firstCopy is the destination that later names of a file are linked to.
+type firstCopy struct {
+	path string
+	done chan struct{}
+	ok   bool // valid once done is closed
 }
 
 // sides of a copy may change from source to source.
@@ -50,48 +64,98 @@ func copyCommand(master *string) *cobra.Command {
 		Short: "Copy files to, from or between clusters",
 		Args:  cli.Args(2, -1),
 		Long: `Copy files like cp(1): into DST if it is a directory, otherwise to the name DST. The source,
-the destination or both must be remote paths. A progress bar is shown on a terminal.
+the destination or both must be remote paths. SRC can be a pipe, or - for standard input.
+DST can be - for standard output. A progress bar is shown on a terminal.
 
-On success, all data is on every replica of its chunk. An interrupted copy leaves a prefix
-of the file. The setuid and setgid bits are kept only with -p, and only if the owner is
-kept too.`,
+A file that cannot be copied is reported, the others are still copied, and the exit status
+is 1. Holes stay holes. On success, all data is on every replica of its chunk. An
+interrupted copy leaves a prefix of the file. The setuid and setgid bits are kept only with
+-p or -a, and only if the owner is kept too.`,
 		Example: `distrifs cp ./document.pdf localhost:9420:/docs/
-distrifs cp -r -p :/docs ./backup
-distrifs cp -r :/docs otherhost:9420:/docs`,
+distrifs cp -a :/docs ./backup
+distrifs cp -r :/docs otherhost:9420:/docs
+tar c docs | distrifs cp - :/docs.tar`,
 	}
-	cp := &copier{created: map[string]fileid.ID{}}
-	c.Flags().BoolVarP(&cp.recursive, "recursive", "r", false, "copy directories recursively, and symlinks as symlinks")
-	c.Flags().BoolVarP(&cp.keep, "preserve", "p", false, "preserve mode, timestamps and, where permitted, ownership")
+	cp := &copier{created: map[string]fileid.ID{}, linked: map[inodeKey]*firstCopy{}}
+	cp.files.SetLimit(parallelFiles)
+	flags := c.Flags()
+	flags.BoolVarP(&cp.recursive, "recursive", "r", false, "copy directories recursively, and symlinks and special files as they are; also -R")
+	flags.BoolVarP(&cp.recursive, "recurse", "R", false, "same as -r")
+	flags.Lookup("recurse").Hidden = true
+	flags.BoolVarP(&cp.keep, "preserve", "p", false, "preserve mode, ACLs, timestamps and, where permitted, ownership")
+	flags.BoolVarP(&cp.archive, "archive", "a", false, "like -r -p, and also preserve hard links and extended attributes")
+	flags.BoolVarP(&cp.force, "force", "f", false, "replace a destination that cannot be opened for writing")
+	flags.BoolVarP(&cp.noClobber, "no-clobber", "n", false, "skip files that exist at the destination")
+	flags.BoolVarP(&cp.update, "update", "u", false, "skip files that are not newer than the destination")
+	flags.BoolVarP(&cp.noTarget, "no-target-directory", "T", false, "copy to the name DST even if it is a directory")
+	flags.BoolVarP(&cp.verbose, "verbose", "v", false, "print each file that is copied")
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		return withConnections("cp", func(conns *connections) error { return cp.run(ctx, conns, args, *master) })
+		cp.recursive, cp.keep = cp.recursive || cp.archive, cp.keep || cp.archive
+		if _, err := os.Lstat(standardStream); err == nil && slices.Contains(args, standardStream) {
+			return cli.Usagef("- is ambiguous, because a file has that name: write ./- for it, or /dev/stdin or /dev/stdout")
+		}
+		if args[len(args)-1] == standardStream {
+			return withRemotes(ctx, "cp", args[:len(args)-1], *master, func(c *client.Client, at location) error {
+				return cat(ctx, c, at.path, stdout(ctx))
+			})
+		}
+		err := withConnections("cp", func(conns *connections) error { return cp.run(ctx, conns, args, *master) })
+		if err == nil && cp.failures.any() {
+			return cli.ErrReported
+		}
+		return err
 	})
 	return c
 }
 
 func (cp *copier) run(ctx context.Context, conns *connections, args []string, master string) (err error) {
 	dst := parseLocation(args[len(args)-1], master)
-	if cp.dst, err = openSide(ctx, conns, dst); err != nil {
-		return err
-	}
-	into, err := cp.destination(ctx, dst, len(args)-1)
-	if err != nil {
-		return err
-	}
-	cp.progress = newProgress(os.Stderr)
-	defer cp.progress.finish()
+	var sources []location
 	for _, arg := range args[:len(args)-1] {
 		src := parseLocation(arg, master)
 		if !src.remote() && !dst.remote() {
 			return cli.Usagef("neither %s nor %s is a remote path (HOST:PORT:/path or :/path); use cp(1) for local copies", src, dst)
 		}
+		sources = append(sources, src)
+	}
+	if cp.noTarget && len(sources) > 1 {
+		return cli.Usagef("-T takes one source")
+	}
+	if cp.dst, err = openSide(ctx, conns, dst); err != nil {
+		return err
+	}
+	into, err := cp.destination(ctx, dst, len(sources))
+	if err != nil {
+		return err
+	}
+	cp.progress = newProgress(os.Stderr, !cp.verbose)
+	defer cp.progress.finish()
+	for _, src := range sources {
+		if cp.stopped(ctx) {
+			break
+		}
 		if cp.src, err = openSide(ctx, conns, src); err != nil {
 			return err
 		}
-		if err := cp.source(ctx, src, dst, into); err != nil {
-			return err
-		}
+		cp.report(ctx, cp.source(ctx, src, dst, into))
 	}
-	return nil
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return cp.failures.gaveUp()
+}
+
+// report prints the failure of one file, unless the command was interrupted.
+func (cp *copier) report(ctx context.Context, err error) {
+	if err != nil && ctx.Err() == nil {
+		cp.progress.clear()
+		cp.failures.add(err)
+	}
+}
+
+// stopped ends the walk, but not the copies under way: their destinations are truncated already.
+func (cp *copier) stopped(ctx context.Context) bool {
+	return ctx.Err() != nil || cp.failures.gaveUp() != nil
 }
 
 func openSide(ctx context.Context, conns *connections, l location) (sides, error) {
@@ -107,7 +171,7 @@ func (cp *copier) destination(ctx context.Context, dst location, sources int) (i
 	at, err := cp.dst.place.stat(ctx, dst.path, true)
 	switch {
 	case err == nil && at.isDir():
-		return true, nil
+		return !cp.noTarget, nil
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return false, err
 	case sources > 1 || dst.folder && !(cp.recursive && err != nil):
@@ -118,6 +182,9 @@ func (cp *copier) destination(ctx context.Context, dst location, sources int) (i
 
 // source copies one SRC with all below it.
 func (cp *copier) source(ctx context.Context, src, dst location, into bool) error {
+	if src.text == standardStream {
+		return cp.standardInput(ctx, dst, into)
+	}
 	i, err := cp.src.place.stat(ctx, src.path, !cp.recursive)
 	if err != nil {
 		return err
@@ -142,24 +209,14 @@ func (cp *copier) source(ctx context.Context, src, dst location, into bool) erro
 		cp.created[to] = i.id
 	}
 	if cp.progress.shown() {
-		total, err := cp.total(ctx, src.path, i)
-		if err != nil {
-			return err
-		}
-		cp.progress.expect(total)
+		cp.progress.expect(cp.total(ctx, src.path, i))
 	}
-	var group context.Context
-	cp.files, group = errgroup.WithContext(ctx)
-	cp.files.SetLimit(parallelFiles)
-	// A failure ends the walk, but not the copies under way: their destinations are truncated already.
-	cp.finish, cp.top, cp.failed = nil, nil, group.Done()
+	cp.finish, cp.top = nil, nil
 	err = cp.tree(ctx, src.path, to, i)
-	if waited := cp.files.Wait(); waited != nil {
-		err = waited // the first failure; that of the walk may be its consequence
-	}
+	_ = cp.files.Wait()
 	for _, finish := range slices.Backward(cp.finish) {
-		if err == nil {
-			err = finish(ctx)
+		if !cp.stopped(ctx) {
+			cp.report(ctx, finish(ctx))
 		}
 	}
 	return err
@@ -167,56 +224,100 @@ func (cp *copier) source(ctx context.Context, src, dst location, into bool) erro
 
 // tree copies whatever is at from. Regular files are copied in the background.
 func (cp *copier) tree(ctx context.Context, from, to string, i info) error {
-	select {
-	case <-cp.failed:
-		return cli.ErrInterrupted
-	default:
-	}
-	switch {
-	case i.isDir():
+	if i.isDir() {
 		return cp.directory(ctx, from, to, i)
-	case i.isLink():
-		return cp.link(ctx, from, to, i)
-	case i.isRegular():
-		return cp.startFile(ctx, from, to, i)
-	default:
-		return fmt.Errorf("%s: cannot copy a special file", from)
 	}
+	if skip, err := cp.skips(ctx, to, i); skip || err != nil {
+		return err
+	}
+	if cp.verbose {
+		fmt.Printf("%q -> %q\n", from, to)
+	}
+	done := func(err error) { cp.report(ctx, err) }
+	if cp.archive && i.links > 1 {
+		if first := cp.linked[i.inode]; first != nil {
+			if <-first.done; first.ok {
+				return cp.hardLink(ctx, from, first.path, to)
+			}
+		}
+		first := &firstCopy{path: to, done: make(chan struct{})}
+		cp.linked[i.inode] = first
+		done = func(err error) {
+			cp.report(ctx, err)
+			first.ok = err == nil
+			close(first.done)
+		}
+	}
+	if cp.recursive && !i.isRegular() {
+		done(cp.node(ctx, from, to, i))
+		return nil
+	}
+	switch aliased, err := cp.checkDestination(ctx, from, to); {
+	case err != nil:
+		done(err)
+	case aliased: // concurrent copies to two names of one file would mix their bytes
+		_ = cp.files.Wait()
+		done(cp.file(ctx, from, to, i))
+	default:
+		cp.files.Go(func() error {
+			done(cp.file(ctx, from, to, i))
+			return nil
+		})
+	}
+	return nil
 }
 
-// startFile checks the destination of a regular file. The client refuses the source itself.
-func (cp *copier) startFile(ctx context.Context, from, to string, i info) error {
+// skips applies -n and -u.
+func (cp *copier) skips(ctx context.Context, to string, i info) (bool, error) {
+	if !cp.noClobber && !cp.update {
+		return false, nil
+	}
+	there, err := cp.dst.place.stat(ctx, to, !cp.noClobber && !i.isLink())
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	skip := err == nil && (cp.noClobber || !there.isDir() && !i.mtime.After(there.mtime))
+	if skip && !cp.noClobber && cp.archive && i.links > 1 && cp.linked[i.inode] == nil {
+		first := &firstCopy{path: to, done: make(chan struct{}), ok: there.mtime.Equal(i.mtime) && there.size == i.size}
+		close(first.done)
+		cp.linked[i.inode] = first
+	}
+	return skip, err
+}
+
+// checkDestination prepares the destination of a file's contents, and reports whether it has other
+// names. The client refuses the source itself.
+func (cp *copier) checkDestination(ctx context.Context, from, to string) (aliased bool, err error) {
 	there, err := cp.dst.place.stat(ctx, to, false)
-	aliased := there.isLink() || there.links > 1
+	aliased = there.isLink() || there.links > 1
 	if there.isLink() {
 		if there, err = cp.dst.place.stat(ctx, to, true); errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%s: not writing through a dangling symlink", to)
+			return false, fmt.Errorf("%s: not writing through a dangling symlink", to)
 		}
 	}
 	switch {
-	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		return err
+	case errors.Is(err, fs.ErrNotExist):
+		return aliased, nil
+	case err != nil:
+		return false, err
 	case there.isDir():
-		return fmt.Errorf("%s: cannot overwrite a directory with a file", to)
-	case aliased: // concurrent copies to two names of one file would mix their bytes
-		cp.writing.Wait()
-		return cp.file(ctx, from, to, i)
+		return false, fmt.Errorf("%s: cannot overwrite a directory with a file", to)
+	case cp.force && there.isRegular() && isUnwritable(cp.dst.place.tryOpen(ctx, to, os.O_WRONLY)):
+		if err := cp.src.place.tryOpen(ctx, from, os.O_RDONLY); err != nil {
+			return false, err
+		}
+		return false, cp.vacate(ctx, from, to)
 	}
-	cp.writing.Add(1)
-	cp.files.Go(func() error {
-		defer cp.writing.Done()
-		return cp.file(ctx, from, to, i)
-	})
-	return nil
+	return aliased, nil
+}
+
+func isUnwritable(err error) bool {
+	return isNotPermitted(proto.KindOf(err)) || errors.Is(err, syscall.ETXTBSY)
 }
 
 func (cp *copier) directory(ctx context.Context, from, to string, i info) error {
 	if cp.top != nil && fileid.Same(*cp.top, i.id) { // where isWithin could not tell
 		return errIntoItself(from, to)
-	}
-	names, err := cp.src.place.list(ctx, from)
-	if err != nil {
-		return err
 	}
 	there, err := cp.dst.place.stat(ctx, to, false)
 	switch {
@@ -236,19 +337,21 @@ func (cp *copier) directory(ctx context.Context, from, to string, i info) error 
 		cp.top = &there.id
 	}
 	if cp.keep {
-		cp.finish = append(cp.finish, func(ctx context.Context) error { return cp.dst.place.preserve(ctx, to, i) })
+		cp.finish = append(cp.finish, func(ctx context.Context) error { return cp.preserve(ctx, from, to, i) })
 	}
+	names, err := cp.src.place.list(ctx, from)
 	for _, name := range names {
+		if cp.stopped(ctx) {
+			break
+		}
 		below := joinPath(from, name)
 		child, err := cp.src.place.stat(ctx, below, false)
-		if err != nil {
-			return err
+		if err == nil {
+			err = cp.tree(ctx, below, joinPath(to, name), child)
 		}
-		if err := cp.tree(ctx, below, joinPath(to, name), child); err != nil {
-			return err
-		}
+		cp.report(ctx, err)
 	}
-	return nil
+	return err
 }
 
 // makeDirectory makes it writable for us until all is in it.
@@ -268,36 +371,64 @@ func (cp *copier) makeDirectory(ctx context.Context, to string, i info) error {
 	return nil
 }
 
-func (cp *copier) link(ctx context.Context, from, to string, i info) error {
-	target, err := cp.src.place.readLink(ctx, from)
+// vacate removes what is at to, unless that is a directory or the source.
+func (cp *copier) vacate(ctx context.Context, from, to string) error {
+	there, err := cp.dst.place.stat(ctx, to, false)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	case there.isDir():
+		return fmt.Errorf("%s: cannot overwrite a directory with a non-directory", to)
+	}
+	if err := refuseSameFile(ctx, cp.src.place, from, cp.dst.place, to); err != nil {
+		return err
+	}
+	return cp.dst.place.remove(ctx, to)
+}
+
+// node recreates a symlink, FIFO, socket or device.
+func (cp *copier) node(ctx context.Context, from, to string, i info) (err error) {
+	create := func() error { return cp.dst.place.mknod(ctx, to, i) }
+	if i.isLink() {
+		target, err := cp.src.place.readLink(ctx, from)
+		if err != nil {
+			return err
+		}
+		create = func() error { return cp.dst.place.symlink(ctx, target, to) }
+	}
+	if err := cp.vacate(ctx, from, to); err != nil {
+		return err
+	}
+	if err := create(); err != nil {
+		return err
+	}
+	return cp.preserve(ctx, from, to, i)
+}
+
+// hardLink makes to another name of first, an earlier copy of from.
+func (cp *copier) hardLink(ctx context.Context, from, first, to string) error {
+	copied, err := cp.dst.place.stat(ctx, first, false)
 	if err != nil {
 		return err
 	}
-	there, err := cp.dst.place.stat(ctx, to, false)
-	switch {
-	case err == nil && there.isDir():
-		return fmt.Errorf("%s: cannot overwrite a directory with a symlink", to)
-	case err == nil:
-		if err = refuseSameFile(ctx, cp.src.place, from, cp.dst.place, to); err == nil {
-			err = cp.dst.place.remove(ctx, to)
-		}
-	case errors.Is(err, fs.ErrNotExist):
-		err = nil
+	if there, err := cp.dst.place.stat(ctx, to, false); err == nil && there.inode == copied.inode {
+		return nil
 	}
-	if err == nil {
-		err = cp.dst.place.symlink(ctx, target, to)
+	if err := cp.vacate(ctx, from, to); err != nil {
+		return err
 	}
-	if err == nil && cp.keep {
-		err = cp.dst.place.preserve(ctx, to, i)
-	}
-	return err
+	return cp.dst.place.link(ctx, first, to)
 }
 
 func (cp *copier) file(ctx context.Context, from, to string, i info) error {
 	advance := cp.progress.file()
-	options := client.TransferOptions{Parallel: parallelParts, Progress: func(done, _ int64) { advance(done) }}
+	options := client.TransferOptions{Parallel: parallelParts, Progress: func(done, _ int64) { advance(min(done, i.size)) }}
 	var err error
 	switch {
+	case !i.isRegular():
+		err = cp.special(ctx, from, to, i)
 	case cp.src.client == nil:
 		err = cp.dst.client.Upload(ctx, from, to, options)
 	case cp.dst.client == nil:
@@ -305,40 +436,45 @@ func (cp *copier) file(ctx context.Context, from, to string, i info) error {
 	default:
 		err = cp.src.client.Copy(ctx, from, cp.dst.client, to, options)
 	}
-	if err != nil {
+	if advance(i.size); err != nil {
 		return fmt.Errorf("copy %s to %s: %w", from, to, err)
 	}
-	advance(i.size)
-	if cp.keep {
-		return cp.dst.place.preserve(ctx, to, i)
-	}
-	return nil
+	cp.failures.succeeded()
+	return cp.preserve(ctx, from, to, i)
 }
 
-// total adds up the bytes below a path, for the progress bar.
-func (cp *copier) total(ctx context.Context, name string, i info) (int64, error) {
+// preserve applies -p and -a.
+func (cp *copier) preserve(ctx context.Context, from, to string, i info) error {
+	if !cp.keep {
+		return nil
+	}
+	prefix := "system.posix_acl_"
+	if cp.archive {
+		prefix = ""
+	}
+	attrs, err := cp.src.place.xattrs(ctx, from, i, prefix)
+	if err != nil {
+		return err
+	}
+	return cp.dst.place.preserve(ctx, to, i, attrs)
+}
+
+// total adds up the bytes below a path, for the progress bar. The copy reports what is unreadable.
+func (cp *copier) total(ctx context.Context, name string, i info) (sum int64) {
 	if i.isRegular() {
-		return i.size, nil
+		return i.size
 	}
 	if !i.isDir() {
-		return 0, nil
+		return 0
 	}
-	names, err := cp.src.place.list(ctx, name)
-	if err != nil {
-		return 0, err
-	}
-	var sum int64
+	names, _ := cp.src.place.list(ctx, name)
 	for _, below := range names {
 		child := joinPath(name, below)
 		ci, err := cp.src.place.stat(ctx, child, false)
-		if err != nil {
-			return 0, err
+		if ctx.Err() != nil || proto.KindOf(err) == proto.Unavailable {
+			break
 		}
-		n, err := cp.total(ctx, child, ci)
-		if err != nil {
-			return 0, err
-		}
-		sum += n
+		sum += cp.total(ctx, child, ci)
 	}
-	return sum, nil
+	return sum
 }

@@ -52,8 +52,11 @@ distrifs masters remove 10.0.0.1:9420`,
 			return cli.Usagef("unexpected argument %q", args[1])
 		case verb != "list" && len(args) == 1:
 			return cli.Usagef("missing argument after %q: expected ADDR", verb)
-		case verb != "list" && !hasPort(args[1]):
-			return cli.Usagef("invalid address %q: expected HOST:PORT", args[1])
+		case verb != "list":
+			var err error
+			if args[1], err = cli.ParseAddress(args[1], cli.MasterPort); err != nil {
+				return cli.Usagef("%v", err)
+			}
 		}
 		conn, err := dialMasters(*master)
 		if err != nil {

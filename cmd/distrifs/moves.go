@@ -3,7 +3,9 @@ package main
 import (
 	"context"
 	"fmt"
+	"net"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -158,13 +160,18 @@ func writesWarning(s *pb.StatusReply, req *pb.OperateRequest) string {
 	return ""
 }
 
-// findNode finds a chunkserver by number or address. One that came back with empty folders
+func isOnHost(address, host string) bool {
+	own, _, err := net.SplitHostPort(address)
+	return err == nil && own == strings.Trim(host, "[]")
+}
+
+// findNode finds a chunkserver by number, address or host. One that came back with empty folders
 // is a new one, at the address of the old.
 func findNode(nodes []*pb.NodeStatus, name string) (uint32, error) {
 	number, err := strconv.ParseUint(name, 10, 32)
 	var found []uint32
 	for _, n := range nodes {
-		if err == nil && uint64(n.Node) == number || n.Address == name {
+		if err == nil && uint64(n.Node) == number || n.Address == name || err != nil && isOnHost(n.Address, name) {
 			found = append(found, n.Node)
 		}
 	}

@@ -1,10 +1,13 @@
 package main
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"io/fs"
 	"os"
 	"path"
+	"strings"
 	"syscall"
 	"time"
 
@@ -21,7 +24,30 @@ type info struct {
 	size         int64 // bytes
 	atime, mtime time.Time
 	links        uint64
+	rdev         uint32
 	id           fileid.ID
+	inode        inodeKey
+}
+
+// inodeKey is equal for the hard links of a file.
+type inodeKey struct {
+	cluster       proto.ClusterID
+	device, inode uint64
+}
+
+// xattr is an extended attribute.
+type xattr struct {
+	name  string
+	value []byte
+}
+
+// unlessRefused drops the error for an attribute that is gone, or that the filesystem or the user
+// cannot have. cp -a does the same.
+func unlessRefused(err error) error {
+	if kind := proto.KindOf(err); kind == proto.NotSupported || kind == proto.NoData || isNotPermitted(kind) {
+		return nil
+	}
+	return err
 }
 
 func (i info) isDir() bool     { return i.mode&syscall.S_IFMT == syscall.S_IFDIR }
@@ -42,8 +68,14 @@ type place interface {
 	mkdir(ctx context.Context, name string, mode uint32) error
 	remove(ctx context.Context, name string) error
 	chmod(ctx context.Context, name string, mode uint32) error
-	// preserve gives the name the owner (where permitted), mode and times of i.
-	preserve(ctx context.Context, name string, i info) error
+	link(ctx context.Context, existing, name string) error
+	mknod(ctx context.Context, name string, i info) error
+	// tryOpen opens and closes a file.
+	tryOpen(ctx context.Context, name string, flags int) error
+	// xattrs returns the extended attributes of the file i whose names start with prefix.
+	xattrs(ctx context.Context, name string, i info, prefix string) ([]xattr, error)
+	// preserve gives the name the owner (where permitted), mode and times of i, and attrs.
+	preserve(ctx context.Context, name string, i info, attrs []xattr) error
 }
 
 // localPlace is this machine.
@@ -63,6 +95,7 @@ func (localPlace) stat(_ context.Context, name string, follow bool) (info, error
 		mode: uint32(st.Mode), uid: st.Uid, gid: st.Gid, size: st.Size,
 		atime: accessTime(st), mtime: found.ModTime(),
 		links: uint64(st.Nlink), id: fileid.Local(name, found),
+		rdev: uint32(st.Rdev), inode: inodeKey{device: uint64(st.Dev), inode: st.Ino},
 	}, nil
 }
 
@@ -90,7 +123,51 @@ func (localPlace) chmod(_ context.Context, name string, mode uint32) error {
 	return pathError("chmod", name, unix.Chmod(name, mode))
 }
 
-func (p localPlace) preserve(ctx context.Context, name string, i info) error {
+func (localPlace) link(_ context.Context, existing, name string) error {
+	return pathError("link", name, unix.Linkat(unix.AT_FDCWD, existing, unix.AT_FDCWD, name, 0))
+}
+
+func (localPlace) mknod(_ context.Context, name string, i info) error {
+	return pathError("mknod", name, unix.Mknod(name, i.mode&^ownerBoundBits, int(i.rdev)))
+}
+
+func (localPlace) tryOpen(_ context.Context, name string, flags int) error {
+	f, err := os.OpenFile(name, flags|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+func (localPlace) xattrs(_ context.Context, name string, i info, prefix string) (attrs []xattr, err error) {
+	list, get := unix.Listxattr, unix.Getxattr
+	if i.isLink() {
+		list, get = unix.Llistxattr, unix.Lgetxattr
+	}
+	if n, err := list(name, nil); n <= 0 || err != nil {
+		return nil, unlessRefused(pathError("list attributes of", name, err))
+	}
+	buf := make([]byte, 64<<10) // the limit of Linux for the list and for a value
+	n, err := list(name, buf)
+	if err != nil {
+		return nil, pathError("list attributes of", name, err)
+	}
+	for key := range strings.SplitSeq(string(buf[:n]), "\x00") {
+		if key == "" || !strings.HasPrefix(key, prefix) {
+			continue
+		}
+		if n, err := get(name, key, buf); err == nil {
+			attrs = append(attrs, xattr{key, bytes.Clone(buf[:n])})
+		} else if unlessRefused(err) != nil {
+			return nil, pathError("get attribute of", name, err)
+		}
+	}
+	return attrs, nil
+}
+
+// preserve sets attrs after the owner, whose change removes capabilities, and before the mode,
+// which may forbid setting them.
+func (p localPlace) preserve(ctx context.Context, name string, i info, attrs []xattr) error {
 	flags := 0
 	if i.isLink() {
 		flags = unix.AT_SYMLINK_NOFOLLOW
@@ -103,13 +180,24 @@ func (p localPlace) preserve(ctx context.Context, name string, i info) error {
 	default:
 		return pathError("chown", name, err)
 	}
+	set := unix.Lsetxattr
+	if len(attrs) > 0 && !i.isLink() {
+		set = unix.Setxattr
+		if err := p.chmod(ctx, name, i.perm()&0o700|0o200); err != nil {
+			return err
+		}
+	}
+	var failed error
+	for _, a := range attrs {
+		failed = cmp.Or(failed, unlessRefused(pathError("set attribute of", name, set(name, a.name, a.value, 0))))
+	}
 	if !i.isLink() {
 		if err := p.chmod(ctx, name, i.perm()); err != nil {
 			return err
 		}
 	}
 	times := []unix.Timespec{timespec(i.atime), timespec(i.mtime)}
-	return pathError("set timestamps of", name, unix.UtimesNanoAt(unix.AT_FDCWD, name, times, flags))
+	return cmp.Or(pathError("set timestamps of", name, unix.UtimesNanoAt(unix.AT_FDCWD, name, times, flags)), failed)
 }
 
 func timespec(t time.Time) unix.Timespec {
@@ -144,6 +232,7 @@ func (p remotePlace) stat(ctx context.Context, name string, follow bool) (info, 
 	return info{
 		mode: a.Mode, uid: a.UID, gid: a.GID, size: int64(a.Size), atime: a.Atime, mtime: a.Mtime,
 		links: uint64(a.Nlink), id: fileid.Remote(p.c.Cluster(), a.Inode, a.Ctime),
+		rdev: a.Rdev, inode: inodeKey{cluster: p.c.Cluster(), inode: uint64(a.Inode)},
 	}, nil
 }
 
@@ -204,7 +293,56 @@ func (p remotePlace) chmod(ctx context.Context, name string, mode uint32) error 
 	return err
 }
 
-func (p remotePlace) preserve(ctx context.Context, name string, i info) error {
+func (p remotePlace) link(ctx context.Context, existing, name string) error {
+	a, err := p.c.Lstat(ctx, existing)
+	if err != nil {
+		return err
+	}
+	dir, err := p.parent(ctx, name)
+	if err != nil {
+		return err
+	}
+	_, err = p.c.Link(ctx, p.cred, a.Inode, dir.Inode, path.Base(name))
+	return pathError("link", name, err)
+}
+
+func (p remotePlace) mknod(ctx context.Context, name string, i info) error {
+	dir, err := p.parent(ctx, name)
+	if err != nil {
+		return err
+	}
+	_, err = p.c.Mknod(ctx, p.cred, dir.Inode, path.Base(name), i.mode&^ownerBoundBits, i.rdev)
+	return pathError("create", name, err)
+}
+
+func (p remotePlace) tryOpen(ctx context.Context, name string, flags int) error {
+	f, err := p.c.OpenFile(ctx, name, flags, 0)
+	if err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+func (p remotePlace) xattrs(ctx context.Context, name string, i info, prefix string) (attrs []xattr, err error) {
+	ino := proto.InodeID(i.inode.inode)
+	keys, err := p.c.ListXattr(ctx, p.cred, ino)
+	if err != nil {
+		return nil, unlessRefused(pathError("list attributes of", name, err))
+	}
+	for _, key := range keys {
+		if !strings.HasPrefix(key, prefix) {
+			continue
+		}
+		if value, err := p.c.GetXattr(ctx, p.cred, ino, key); err == nil {
+			attrs = append(attrs, xattr{key, value})
+		} else if unlessRefused(err) != nil {
+			return nil, pathError("get attribute of", name, err)
+		}
+	}
+	return attrs, nil
+}
+
+func (p remotePlace) preserve(ctx context.Context, name string, i info, attrs []xattr) error {
 	a, err := p.attr(ctx, name, !i.isLink())
 	if err != nil {
 		return err
@@ -219,10 +357,20 @@ func (p remotePlace) preserve(ctx context.Context, name string, i info) error {
 			return err
 		}
 	}
+	if len(attrs) > 0 && !i.isLink() && a.Mode&0o200 == 0 {
+		if err := p.chmod(ctx, name, a.Mode&0o777|0o200); err != nil {
+			return err
+		}
+	}
+	var failed error
+	for _, x := range attrs {
+		err := p.c.SetXattr(ctx, p.cred, a.Inode, x.name, x.value, 0)
+		failed = cmp.Or(failed, unlessRefused(pathError("set attribute of", name, err)))
+	}
 	set := client.SetAttr{Atime: &client.TimeSet{Time: i.atime}, Mtime: &client.TimeSet{Time: i.mtime}}
 	if perm := i.perm(); !i.isLink() {
 		set.Mode = &perm
 	}
 	_, err = p.c.SetAttr(ctx, p.cred, a.Inode, set)
-	return err
+	return cmp.Or(err, failed)
 }

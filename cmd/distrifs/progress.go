@@ -15,8 +15,8 @@ type progress struct {
 	total int64
 }
 
-func newProgress(out *os.File) *progress {
-	if !term.IsTerminal(int(out.Fd())) {
+func newProgress(out *os.File, wanted bool) *progress {
+	if !wanted || !term.IsTerminal(int(out.Fd())) {
 		return &progress{}
 	}
 	return &progress{bar: progressbar.NewOptions64(0,
@@ -50,6 +50,13 @@ func (p *progress) file() func(done int64) {
 			shown.Store(done)
 			p.bar.Add64(done - before)
 		}
+	}
+}
+
+// clear makes room for a message; the bar returns with its next step.
+func (p *progress) clear() {
+	if p.bar != nil {
+		p.bar.Clear()
 	}
 }
 

@@ -4,16 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path"
-	"strconv"
+	"regexp"
 	"strings"
 	"syscall"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/internal/leader"
 )
 
 // location is a path of a command line: of this machine, or of a cluster.
@@ -45,13 +43,26 @@ func displayPath(name string) string {
 	return path.Clean(name)
 }
 
+// relativeRemote matches HOST:PORT:name and :name. A port has three digits or more here, so that a
+// name with a time of day in it stays local.
+var relativeRemote = regexp.MustCompile(`(?s)^((?:[^/]*,)?(?:[\w.-]+|\[[^/]+\]):[1-9]\d{2,4})?:(.*)$`)
+
 // parseLocation tells HOST:PORT:/path, HOST:/path and :/path from local paths. Several hosts are
-// separated by commas. A local path with ":/" in it is written with ./ in front.
+// separated by commas. HOST:PORT:path and :path start at the root too, unless a local file has that
+// name. Any local path can be written with ./ in front.
 func parseLocation(text, defaultMaster string) location {
 	local := location{text: text, path: text, folder: strings.HasSuffix(text, "/")}
 	host, rest, ok := strings.Cut(text, ":/")
 	if !ok || strings.Contains(host, "/") {
-		return local
+		match := relativeRemote.FindStringSubmatch(text)
+		if match == nil {
+			return local
+		}
+		first, _, _ := strings.Cut(text, "/")
+		if _, err := os.Lstat(first); err == nil {
+			return local
+		}
+		host, rest = match[1], match[2]
 	}
 	l := location{text: text, path: "/" + strings.TrimLeft(rest, "/"), folder: local.folder}
 	if l.master = defaultMaster; host != "" {
@@ -62,25 +73,10 @@ func parseLocation(text, defaultMaster string) location {
 
 // withDefaultPorts completes a list of hosts. An invalid list is left for client.Dial to report.
 func withDefaultPorts(list string) string {
-	hosts, err := leader.ParseAddresses(list)
-	if err != nil {
-		return list
+	if masters, err := cli.ParseMasters(list); err == nil {
+		return masters
 	}
-	for i, host := range hosts {
-		if !hasPort(host) {
-			hosts[i] = net.JoinHostPort(strings.Trim(host, "[]"), strconv.Itoa(defaultPort))
-		}
-	}
-	return strings.Join(hosts, ",")
-}
-
-func hasPort(host string) bool {
-	_, port, err := net.SplitHostPort(host)
-	if err != nil {
-		return false
-	}
-	_, err = strconv.ParseUint(port, 10, 16)
-	return err == nil
+	return list
 }
 
 // parseRemote is for commands that work on clusters alone.

@@ -59,12 +59,14 @@ var commandLines = []struct {
 
 	// Operands may begin with a dash or be the name of a command.
 	{"echo dash >-f; distrifs cp -- -f :/-f", 0, ""},
-	{"distrifs cp :/-f -", 0, ""},
-	{"distrifs cp - :/help", 0, ""},
+	{"distrifs cp :/-f -", 0, "dash\n"},
+	{"distrifs cp :/-f ./-", 0, ""},
+	{"distrifs cp - :/help", 1, "./-"},
+	{"distrifs cp ./- :/help", 0, ""},
 	{"distrifs cp :/help help", 0, ""},
 	{"distrifs cp help :/a", 0, ""},
 	{"distrifs cat :/a/help", 0, "dash\n"},
-	{"distrifs cp -f :/x", 1, "'f'"},
+	{"distrifs cp -j :/x", 1, "'j'"},
 	{"distrifs -- cp rm :/a/help", 1, "no such file"},
 
 	{"distrifs", 1, "missing command"},

@@ -106,7 +106,9 @@ func TestCopy(t *testing.T) {
 	refused("not found", "rm", ":/nowhere")
 	refused("root directory cannot be removed", "rm", "-r", ":/")
 	refused("not a remote path: use HOST:PORT:/path, or :/a for", "ls", "/a")
-	refused("or :/a for", "ls", c.Master.Address+":a")
+	if out := must("ls", c.Master.Address+":a", ":a/b"); !strings.Contains(out, "b\n") || !strings.Contains(out, "c\n") {
+		t.Errorf("ls of relative paths printed %q", out)
+	}
 	refused("is a directory", "rm", "-f", ":/a")
 	refused("root directory cannot be removed", "rm", "-rf", ":/")
 	refused("missing arguments", "rm")

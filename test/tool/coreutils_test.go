@@ -39,6 +39,7 @@ func TestCommandsMatchCoreutils(t *testing.T) {
 		"cp @f @dangling", "cp @f dangling", "cp @a/f @b/f @pub", "cp -r @a/. @pub", "cp -r @a/sub @b", "cp -r @b/. @deep",
 		"cp @f deep/..", "cp -r @f @new/", "cp -r @a @new/", "cp /proc/version @new", "cp @f /dev/null",
 		"cp @suid @new", "cp suid @new", "cp @suid new", "cp -p @suid @new", "cp -p @suid @link", "cp -p @suid link",
+		"cp @nowhere @a @f @pub", "cp -R nowhere a @pub", "cp -n @f @a/f", "cp -rT @a @b", "cp -a @link @f @hard @pub",
 		asUser + "cp -p @suid @pub", asUser + "cp -p @suid pub",
 	} {
 		run := func(dir, command string) string {

@@ -8,8 +8,14 @@ import (
 	"strings"
 )
 
+// ErrReported makes Main exit with status 1 silently: the command has printed its errors itself.
+var ErrReported = errors.New("errors were reported")
+
 // PrintError writes err to standard error as one line, after the name of the program.
 func PrintError(err error) {
+	if err == ErrReported {
+		return
+	}
 	fmt.Fprintf(os.Stderr, "%s: %s\n", filepath.Base(os.Args[0]), OneLine(err.Error()))
 }
 
