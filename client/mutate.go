@@ -164,16 +164,17 @@ func (c *Client) removeEntry(ctx context.Context, cred Cred, key metacache.Key, 
 }
 
 // Rename moves an entry, and returns the one or two inodes that have a new name. Flags are those of
-// renameat2(2): RENAME_NOREPLACE or RENAME_EXCHANGE. Any other is rejected as Invalid, never
-// ignored (L14).
+// renameat2(2): RENAME_NOREPLACE, RENAME_EXCHANGE or, from feature level 5 on, RENAME_WHITEOUT. Any
+// other is rejected as Invalid, never ignored (L14).
 func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, name string, newParent proto.InodeID, newName string, flags uint32) (moved [2]proto.InodeID, err error) {
 	from, to := metacache.Key{Dir: parent, Name: name}, metacache.Key{Dir: newParent, Name: newName}
 	subject := wire.EntryName(parent, name) + " to " + wire.EntryName(newParent, newName)
-	noReplace, exchange := flags == hostflags.RenameNoReplace, flags == hostflags.RenameExchange
-	if flags != 0 && !noReplace && !exchange {
+	noReplace, exchange := flags&hostflags.RenameNoReplace != 0, flags == hostflags.RenameExchange
+	whiteout := flags&hostflags.RenameWhiteout != 0
+	if flags&^(hostflags.RenameNoReplace|hostflags.RenameWhiteout) != 0 && !exchange {
 		return moved, proto.E(proto.Invalid, "rename", subject, "these flags are not supported")
 	}
-	if !exchange && c.tryLocally(ctx, parent, func() (ok bool) {
+	if !exchange && !whiteout && c.tryLocally(ctx, parent, func() (ok bool) {
 		moved[0], ok = c.cache.Rename(cred, from, to, noReplace)
 		return ok
 	}) {
@@ -184,10 +185,14 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 	m := c.cache.BeginEntryMutation(from, to)
 	defer c.cache.Unlinking(from, to)()
 	reply, _, err := session.Mutate(ctx, c.sessions, cred, "rename", subject, func(ctx context.Context, who *pb.Caller) (*pb.RenameReply, error) {
-		return c.master.Rename(ctx, &pb.RenameRequest{
+		req := &pb.RenameRequest{
 			Caller: who, Parent: uint64(parent), Name: []byte(name),
 			NewParent: uint64(newParent), NewName: []byte(newName), NoReplace: noReplace, Exchange: exchange,
-		})
+		}
+		if whiteout { // see RenameRequest for the two flags
+			req.Whiteout, req.NoReplace, req.Exchange = &pb.RenameWhiteout{NoReplace: noReplace}, true, true
+		}
+		return c.master.Rename(ctx, req)
 	})
 	if m.End(nil, err); err != nil {
 		return moved, err
@@ -195,7 +200,8 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 	if moved[0] = proto.InodeID(reply.Inode); exchange {
 		moved[1] = proto.InodeID(reply.Replaced)
 	}
-	if !onlyName && reply.Replaced == 0 { // renaming a file onto another of its names does nothing
+	// The reply does not name a whiteout, and renaming a file onto another of its names does nothing.
+	if whiteout || !onlyName && reply.Replaced == 0 {
 		reply.ParentChange, reply.NewParentChange = 0, 0
 	}
 	if from != to {

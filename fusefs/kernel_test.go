@@ -246,7 +246,7 @@ func TestKernelNames(t *testing.T) {
 		return unix.Renameat2(unix.AT_FDCWD, s.join("d/a"), unix.AT_FDCWD, s.join("b"), flags)
 	}
 	wantErrno(t, "RENAME_NOREPLACE", rename(unix.RENAME_NOREPLACE), unix.EEXIST)
-	wantErrno(t, "RENAME_WHITEOUT", rename(unix.RENAME_WHITEOUT), unix.EINVAL)
+	wantErrno(t, "RENAME_WHITEOUT", rename(unix.RENAME_WHITEOUT|unix.RENAME_NOREPLACE), unix.EEXIST)
 	noError(t, rename(unix.RENAME_EXCHANGE))
 	if got, err := os.ReadFile(s.join("b")); err != nil || string(got) != "a" {
 		t.Errorf("after the exchange: %q, %v", got, err)

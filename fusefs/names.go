@@ -125,7 +125,7 @@ func (s *fileSystem) Rmdir(cancel <-chan struct{}, in *fuse.InHeader, name strin
 // Rename implements fuse.RawFileSystem. A flag that is not known is refused (L14).
 func (s *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, newName string) fuse.Status {
 	switch in.Flags {
-	case 0, unix.RENAME_NOREPLACE, unix.RENAME_EXCHANGE:
+	case 0, unix.RENAME_NOREPLACE, unix.RENAME_EXCHANGE, unix.RENAME_WHITEOUT, unix.RENAME_WHITEOUT | unix.RENAME_NOREPLACE:
 	default:
 		return fuse.EINVAL
 	}

@@ -189,7 +189,7 @@ func TestRenameFlags(t *testing.T) {
 		return f.Rename(nil, &fuse.RenameIn{InHeader: header(1), Newdir: 1, Flags: flags}, "a", "b")
 	}
 	// L14: a flag is done or refused.
-	f.want("whiteout", rename(unix.RENAME_WHITEOUT), syscall.EINVAL)
+	f.want("whiteout and exchange", rename(unix.RENAME_WHITEOUT|unix.RENAME_EXCHANGE), syscall.EINVAL)
 	f.want("both", rename(unix.RENAME_EXCHANGE|unix.RENAME_NOREPLACE), syscall.EINVAL)
 	f.want("unknown", rename(1<<30), syscall.EINVAL)
 	f.want("no replace", rename(unix.RENAME_NOREPLACE), syscall.EEXIST)

@@ -125,14 +125,20 @@ func (s *namespaceService) remove(ctx context.Context, r *request, req *pb.Unlin
 }
 
 func (s *namespaceService) Rename(ctx context.Context, r *request, req *pb.RenameRequest) (*pb.RenameReply, error) {
-	if req.NoReplace && req.Exchange {
+	if req.NoReplace && req.Exchange && req.Whiteout == nil {
 		return nil, r.Fail(proto.Invalid, "no-replace and exchange are mutually exclusive")
 	}
 	c := &state.Rename{
 		Header: s.header(r), Parent: proto.InodeID(req.Parent), Name: req.Name,
 		NewParent: proto.InodeID(req.NewParent), NewName: req.NewName, NoReplace: req.NoReplace, Exchange: req.Exchange,
 	}
+	if req.Whiteout != nil {
+		c.Whiteout, c.NoReplace, c.Exchange = true, req.Whiteout.NoReplace, false
+	}
 	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
+		if c.Whiteout && st.FeatureLevel() < proto.FeatureLevel5 { // older masters cannot read the record
+			return proto.Invalid
+		}
 		if target, kind := st.Lookup(c.NewParent, c.NewName, r.Cred); kind == proto.OK {
 			r.Cover(target.Inode)
 		}

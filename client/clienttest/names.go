@@ -354,6 +354,9 @@ func (c *Cluster) Rmdir(_ context.Context, r *pb.UnlinkRequest) (*pb.UnlinkReply
 }
 
 func (c *Cluster) Rename(_ context.Context, r *pb.RenameRequest) (*pb.RenameReply, error) {
+	if r.NoReplace && r.Exchange { // also a whiteout, as on an older master
+		return nil, proto.E(proto.Invalid, "rename", "", "no-replace and exchange are mutually exclusive")
+	}
 	i, err := c.entry(r.Parent, r.Name)
 	if err != nil {
 		return nil, err

@@ -12,4 +12,5 @@ const (
 const (
 	RenameNoReplace = unix.RENAME_EXCL
 	RenameExchange  = unix.RENAME_SWAP
+	RenameWhiteout  = 0 // does not exist
 )

@@ -12,4 +12,5 @@ const (
 const (
 	RenameNoReplace = unix.RENAME_NOREPLACE
 	RenameExchange  = unix.RENAME_EXCHANGE
+	RenameWhiteout  = unix.RENAME_WHITEOUT
 )

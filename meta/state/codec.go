@@ -57,6 +57,7 @@ import (
 //	33 SetSilence    see there
 //	34 PutRecords    flag reset, list of (bytes key, bytes value)
 //	35 BindSession   u64 session, u64 identity
+//	40 RenameWhiteout like Rename
 //
 // An answer that a session's slot keeps:
 //
@@ -572,10 +573,10 @@ func decodeOfClient(op Op, t *take) Command {
 		return &Link{Header: t.header(), Inode: t.inode(), Parent: t.inode(), Name: t.bytes()}
 	case OpUnlink:
 		return &Unlink{Header: t.header(), Parent: t.inode(), Name: t.bytes(), Dir: t.flag()}
-	case OpRename:
+	case OpRename, OpRenameWhiteout:
 		return &Rename{
 			Header: t.header(), Parent: t.inode(), Name: t.bytes(), NewParent: t.inode(), NewName: t.bytes(),
-			NoReplace: t.flag(), Exchange: t.flag(),
+			NoReplace: t.flag(), Exchange: t.flag(), Whiteout: op == OpRenameWhiteout,
 		}
 	case OpSetAttr:
 		return &SetAttr{

@@ -58,6 +58,7 @@ func samples() []Command {
 		&RestoreNode{Node: 7, Instance: [16]byte{1, 2, 3}, Address: "host:9421"},
 		&Timeouts{Lease: 10e9, Session: 30e9, DeadAfter: 9e9},
 		&SetSilence{Sessions: []Silence{{Session: 5, Millis: 1500}, {Session: 6}}},
+		&Rename{Header: h, Parent: 1, Name: []byte("old"), NewParent: 2, NewName: []byte("new"), NoReplace: true, Whiteout: true},
 	}
 }
 

@@ -172,6 +172,7 @@ type Rename struct {
 	NewParent           proto.InodeID
 	NewName             []byte
 	NoReplace, Exchange bool
+	Whiteout            bool // leave a whiteout at Name; not with Exchange
 }
 
 // AttrMask says which attributes SetAttr changes.
@@ -371,7 +372,6 @@ func (*EndSession) Op() Op   { return OpEndSession }
 func (*RegisterNode) Op() Op { return OpRegisterNode }
 func (*Link) Op() Op         { return OpLink }
 func (*Unlink) Op() Op       { return OpUnlink }
-func (*Rename) Op() Op       { return OpRename }
 func (*SetAttr) Op() Op      { return OpSetAttr }
 func (*SetXattr) Op() Op     { return OpSetXattr }
 func (*RemoveXattr) Op() Op  { return OpRemoveXattr }

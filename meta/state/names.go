@@ -68,7 +68,7 @@ func (t *tables) mayTake(l *location, cred *Cred, wantDir bool) proto.Kind {
 
 // checkMake looks at all of a Make that does not depend on its parent.
 func (t *tables) checkMake(c *Make, mode uint32) proto.Kind {
-	if kind := posix.CheckCreate(&c.Cred, mode, c.Target); kind != proto.OK {
+	if kind := posix.CheckCreate(&c.Cred, mode, c.Target); kind != proto.OK && !t.isFreeWhiteout(mode, c.Rdev) {
 		return kind
 	}
 	if len(c.Chain) > 0 {

@@ -6,7 +6,7 @@ import (
 )
 
 func (s *State) rename(c *Rename) Result {
-	if c.NoReplace && c.Exchange {
+	if c.Exchange && (c.NoReplace || c.Whiteout) || c.Whiteout && s.level < proto.FeatureLevel5 {
 		return Result{Kind: proto.Invalid}
 	}
 	from, kind := s.locate(c.Parent, c.Name, &c.Cred)
@@ -36,6 +36,9 @@ func (s *State) rename(c *Rename) Result {
 		s.exchange(&from, &to, now)
 	} else {
 		s.move(&from, &to, now)
+	}
+	if c.Whiteout {
+		s.leaveWhiteout(&from, &c.Cred, now)
 	}
 	if to.inode != 0 {
 		r.Nlink = s.nlink(to.inode)

@@ -101,7 +101,7 @@ func (s *State) execute(c Command) Result {
 	case *MakeReserved: // there was room when it was reserved
 		return s.makeReserved(c)
 	case *Rename:
-		if c.Slot == StreamSlot { // it has been answered
+		if c.Slot == StreamSlot && !c.Whiteout { // it has been answered
 			return s.rename(c)
 		}
 	}

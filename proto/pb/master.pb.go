@@ -3814,14 +3814,17 @@ func (x *UnlinkReply) GetParentChange() uint64 {
 }
 
 type RenameRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Parent        uint64                 `protobuf:"varint,2,opt,name=parent,proto3" json:"parent,omitempty"`
-	Name          []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	NewParent     uint64                 `protobuf:"varint,4,opt,name=new_parent,json=newParent,proto3" json:"new_parent,omitempty"`
-	NewName       []byte                 `protobuf:"bytes,5,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`
-	NoReplace     bool                   `protobuf:"varint,6,opt,name=no_replace,json=noReplace,proto3" json:"no_replace,omitempty"`
-	Exchange      bool                   `protobuf:"varint,7,opt,name=exchange,proto3" json:"exchange,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Caller    *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Parent    uint64                 `protobuf:"varint,2,opt,name=parent,proto3" json:"parent,omitempty"`
+	Name      []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	NewParent uint64                 `protobuf:"varint,4,opt,name=new_parent,json=newParent,proto3" json:"new_parent,omitempty"`
+	NewName   []byte                 `protobuf:"bytes,5,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`
+	NoReplace bool                   `protobuf:"varint,6,opt,name=no_replace,json=noReplace,proto3" json:"no_replace,omitempty"`
+	Exchange  bool                   `protobuf:"varint,7,opt,name=exchange,proto3" json:"exchange,omitempty"`
+	// If set, the rename leaves a whiteout at name, and no_replace and exchange above are both true
+	// and mean nothing. A master that predates this field therefore refuses the request.
+	Whiteout      *RenameWhiteout `protobuf:"bytes,8,opt,name=whiteout,proto3" json:"whiteout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3905,6 +3908,57 @@ func (x *RenameRequest) GetExchange() bool {
 	return false
 }
 
+func (x *RenameRequest) GetWhiteout() *RenameWhiteout {
+	if x != nil {
+		return x.Whiteout
+	}
+	return nil
+}
+
+type RenameWhiteout struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NoReplace     bool                   `protobuf:"varint,1,opt,name=no_replace,json=noReplace,proto3" json:"no_replace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenameWhiteout) Reset() {
+	*x = RenameWhiteout{}
+	mi := &file_master_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenameWhiteout) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenameWhiteout) ProtoMessage() {}
+
+func (x *RenameWhiteout) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenameWhiteout.ProtoReflect.Descriptor instead.
+func (*RenameWhiteout) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *RenameWhiteout) GetNoReplace() bool {
+	if x != nil {
+		return x.NoReplace
+	}
+	return false
+}
+
 type RenameReply struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Inode           uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`       // that was moved
@@ -3917,7 +3971,7 @@ type RenameReply struct {
 
 func (x *RenameReply) Reset() {
 	*x = RenameReply{}
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3929,7 +3983,7 @@ func (x *RenameReply) String() string {
 func (*RenameReply) ProtoMessage() {}
 
 func (x *RenameReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3942,7 +3996,7 @@ func (x *RenameReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameReply.ProtoReflect.Descriptor instead.
 func (*RenameReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{42}
+	return file_master_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RenameReply) GetInode() uint64 {
@@ -3984,7 +4038,7 @@ type GetXattrRequest struct {
 
 func (x *GetXattrRequest) Reset() {
 	*x = GetXattrRequest{}
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3996,7 +4050,7 @@ func (x *GetXattrRequest) String() string {
 func (*GetXattrRequest) ProtoMessage() {}
 
 func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4009,7 +4063,7 @@ func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrRequest.ProtoReflect.Descriptor instead.
 func (*GetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{43}
+	return file_master_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetXattrRequest) GetCaller() *Caller {
@@ -4042,7 +4096,7 @@ type GetXattrReply struct {
 
 func (x *GetXattrReply) Reset() {
 	*x = GetXattrReply{}
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4054,7 +4108,7 @@ func (x *GetXattrReply) String() string {
 func (*GetXattrReply) ProtoMessage() {}
 
 func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4067,7 +4121,7 @@ func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrReply.ProtoReflect.Descriptor instead.
 func (*GetXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{44}
+	return file_master_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetXattrReply) GetValue() []byte {
@@ -4086,7 +4140,7 @@ type ListXattrReply struct {
 
 func (x *ListXattrReply) Reset() {
 	*x = ListXattrReply{}
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4098,7 +4152,7 @@ func (x *ListXattrReply) String() string {
 func (*ListXattrReply) ProtoMessage() {}
 
 func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4111,7 +4165,7 @@ func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListXattrReply.ProtoReflect.Descriptor instead.
 func (*ListXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{45}
+	return file_master_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListXattrReply) GetNames() [][]byte {
@@ -4135,7 +4189,7 @@ type SetXattrRequest struct {
 
 func (x *SetXattrRequest) Reset() {
 	*x = SetXattrRequest{}
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4147,7 +4201,7 @@ func (x *SetXattrRequest) String() string {
 func (*SetXattrRequest) ProtoMessage() {}
 
 func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4160,7 +4214,7 @@ func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattrRequest.ProtoReflect.Descriptor instead.
 func (*SetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{46}
+	return file_master_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SetXattrRequest) GetCaller() *Caller {
@@ -4216,7 +4270,7 @@ type RemoveXattrRequest struct {
 
 func (x *RemoveXattrRequest) Reset() {
 	*x = RemoveXattrRequest{}
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4228,7 +4282,7 @@ func (x *RemoveXattrRequest) String() string {
 func (*RemoveXattrRequest) ProtoMessage() {}
 
 func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4241,7 +4295,7 @@ func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveXattrRequest.ProtoReflect.Descriptor instead.
 func (*RemoveXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{47}
+	return file_master_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RemoveXattrRequest) GetCaller() *Caller {
@@ -4274,7 +4328,7 @@ type StatFSRequest struct {
 
 func (x *StatFSRequest) Reset() {
 	*x = StatFSRequest{}
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4286,7 +4340,7 @@ func (x *StatFSRequest) String() string {
 func (*StatFSRequest) ProtoMessage() {}
 
 func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4299,7 +4353,7 @@ func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSRequest.ProtoReflect.Descriptor instead.
 func (*StatFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{48}
+	return file_master_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *StatFSRequest) GetCaller() *Caller {
@@ -4322,7 +4376,7 @@ type StatFSReply struct {
 
 func (x *StatFSReply) Reset() {
 	*x = StatFSReply{}
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4334,7 +4388,7 @@ func (x *StatFSReply) String() string {
 func (*StatFSReply) ProtoMessage() {}
 
 func (x *StatFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4347,7 +4401,7 @@ func (x *StatFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSReply.ProtoReflect.Descriptor instead.
 func (*StatFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{49}
+	return file_master_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *StatFSReply) GetTotalBytes() uint64 {
@@ -4390,7 +4444,7 @@ type OpenRequest struct {
 
 func (x *OpenRequest) Reset() {
 	*x = OpenRequest{}
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4402,7 +4456,7 @@ func (x *OpenRequest) String() string {
 func (*OpenRequest) ProtoMessage() {}
 
 func (x *OpenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4415,7 +4469,7 @@ func (x *OpenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenRequest.ProtoReflect.Descriptor instead.
 func (*OpenRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{50}
+	return file_master_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *OpenRequest) GetCaller() *Caller {
@@ -4457,7 +4511,7 @@ type OpenReply struct {
 
 func (x *OpenReply) Reset() {
 	*x = OpenReply{}
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4469,7 +4523,7 @@ func (x *OpenReply) String() string {
 func (*OpenReply) ProtoMessage() {}
 
 func (x *OpenReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4482,7 +4536,7 @@ func (x *OpenReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenReply.ProtoReflect.Descriptor instead.
 func (*OpenReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{51}
+	return file_master_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *OpenReply) GetAttr() *Attr {
@@ -4517,7 +4571,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4529,7 +4583,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4542,7 +4596,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{52}
+	return file_master_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ReleaseRequest) GetCaller() *Caller {
@@ -4580,7 +4634,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4592,7 +4646,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4605,7 +4659,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{53}
+	return file_master_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Access) GetInode() uint64 {
@@ -4644,7 +4698,7 @@ type ReleaseReply struct {
 
 func (x *ReleaseReply) Reset() {
 	*x = ReleaseReply{}
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4656,7 +4710,7 @@ func (x *ReleaseReply) String() string {
 func (*ReleaseReply) ProtoMessage() {}
 
 func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4669,7 +4723,7 @@ func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseReply.ProtoReflect.Descriptor instead.
 func (*ReleaseReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{54}
+	return file_master_proto_rawDescGZIP(), []int{55}
 }
 
 // Lock is a lock on a range of bytes. Locks of flock(2) and of fcntl(2) do not see
@@ -4689,7 +4743,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4701,7 +4755,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4714,7 +4768,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{55}
+	return file_master_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Lock) GetInode() uint64 {
@@ -4783,7 +4837,7 @@ type SetLockRequest struct {
 
 func (x *SetLockRequest) Reset() {
 	*x = SetLockRequest{}
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4795,7 +4849,7 @@ func (x *SetLockRequest) String() string {
 func (*SetLockRequest) ProtoMessage() {}
 
 func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4808,7 +4862,7 @@ func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockRequest.ProtoReflect.Descriptor instead.
 func (*SetLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{56}
+	return file_master_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SetLockRequest) GetCaller() *Caller {
@@ -4859,7 +4913,7 @@ type SetLockReply struct {
 
 func (x *SetLockReply) Reset() {
 	*x = SetLockReply{}
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4871,7 +4925,7 @@ func (x *SetLockReply) String() string {
 func (*SetLockReply) ProtoMessage() {}
 
 func (x *SetLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4884,7 +4938,7 @@ func (x *SetLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockReply.ProtoReflect.Descriptor instead.
 func (*SetLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{57}
+	return file_master_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetLockReply) GetQueued() bool {
@@ -4920,7 +4974,7 @@ type HandLocksRequest struct {
 
 func (x *HandLocksRequest) Reset() {
 	*x = HandLocksRequest{}
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4932,7 +4986,7 @@ func (x *HandLocksRequest) String() string {
 func (*HandLocksRequest) ProtoMessage() {}
 
 func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4945,7 +4999,7 @@ func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksRequest.ProtoReflect.Descriptor instead.
 func (*HandLocksRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{58}
+	return file_master_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *HandLocksRequest) GetCaller() *Caller {
@@ -4970,7 +5024,7 @@ type HandLocksReply struct {
 
 func (x *HandLocksReply) Reset() {
 	*x = HandLocksReply{}
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4982,7 +5036,7 @@ func (x *HandLocksReply) String() string {
 func (*HandLocksReply) ProtoMessage() {}
 
 func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4995,7 +5049,7 @@ func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksReply.ProtoReflect.Descriptor instead.
 func (*HandLocksReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{59}
+	return file_master_proto_rawDescGZIP(), []int{60}
 }
 
 type TestLockRequest struct {
@@ -5008,7 +5062,7 @@ type TestLockRequest struct {
 
 func (x *TestLockRequest) Reset() {
 	*x = TestLockRequest{}
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5020,7 +5074,7 @@ func (x *TestLockRequest) String() string {
 func (*TestLockRequest) ProtoMessage() {}
 
 func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5033,7 +5087,7 @@ func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockRequest.ProtoReflect.Descriptor instead.
 func (*TestLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{60}
+	return file_master_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *TestLockRequest) GetCaller() *Caller {
@@ -5061,7 +5115,7 @@ type TestLockReply struct {
 
 func (x *TestLockReply) Reset() {
 	*x = TestLockReply{}
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5073,7 +5127,7 @@ func (x *TestLockReply) String() string {
 func (*TestLockReply) ProtoMessage() {}
 
 func (x *TestLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5086,7 +5140,7 @@ func (x *TestLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockReply.ProtoReflect.Descriptor instead.
 func (*TestLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{61}
+	return file_master_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *TestLockReply) GetConflict() bool {
@@ -5123,7 +5177,7 @@ type GetChunkLocationRequest struct {
 
 func (x *GetChunkLocationRequest) Reset() {
 	*x = GetChunkLocationRequest{}
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5135,7 +5189,7 @@ func (x *GetChunkLocationRequest) String() string {
 func (*GetChunkLocationRequest) ProtoMessage() {}
 
 func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5148,7 +5202,7 @@ func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetChunkLocationRequest.ProtoReflect.Descriptor instead.
 func (*GetChunkLocationRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{62}
+	return file_master_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *GetChunkLocationRequest) GetCaller() *Caller {
@@ -5197,7 +5251,7 @@ type ChunkLocations struct {
 
 func (x *ChunkLocations) Reset() {
 	*x = ChunkLocations{}
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5209,7 +5263,7 @@ func (x *ChunkLocations) String() string {
 func (*ChunkLocations) ProtoMessage() {}
 
 func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5222,7 +5276,7 @@ func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkLocations.ProtoReflect.Descriptor instead.
 func (*ChunkLocations) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{63}
+	return file_master_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ChunkLocations) GetChunks() []*ChunkLocation {
@@ -5254,7 +5308,7 @@ type AssignChunkRequest struct {
 
 func (x *AssignChunkRequest) Reset() {
 	*x = AssignChunkRequest{}
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5266,7 +5320,7 @@ func (x *AssignChunkRequest) String() string {
 func (*AssignChunkRequest) ProtoMessage() {}
 
 func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5279,7 +5333,7 @@ func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignChunkRequest.ProtoReflect.Descriptor instead.
 func (*AssignChunkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{64}
+	return file_master_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *AssignChunkRequest) GetCaller() *Caller {
@@ -5325,7 +5379,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5337,7 +5391,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5350,7 +5404,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{65}
+	return file_master_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CommitRequest) GetCaller() *Caller {
@@ -5407,7 +5461,7 @@ type FallocateRequest struct {
 
 func (x *FallocateRequest) Reset() {
 	*x = FallocateRequest{}
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5419,7 +5473,7 @@ func (x *FallocateRequest) String() string {
 func (*FallocateRequest) ProtoMessage() {}
 
 func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5432,7 +5486,7 @@ func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FallocateRequest.ProtoReflect.Descriptor instead.
 func (*FallocateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{66}
+	return file_master_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *FallocateRequest) GetCaller() *Caller {
@@ -5495,7 +5549,7 @@ type ReportChainFailureRequest struct {
 
 func (x *ReportChainFailureRequest) Reset() {
 	*x = ReportChainFailureRequest{}
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5507,7 +5561,7 @@ func (x *ReportChainFailureRequest) String() string {
 func (*ReportChainFailureRequest) ProtoMessage() {}
 
 func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5520,7 +5574,7 @@ func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportChainFailureRequest.ProtoReflect.Descriptor instead.
 func (*ReportChainFailureRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{67}
+	return file_master_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ReportChainFailureRequest) GetCaller() *Caller {
@@ -5592,7 +5646,7 @@ type ReportCorruptRequest struct {
 
 func (x *ReportCorruptRequest) Reset() {
 	*x = ReportCorruptRequest{}
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5604,7 +5658,7 @@ func (x *ReportCorruptRequest) String() string {
 func (*ReportCorruptRequest) ProtoMessage() {}
 
 func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5617,7 +5671,7 @@ func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptRequest.ProtoReflect.Descriptor instead.
 func (*ReportCorruptRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{68}
+	return file_master_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ReportCorruptRequest) GetCaller() *Caller {
@@ -5663,7 +5717,7 @@ type ReportCorruptReply struct {
 
 func (x *ReportCorruptReply) Reset() {
 	*x = ReportCorruptReply{}
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5675,7 +5729,7 @@ func (x *ReportCorruptReply) String() string {
 func (*ReportCorruptReply) ProtoMessage() {}
 
 func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5688,7 +5742,7 @@ func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptReply.ProtoReflect.Descriptor instead.
 func (*ReportCorruptReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{69}
+	return file_master_proto_rawDescGZIP(), []int{70}
 }
 
 type StatusRequest struct {
@@ -5699,7 +5753,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5711,7 +5765,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5724,7 +5778,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{70}
+	return file_master_proto_rawDescGZIP(), []int{71}
 }
 
 type StatusReply struct {
@@ -5769,7 +5823,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5781,7 +5835,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5794,7 +5848,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{71}
+	return file_master_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *StatusReply) GetCluster() string {
@@ -6048,7 +6102,7 @@ type SecurityStatus struct {
 
 func (x *SecurityStatus) Reset() {
 	*x = SecurityStatus{}
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6060,7 +6114,7 @@ func (x *SecurityStatus) String() string {
 func (*SecurityStatus) ProtoMessage() {}
 
 func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6073,7 +6127,7 @@ func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityStatus.ProtoReflect.Descriptor instead.
 func (*SecurityStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{72}
+	return file_master_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SecurityStatus) GetMode() string {
@@ -6123,7 +6177,7 @@ type MasterStatus struct {
 
 func (x *MasterStatus) Reset() {
 	*x = MasterStatus{}
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6135,7 +6189,7 @@ func (x *MasterStatus) String() string {
 func (*MasterStatus) ProtoMessage() {}
 
 func (x *MasterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6148,7 +6202,7 @@ func (x *MasterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
 func (*MasterStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{73}
+	return file_master_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *MasterStatus) GetAddress() string {
@@ -6234,7 +6288,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6246,7 +6300,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6259,7 +6313,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{74}
+	return file_master_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -6302,7 +6356,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6314,7 +6368,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6327,7 +6381,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{75}
+	return file_master_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -6362,7 +6416,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6374,7 +6428,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6387,7 +6441,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{76}
+	return file_master_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -6422,7 +6476,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6434,7 +6488,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6447,7 +6501,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{77}
+	return file_master_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -6536,7 +6590,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6548,7 +6602,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6561,7 +6615,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{78}
+	return file_master_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -6678,7 +6732,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6690,7 +6744,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6703,7 +6757,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{79}
+	return file_master_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -6730,7 +6784,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6742,7 +6796,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6755,7 +6809,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{80}
+	return file_master_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -6831,7 +6885,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6843,7 +6897,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6856,7 +6910,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{81}
+	return file_master_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -6936,7 +6990,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6948,7 +7002,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6961,7 +7015,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{82}
+	return file_master_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -7010,7 +7064,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7022,7 +7076,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7035,7 +7089,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{83}
+	return file_master_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -7074,7 +7128,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7086,7 +7140,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7099,7 +7153,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -7165,7 +7219,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7177,7 +7231,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7190,7 +7244,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -7257,7 +7311,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7269,7 +7323,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7282,7 +7336,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -7405,7 +7459,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7417,7 +7471,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7430,7 +7484,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -7500,7 +7554,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7512,7 +7566,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7525,7 +7579,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -7570,7 +7624,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7582,7 +7636,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7595,7 +7649,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -7684,7 +7738,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7696,7 +7750,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7709,7 +7763,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -8049,7 +8103,7 @@ const file_master_proto_rawDesc = "" +
 	"\vUnlinkReply\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05nlink\x18\x02 \x01(\rR\x05nlink\x12#\n" +
-	"\rparent_change\x18\x03 \x01(\x04R\fparentChange\"\xda\x01\n" +
+	"\rparent_change\x18\x03 \x01(\x04R\fparentChange\"\x90\x02\n" +
 	"\rRenameRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
@@ -8059,7 +8113,11 @@ const file_master_proto_rawDesc = "" +
 	"\bnew_name\x18\x05 \x01(\fR\anewName\x12\x1d\n" +
 	"\n" +
 	"no_replace\x18\x06 \x01(\bR\tnoReplace\x12\x1a\n" +
-	"\bexchange\x18\a \x01(\bR\bexchange\"\x90\x01\n" +
+	"\bexchange\x18\a \x01(\bR\bexchange\x124\n" +
+	"\bwhiteout\x18\b \x01(\v2\x18.distrifs.RenameWhiteoutR\bwhiteout\"/\n" +
+	"\x0eRenameWhiteout\x12\x1d\n" +
+	"\n" +
+	"no_replace\x18\x01 \x01(\bR\tnoReplace\"\x90\x01\n" +
 	"\vRenameReply\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x1a\n" +
 	"\breplaced\x18\x02 \x01(\x04R\breplaced\x12#\n" +
@@ -8472,7 +8530,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
 var file_master_proto_goTypes = []any{
 	(LeaseMode)(0),                    // 0: distrifs.LeaseMode
 	(LockMode)(0),                     // 1: distrifs.LockMode
@@ -8521,68 +8579,69 @@ var file_master_proto_goTypes = []any{
 	(*UnlinkRequest)(nil),             // 44: distrifs.UnlinkRequest
 	(*UnlinkReply)(nil),               // 45: distrifs.UnlinkReply
 	(*RenameRequest)(nil),             // 46: distrifs.RenameRequest
-	(*RenameReply)(nil),               // 47: distrifs.RenameReply
-	(*GetXattrRequest)(nil),           // 48: distrifs.GetXattrRequest
-	(*GetXattrReply)(nil),             // 49: distrifs.GetXattrReply
-	(*ListXattrReply)(nil),            // 50: distrifs.ListXattrReply
-	(*SetXattrRequest)(nil),           // 51: distrifs.SetXattrRequest
-	(*RemoveXattrRequest)(nil),        // 52: distrifs.RemoveXattrRequest
-	(*StatFSRequest)(nil),             // 53: distrifs.StatFSRequest
-	(*StatFSReply)(nil),               // 54: distrifs.StatFSReply
-	(*OpenRequest)(nil),               // 55: distrifs.OpenRequest
-	(*OpenReply)(nil),                 // 56: distrifs.OpenReply
-	(*ReleaseRequest)(nil),            // 57: distrifs.ReleaseRequest
-	(*Access)(nil),                    // 58: distrifs.Access
-	(*ReleaseReply)(nil),              // 59: distrifs.ReleaseReply
-	(*Lock)(nil),                      // 60: distrifs.Lock
-	(*SetLockRequest)(nil),            // 61: distrifs.SetLockRequest
-	(*SetLockReply)(nil),              // 62: distrifs.SetLockReply
-	(*HandLocksRequest)(nil),          // 63: distrifs.HandLocksRequest
-	(*HandLocksReply)(nil),            // 64: distrifs.HandLocksReply
-	(*TestLockRequest)(nil),           // 65: distrifs.TestLockRequest
-	(*TestLockReply)(nil),             // 66: distrifs.TestLockReply
-	(*GetChunkLocationRequest)(nil),   // 67: distrifs.GetChunkLocationRequest
-	(*ChunkLocations)(nil),            // 68: distrifs.ChunkLocations
-	(*AssignChunkRequest)(nil),        // 69: distrifs.AssignChunkRequest
-	(*CommitRequest)(nil),             // 70: distrifs.CommitRequest
-	(*FallocateRequest)(nil),          // 71: distrifs.FallocateRequest
-	(*ReportChainFailureRequest)(nil), // 72: distrifs.ReportChainFailureRequest
-	(*ReportCorruptRequest)(nil),      // 73: distrifs.ReportCorruptRequest
-	(*ReportCorruptReply)(nil),        // 74: distrifs.ReportCorruptReply
-	(*StatusRequest)(nil),             // 75: distrifs.StatusRequest
-	(*StatusReply)(nil),               // 76: distrifs.StatusReply
-	(*SecurityStatus)(nil),            // 77: distrifs.SecurityStatus
-	(*MasterStatus)(nil),              // 78: distrifs.MasterStatus
-	(*BackupStatus)(nil),              // 79: distrifs.BackupStatus
-	(*RestoreStatus)(nil),             // 80: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 81: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 82: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 83: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 84: distrifs.FsckRequest
-	(*FsckFinding)(nil),               // 85: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 86: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 87: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 88: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 89: distrifs.ChunkStatus
-	(*SessionStatus)(nil),             // 90: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 91: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 92: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 93: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 94: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 95: distrifs.ReclaimReply
-	(*SecurityState)(nil),             // 96: distrifs.SecurityState
-	(*Export)(nil),                    // 97: distrifs.Export
-	(*Caller)(nil),                    // 98: distrifs.Caller
-	(*Attr)(nil),                      // 99: distrifs.Attr
-	(*ChunkLocation)(nil),             // 100: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 101: distrifs.Replica
+	(*RenameWhiteout)(nil),            // 47: distrifs.RenameWhiteout
+	(*RenameReply)(nil),               // 48: distrifs.RenameReply
+	(*GetXattrRequest)(nil),           // 49: distrifs.GetXattrRequest
+	(*GetXattrReply)(nil),             // 50: distrifs.GetXattrReply
+	(*ListXattrReply)(nil),            // 51: distrifs.ListXattrReply
+	(*SetXattrRequest)(nil),           // 52: distrifs.SetXattrRequest
+	(*RemoveXattrRequest)(nil),        // 53: distrifs.RemoveXattrRequest
+	(*StatFSRequest)(nil),             // 54: distrifs.StatFSRequest
+	(*StatFSReply)(nil),               // 55: distrifs.StatFSReply
+	(*OpenRequest)(nil),               // 56: distrifs.OpenRequest
+	(*OpenReply)(nil),                 // 57: distrifs.OpenReply
+	(*ReleaseRequest)(nil),            // 58: distrifs.ReleaseRequest
+	(*Access)(nil),                    // 59: distrifs.Access
+	(*ReleaseReply)(nil),              // 60: distrifs.ReleaseReply
+	(*Lock)(nil),                      // 61: distrifs.Lock
+	(*SetLockRequest)(nil),            // 62: distrifs.SetLockRequest
+	(*SetLockReply)(nil),              // 63: distrifs.SetLockReply
+	(*HandLocksRequest)(nil),          // 64: distrifs.HandLocksRequest
+	(*HandLocksReply)(nil),            // 65: distrifs.HandLocksReply
+	(*TestLockRequest)(nil),           // 66: distrifs.TestLockRequest
+	(*TestLockReply)(nil),             // 67: distrifs.TestLockReply
+	(*GetChunkLocationRequest)(nil),   // 68: distrifs.GetChunkLocationRequest
+	(*ChunkLocations)(nil),            // 69: distrifs.ChunkLocations
+	(*AssignChunkRequest)(nil),        // 70: distrifs.AssignChunkRequest
+	(*CommitRequest)(nil),             // 71: distrifs.CommitRequest
+	(*FallocateRequest)(nil),          // 72: distrifs.FallocateRequest
+	(*ReportChainFailureRequest)(nil), // 73: distrifs.ReportChainFailureRequest
+	(*ReportCorruptRequest)(nil),      // 74: distrifs.ReportCorruptRequest
+	(*ReportCorruptReply)(nil),        // 75: distrifs.ReportCorruptReply
+	(*StatusRequest)(nil),             // 76: distrifs.StatusRequest
+	(*StatusReply)(nil),               // 77: distrifs.StatusReply
+	(*SecurityStatus)(nil),            // 78: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 79: distrifs.MasterStatus
+	(*BackupStatus)(nil),              // 80: distrifs.BackupStatus
+	(*RestoreStatus)(nil),             // 81: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 82: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 83: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 84: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 85: distrifs.FsckRequest
+	(*FsckFinding)(nil),               // 86: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 87: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 88: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 89: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 90: distrifs.ChunkStatus
+	(*SessionStatus)(nil),             // 91: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 92: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 93: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 94: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 95: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 96: distrifs.ReclaimReply
+	(*SecurityState)(nil),             // 97: distrifs.SecurityState
+	(*Export)(nil),                    // 98: distrifs.Export
+	(*Caller)(nil),                    // 99: distrifs.Caller
+	(*Attr)(nil),                      // 100: distrifs.Attr
+	(*ChunkLocation)(nil),             // 101: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 102: distrifs.Replica
 }
 var file_master_proto_depIdxs = []int32{
 	6,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
 	10,  // 1: distrifs.SessionRequest.keep_alive:type_name -> distrifs.KeepAlive
 	18,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
 	9,   // 3: distrifs.Hello.open:type_name -> distrifs.OpenCount
-	60,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
+	61,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
 	7,   // 5: distrifs.Hello.levels:type_name -> distrifs.LevelRange
 	12,  // 6: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
 	13,  // 7: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
@@ -8590,183 +8649,184 @@ var file_master_proto_depIdxs = []int32{
 	15,  // 9: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
 	17,  // 10: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	8,   // 11: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	96,  // 12: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	97,  // 13: distrifs.Welcome.export:type_name -> distrifs.Export
-	96,  // 14: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	97,  // 12: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	98,  // 13: distrifs.Welcome.export:type_name -> distrifs.Export
+	97,  // 14: distrifs.Alive.security:type_name -> distrifs.SecurityState
 	0,   // 15: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	0,   // 16: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	98,  // 17: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	99,  // 17: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	0,   // 18: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	99,  // 19: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	100, // 19: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	16,  // 20: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	98,  // 21: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	100, // 22: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	99,  // 21: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	101, // 22: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	16,  // 23: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	24,  // 24: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	4,   // 25: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
 	30,  // 26: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
 	30,  // 27: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	98,  // 28: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	98,  // 29: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	99,  // 30: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	99,  // 28: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	99,  // 29: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	100, // 30: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	16,  // 31: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	100, // 32: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	98,  // 33: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	101, // 32: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	99,  // 33: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
 	30,  // 34: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
 	30,  // 35: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	98,  // 36: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	99,  // 36: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
 	33,  // 37: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
 	16,  // 38: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
 	34,  // 39: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
 	32,  // 40: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	101, // 41: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	98,  // 42: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	102, // 41: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	99,  // 42: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
 	16,  // 43: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	98,  // 44: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	98,  // 45: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	99,  // 46: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	100, // 47: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	99,  // 44: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	99,  // 45: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	100, // 46: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	101, // 47: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
 	16,  // 48: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	98,  // 49: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	98,  // 50: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	98,  // 51: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	98,  // 52: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	98,  // 53: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	98,  // 54: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	98,  // 55: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	98,  // 56: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	98,  // 57: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	98,  // 58: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	98,  // 59: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	99,  // 60: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	100, // 61: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	16,  // 62: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	98,  // 63: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	9,   // 64: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	58,  // 65: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	1,   // 66: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	98,  // 67: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	60,  // 68: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	99,  // 69: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	98,  // 70: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	60,  // 71: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	98,  // 72: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	60,  // 73: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	60,  // 74: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	98,  // 75: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	100, // 76: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	16,  // 77: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	98,  // 78: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	98,  // 79: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	30,  // 80: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	98,  // 81: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	98,  // 82: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	98,  // 83: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	83,  // 84: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	89,  // 85: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	90,  // 86: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	82,  // 87: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	81,  // 88: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	7,   // 89: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	79,  // 90: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	80,  // 91: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	78,  // 92: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	77,  // 93: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	7,   // 94: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	91,  // 95: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	7,   // 96: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	2,   // 97: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	86,  // 98: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	3,   // 99: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	7,   // 100: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	98,  // 101: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	99,  // 102: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	99,  // 103: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	16,  // 104: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	98,  // 105: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	5,   // 106: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	26,  // 107: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	27,  // 108: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	29,  // 109: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	31,  // 110: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	35,  // 111: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	37,  // 112: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	38,  // 113: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	40,  // 114: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	41,  // 115: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	42,  // 116: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	43,  // 117: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	44,  // 118: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	44,  // 119: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	46,  // 120: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	48,  // 121: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	27,  // 122: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	51,  // 123: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	52,  // 124: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	53,  // 125: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	55,  // 126: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	57,  // 127: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	61,  // 128: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	65,  // 129: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	63,  // 130: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	19,  // 131: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	21,  // 132: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	23,  // 133: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	67,  // 134: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	69,  // 135: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	70,  // 136: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	71,  // 137: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	72,  // 138: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	73,  // 139: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	75,  // 140: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	87,  // 141: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	84,  // 142: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	92,  // 143: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	94,  // 144: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	11,  // 145: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	28,  // 146: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	28,  // 147: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	28,  // 148: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	32,  // 149: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	36,  // 150: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	39,  // 151: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	39,  // 152: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	28,  // 153: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	28,  // 154: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	28,  // 155: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	28,  // 156: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	45,  // 157: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	45,  // 158: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	47,  // 159: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	49,  // 160: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	50,  // 161: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	28,  // 162: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	28,  // 163: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	54,  // 164: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	56,  // 165: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	59,  // 166: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	62,  // 167: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	66,  // 168: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	64,  // 169: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	20,  // 170: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	22,  // 171: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	25,  // 172: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	68,  // 173: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	68,  // 174: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	28,  // 175: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	28,  // 176: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	100, // 177: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	74,  // 178: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	76,  // 179: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	88,  // 180: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	85,  // 181: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	93,  // 182: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	95,  // 183: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	145, // [145:184] is the sub-list for method output_type
-	106, // [106:145] is the sub-list for method input_type
-	106, // [106:106] is the sub-list for extension type_name
-	106, // [106:106] is the sub-list for extension extendee
-	0,   // [0:106] is the sub-list for field type_name
+	99,  // 49: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	99,  // 50: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	99,  // 51: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	99,  // 52: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	99,  // 53: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	99,  // 54: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	47,  // 55: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
+	99,  // 56: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	99,  // 57: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	99,  // 58: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	99,  // 59: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	99,  // 60: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	100, // 61: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	101, // 62: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	16,  // 63: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	99,  // 64: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	9,   // 65: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	59,  // 66: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	1,   // 67: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	99,  // 68: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	61,  // 69: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	100, // 70: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	99,  // 71: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	61,  // 72: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	99,  // 73: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	61,  // 74: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	61,  // 75: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	99,  // 76: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	101, // 77: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	16,  // 78: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	99,  // 79: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	99,  // 80: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	30,  // 81: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	99,  // 82: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	99,  // 83: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	99,  // 84: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	84,  // 85: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	90,  // 86: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	91,  // 87: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	83,  // 88: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	82,  // 89: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	7,   // 90: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	80,  // 91: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	81,  // 92: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	79,  // 93: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	78,  // 94: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	7,   // 95: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	92,  // 96: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	7,   // 97: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	2,   // 98: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	87,  // 99: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	3,   // 100: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	7,   // 101: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	99,  // 102: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	100, // 103: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	100, // 104: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	16,  // 105: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	99,  // 106: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	5,   // 107: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	26,  // 108: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	27,  // 109: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	29,  // 110: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	31,  // 111: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	35,  // 112: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	37,  // 113: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	38,  // 114: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	40,  // 115: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	41,  // 116: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	42,  // 117: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	43,  // 118: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	44,  // 119: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	44,  // 120: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	46,  // 121: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	49,  // 122: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	27,  // 123: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	52,  // 124: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	53,  // 125: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	54,  // 126: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	56,  // 127: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	58,  // 128: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	62,  // 129: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	66,  // 130: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	64,  // 131: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	19,  // 132: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	21,  // 133: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	23,  // 134: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	68,  // 135: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	70,  // 136: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	71,  // 137: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	72,  // 138: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	73,  // 139: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	74,  // 140: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	76,  // 141: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	88,  // 142: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	85,  // 143: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	93,  // 144: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	95,  // 145: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	11,  // 146: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	28,  // 147: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	28,  // 148: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	28,  // 149: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	32,  // 150: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	36,  // 151: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	39,  // 152: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	39,  // 153: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	28,  // 154: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	28,  // 155: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	28,  // 156: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	28,  // 157: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	45,  // 158: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	45,  // 159: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	48,  // 160: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	50,  // 161: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	51,  // 162: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	28,  // 163: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	28,  // 164: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	55,  // 165: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	57,  // 166: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	60,  // 167: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	63,  // 168: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	67,  // 169: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	65,  // 170: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	20,  // 171: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	22,  // 172: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	25,  // 173: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	69,  // 174: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	69,  // 175: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	28,  // 176: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	28,  // 177: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	101, // 178: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	75,  // 179: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	77,  // 180: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	89,  // 181: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	86,  // 182: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	94,  // 183: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	96,  // 184: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	146, // [146:185] is the sub-list for method output_type
+	107, // [107:146] is the sub-list for method input_type
+	107, // [107:107] is the sub-list for extension type_name
+	107, // [107:107] is the sub-list for extension extendee
+	0,   // [0:107] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -8796,7 +8856,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   91,
+			NumMessages:   92,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
