@@ -109,7 +109,7 @@ func (c *Client) ReadDir(ctx context.Context, cred Cred, ino proto.InodeID, cook
 			return DirPage{}, err
 		}
 	}
-	c.atimes.Note(ino, nil)
+	c.atimes.NoteDir(ino)
 	return page, nil
 }
 

@@ -18,6 +18,9 @@ const (
 // SetAtime selects which reads update access times from now on.
 func (c *Client) SetAtime(mode Atime) { c.atimes.SetMode(mode) }
 
+// SetDirAtime selects whether listing a directory counts as a read for SetAtime. It does by default.
+func (c *Client) SetDirAtime(on bool) { c.atimes.SkipDirs(!on) }
+
 // releaseLoop reports closed files and access times to the master, in batches.
 func (c *Client) releaseLoop() {
 	ticker := time.NewTicker(atimeDelay)

@@ -34,7 +34,7 @@ func attachDirectly(mountpoint string, opts *Options) (int, error) {
 	}
 	data := fmt.Sprintf("fd=%d,rootmode=%o,user_id=%d,group_id=%d,max_read=%d,default_permissions,allow_other",
 		fd, unix.S_IFDIR, os.Geteuid(), os.Getegid(), maxWrite)
-	err = unix.Mount(opts.FSName, mountpoint, "fuse."+opts.Subtype, opts.flags(), data)
+	err = unix.Mount(opts.FSName, mountpoint, "fuse."+opts.Subtype, opts.flags(), data+opts.labels())
 	if err != nil {
 		unix.Close(fd)
 		return -1, fmt.Errorf("mount %s: %w; a container needs the SYS_ADMIN capability to mount", mountpoint, err)
@@ -51,6 +51,7 @@ func (o *Options) flags() uintptr {
 	}{
 		{o.ReadOnly, unix.MS_RDONLY}, {o.NoExec, unix.MS_NOEXEC}, {o.NoSuid, unix.MS_NOSUID}, {o.NoDev, unix.MS_NODEV},
 		{o.NoAtime, unix.MS_NOATIME}, {o.StrictAtime, unix.MS_STRICTATIME}, {!o.NoAtime && !o.StrictAtime, unix.MS_RELATIME},
+		{o.NoDirAtime, unix.MS_NODIRATIME}, {o.NoSymFollow, unix.MS_NOSYMFOLLOW}, {o.Sync, unix.MS_SYNCHRONOUS}, {o.LazyTime, unix.MS_LAZYTIME},
 	} {
 		if f.set {
 			flags |= f.flag
@@ -92,12 +93,29 @@ func (o *Options) helperOptions() string {
 		word string
 	}{
 		{o.AllowOther, "allow_other"}, {o.ReadOnly, "ro"}, {o.NoAtime, "noatime"}, {o.StrictAtime, "strictatime"}, {o.NoExec, "noexec"},
+		{o.NoDirAtime, "nodiratime"}, {o.NoSymFollow, "nosymfollow"}, {o.Sync, "sync"},
 	} {
 		if w.set {
 			options = append(options, w.word)
 		}
 	}
-	return strings.Join(options, ",")
+	return strings.Join(options, ",") + o.labels()
+}
+
+// labels returns the SELinux options, each after a comma. Like mount(8), it drops them on a host
+// without SELinux, whose kernel would refuse them.
+func (o *Options) labels() (list string) {
+	if _, err := os.Stat("/sys/fs/selinux/enforce"); err != nil {
+		return ""
+	}
+	for _, label := range [][2]string{
+		{"context", o.Context}, {"fscontext", o.FSContext}, {"defcontext", o.DefContext}, {"rootcontext", o.RootContext},
+	} {
+		if label[1] != "" {
+			list += fmt.Sprintf(",%s=%q", label[0], label[1])
+		}
+	}
+	return list
 }
 
 // helper is a call of fusermount3.

@@ -140,7 +140,7 @@ func (s *fileSystem) Statx(cancel <-chan struct{}, in *fuse.StatxIn, out *fuse.S
 		Uid:       attr.UID,
 		Gid:       attr.GID,
 		Mode:      uint16(attr.Mode),
-		Ino:       uint64(attr.Inode),
+		Ino:       s.number(attr.Inode),
 		Size:      attr.Size,
 		Blocks:    attr.Blocks,
 		Atime:     statxTime(attr.Atime),

@@ -47,6 +47,7 @@ type backend interface {
 	Sync(ctx context.Context) error // what is unwritten in all files
 	SyncDir(ctx context.Context, dir proto.InodeID) error
 	SetAtime(mode client.Atime)
+	SetDirAtime(on bool)
 	StatFS(ctx context.Context) (client.FSStat, error)
 
 	OpenInode(ctx context.Context, cred client.Cred, ino proto.InodeID, flags uint32) (file, error)

@@ -23,7 +23,8 @@ const (
 type dirHandle struct {
 	ino proto.InodeID
 
-	mu      sync.Mutex // held while a request reads the directory
+	mu      sync.Mutex    // held while a request reads the directory
+	offsets *shortOffsets // nil without inode32
 	page    client.DirPage
 	from    uint64    // the cookie that the page begins behind
 	loaded  bool      // there is a page
@@ -45,7 +46,11 @@ func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.
 	if err := s.backend.OpenDir(ctx, ino); err != nil {
 		return status(err)
 	}
-	out.Fh = s.dirs.add(&dirHandle{ino: ino})
+	h := &dirHandle{ino: ino}
+	if s.inode32 {
+		h.offsets = &shortOffsets{}
+	}
+	out.Fh = s.dirs.add(h)
 	return fuse.OK
 }
 
@@ -84,7 +89,7 @@ func (s *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *f
 	defer h.mu.Unlock()
 	answer := dirAnswer{out: out, sets: s.plain.sets.Load(), call: ctx}
 	room := int(in.Size) / leastEntry
-	for offset := in.Offset; ; offset = h.lastCookie() {
+	for offset := h.offsets.resume(in.Offset); ; offset = h.lastCookie() {
 		rest, err := s.behind(ctx, h, offset, room)
 		if err != nil {
 			return status(err)
@@ -201,8 +206,8 @@ func (h *dirHandle) lastCookie() uint64 {
 func (s *fileSystem) send(h *dirHandle, entries []client.DirEntry, offset uint64, answer *dirAnswer) (full bool) {
 	answer.now = s.now()
 	dots := [...]fuse.DirEntry{
-		{Name: ".", Ino: uint64(h.ino), Mode: fuse.S_IFDIR, Off: cookieDot},
-		{Name: "..", Ino: uint64(s.parent(h)), Mode: fuse.S_IFDIR, Off: cookieDotDot},
+		{Name: ".", Ino: s.number(h.ino), Mode: fuse.S_IFDIR, Off: cookieDot},
+		{Name: "..", Ino: s.number(s.parent(h)), Mode: fuse.S_IFDIR, Off: cookieDotDot},
 	}
 	for i := min(offset, cookieDotDot); i < cookieDotDot; i++ {
 		if !s.add(answer, dots[i], nil) {
@@ -231,7 +236,7 @@ func (s *fileSystem) send(h *dirHandle, entries []client.DirEntry, offset uint64
 		} else if e.Type == fuse.S_IFDIR {
 			s.homes.listed(e.Inode, entry{h.ino, e.Name})
 		}
-		if !s.add(answer, fuse.DirEntry{Name: e.Name, Ino: uint64(e.Inode), Mode: e.Type, Off: e.Cookie}, attr) {
+		if !s.add(answer, fuse.DirEntry{Name: e.Name, Ino: s.number(e.Inode), Mode: e.Type, Off: h.offsets.next(e.Cookie)}, attr) {
 			return true
 		}
 	}

@@ -31,6 +31,7 @@ type fileSystem struct {
 	activity func(thread uint32) threadActivity
 
 	localLocks  bool // locks are the kernel's: it is not to ask for them
+	inode32     bool // see inode32.go
 	aclVerdicts bool // the kernel says whether setting an ACL clears the set-group-ID bit
 	mayBypass   bool // new files are written past the page cache
 
@@ -150,7 +151,7 @@ func (s *fileSystem) fillSetAttr(ctx *call, out *fuse.AttrOut, attr *client.Attr
 
 func (s *fileSystem) fillAttr(out *fuse.Attr, attr *client.Attr) {
 	*out = fuse.Attr{
-		Ino:     uint64(attr.Inode),
+		Ino:     s.number(attr.Inode),
 		Size:    attr.Size,
 		Blocks:  attr.Blocks,
 		Mode:    attr.Mode,

@@ -51,7 +51,7 @@ func (w *flagWatcher) look() {
 	if entry, ok := table.Of(w.device); ok {
 		var opts Options
 		opts.setFlags(&entry)
-		w.backend.SetAtime(opts.atime())
+		opts.setAtime(w.backend)
 	}
 }
 

@@ -93,6 +93,7 @@ func (m *memory) SetCaches(client.Caches) {}
 func (m *memory) SyncDir(context.Context, proto.InodeID) error { return nil }
 
 func (m *memory) SetAtime(client.Atime) {}
+func (m *memory) SetDirAtime(bool)      {}
 
 func (m *memory) Sync(ctx context.Context) error {
 	m.mu.Lock()

@@ -64,6 +64,7 @@ func mount(b backend, mountpoint string, opts Options) (*Server, error) {
 	}
 	fs := newFileSystem(b, opts.Logger)
 	fs.localLocks = opts.LocalLocks
+	fs.inode32 = opts.Inode32
 	fs.description = opts.Description
 	fs.mountpoint = path
 	if err := fs.checkRoot(context.Background()); err != nil {
@@ -116,7 +117,7 @@ func connect(fs *fileSystem, fd int, opts *Options) (*device, error) {
 // adjust sets what goes by the kernel's entry of the mount: how far it reads ahead, and
 // which reads update access times. Nothing here touches the mount itself.
 func (s *Server) adjust(fs *fileSystem, opts *Options) (stop func()) {
-	fs.backend.SetAtime(opts.atime())
+	opts.setAtime(fs.backend)
 	entry, ok, err := mounts.At(s.mountpoint)
 	if err != nil || !ok {
 		opts.Logger.Error("the mount is missing from the kernel's mount table", "mountpoint", s.mountpoint, "error", err)

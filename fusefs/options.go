@@ -24,6 +24,15 @@ type Options struct {
 	DirSync     bool // names are durable when the call that changes them returns; likewise
 	Debug       bool // log each request, at level debug
 
+	Sync        bool // every write is durable when it returns; who dials should also heed it as DirSync
+	NoDirAtime  bool // listing a directory does not move its access time
+	NoSymFollow bool // path resolution does not follow symlinks (Linux 5.10)
+	LazyTime    bool // only shown in the mount table: access times are always written back late
+	Inode32     bool // inode numbers and directory offsets fit 32-bit programs
+
+	// Context, FSContext, DefContext and RootContext are SELinux labels, as in mount(8).
+	Context, FSContext, DefContext, RootContext string
+
 	// NoShortCircuit has everything go to the servers by TCP; for who dials, too.
 	NoShortCircuit bool
 
@@ -39,13 +48,14 @@ type Options struct {
 }
 
 // Parse takes over a list of mount options as in mount(8): words between commas,
-// where a backslash takes a comma's meaning away. Of two that contradict each other
+// where a backslash or a value's quotes take a comma's meaning away.
+// Of two that contradict each other
 // the later counts. Those that only mount(8) and systemd understand are ignored; any
 // other that is not known here is handed to other, unless that is nil, and refused
 // if it does not know it either (L14).
 func (o *Options) Parse(list string, other func(name, value string) (known bool, err error)) error {
 	for _, option := range splitOptions(list) {
-		name, value, hasValue := strings.Cut(option, "=")
+		name, value, hasValue := strings.Cut(strings.TrimLeft(option, " \t"), "=")
 		if set, ok := valueOptions[name]; ok && value != "" {
 			set(o, value)
 			continue
@@ -81,6 +91,11 @@ func badOption(option, detail string) error {
 var valueOptions = map[string]func(*Options, string){
 	"fsname":  func(o *Options, v string) { o.FSName = v },
 	"subtype": func(o *Options, v string) { o.Subtype = v },
+
+	"context":     func(o *Options, v string) { o.Context = v },
+	"fscontext":   func(o *Options, v string) { o.FSContext = v },
+	"defcontext":  func(o *Options, v string) { o.DefContext = v },
+	"rootcontext": func(o *Options, v string) { o.RootContext = v },
 }
 
 var wordOptions = map[string]func(*Options){
@@ -92,6 +107,12 @@ var wordOptions = map[string]func(*Options){
 	"noexec":      func(o *Options) { o.NoExec = true }, "exec": func(o *Options) { o.NoExec = false },
 	"nosuid": func(o *Options) { o.NoSuid = true }, "suid": func(o *Options) { o.NoSuid = false },
 	"nodev": func(o *Options) { o.NoDev = true }, "dev": func(o *Options) { o.NoDev = false },
+	"sync": func(o *Options) { o.Sync = true }, "async": func(o *Options) { o.Sync = false },
+	"nodiratime": func(o *Options) { o.NoDirAtime = true }, "diratime": func(o *Options) { o.NoDirAtime = false },
+	"lazytime": func(o *Options) { o.LazyTime = true }, "nolazytime": func(o *Options) { o.LazyTime = false },
+	"nosymfollow": func(o *Options) { o.NoSymFollow = true }, "symfollow": func(o *Options) { o.NoSymFollow = false },
+	"inode32": func(o *Options) { o.Inode32 = true }, "inode64": func(o *Options) { o.Inode32 = false },
+	"nostrictatime":       func(o *Options) { o.StrictAtime = false },
 	"allow_other":         func(o *Options) { o.AllowOther = true },
 	"local_locks":         func(o *Options) { o.LocalLocks = true },
 	"no-leases":           func(o *Options) { o.NoLeases = true },
@@ -112,11 +133,14 @@ func (o *Options) distrust() {
 
 func (o *Options) distrustIDs() { o.NoSuid, o.NoDev = true, true }
 
-// ofMount tells the options that mount(8) and systemd act upon, not the filesystem.
+// ofMount tells the options that mount(8) and systemd act upon, or that need no action.
 func ofMount(name string) bool {
 	switch name {
-	case "defaults", "async", "auto", "noauto", "nofail", "_netdev", "comment", "nouser", "nousers", "noowner", "nogroup":
+	case "defaults", "auto", "noauto", "nofail", "_netdev", "comment", "nouser", "nousers", "noowner", "nogroup",
+		"helper", "uhelper":
 		return true
+	case "norelatime", "iversion", "noiversion", "mand", "nomand", "silent", "loud", "seclabel":
+		return true // Linux gives them no effect on a FUSE mount
 	}
 	return strings.HasPrefix(name, "x-") || strings.HasPrefix(name, "X-")
 }
@@ -134,6 +158,12 @@ func splitOptions(list string) (options []string) {
 		case list[i] == ',':
 			flush()
 			continue
+		case strings.HasPrefix(list[i:], `="`):
+			if value, rest, ok := strings.Cut(list[i+2:], `"`); ok && (rest == "" || rest[0] == ',') {
+				word.WriteString("=" + value)
+				i += len(value) + 2
+				continue
+			}
 		case list[i] == '\\' && i+1 < len(list):
 			i++
 		}

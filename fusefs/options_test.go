@@ -30,7 +30,7 @@ func TestOptions(t *testing.T) {
 	if got := new(Options).flags(); got != unix.MS_RELATIME {
 		t.Errorf("default flags %#x", got)
 	}
-	for _, bad := range []string{"sync", "fsname", "fsname=", "ro=1", "nonsense", "ro,RW", "nodiratime"} { // L14
+	for _, bad := range []string{"sync=1", "fsname", "fsname=", "ro=1", "nonsense", "ro,RW", "context"} { // L14
 		if err := new(Options).Parse(bad, nil); err == nil {
 			t.Errorf("%q was accepted", bad)
 		}
@@ -39,10 +39,17 @@ func TestOptions(t *testing.T) {
 
 func TestTheLaterOptionCounts(t *testing.T) {
 	for list, want := range map[string]Options{
-		"noatime,strictatime":   {StrictAtime: true},
-		"strictatime,relatime":  {},
-		"strictatime,noatime":   {NoAtime: true},
-		"noatime,atime":         {},
+		"noatime,strictatime":                          {StrictAtime: true},
+		"strictatime,relatime":                         {},
+		"strictatime,noatime":                          {NoAtime: true},
+		"noatime,atime":                                {},
+		"sync,nodiratime,lazytime,nosymfollow,inode32": {Sync: true, NoDirAtime: true, LazyTime: true, NoSymFollow: true, Inode32: true},
+		"sync,nodiratime,lazytime,nosymfollow,inode32,async,diratime,nolazytime,symfollow,inode64": {},
+		"strictatime,nostrictatime,norelatime,iversion,noiversion,mand,nomand,silent,loud":         {},
+		`context="u:r:t:s0:c1,c2", ro,fscontext=a,defcontext="b",rootcontext=c,fsname="x`: {
+			Context: "u:r:t:s0:c1,c2", ReadOnly: true, FSContext: "a", DefContext: "b", RootContext: "c", FSName: `"x`,
+		},
+
 		"users":                 {NoExec: true, NoSuid: true, NoDev: true},
 		"user=bob,exec":         {NoSuid: true, NoDev: true},
 		"owner,suid":            {NoDev: true},

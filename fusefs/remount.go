@@ -44,12 +44,14 @@ func (o *Options) setFlags(m *mounts.Mount) {
 	has := func(flag string) bool { return slices.Contains(m.Flags, flag) }
 	o.ReadOnly = has("ro") || slices.Contains(m.Super, "ro")
 	o.NoExec, o.NoSuid, o.NoDev = has("noexec"), has("nosuid"), has("nodev")
-	o.NoAtime = has("noatime")
+	o.NoAtime, o.NoDirAtime, o.NoSymFollow = has("noatime"), has("nodiratime"), has("nosymfollow")
+	o.Sync, o.LazyTime = slices.Contains(m.Super, "sync"), slices.Contains(m.Super, "lazytime")
 	o.StrictAtime = !o.NoAtime && !has("relatime")
 }
 
-// Remount sets the kernel's flags of a mount: ro, noatime, strictatime, noexec,
-// nosuid, nodev. It needs root. Busy: a file is open for writing and ro was asked for.
+// Remount sets the kernel's flags of a mount: ro, the atime options, noexec, nosuid, nodev,
+// nosymfollow, sync and lazytime. It needs root.
+// Busy: a file is open for writing and ro was asked for.
 func Remount(mountpoint string, opts Options) error {
 	path, err := resolve(mountpoint)
 	if err != nil {
@@ -65,6 +67,11 @@ func Remount(mountpoint string, opts Options) error {
 	// Has the serving process look at the flags; if it cannot, it does so by itself later.
 	_, _ = unix.Getxattr(path, DescriptionXattr, nil)
 	return nil
+}
+
+func (o *Options) setAtime(b backend) {
+	b.SetAtime(o.atime())
+	b.SetDirAtime(!o.NoDirAtime)
 }
 
 // atime is which reads update access times, by the kernel's flags. It leaves that to

@@ -86,7 +86,7 @@ func newMountHelper(name string) *cobra.Command {
 		Args: cli.Args(2, 2),
 		Long: `The mount(8) helper for the filesystem types distrifs and fuse.distrifs. See
 'distrifs-mount --help' for the mount options. A remount can change only the options that
-the kernel handles: ro, rw, [no]exec, [no]suid, [no]dev and the atime options.
+the kernel handles: ro, rw, [no]exec, [no]suid, [no]dev, [no]symfollow and the atime options.
 
 Exit status, as for mount(8): 0 mounted, 1 invalid or not permitted, 2 cannot start a
 process, 8 interrupted, 32 mount failed.`,

@@ -36,7 +36,7 @@ func TestOwnFlagsAsOptions(t *testing.T) {
 	if s, _, err := planned(t, "hard,io-timeout=5m,soft"); err != nil || s.effectiveIOTimeout() != 5*time.Minute {
 		t.Errorf("soft: %v, %v", s.effectiveIOTimeout(), err)
 	}
-	for _, bad := range []string{"hard=1", "io-timeout", "io-timeout=", "read-ahead=much", "foreground=true", "options=ro", "sloppy=true", "help=true", "nodiratime"} { // L14
+	for _, bad := range []string{"hard=1", "io-timeout", "io-timeout=", "read-ahead=much", "foreground=true", "options=ro", "sloppy=true", "help=true", "nonsense"} { // L14
 		if _, _, err := planned(t, bad); !cli.IsUsage(err) {
 			t.Errorf("%s: %v", bad, err)
 		}
@@ -63,7 +63,7 @@ func TestWhatARemountMayChange(t *testing.T) {
 			t.Errorf("from %s: %+v, %v", source, got, err)
 		}
 	}
-	for _, bad := range []string{"io-timeout=4m", "soft", "write-buffer=1GiB", "subtype=x", "fsname=x", "debug", "fd=3"} {
+	for _, bad := range []string{"io-timeout=4m", "soft", "write-buffer=1GiB", "subtype=x", "fsname=x", "debug", "fd=3", "inode32", "sync"} {
 		if _, err := overlay("none", "remount,"+bad); err == nil || !strings.Contains(err.Error(), strings.Split(bad, "=")[0]) && bad != "soft" {
 			t.Errorf("%s: %v", bad, err)
 		}

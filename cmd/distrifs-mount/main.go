@@ -46,12 +46,15 @@ flushed first. A background mount logs to syslog or the journal, unless --log-fi
 SIGHUP reopens the log.
 
 Mount options (-o):
-  ro, rw, [no]exec, [no]suid, [no]dev, allow_other, default_permissions
+  ro, rw, [no]exec, [no]suid, [no]dev, [no]diratime, [no]symfollow, [no]lazytime,
+  context=LABEL, allow_other, default_permissions
                        as in mount(8) and mount.fuse(8)
   relatime, noatime, strictatime
                        when access times are updated (default relatime)
   hard, soft           wait forever for unreachable servers, or fail after io-timeout
+  sync                 make writes and directory changes durable before the call returns
   dirsync              make directory changes durable before the call returns
+  inode32              32-bit inode numbers and directory offsets, for old 32-bit programs
   local_locks          keep file locks local to this mount
   no-leases            cache metadata for 1s instead of holding leases
   no-short-circuit     use TCP even for servers on this host

@@ -100,7 +100,7 @@ func TestFailuresAreOneLine(t *testing.T) {
 	}{
 		{[]string{"localhost"}, "see 'distrifs-mount --help'"},
 		{[]string{"a/b", mountpoint}, `invalid source "a/b"`},
-		{[]string{"-o", "sync", nobody, mountpoint}, `"sync"`},
+		{[]string{"-o", "synch", nobody, mountpoint}, `"synch"`},
 		{[]string{"--log-file", "no/such/folder", nobody, mountpoint}, "log file: open no/such/folder"},
 		{[]string{"--dial-timeout=200ms", nobody, mountpoint}, "connect to master " + nobody},
 	} {

@@ -48,7 +48,8 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 	}
 	before := s.values()
 	wanted := fusefs.Options{FSName: running.FSName, Subtype: running.Subtype, Debug: started.Debug, LocalLocks: started.LocalLocks,
-		NoLeases: started.NoLeases, DirSync: started.DirSync, NoShortCircuit: started.NoShortCircuit, CacheNewFiles: started.CacheNewFiles}
+		NoLeases: started.NoLeases, DirSync: started.DirSync, NoShortCircuit: started.NoShortCircuit, CacheNewFiles: started.CacheNewFiles,
+		Inode32: started.Inode32}
 	for _, list := range *m.options {
 		err := wanted.Parse(list, func(name, value string) (bool, error) {
 			if ofSuperblock(name) {
@@ -76,6 +77,10 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 		return fusefs.Options{}, fixed("no-leases", "off")
 	case wanted.DirSync != started.DirSync:
 		return fusefs.Options{}, fixed("dirsync", "off")
+	case wanted.Sync && !started.DirSync: // the kernel's flag alone would not cover directories
+		return fusefs.Options{}, fixed("sync", "off")
+	case wanted.Inode32 != started.Inode32:
+		return fusefs.Options{}, fixed("inode32", map[bool]string{false: "off", true: "on"}[started.Inode32])
 	case wanted.NoShortCircuit != started.NoShortCircuit:
 		return fusefs.Options{}, fixed("no-short-circuit", "off")
 	case wanted.CacheNewFiles != started.CacheNewFiles:

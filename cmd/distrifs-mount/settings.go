@@ -90,7 +90,7 @@ func (s *settings) setOption(name, value string) (known bool, err error) {
 // describe writes down, as a list of mount options, what was mounted how, for a later
 // remount.
 func (s *settings) describe(source string, opts *fusefs.Options) string {
-	escape := strings.NewReplacer(`\`, `\\`, `,`, `\,`).Replace
+	escape := strings.NewReplacer(`\`, `\\`, `,`, `\,`, `"`, `\"`).Replace
 	list := []string{"source=" + escape(source)}
 	if opts.Debug {
 		list = append(list, "debug")
@@ -103,6 +103,9 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 	}
 	if opts.DirSync {
 		list = append(list, "dirsync")
+	}
+	if opts.Inode32 {
+		list = append(list, "inode32")
 	}
 	if opts.CacheNewFiles {
 		list = append(list, "cache-new-files")
@@ -142,6 +145,7 @@ func (s *settings) plan(from, mountpoint string) (p plan, err error) {
 			return plan{}, cli.Usagef("%v", err)
 		}
 	}
+	p.options.DirSync = p.options.DirSync || p.options.Sync
 	p.options.Description = s.describe(from, &p.options)
 	if p.mountpoint, err = filepath.Abs(mountpoint); err != nil {
 		return plan{}, fmt.Errorf("mountpoint: %w", err)

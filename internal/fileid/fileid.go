@@ -42,10 +42,10 @@ func Local(path string, info fs.FileInfo) ID {
 // Same reports whether a and b are one file. Two local files are compared as by os.SameFile.
 func Same(a, b ID) bool {
 	switch {
-	case a.inode != b.inode:
-		return false
 	case a.path != "" && b.path != "":
-		return a.device == b.device
+		return a.inode == b.inode && a.device == b.device
+	case a.inode != b.inode && !a.isSlotOf(b) && !b.isSlotOf(a):
+		return false
 	}
 	if first, second := a.findCluster(), b.findCluster(); first != "" && second != "" {
 		return first == second
@@ -53,6 +53,11 @@ func Same(a, b ID) bool {
 	// An older mount or an NFS export of a mount names no cluster. Unrelated files do not share
 	// both the inode number and the nanosecond of their last change.
 	return a.ctime.Equal(b.ctime)
+}
+
+// isSlotOf reports whether a mount with inode32 would give remote the number of this local file.
+func (id ID) isSlotOf(remote ID) bool {
+	return id.path != "" && id.inode == uint64(proto.InodeID(remote.inode).Slot())
 }
 
 // findCluster returns "" for a local file that names no cluster.

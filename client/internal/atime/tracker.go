@@ -26,6 +26,7 @@ const (
 type Tracker struct {
 	now       func() time.Time
 	mode      atomic.Int32
+	skipDirs  atomic.Bool
 	reporting *semaphore.Weighted
 
 	mu    sync.Mutex
@@ -44,6 +45,16 @@ func New(now func() time.Time) *Tracker {
 
 // SetMode selects which reads are recorded from now on.
 func (t *Tracker) SetMode(mode fstypes.Atime) { t.mode.Store(int32(mode)) }
+
+// SkipDirs selects whether NoteDir does nothing from now on.
+func (t *Tracker) SkipDirs(skip bool) { t.skipDirs.Store(skip) }
+
+// NoteDir records the listing of a directory.
+func (t *Tracker) NoteDir(ino proto.InodeID) {
+	if !t.skipDirs.Load() {
+		t.Note(ino, nil)
+	}
+}
 
 // Mode returns the current mode.
 func (t *Tracker) Mode() fstypes.Atime { return fstypes.Atime(t.mode.Load()) }
