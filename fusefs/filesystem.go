@@ -31,6 +31,7 @@ type fileSystem struct {
 	activity func(thread uint32) threadActivity
 
 	localLocks  bool // locks are the kernel's: it is not to ask for them
+	syncMount   bool // Options.Sync
 	inode32     bool // see inode32.go
 	aclVerdicts bool // the kernel says whether setting an ACL clears the set-group-ID bit
 	mayBypass   bool // new files are written past the page cache

@@ -64,7 +64,7 @@ func mount(b backend, mountpoint string, opts Options) (*Server, error) {
 	}
 	fs := newFileSystem(b, opts.Logger)
 	fs.localLocks = opts.LocalLocks
-	fs.inode32 = opts.Inode32
+	fs.inode32, fs.syncMount = opts.Inode32, opts.Sync
 	fs.description = opts.Description
 	fs.mountpoint = path
 	if err := fs.checkRoot(context.Background()); err != nil {

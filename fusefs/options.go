@@ -48,11 +48,10 @@ type Options struct {
 }
 
 // Parse takes over a list of mount options as in mount(8): words between commas,
-// where a backslash or a value's quotes take a comma's meaning away.
-// Of two that contradict each other
-// the later counts. Those that only mount(8) and systemd understand are ignored; any
-// other that is not known here is handed to other, unless that is nil, and refused
-// if it does not know it either (L14).
+// where a backslash or a value's quotes take a comma's meaning away. Of two that
+// contradict each other the later counts. Those that only mount(8) and systemd
+// understand are ignored; any other that is not known here is handed to other, unless
+// that is nil, and refused if it does not know it either (L14).
 func (o *Options) Parse(list string, other func(name, value string) (known bool, err error)) error {
 	for _, option := range splitOptions(list) {
 		name, value, hasValue := strings.Cut(strings.TrimLeft(option, " \t"), "=")

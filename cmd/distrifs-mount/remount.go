@@ -77,7 +77,7 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 		return fusefs.Options{}, fixed("no-leases", "off")
 	case wanted.DirSync != started.DirSync:
 		return fusefs.Options{}, fixed("dirsync", "off")
-	case wanted.Sync && !started.DirSync: // the kernel's flag alone would not cover directories
+	case wanted.Sync && !started.Sync: // the kernel's flag alone would not cover directories
 		return fusefs.Options{}, fixed("sync", "off")
 	case wanted.Inode32 != started.Inode32:
 		return fusefs.Options{}, fixed("inode32", map[bool]string{false: "off", true: "on"}[started.Inode32])

@@ -104,6 +104,9 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 	if opts.DirSync {
 		list = append(list, "dirsync")
 	}
+	if opts.Sync {
+		list = append(list, "sync")
+	}
 	if opts.Inode32 {
 		list = append(list, "inode32")
 	}

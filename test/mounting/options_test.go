@@ -13,7 +13,7 @@ func TestGenericOptions(t *testing.T) {
 		shown() { findmnt -no OPTIONS $dir | tr , '\n' | grep -x $1; }
 		for option in nodiratime lazytime sync nosymfollow noexec; do shown $option; done
 		getfattr -n system.distrifs.mount $dir | grep dirsync | grep io-timeout=2m0s
-		mkdir $dir/d; echo text >$dir/d/f; ln -s d/f $dir/link
+		mkdir $dir/d; echo text >$dir/f; cp $dir/f $dir/d/f; ln -s d/f $dir/link
 		if cat $dir/link; then exit 1; fi
 		atimes() { sleep 0.02; ls $dir/d >/dev/null; stat -c %x $dir/d; }
 		test "$(atimes)" = "$(atimes)"
