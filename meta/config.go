@@ -7,6 +7,8 @@ import (
 	"net"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/membership"
@@ -21,6 +23,9 @@ type Config struct {
 	FS      disk.FS      // default: disk.OS
 	Logger  *slog.Logger // default: discards
 	Version string       // of the software, for Status
+
+	// Metrics receives the master's metrics; default: nothing is measured.
+	Metrics prometheus.Registerer
 
 	// Advertise is the HOST:PORT at which other masters reach this one. Without a host, the leader
 	// fills in the address that it sees. It is required with Join.

@@ -44,6 +44,7 @@ type Master struct {
 	server   *grpc.Server
 	address  atomic.Pointer[string] // of the latest network listener
 	shortage shortage
+	metrics  *instruments
 	events   activity.Events
 
 	tasks    *task.Group     // canceled when Close has handed over
@@ -78,7 +79,7 @@ func Open(cfg Config) (*Master, error) {
 	if err := prepareMember(&cfg); err != nil {
 		return nil, err
 	}
-	m := &Master{cfg: cfg, tasks: task.NewGroup(), termChanged: make(chan struct{})}
+	m := &Master{cfg: cfg, metrics: newInstruments(cfg.Metrics), tasks: task.NewGroup(), termChanged: make(chan struct{})}
 	cfg.Logger = m.events.Logger(cfg.Logger)
 	m.cfg.Logger = cfg.Logger
 	m.failed, m.fail = context.WithCancelCause(context.Background())
@@ -86,7 +87,7 @@ func Open(cfg Config) (*Master, error) {
 	m.store, err = store.Open(wal.Options{
 		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Stopping: m.tasks.Done(), Version: cfg.Version,
 		CheckpointEvery: cfg.CheckpointEvery, CheckpointBytes: cfg.CheckpointBytes, RetainBytes: cfg.RetainBytes,
-		SegmentSize: cfg.SegmentBytes, Clock: cfg.RaftClock,
+		SegmentSize: cfg.SegmentBytes, Clock: cfg.RaftClock, SyncTimes: m.metrics.syncObserver(),
 	})
 	if err != nil {
 		return nil, err
@@ -119,6 +120,7 @@ func (m *Master) start() (err error) {
 	m.tasks.Go(func(context.Context) { peers.Run() })
 	m.tasks.Go(m.lead)
 	m.tasks.Go(m.schedule.Run)
+	m.register()
 	return nil
 }
 

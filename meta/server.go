@@ -21,7 +21,7 @@ const (
 )
 
 func newServer(m *Master, peers pb.PeersServer) *grpc.Server {
-	server := grpc.NewServer(
+	server := grpc.NewServer(m.metrics.serverOptions(
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.StaticStreamWindowSize(proto.StreamWindow),
@@ -31,7 +31,7 @@ func newServer(m *Master, peers pb.PeersServer) *grpc.Server {
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPingEvery, PermitWithoutStream: true}),
 		grpc.ChainUnaryInterceptor(unaryErrors),
 		grpc.ChainStreamInterceptor(streamErrors),
-	)
+	)...)
 	pb.RegisterMasterServer(server, m)
 	pb.RegisterRecoveryServer(server, recoveryServer{master: m})
 	pb.RegisterBackupsServer(server, backupServer{master: m})

@@ -25,7 +25,7 @@ func (s *dataService) StatFS(ctx context.Context, r *request, req *pb.StatFSRequ
 	inodes := stats.Named() + stats.Directories + stats.Others
 	return &pb.StatFSReply{
 		TotalBytes: capacity.TotalBytes, FreeBytes: capacity.FreeBytes,
-		Inodes: inodes, FreeInodes: min(capacity.FreeChunks, state.MaxInodes-min(inodes, state.MaxInodes)),
+		Inodes: inodes, FreeInodes: freeInodes(inodes, capacity.FreeChunks),
 	}, nil
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/monitor"
 	"github.com/distrifs/distrifs/cmd/internal/service"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/meta"
@@ -48,6 +49,7 @@ type options struct {
 	backups    string
 	interval   time.Duration
 	keep       int
+	http       *monitor.Flags
 	logging    *cli.Logging
 	root       owner
 	formatting *service.Formatting
@@ -102,6 +104,7 @@ distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 	o.flags.Var(&o.root, "root-owner", "owner of a new cluster's root directory; the default is the user that runs the master")
 	o.flags.Lookup("root-owner").DefValue = ""
 	o.formatting = service.FormatFlags(o.flags)
+	o.http = monitor.NewFlags(o.flags, "master", cli.MasterHTTPPort)
 	o.logging = cli.LogFlags(o.flags)
 	cmd.RunE = func(c *cobra.Command, _ []string) error { return o.run(c.Context()) }
 	return cmd
@@ -138,15 +141,23 @@ func (o *options) run(ctx context.Context) error {
 		return errors.Join(err, listener.Close())
 	}
 	log := o.logging.DaemonLogger(os.Stderr)
+	endpoints, err := o.http.Start(log)
+	if err != nil {
+		return errors.Join(err, listener.Close())
+	}
+	defer endpoints.Close()
 	listeners := append(neighbours(listener, log), listener)
 	if o.advertise == "" { // keeps a host name, and learns a port that the kernel chose
 		host, _, _ := net.SplitHostPort(o.listen)
 		o.advertise = net.JoinHostPort(host, strconv.Itoa(listener.Addr().(*net.TCPAddr).Port))
 	}
-	master, err := meta.Open(o.config(log))
+	config := o.config(log)
+	config.Metrics = endpoints.Registry()
+	master, err := meta.Open(config)
 	if err != nil {
 		return errors.Join(err, listener.Close()) // what is beside it ends with the process
 	}
+	endpoints.Started(monitor.Service{Ready: master.Ready})
 	log.Info("serving", "address", listener.Addr().String())
 	service.NotifyStarted(log)
 	served := make(chan error, len(listeners))

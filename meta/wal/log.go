@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
 )
@@ -22,6 +23,8 @@ type segmentLog struct {
 	fsys disk.FS
 	dir  string
 	size int64 // of a segment, bytes
+
+	syncTimes Observer // may be nil
 
 	file     disk.File  // the newest segment
 	path     string     // of file
@@ -57,6 +60,9 @@ func (l *segmentLog) makeRoom(n int64) error {
 // append writes a batch that fits into room and makes it durable. last is the index of its last
 // record. After an error nothing may be appended again (L9).
 func (l *segmentLog) append(batch []byte, last uint64) error {
+	if l.syncTimes != nil {
+		defer func(began time.Time) { l.syncTimes.Observe(time.Since(began).Seconds()) }(time.Now())
+	}
 	n := int64(len(batch))
 	if _, err := l.file.WriteAt(batch, l.end); err != nil {
 		return err

@@ -30,10 +30,16 @@ type Options struct {
 	// Clock makes the ticker that drives Raft's timers; default: the system's.
 	Clock Clock
 
+	// SyncTimes, if set, is told how long each batch took to write and sync.
+	SyncTimes Observer
+
 	// Stopping, once closed, makes the group fail where it would wait for disk space or a file
 	// descriptor. An owner that waits for its proposers before it calls Close needs it.
 	Stopping <-chan struct{}
 }
+
+// Observer receives durations. It must not block.
+type Observer interface{ Observe(seconds float64) }
 
 // Clock makes tickers. It is not a func type, because Options must stay comparable.
 type Clock interface {

@@ -293,7 +293,7 @@ func (r *recovery) settle() error {
 	if err := fsys.SyncDir(dir); err != nil {
 		return err
 	}
-	r.log = &segmentLog{fsys: fsys, dir: dir, size: r.opts.SegmentSize, last: r.last, segments: r.found.segments}
+	r.log = &segmentLog{fsys: fsys, dir: dir, size: r.opts.SegmentSize, syncTimes: r.opts.SyncTimes, last: r.last, segments: r.found.segments}
 	if len(r.found.segments) == 0 {
 		return r.beginLog()
 	}

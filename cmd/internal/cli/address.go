@@ -17,6 +17,10 @@ import (
 const (
 	MasterPort      = 9420
 	ChunkserverPort = 9421
+
+	MasterHTTPPort      = 9430
+	ChunkserverHTTPPort = 9431
+	MountHTTPPort       = 9432
 )
 
 // ParseAddress returns HOST:PORT for HOST:PORT, for HOST with the given port, and for PORT on

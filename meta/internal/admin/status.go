@@ -78,7 +78,7 @@ func (s *Service) Status(term context.Context) *pb.StatusReply {
 		SafeMode: s.cfg.InSafeMode(), Repair: s.cfg.Repair.Status(), Rebalancing: rebalancing,
 		Chunks: &pb.ChunkStatus{
 			Total: stats.Chunks, Assigned: stats.Assigned, ToDelete: s.cfg.Collector.Pending(), Misplaced: counts.misplaced,
-			UnderReplicated: counts.underReplicated, Missing: counts.missing, CorruptReplicas: counts.corrupt,
+			UnderReplicated: counts.UnderReplicated, Missing: counts.Missing, CorruptReplicas: counts.corrupt,
 		},
 	}
 	if log.Full != nil {
@@ -100,7 +100,10 @@ func liveHeap() uint64 {
 }
 
 // chunkCounts counts committed chunks by condition, and corrupt replicas.
-type chunkCounts struct{ underReplicated, missing, misplaced, corrupt uint64 }
+type chunkCounts struct {
+	repair.Census
+	misplaced, corrupt uint64
+}
 
 // Counting scans every chunk, so a large cluster reuses the result for a while.
 const (
@@ -118,18 +121,7 @@ func (s *Service) countChunks(ctx context.Context, total uint64) chunkCounts {
 	var counts chunkCounts
 	topology := s.cfg.Nodes.Topology()
 	s.cfg.Store.EachChunk(ctx, func(_ *state.State, c state.Chunk) bool {
-		good, reporting, expected := s.cfg.Nodes.Good(c), 0, 0
-		if good < s.replicas {
-			reporting, expected = s.cfg.Nodes.Unreported(c)
-		}
-		switch {
-		case !c.Committed:
-		case good+reporting+expected == 0:
-			counts.missing++
-		case good+reporting < s.replicas:
-			counts.underReplicated++
-		case reporting > 0:
-		case s.cfg.Repair.Misplaced(topology, c):
+		if counts.Add(s.cfg.Nodes, c, s.cfg.Nodes.Good(c), s.replicas) && s.cfg.Repair.Misplaced(topology, c) {
 			counts.misplaced++
 		}
 		return true

@@ -30,6 +30,7 @@ func (it item) isMove() bool { return it.leaving || it.relocate || it.from != 0 
 type backlog struct {
 	chunks, moves, bytes uint64
 	toMove               map[proto.NodeID]uint64 // chunks that have to leave each chunkserver
+	census               *Census                 // nil before the first scan
 }
 
 func (b *backlog) add(it item) {

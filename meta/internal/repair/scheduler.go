@@ -143,7 +143,7 @@ type scan struct {
 func (s *Scheduler) findWork(ctx context.Context) ([]item, backlog) {
 	sc := scan{
 		Scheduler: s, mayCopy: !s.cfg.InSafeMode(), anyLeaving: s.cfg.Nodes.Leaving(), topology: s.cfg.Nodes.Topology(),
-		total: backlog{toMove: map[proto.NodeID]uint64{}},
+		total: backlog{toMove: map[proto.NodeID]uint64{}, census: new(Census)},
 	}
 	s.hot.beginScan(s.cfg.Now(), hotPeriods*s.cfg.Quiet)
 	for _, node := range s.cfg.Nodes.Decommissioned() {
@@ -183,6 +183,7 @@ func (s *Scheduler) findWork(ctx context.Context) ([]item, backlog) {
 func (sc *scan) examine(st *state.State, c state.Chunk) (it item, ok bool) {
 	nodes := sc.cfg.Nodes
 	it = item{chunk: c.ID, good: nodes.Good(c)}
+	sc.total.census.Add(nodes, c, it.good, sc.replicas)
 	counted := false
 	if sc.anyLeaving {
 		var movable bool

@@ -1,0 +1,92 @@
+package meta
+
+import (
+	"strconv"
+
+	"github.com/distrifs/distrifs/internal/metrics"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// collect reports the cluster's totals. Its cost depends only on the number of chunkservers.
+func (t *term) collect(s metrics.Scrape) {
+	var stats state.Stats
+	t.store.Read(func(st *state.State) { stats = st.Stats() })
+	for kind, count := range map[string]uint64{"file": stats.Named(), "directory": stats.Directories, "other": stats.Others} {
+		s.With("type", kind).Gauge("distrifs_cluster_inodes", "Files, directories and other inodes.", float64(count))
+	}
+	s.Gauge("distrifs_cluster_file_bytes", "Sum of the sizes of all files.", float64(stats.Bytes))
+	s.Gauge("distrifs_cluster_chunks", "Chunks, each counted once.", float64(stats.Chunks))
+	s.Gauge("distrifs_cluster_sessions", "Client sessions.", float64(stats.Sessions))
+	s.Gauge("distrifs_cluster_feature_level", "The cluster's feature level.", float64(t.store.FeatureLevel()))
+
+	capacity := t.capacity.Measure()
+	inodes := stats.Named() + stats.Directories + stats.Others
+	if !capacity.Starting { // or a failover would look like a full cluster
+		s.Gauge("distrifs_cluster_size_bytes", "Space for file data after replication, as df shows it.", float64(capacity.TotalBytes))
+		s.Gauge("distrifs_cluster_free_bytes", "Free space for file data after replication.", float64(capacity.FreeBytes))
+		s.Gauge("distrifs_cluster_free_inodes", "Files that can still be created, as df -i shows it.", float64(freeInodes(inodes, capacity.FreeChunks)))
+		s.Flag("distrifs_cluster_writable", "Whether enough chunkservers are alive for a write.", !capacity.Degraded)
+	}
+
+	leases := t.leases.Stats()
+	s.Gauge("distrifs_cluster_leases", "Leases that clients hold.", float64(leases.Held))
+	s.Gauge("distrifs_cluster_lease_waiters", "Requests that wait for a recall.", float64(leases.Waiting))
+	s.Counter("distrifs_cluster_lease_recalls_total", "Recalls that this leader has sent.", leases.Recalls)
+
+	t.collectRepair(s)
+	t.collectChunkservers(s)
+}
+
+func (t *term) collectRepair(s metrics.Scrape) {
+	if census, known := t.repairs.Census(); known {
+		s.Gauge("distrifs_cluster_chunks_under_replicated", "Chunks with too few good replicas.", float64(census.UnderReplicated))
+		s.Gauge("distrifs_cluster_chunks_missing", "Chunks without a good replica on a live chunkserver.", float64(census.Missing))
+	}
+	repair := t.repairs.Status()
+	s.Flag("distrifs_cluster_safe_mode", "Whether repair and deletion wait for block reports.", t.inSafeMode())
+	s.Gauge("distrifs_cluster_repair_waiting", "Chunks that wait to be repaired or moved.", float64(repair.Waiting))
+	s.Gauge("distrifs_cluster_repair_active", "Chunks that are being repaired or moved.", float64(repair.Active))
+	s.Gauge("distrifs_cluster_repair_remaining_bytes", "Data in the waiting and active chunks.", float64(repair.BytesLeft))
+	s.Gauge("distrifs_cluster_repair_bytes_per_second", "Recent speed of repair.", float64(repair.BytesPerSecond))
+	s.Counter("distrifs_cluster_repaired_chunks_total", "Chunks that this leader has had copied.", repair.Repaired)
+	s.Gauge("distrifs_cluster_deletions_pending", "Replicas that wait to be deleted.", float64(t.collector.Pending()))
+}
+
+func (t *term) collectChunkservers(s metrics.Scrape) {
+	states := map[string]float64{"alive": 0, "dead": 0, "maintenance": 0, "decommissioned": 0}
+	sick := 0.0
+	for _, n := range t.nodes.Status() {
+		state := chunkserverState(n)
+		states[state]++
+		if state == "alive" || state == "dead" {
+			s.With("node", strconv.Itoa(int(n.Node))).Flag("distrifs_cluster_chunkserver_up", "Whether a chunkserver that should be in service is alive.", n.Alive)
+		}
+		for _, disk := range n.Disks {
+			if n.Alive && disk.Sick {
+				sick++
+			}
+		}
+	}
+	for state, count := range states {
+		s.With("state", state).Gauge("distrifs_cluster_chunkservers", "Chunkservers by state.", count)
+	}
+	s.Gauge("distrifs_cluster_disks_unhealthy", "Failed or slow disks of live chunkservers.", sick)
+}
+
+func chunkserverState(n *pb.NodeStatus) string {
+	switch {
+	case n.Decommissioned:
+		return "decommissioned"
+	case n.Maintenance != 0:
+		return "maintenance"
+	case n.Alive:
+		return "alive"
+	}
+	return "dead"
+}
+
+// freeInodes is limited by the inode table, and by the chunkservers' own inodes.
+func freeInodes(used, freeChunks uint64) uint64 {
+	return min(freeChunks, state.MaxInodes-min(used, state.MaxInodes))
+}
