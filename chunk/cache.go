@@ -12,9 +12,10 @@ import (
 // A replica is synced before it is closed: the kernel may evict the inode of a closed file, and
 // forgets a write-back error with it (L9).
 type cache struct {
-	maxOpen  int          // replicas
-	maxBytes int64        // of tables
-	bytes    atomic.Int64 // of tables
+	maxOpen  int           // replicas
+	maxBytes int64         // of tables
+	bytes    atomic.Int64  // of tables
+	opened   atomic.Uint64 // replicas, since the start
 
 	mu   sync.Mutex // protects all below
 	ring []*replica // the open ones, and some that were closed since
@@ -26,6 +27,7 @@ func (c *cache) over() bool { return len(c.ring) > c.maxOpen || c.bytes.Load() >
 // add takes note of a replica that was opened, and closes others if there are too
 // many. Needs r.mu for writing.
 func (c *cache) add(r *replica) {
+	c.opened.Add(1)
 	c.charge(r)
 	r.used.Store(true)
 	c.mu.Lock()

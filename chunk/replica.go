@@ -135,6 +135,7 @@ func (r *replica) lose(cause error) error {
 func (r *replica) damagedBlock(block int64, cause error) {
 	if r.corrupt.CompareAndSwap(false, true) {
 		r.damaged.Store(block)
+		r.store.counters.corrupt.Add(1)
 		r.store.log.Error("replica is corrupt", "chunk", r.id, "version", r.version, "dir", r.folder.path, "block", block, "error", cause)
 		r.store.changes.note(r.id, true)
 	}

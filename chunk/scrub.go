@@ -127,6 +127,7 @@ func (sc *scrubber) pace(ctx context.Context, n int) bool {
 			return false
 		}
 	}
+	sc.store.counters.scrubbed.Add(uint64(n))
 	sc.due = now.Add(time.Duration(float64(n) / sc.rate(now) * float64(time.Second)))
 	return true
 }

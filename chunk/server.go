@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/distrifs/distrifs/internal/auth"
@@ -41,6 +42,8 @@ type Config struct {
 	Together   int   // see StoreOptions
 
 	ScrubPeriod time.Duration // in which every replica is verified once; 0: 14 days; negative: never
+
+	Metrics prometheus.Registerer // receives the metrics; nil: nothing is measured
 }
 
 const (
@@ -101,7 +104,7 @@ func Open(c Config) (*Server, error) {
 	s := &Server{config: c, source: source, store: store, lease: newLease(), borrow: borrow}
 	s.guard = dataauth.NewGuard(source, s.lease.valid, c.Logger)
 	s.client = pipeline.NewClient(pipeline.ClientOptions{Dial: dialer.Data, Outdated: source.Changed, Logger: c.Logger, Levels: proto.SupportedLevels()})
-	s.plane = pipeline.NewServer(&leased{store, s.lease}, s.client, pipeline.ServerOptions{Logger: c.Logger, Broken: store.noteBroken, Lags: store.doubtDisks, Node: store.node, Guard: s.guard})
+	s.plane = pipeline.NewServer(s.measure(&leased{store, s.lease}), s.client, pipeline.ServerOptions{Logger: c.Logger, Broken: store.noteBroken, Lags: store.doubtDisks, Node: store.node, Guard: s.guard})
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	return s, nil
 }

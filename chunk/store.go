@@ -33,6 +33,7 @@ type Store struct {
 	dirty    dirtySet
 	together int // StoreOptions.Together
 	changes  changes
+	counters counters
 
 	mu    sync.RWMutex // protects index
 	index replicaIndex

@@ -36,7 +36,7 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 	if !ok && cacheable && c.prefetch.BeforeLookup(ctx, key.Dir) {
 		found, ok = c.cachedEntry(cred, key)
 	}
-	switch {
+	switch c.view.Entries.Count(ok); {
 	case ok && found.Absent:
 		return found, proto.NotFound
 	case ok:
@@ -104,7 +104,7 @@ func (c *Client) ReadDir(ctx context.Context, cred Cred, ino proto.InodeID, cook
 	if cookie == 0 {
 		page, cached = c.cache.List(cred, ino, attrs)
 	}
-	if !cached || attrs && !dirprefetch.WorthServing(len(page.Entries), c.AttrsHere(page.Entries)) {
+	if !c.view.Listings.Count(cached && (!attrs || dirprefetch.WorthServing(len(page.Entries), c.AttrsHere(page.Entries)))) {
 		if page, err = c.prefetch.ReadDir(ctx, cred, ino, cookie, want); err != nil {
 			return DirPage{}, err
 		}

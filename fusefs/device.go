@@ -37,6 +37,7 @@ type device struct {
 	protocol *fuse.ProtocolServer
 	came     func(number uint64)
 	log      *slog.Logger
+	metrics  *instruments
 
 	readers sync.WaitGroup
 	ended   chan struct{} // closed when the kernel has

@@ -53,6 +53,7 @@ type Server struct {
 // folder, or is in use; a mount that a crash left dead there is taken over. It
 // waits for the master for as long as the client does.
 func Mount(c *client.Client, mountpoint string, opts Options) (*Server, error) {
+	registerClient(opts.Metrics, c)
 	return mount(clientBackend{c}, mountpoint, opts)
 }
 
@@ -97,6 +98,7 @@ func connect(fs *fileSystem, fd int, opts *Options) (*device, error) {
 	if err != nil {
 		return nil, err
 	}
+	d.metrics = newInstruments(opts.Metrics)
 	offered, err := d.greet()
 	if err != nil {
 		return nil, errors.Join(err, d.file.Close())

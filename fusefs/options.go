@@ -4,6 +4,8 @@ import (
 	"log/slog"
 	"strings"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -45,6 +47,8 @@ type Options struct {
 	// KernelReadAhead in bytes, of each open file; needs root. Default 4 MiB.
 	KernelReadAhead int64
 	Logger          *slog.Logger // default: discards
+	// Metrics receives the metrics of the mount and its client. Default: nothing is measured.
+	Metrics prometheus.Registerer
 }
 
 // Parse takes over a list of mount options as in mount(8): words between commas,

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/metrics"
 )
 
 // reader takes requests from the kernel and answers them, one at a time.
@@ -200,6 +201,11 @@ func (r *reader) try(fd int) error {
 // answer has a request carried out, and sends what came of it.
 func (r *reader) answer() {
 	out := r.room(r.request.wants())
+	var n int
+	if in := r.d.metrics; in != nil { // after the reply, so that the caller does not wait for it
+		began, op := metrics.Now(), r.request.op()
+		defer func() { in.observe(op, began, out[:n]) }()
+	}
 	n, status := r.d.protocol.HandleRequest(r.parts[:], [][]byte{out})
 	if !status.Ok() { // go-fuse could make nothing of it
 		n = answerHeader

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/monitor"
 	"github.com/distrifs/distrifs/cmd/internal/service"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -44,6 +45,7 @@ SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the lo
 	flags.Var(&tables, "checksum-cache", "memory for caching the checksums of open chunks")
 	scrub := flags.Duration("scrub-period", 14*24*time.Hour, "verify every replica in the background once per this period; 0 disables scrubbing")
 	formatting := service.FormatFlags(flags)
+	http := monitor.NewFlags(flags, "chunkserver", cli.ChunkserverHTTPPort)
 	logging := cli.LogFlags(flags)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		config.TableBytes, config.Logger = int64(tables), logging.DaemonLogger(os.Stderr)
@@ -66,7 +68,7 @@ SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the lo
 		if err := formatting.Check(storage, config.Dirs...); err != nil {
 			return err
 		}
-		return serve(cmd.Context(), config, *listen)
+		return serve(cmd.Context(), config, *listen, http)
 	}
 	cli.Main(cmd)
 }
@@ -81,7 +83,7 @@ func withinLimit(openChunks int) int {
 }
 
 // serve runs the chunkserver until ctx ends.
-func serve(ctx context.Context, config chunk.Config, address string) error {
+func serve(ctx context.Context, config chunk.Config, address string, http *monitor.Flags) error {
 	listener, err := net.Listen("tcp", address)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return proto.E(proto.InUse, "listen on", address, "another process is using the port; stop it or change --listen")
@@ -95,10 +97,17 @@ func serve(ctx context.Context, config chunk.Config, address string) error {
 	if config.Advertise == "" && listener.Addr().(*net.TCPAddr).IP.IsUnspecified() { // before reporting a start
 		return errors.Join(proto.E(proto.Invalid, "serve on", address, "other hosts cannot connect to this address; set --advertise"), listener.Close())
 	}
+	endpoints, err := http.Start(config.Logger)
+	if err != nil {
+		return errors.Join(err, listener.Close())
+	}
+	defer endpoints.Close()
+	config.Metrics = endpoints.Registry()
 	server, err := chunk.Open(config)
 	if err != nil {
 		return errors.Join(err, listener.Close())
 	}
+	endpoints.Started(monitor.Service{Ready: server.Ready})
 	service.NotifyStarted(config.Logger)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/monitor"
 	"github.com/distrifs/distrifs/fusefs"
 )
 
@@ -63,7 +64,7 @@ Mount options (-o):
                        source and type shown in the mount table
   debug                log every FUSE request
   config=FILE          read settings from FILE, like --config
-  FLAG=VALUE           a timeout, size or log flag listed below, such as io-timeout=5m
+  FLAG=VALUE           a flag listed below, such as io-timeout=5m or http=127.0.0.1:9432
 Options meant for mount(8) itself (_netdev, nofail, x-*) are ignored. Any other option is
 an error.
 
@@ -103,7 +104,12 @@ func (s *settings) serve(ctx context.Context, p plan) (err error) {
 	if err := ready.leaveFolder(); err != nil {
 		return err
 	}
-	p.options.Logger = log
+	endpoints, err := s.http.Start(log)
+	if err != nil {
+		return err
+	}
+	defer endpoints.Close()
+	p.options.Logger, p.options.Metrics = log, endpoints.Registry()
 	defer runtime.KeepAlive(tuneMemory())
 	go func() {
 		if err := populateProgram(); err != nil {
@@ -121,6 +127,11 @@ func (s *settings) serve(ctx context.Context, p plan) (err error) {
 	}
 	go c.ReadRootAhead(ctx)
 	log.Info("mounted", "source", p.options.FSName, "mountpoint", server.Mountpoint(), "version", cli.Version())
+	endpoints.Started(monitor.Service{Ready: readiness(server, c)})
+	go func() { // the next mount may need the port while this one still flushes
+		<-server.Ended()
+		endpoints.Close()
+	}()
 	ready.ok()
 	return end(ctx, server, c, log)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/monitor"
 	"github.com/distrifs/distrifs/fusefs"
 )
 
@@ -26,6 +28,7 @@ type settings struct {
 	readAhead   *cli.Size
 	writeBuffer *cli.Size
 	logFile     *string
+	http        *monitor.Flags
 	logging     *cli.Logging
 }
 
@@ -41,6 +44,7 @@ func newSettings(flags *pflag.FlagSet) *settings {
 		readAhead:   cli.SizeFlag(flags, "read-ahead", 8<<20, "maximum read-ahead per open file"),
 		writeBuffer: cli.SizeFlag(flags, "write-buffer", 64<<20, "maximum written data not yet acknowledged by all replicas"),
 		logFile:     flags.String("log-file", "", "append the log to this `file` instead of standard error or syslog"),
+		http:        monitor.NewFlags(flags, "mount", cli.MountHTTPPort),
 		logging:     cli.LogFlags(flags),
 	}
 }
@@ -72,6 +76,8 @@ func (s *settings) setOption(name, value string) (known bool, err error) {
 	switch name {
 	case "config": // see loadConfig
 		return value != "", nil
+	case "pprof":
+		return true, s.flags.Set(name, cmp.Or(value, "true"))
 	case "hard", "soft":
 		if value != "" {
 			return true, errors.New(name + " takes no value")
@@ -123,6 +129,7 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 			if *s.hard {
 				list = append(list, "hard")
 			}
+		case f.Name == "pprof" && value == "false": // an older mount helper would refuse to remount
 		case value != "":
 			list = append(list, f.Name+"="+escape(value))
 		}

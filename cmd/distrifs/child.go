@@ -29,8 +29,9 @@ var restartBackoff = backoff.Policy{Min: 100 * time.Millisecond, Max: 5 * time.S
 
 // child is a process of the cluster as its supervisor has it.
 type child struct {
-	process          // what cluster.json tells; Pid is 0 while it does not run
-	argv    []string // program and arguments
+	process             // what cluster.json tells; Pid is 0 while it does not run
+	argv       []string // program and arguments
+	servesHTTP bool
 
 	started  time.Time // of the run under way, or the last
 	failures int       // consecutive runs shorter than steadyAfter
@@ -54,6 +55,8 @@ func (c *child) start(exits chan<- exit, extraArgs ...string) error {
 	cmd := exec.Command(c.argv[0], slices.Concat(c.argv[1:], extraArgs)...)
 	cmd.Stdout, cmd.Stderr, cmd.Dir = log, log, "/"
 	cmd.Env = append(os.Environ(), "DISTRIFS_CONFIG=") // that file holds the settings of distrifs
+	// Not a flag, which an older program would refuse after a rollback.
+	cmd.Env = append(cmd.Env, "DISTRIFS_HTTP="+c.HTTP)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", c, err)

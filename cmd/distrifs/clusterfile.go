@@ -37,6 +37,8 @@ type clusterFile struct {
 
 	Masters    []localMaster `json:"masters,omitempty"`     // the group, also while it is down
 	MasterDirs int           `json:"master_dirs,omitempty"` // masters ever created, removed ones included
+
+	HTTP map[string]string `json:"http_addresses,omitempty"` // by ROLE-INDEX, also while it is down
 }
 
 // settings are what makes a later `up` start the same cluster again.
@@ -52,8 +54,9 @@ type process struct {
 	Role    string `json:"role"`
 	Index   int    `json:"index"`
 	Pid     int    `json:"pid"`
-	Started uint64 `json:"started"` // clock ticks since boot: tells the process from a later one with its pid
-	Address string `json:"address"` // host:port; of a mount, its mountpoint
+	Started uint64 `json:"started"`        // clock ticks since boot: tells the process from a later one with its pid
+	Address string `json:"address"`        // host:port; of a mount, its mountpoint
+	HTTP    string `json:"http,omitempty"` // host:port of its metrics and, of a master, the web page
 	Log     string `json:"log,omitempty"`
 }
 

@@ -297,6 +297,11 @@ func (s *supervisor) start(c *child) (err error) {
 			return err
 		}
 	}
+	if c.servesHTTP {
+		if c.HTTP, err = s.file.assignHTTP(c.process); err != nil {
+			return err
+		}
+	}
 	if err := c.start(s.exits, join...); err != nil {
 		return err
 	}

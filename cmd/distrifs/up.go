@@ -41,6 +41,7 @@ type upOptions struct {
 	flags        *pflag.FlagSet
 	logging      *cli.Logging
 	dir, mount   string
+	http         string
 	port         int
 	masters      int
 	chunkservers int
@@ -75,6 +76,7 @@ distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`,
 	o.flags.IntVar(&o.replicas, "replicas", 3, "replicas per chunk")
 	o.chunkSize = cli.SizeFlag(o.flags, "chunk-size", proto.DefaultChunkSize, "chunk size, a power of two from 1MiB to 1GiB")
 	o.flags.IntVar(&o.port, "port", defaultPort, "master port on 127.0.0.1; chunkservers and other masters use the following ports")
+	o.flags.StringVar(&o.http, "http", "", "`address` (host:port) of the first master's web page and metrics; by default every process gets a free port on 127.0.0.1; 'none' turns them all off")
 	o.flags.BoolVar(&o.detach, "detach", false, "run in the background; return once the cluster is ready")
 	o.flags.BoolVar(&o.noRestart, "no-restart", false, "do not restart processes that exit")
 	o.logging = cli.LogFlags(o.flags)
@@ -136,7 +138,7 @@ func (o *upOptions) supervise(ctx context.Context, report *reporter) error {
 	s := newSupervisor(o.dir, file, children, probe.answers, !o.noRestart, log)
 	return s.run(ctx, func() {
 		probe.close()
-		report.ready(o.summary(file.Settings, file.masterAddresses()...))
+		report.ready(o.summary(file.Settings, file.webURL(), file.masterAddresses()...))
 	})
 }
 
@@ -192,6 +194,9 @@ func (o *upOptions) prepare() (*clusterFile, error) {
 		}
 	}
 	if err := checkPorts(file); err != nil {
+		return nil, err
+	}
+	if err := o.settleHTTP(file); err != nil {
 		return nil, err
 	}
 	if file.Boot, err = bootID(); err != nil {
@@ -281,6 +286,8 @@ func (o *upOptions) children(f *clusterFile) ([]*child, error) {
 		children = append(children, &child{
 			process: process{Role: role, Index: index, Address: address, Log: logPath(o.dir, role, index)},
 			argv:    append(append([]string{path}, args...), o.logging.Args()...),
+
+			servesHTTP: o.http != httpOff,
 		})
 	}
 	for _, m := range f.Masters {
@@ -296,7 +303,7 @@ func (o *upOptions) children(f *clusterFile) ([]*child, error) {
 	return children, missing
 }
 
-func (o *upOptions) summary(s settings, masters ...string) string {
+func (o *upOptions) summary(s settings, web string, masters ...string) string {
 	var b strings.Builder
 	replicas := english.Plural(s.Replicas, "replica", "") + " per chunk"
 	if s.Replicas > s.Chunkservers {
@@ -313,6 +320,9 @@ func (o *upOptions) summary(s settings, masters ...string) string {
 	}
 	if o.mount != "" {
 		fmt.Fprintf(&b, "  mount:   %s\n", o.mount)
+	}
+	if web != "" {
+		fmt.Fprintf(&b, "  web:     %s\n", web)
 	}
 	fmt.Fprintf(&b, "  status:  distrifs%s status\n  stop:    distrifs down%s\n", master, dir)
 	return b.String()

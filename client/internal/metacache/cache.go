@@ -120,6 +120,7 @@ type Cache struct {
 	acquiring map[proto.InodeID]*acquisition
 	returned  []*pb.Returned // to be sent
 	due       []func(Files)  // recalls for Run to start; at most one per lease
+	recalled  uint64         // inodes, for Recalls
 	dirs      dirIndex
 	pool      pool
 

@@ -50,10 +50,18 @@ func (c *Cache) schedule(task func(Files)) {
 	syncx.Notify(c.wake)
 }
 
+// Recalls counts the inodes that recalls have named.
+func (c *Cache) Recalls() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.recalled
+}
+
 // Recall starts to process a recall from the master.
 func (c *Cache) Recall(r *pb.Recall) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.recalled += uint64(len(r.Inodes))
 	var done, unreserved []proto.InodeID
 	var unlinked []*lease
 	for _, id := range r.Inodes {

@@ -314,3 +314,6 @@ func (t *Table) commitDue() {
 		_ = i.writeOut(ctx, commit.Flush) // fails only by timeout; the next round retries
 	})
 }
+
+// DirtyBytes returns how much of the write buffer is in use.
+func (t *Table) DirtyBytes() int64 { return t.dirty.Used() }

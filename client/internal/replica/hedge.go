@@ -70,6 +70,7 @@ func (r *Reader) readHedged(ctx context.Context, loc chunkmap.Location, order []
 	verdict, errs := err, []error{err}
 	if h.buffer != nil {
 		defer h.buffer.Release()
+		r.hedgedReads.Add(1)
 		if errs = append(errs, h.err); err != nil && h.err == nil {
 			n = copy(p, h.buffer.Bytes[:h.n])
 			if proto.KindOf(err) == proto.Interrupted {

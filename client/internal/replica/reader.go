@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -56,6 +57,13 @@ type Reader struct {
 	health  *health
 	local   *localTable
 	reports *semaphore.Weighted
+
+	localReads, remoteReads, hedgedReads atomic.Uint64
+}
+
+// Counts returns the numbers of short-circuit, remote and hedged reads so far.
+func (r *Reader) Counts() (local, remote, hedged uint64) {
+	return r.localReads.Load(), r.remoteReads.Load(), r.hedgedReads.Load()
 }
 
 // New returns a Reader. Close it to release its file descriptors.
@@ -81,6 +89,7 @@ type Result struct {
 func (r *Reader) Read(ctx context.Context, c Chunk, p []byte, off int64) (Result, error) {
 	done, suspect := r.readLocal(c, p, off)
 	if done {
+		r.localReads.Add(1)
 		return Result{Local: true, Short: p[len(p)-1] == 0}, nil
 	}
 	order := r.health.order(c.Chain)
@@ -102,6 +111,7 @@ func (r *Reader) Read(ctx context.Context, c Chunk, p []byte, off int64) (Result
 		}
 		if slices.Contains(errs, nil) {
 			clear(p[n:])
+			r.remoteReads.Add(1)
 			r.countReads(c, 1)
 			return Result{Short: n < len(p)}, nil
 		}
@@ -131,6 +141,7 @@ func (r *Reader) ReadBatch(ctx context.Context, chunks []chunkmap.Location, into
 				buffers, indexes = append(buffers, into[k]), append(indexes, k)
 			}
 		}
+		r.remoteReads.Add(uint64(len(requests)))
 		r.cfg.Transport.ReadEach(ctx, requests, buffers, func(k, n int, err error) {
 			done(indexes[k], err == nil && n == len(buffers[k]))
 		})

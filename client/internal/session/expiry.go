@@ -35,6 +35,7 @@ func (m *Manager) expire(h Handler) {
 	}
 	m.cfg.Logger.Error("session expired at the master; opening a new one", "session", uint64(s.ID()))
 	close(s.gone)
+	m.ended++
 	m.current, m.delegated = nil, delegatedOpens{}
 	clear(m.opens)
 	clear(m.closed)
@@ -42,6 +43,13 @@ func (m *Manager) expire(h Handler) {
 	h.Locks.Expire() // after the leases, so that no delegated lock is added later
 	m.broadcast()
 	syncx.Notify(m.expired)
+}
+
+// ExpiredSessions counts the sessions that the master has ended.
+func (m *Manager) ExpiredSessions() uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.ended
 }
 
 // NextExpiry waits for the oldest expiry that has not been recovered. It returns nil if ctx ends.

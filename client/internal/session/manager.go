@@ -88,6 +88,7 @@ type Manager struct {
 	logIndex  uint64        // the highest that the master announced in that epoch
 	hellos    Ticket        // Hellos built
 	welcomes  uint64        // Hellos answered
+	ended     uint64        // sessions that have expired
 
 	pingsAsked, pingsDone uint64 // calls of AwaitReturned, and those that an answer has covered
 

@@ -19,7 +19,7 @@ import (
 
 const pageBytes = 256 << 10 // of one reply to ReadDir
 
-// View combines the sources of metadata. All fields are required.
+// View combines the sources of metadata. All pointers are required.
 type View struct {
 	Sessions *session.Manager
 	RPC      *datarpc.Master
@@ -27,11 +27,13 @@ type View struct {
 	Chunks   *chunkmap.Map
 	Files    *openfile.Table
 	Atimes   *atime.Tracker
+
+	Entries, Attributes, Listings HitCounter
 }
 
 // GetAttr returns attributes from the cache or else the master.
 func (v *View) GetAttr(ctx context.Context, ino proto.InodeID) (fstypes.Attr, error) {
-	if attr, ok := v.CachedAttr(ino); ok {
+	if attr, ok := v.CachedAttr(ino); v.Attributes.Count(ok) {
 		return attr, nil
 	}
 	attr, err := v.RPC.GetAttr(ctx, ino)

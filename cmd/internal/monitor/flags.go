@@ -5,13 +5,20 @@ import (
 	"fmt"
 	"net"
 	"syscall"
+	"time"
 
 	"github.com/spf13/pflag"
 	"golang.org/x/net/netutil"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/proto"
 )
+
+// umount returns before the mount's process has closed its port, so the next one retries briefly.
+const listenRetries = 6
+
+var listenBackoff = backoff.Policy{Min: 20 * time.Millisecond, Max: 500 * time.Millisecond}
 
 // Flags are the values of --http and --pprof.
 type Flags struct {
@@ -44,6 +51,10 @@ func (f *Flags) Listen() (net.Listener, error) {
 		return nil, cli.Usagef("--http: %v", err)
 	}
 	listener, err := net.Listen("tcp", address)
+	for try := 0; try < listenRetries && errors.Is(err, syscall.EADDRINUSE); try++ {
+		time.Sleep(listenBackoff.Delay(try))
+		listener, err = net.Listen("tcp", address)
+	}
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return nil, proto.E(proto.InUse, "listen on", address, "another process is using the port; stop it or change --http")

@@ -146,6 +146,6 @@ func (s *Server) Started(service Service) {
 // Close closes the port and all connections.
 func (s *Server) Close() {
 	if s != nil {
-		_ = s.http.Close() // the process is about to exit
+		_ = s.http.Close() // nothing is lost with a connection
 	}
 }
