@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store"
@@ -37,7 +38,7 @@ const (
 
 // beginRequest identifies the caller. The request must be ended if there is no error.
 func beginRequest(ctx context.Context, sessions *session.Table, leases *coherence.Leases, kind requestKind, caller *pb.Caller, op, subject string) (*request, error) {
-	call, err := sessions.Begin(caller, op, subject)
+	call, err := sessions.Begin(access.From(ctx), caller, op, subject)
 	if err != nil {
 		return nil, err
 	}

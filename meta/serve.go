@@ -3,7 +3,9 @@ package meta
 import (
 	"context"
 
+	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -28,7 +30,8 @@ func inTerm(m *Master, handle func(*term) error) error {
 }
 
 // unary runs a handler once the term may serve: it waits for the verdict on the master's directory
-// and refuses the call if that is stale, or if a restore is pending.
+// and refuses the call if that is stale, or if a restore is pending. It confines the request
+// to the caller's export and adds chunk tokens to the reply.
 func unary[Q, R any](ctx context.Context, m *Master, req Q, handle func(*term, context.Context, Q) (*R, error)) (reply *R, err error) {
 	err = inTerm(m, func(t *term) error {
 		if err := t.freshness.Await(ctx); err != nil {
@@ -47,9 +50,16 @@ func unary[Q, R any](ctx context.Context, m *Master, req Q, handle func(*term, c
 			return err
 		}
 		defer t.countRequest(ctx, req, m.cfg.Now())
+		who := access.From(ctx)
+		if who.Restricted() {
+			if t.store.Read(func(st *state.State) { err = who.Confine(st, req) }); err != nil {
+				return err
+			}
+		}
 		if reply, err = handle(t, ctx, req); err != nil {
 			return err
 		}
+		who.AddTokens(t.store, t.sessionService.cluster.Cluster, req, reply)
 		// A request may outlive its session, and its reply may then carry the very chunk version
 		// that was meant to fence the session.
 		switch any(reply).(type) {

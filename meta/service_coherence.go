@@ -7,6 +7,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -36,7 +37,13 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 		}
 		err = r.AdmitRead(ctx, r.readAttr(ino, &reply.Attr))
 	default:
-		err = r.Acquire(ctx, exclusive, r.readAttr(ino, &reply.Attr))
+		err = r.Acquire(ctx, exclusive, func(st *state.State) proto.Kind {
+			kind := r.readAttr(ino, &reply.Attr)(st)
+			if kind == proto.OK && exclusive && !r.Peer.MayWrite(st, ino) {
+				return proto.Access
+			}
+			return kind
+		})
 		if err == nil && exclusive { // truncation by path writes without an open
 			s.chains.FenceIfSuspect(ino)
 		}

@@ -42,6 +42,8 @@ func (s *dataService) mayWrite(st *state.State, r *request, ino proto.InodeID) p
 		return kind
 	case !isRegular(&attr):
 		return proto.Invalid
+	case !r.Peer.MayWrite(st, ino): // whatever opens the session claims
+		return proto.Access
 	case s.sessions.HasWritable(r.Session, ino):
 		return proto.OK
 	}
@@ -51,7 +53,7 @@ func (s *dataService) mayWrite(st *state.State, r *request, ino proto.InodeID) p
 // mayRead is the check before a file is reflinked: the session has it open, or the caller has read
 // permission.
 func (s *dataService) mayRead(st *state.State, r *request, ino proto.InodeID) proto.Kind {
-	if s.sessions.HasOpen(r.Session, ino) {
+	if s.sessions.HasOpen(r.Session, ino) && r.Peer.MayRead(st, ino) {
 		_, kind := st.Attr(ino)
 		return kind
 	}
@@ -69,6 +71,9 @@ func (s *dataService) GetChunkLocation(ctx context.Context, r *request, req *pb.
 	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
 		r.Cover(ino)
 		reply.Chunks, kind = s.locateRange(st, ino, req.First, span, int(req.Count))
+		if kind == proto.OK && !r.Peer.MayRead(st, ino) && !r.Peer.MayWrite(st, ino) {
+			return proto.Access
+		}
 		return kind
 	})
 	if err == nil && len(reply.Chunks) > 0 {
@@ -250,7 +255,7 @@ func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRan
 		if kind := s.mayWrite(st, r, c.To); kind != proto.OK {
 			return kind
 		}
-		if !s.sessions.IsOpenOnlyBy(r.Session, c.From) {
+		if !s.sessions.IsOpenOnlyBy(r.Session, c.From) || !r.Peer.MayReflink(st, c.From, c.To) {
 			return proto.Busy
 		}
 		return proto.OK

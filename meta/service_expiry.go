@@ -123,7 +123,7 @@ func (s *sessionService) Reclaim(ctx context.Context, r *request, req *pb.Reclai
 	t := s.tombstones.Find(expired)
 	var err error
 	switch {
-	case t == nil || s.sessions.IsLive(expired):
+	case t == nil || s.sessions.IsLive(expired) || !r.Peer.MayUse(wire.SessionName(expired), t.Identity()):
 		return nil, r.Fail(proto.Stale, "the master keeps nothing of that session; see its --reclaim-time")
 	case req.Done:
 		s.tombstones.Release(t)
@@ -138,7 +138,10 @@ func (s *sessionService) reclaimInode(ctx context.Context, r *request, t *sessio
 	s.chains.FenceIfSuspect(ino) // even if it is refused: frames of the expired session may be in flight
 	var conflict string
 	check := func(st *state.State) proto.Kind {
-		if conflict = s.tombstones.Conflict(st, t, req); conflict != "" {
+		if conflict = s.tombstones.Conflict(st, t, req); conflict == "" && !r.Peer.MayWrite(st, ino) {
+			conflict = "only root may write to it"
+		}
+		if conflict != "" {
 			return proto.Stale
 		}
 		r.Cover(ino)

@@ -70,7 +70,7 @@ func (s *lookupService) ReadDir(ctx context.Context, r *request, req *pb.ReadDir
 			r.WantExclusive = ino
 		}
 		p := &pager{
-			st: st, cred: r.Cred, req: req, firsts: firstChunks{chains: s.chains},
+			st: st, cred: r.Cred, root: r.Peer.Root(), req: req, firsts: firstChunks{chains: s.chains},
 			entries: limit(req.MaxEntries, maxDirEntries), bytes: limit(req.MaxBytes, maxDirBytes),
 		}
 		if reply, kind = p.page(ino, req.Cookie); kind != proto.OK {
@@ -103,6 +103,7 @@ func limit(requested uint32, largest int) int {
 type pager struct {
 	st             *state.State
 	cred           state.Cred
+	root           proto.InodeID // of the caller's export
 	req            *pb.ReadDirRequest
 	entries, bytes int // the remaining budget
 	firsts         firstChunks
@@ -117,6 +118,9 @@ func (p *pager) page(ino proto.InodeID, cookie uint64) (*pb.ReadDirReply, proto.
 	parent, kind := p.st.Parent(ino)
 	if kind != proto.OK {
 		return nil, kind
+	}
+	if ino == p.root {
+		parent = ino
 	}
 	page := &pb.ReadDirReply{Parent: uint64(parent), Change: changeOf(p.st, ino), End: true, Entries: &pb.Entries{Attrs: p.req.Attrs}}
 	kind = p.st.ReadDir(ino, cookie, func(e state.DirEntry) bool {

@@ -278,7 +278,7 @@ func (s *openService) Reserve(_ context.Context, r *request, req *pb.ReserveRequ
 	if req.Files > maxReserve || req.Others > maxReserve || req.Files+req.Others == 0 {
 		return nil, r.Fail(proto.Invalid, "request at least one inode and at most 512 of each kind")
 	}
-	c := &state.Reserve{Header: s.header(r)}
+	c := &state.Reserve{Header: s.header(r), Volume: r.Peer.Export.GetVolume()}
 	c.Origin.Sequence = 0 // a retransmission reserves further inodes
 	for range req.Files {
 		members := s.tryPlace()

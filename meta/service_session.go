@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/activity"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
@@ -66,7 +67,8 @@ func (s *sessionService) serve(stream sessionStream) error {
 	if hello == nil {
 		return err
 	}
-	client, err := s.establish(hello)
+	who := access.From(stream.Context())
+	client, err := s.establish(who, hello)
 	if err != nil {
 		return err
 	}
@@ -87,7 +89,7 @@ func (s *sessionService) serve(stream sessionStream) error {
 	if proto.LevelRangeOf(hello.Levels).Max == proto.FeatureLevel1 {
 		fullChanged = nil // it does not know the event
 	}
-	if err = stream.Send(s.welcome(client, full)); err == nil {
+	if err = stream.Send(s.welcome(who, client, full)); err == nil {
 		err = sendRecalls(stream, s.leases.OutstandingRecalls(client))
 	}
 	for err == nil {
@@ -95,6 +97,9 @@ func (s *sessionService) serve(stream sessionStream) error {
 		case message := <-messages:
 			s.meter.KeepAlive(client.ID, message.GetKeepAlive())
 			if answer := message.GetReturned(); answer != nil {
+				if who.Restricted() {
+					s.store.Read(func(st *state.State) { who.ConfineReturned(st, answer) })
+				}
 				s.leases.Return(client, feed, answer)
 			} else if message.GetKeepAlive().GetGoodbye() {
 				if !s.endSession(client, goodbye) {
@@ -144,7 +149,7 @@ func (s *sessionService) awaitHello(messages <-chan *pb.SessionRequest, broken <
 }
 
 // establish checks a Hello and opens or resumes its session.
-func (s *sessionService) establish(hello *pb.Hello) (*session.Session, error) {
+func (s *sessionService) establish(who *access.Caller, hello *pb.Hello) (*session.Session, error) {
 	cluster, err := proto.ParseClusterID(hello.Cluster)
 	if err != nil {
 		return nil, err
@@ -160,9 +165,9 @@ func (s *sessionService) establish(hello *pb.Hello) (*session.Session, error) {
 		return nil, err
 	}
 	if hello.Resume != 0 {
-		return s.resume(hello)
+		return s.resume(who, hello)
 	}
-	client, err := s.sessions.Open(hello.Client)
+	client, err := s.sessions.OpenFor(who, hello.Client)
 	if err != nil {
 		return nil, err
 	}
@@ -175,8 +180,8 @@ func (s *sessionService) establish(hello *pb.Hello) (*session.Session, error) {
 
 // resume restores a session's opens from its Hello and, on its first stream of this term, also its
 // leases, uncommitted chunks and locks.
-func (s *sessionService) resume(hello *pb.Hello) (*session.Session, error) {
-	client := s.sessions.Find(proto.SessionID(hello.Resume))
+func (s *sessionService) resume(who *access.Caller, hello *pb.Hello) (*session.Session, error) {
+	client := s.sessions.FindFor(who, proto.SessionID(hello.Resume))
 	switch {
 	case client == nil:
 		return nil, errExpired
@@ -188,7 +193,10 @@ func (s *sessionService) resume(hello *pb.Hello) (*session.Session, error) {
 	case !s.sessions.KeepAlive(client): // it must not expire while its state is restored
 		return nil, errExpired
 	}
-	if err := s.sessions.ClearSilence(client); err != nil {
+	if who.Restricted() {
+		s.store.Read(func(st *state.State) { who.ConfineHello(st, hello) })
+	}
+	if err := errors.Join(s.sessions.Bind(client, who), s.sessions.ClearSilence(client)); err != nil {
 		return nil, proto.E(proto.Unavailable, "resume session", wire.SessionName(client.ID), err.Error())
 	}
 	s.sessions.RestoreOpens(client, hello)
@@ -243,13 +251,13 @@ func (s *sessionService) keepAlive(stream sessionStream, client *session.Session
 	return stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Alive{Alive: &pb.Alive{UnixNanos: s.cfg.Now().UnixNano()}}})
 }
 
-func (s *sessionService) welcome(client *session.Session, full bool) *pb.SessionEvent {
+func (s *sessionService) welcome(who *access.Caller, client *session.Session, full bool) *pb.SessionEvent {
 	return &pb.SessionEvent{Event: &pb.SessionEvent_Welcome{Welcome: &pb.Welcome{
 		Session: uint64(client.ID), Cluster: s.cluster.Cluster.String(), Epoch: uint64(s.cluster.Epoch),
 		TimeoutMs: uint32(s.cfg.SessionTimeout.Milliseconds()), LeaseMs: uint32(s.cfg.LeaseTime.Milliseconds()),
 		ChunkSize: s.cluster.ChunkSize, Replicas: s.cluster.Replicas, MinReplicas: s.cluster.MinReplicas,
 		LogIndex: s.store.Applied(), FeatureLevel: uint32(s.store.FeatureLevel()),
-		Slots: session.Slots, Root: uint64(proto.RootInode), Full: full,
+		Slots: session.Slots, Root: uint64(who.Root()), Export: who.Export, Full: full,
 	}}}
 }
 

@@ -17,3 +17,7 @@ const (
 	// PrivilegeSetID keeps the set-id bits that an unprivileged caller would clear.
 	PrivilegeSetID
 )
+
+// Squashed marks the credentials of a root-squashed client, whose privileges reach only as far as
+// some user other than root could. The master sets it; it ignores what a client says.
+const Squashed Privileges = 1 << 7

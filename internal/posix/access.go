@@ -55,8 +55,10 @@ type Inode struct {
 // Type returns the file type: one of the Type constants.
 func (n Inode) Type() uint32 { return n.Mode & TypeMask }
 
-// Has reports whether the caller has privilege p.
-func (c *Cred) Has(p proto.Privileges) bool { return c.UID == 0 || c.Privileges&p != 0 }
+// Has reports whether the caller has privilege p without limits.
+func (c *Cred) Has(p proto.Privileges) bool {
+	return !c.IsSquashed() && (c.UID == 0 || c.Privileges&p != 0)
+}
 
 // InGroup reports whether gid is the caller's primary group or a supplementary one.
 func (c *Cred) InGroup(gid uint32) bool { return c.GID == gid || slices.Contains(c.Groups, gid) }
@@ -70,6 +72,8 @@ func (c *Cred) May(n Inode, mask uint32) bool {
 	switch {
 	case c.Has(proto.PrivilegeAccess):
 		return mask&Exec == 0 || n.Type() == TypeDir || n.Mode&anyExec != 0
+	case c.hasLimited(proto.PrivilegeAccess):
+		return anyUserMay(n, mask) && (mask&Exec == 0 || n.Type() == TypeDir || n.Mode&anyExec != 0)
 	case c.UID == n.UID: // the owner's ACL entry always equals the mode's owner bits
 		return n.Mode>>6&mask == mask
 	}

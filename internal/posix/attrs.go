@@ -55,6 +55,12 @@ func (c *Cred) ModeAfterWrite(n Inode) uint32 {
 	if c.Has(proto.PrivilegeSetID) {
 		return n.Mode
 	}
+	if c.hasLimited(proto.PrivilegeSetID) && n.UID != 0 { // what the owner could set again
+		if n.GID == 0 {
+			return n.Mode &^ SetGID
+		}
+		return n.Mode
+	}
 	return c.ClearSetIDs(n)
 }
 
@@ -67,7 +73,9 @@ func (c *Cred) ClearSetIDs(n Inode) uint32 {
 	return n.Mode &^ SetIDs
 }
 
-func (c *Cred) keepsSetGID(gid uint32) bool { return c.Has(proto.PrivilegeSetID) || c.InGroup(gid) }
+func (c *Cred) keepsSetGID(gid uint32) bool {
+	return c.Has(proto.PrivilegeSetID) || c.InGroup(gid) || c.hasLimited(proto.PrivilegeSetID) && gid != 0
+}
 
 // CheckUtimes decides whether the caller may set times of n. Setting both to the current time
 // (touch) needs only write permission; everything else is reserved for the owner.

@@ -29,6 +29,7 @@ type Table struct {
 	waiting  int      // claims that are not granted
 	recalls  uint64   // sent so far
 	pressed  *account // was asked last for leases because there were too many; nil: nobody was
+	paused   int      // see Pause
 }
 
 // New makes an empty table.
@@ -98,6 +99,9 @@ func (t *Table) Grant(id proto.SessionID, ino proto.InodeID, mode Mode) Mode {
 // grant needs claimed if the session's own claim on the inode has been granted, and
 // holds others back.
 func (t *Table) grant(a *account, ino proto.InodeID, mode Mode, limits Limits, claimed bool) Mode {
+	if t.paused > 0 {
+		return None
+	}
 	l := t.find(a.id, ino)
 	if l == nil && len(a.debts) > 0 {
 		if _, owed := a.debts[ino]; owed {

@@ -83,12 +83,26 @@ func (t *tables) checkSize(c *SetAttr, slot uint32) proto.Kind {
 		return proto.IsDir
 	case n.kind() != typeFile:
 		return proto.Invalid
-	case c.Set&SetOpened == 0 && !t.may(slot, &c.Cred, posix.Write):
+	case !t.mayResize(c, slot):
 		return proto.Access
 	case c.Size > MaxFileSize:
 		return proto.FileTooBig
 	}
 	return proto.OK
+}
+
+// mayResize checks that the caller may write to a file, or has it open for writing.
+func (t *tables) mayResize(c *SetAttr, slot uint32) bool {
+	if c.Set&SetOpened != 0 {
+		return t.mayHaveOpened(slot, &c.Cred)
+	}
+	return t.may(slot, &c.Cred, posix.Write)
+}
+
+// mayHaveOpened reports whether the caller's claim to have a file open for writing is acceptable.
+// Opens are not logged, so a squashed client could claim any.
+func (t *tables) mayHaveOpened(slot uint32, cred *Cred) bool {
+	return !cred.IsSquashed() || t.may(slot, &posix.AnyUser, posix.Write)
 }
 
 // checkDrop: who may write to a file takes its privileges away by doing so.
@@ -98,7 +112,7 @@ func (t *tables) checkDrop(c *SetAttr, slot uint32) proto.Kind {
 		return proto.OK
 	case t.inodes.get(slot).kind() != typeFile:
 		return proto.Invalid
-	case c.Set&SetOpened == 0 && !t.may(slot, &c.Cred, posix.Write):
+	case !t.mayResize(c, slot):
 		return proto.Access
 	}
 	return proto.OK
@@ -143,7 +157,7 @@ func (t *tables) setOwner(c *SetAttr, slot uint32) {
 	if c.Set&SetGID != 0 {
 		owner.gid = c.GID
 	}
-	t.putOwner(slot, owner.uid, owner.gid)
+	t.putOwner(slot, owner)
 }
 
 // capabilityName is the attribute that holds the capabilities of an executable.

@@ -53,3 +53,11 @@ func (l *loader) loadBinding() {
 	l.check(c.Session > l.bound && l.bindSession(c).Kind == proto.OK, "a session's identity out of order or range")
 	l.bound = c.Session
 }
+
+// SessionIdentity returns the identity that a session is bound to, or 0.
+func (s *State) SessionIdentity(id proto.SessionID) uint64 {
+	if i := s.session(id); i != 0 {
+		return s.sessions.get(i).identity
+	}
+	return 0
+}

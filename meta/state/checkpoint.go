@@ -28,6 +28,7 @@ import (
 //	2 nodes        in order of ids from 1: uuid instance, bytes address
 //	3 inodes       in order of slots from 1: u8 form, u32 generation. Form 0: the slot is free.
 //	               The others go on: u16 mode, u32 nlink, u32 uid, u32 gid, u32 rdev, u64 size,
+//	               u32 volume,
 //	               stamp mtime, stamp btime, u64 change (below 2^48), in form 2 also: stamp atime, stamp ctime;
 //	               nlink 65535 is a file that never had a name and may get one;
 //	               form 1 when atime = btime and ctime = mtime. Form 3 (a time without a stamp):
@@ -56,6 +57,7 @@ import (
 //	16 silences    in order of ids: u64 session, u32 milliseconds that it has been absent (not 0)
 //	17 records     in order of keys: bytes key, bytes value (not empty)
 //	18 bindings    in order of ids: u64 session, u64 identity (not 0)
+//	19 volumes     in order of ids from 1: u32 the volume that it is nested in
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -63,9 +65,9 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
-// Format 9 is the same without the sections from 17 on, 8 also without sections 15 and 16, 7 also
-// without section 14, and 6 also without the feature level. They are written while the cluster is
-// at level 4, 3, 2 and 1.
+// Format 9 is the same without the sections from 17 on and the inodes' volumes, 8 also without
+// sections 15 and 16, 7 also without section 14, and 6 also without the feature level. They are
+// written while the cluster is at level 4, 3, 2 and 1.
 // Older formats are still read: 5 is the same without section 13, 4 is the same without section 12, 3 also without move 4, 2 also without form 3 of inodes, 1 also
 // without forms 3 and 4 of chunks.
 const (
@@ -103,6 +105,7 @@ const (
 	sectionSilences
 	sectionRecords
 	sectionBindings
+	sectionVolumes
 	sectionEnd uint8 = 255
 )
 
@@ -271,6 +274,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.silences(t)
 	w.records(t)
 	w.bindings(t)
+	w.volumes(t)
 }
 
 func (w *checkpointWriter) growing(t *tables) {
@@ -376,6 +380,9 @@ func (w *checkpointWriter) inode(t *tables, slot uint32, n *inode) {
 	w.u32(owner.gid)
 	w.u32(rdev)
 	w.u64(t.size(n))
+	if t.level >= proto.FeatureLevel5 {
+		w.u32(owner.volume)
+	}
 	if form == formInodeFar {
 		w.u64(0)
 		w.u64(0)

@@ -261,6 +261,8 @@ func (s *State) commit(c *Commit) Result {
 		return Result{Kind: kind}
 	case c.Size > MaxFileSize:
 		return Result{Kind: proto.FileTooBig}
+	case !s.mayHaveOpened(slot, &c.Cred):
+		return Result{Kind: proto.Access}
 	}
 	for _, id := range c.Chunks {
 		if chunk, ok := s.chunk(id); !ok || !s.holds(slot, chunk) {

@@ -57,6 +57,8 @@ import (
 //	33 SetSilence    see there
 //	34 PutRecords    flag reset, list of (bytes key, bytes value)
 //	35 BindSession   u64 session, u64 identity
+//	36 MakeVolume    u64 directory, flag if-empty
+//	37 ReserveIn     like Reserve, then u32 volume (not 0)
 //	40 RenameWhiteout like Rename
 //
 // An answer that a session's slot keeps:
@@ -392,6 +394,9 @@ func (c *Reserve) Encode(dst []byte) []byte {
 	p := (*put)(&dst)
 	p.header(&c.Header)
 	p.chains(c.Chains)
+	if c.Volume != 0 {
+		p.u32(c.Volume)
+	}
 	return dst
 }
 
@@ -543,6 +548,8 @@ func decode(op Op, t *take) Command {
 		return decodePutRecords(t)
 	case OpBindSession:
 		return t.binding()
+	case OpMakeVolume:
+		return &MakeVolume{Directory: t.inode(), IfEmpty: t.flag()}
 	case OpRestoreNode:
 		return &RestoreNode{Node: proto.NodeID(t.u32()), Instance: t.uuid(), Address: string(t.bytes())}
 	case OpOperate:
@@ -569,6 +576,10 @@ func decodeOfClient(op Op, t *take) Command {
 		return c
 	case OpReserve:
 		return &Reserve{Header: t.header(), Chains: t.chains()}
+	case OpReserveIn:
+		c := &Reserve{Header: t.header(), Chains: t.chains(), Volume: t.u32()}
+		t.bad = t.bad || c.Volume == 0
+		return c
 	case OpLink:
 		return &Link{Header: t.header(), Inode: t.inode(), Parent: t.inode(), Name: t.bytes()}
 	case OpUnlink:

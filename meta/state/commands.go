@@ -48,6 +48,8 @@ const (
 	OpSetSilence
 	OpPutRecords
 	OpBindSession
+	OpMakeVolume
+	OpReserveIn // a Reserve in a volume other than 0
 	opEnd
 )
 
@@ -353,6 +355,7 @@ const (
 type Reserve struct {
 	Header
 	Chains [][]proto.NodeID // one for each inode, 1 to MaxAssign; not empty: assign chunk 0
+	Volume uint32           // they can become files in this volume and those nested in it
 }
 
 // MakeReserved is a Make of an inode that was reserved, and is as it was then: otherwise
@@ -385,7 +388,14 @@ func (*Access) Op() Op       { return OpAccess }
 func (*CopyChunks) Op() Op   { return OpCopyChunks }
 func (*Operate) Op() Op      { return OpOperate }
 func (*TakeClone) Op() Op    { return OpTakeClone }
-func (*Reserve) Op() Op      { return OpReserve }
+
+// Op is OpReserve, or OpReserveIn.
+func (c *Reserve) Op() Op {
+	if c.Volume != 0 {
+		return OpReserveIn
+	}
+	return OpReserve
+}
 
 // Op is OpCommit, or OpCommitGrowing.
 func (c *Commit) Op() Op {

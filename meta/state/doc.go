@@ -36,6 +36,7 @@
 //   - A chunk belongs to exactly one inode and index, unless it is shared: then it has a
 //     reference for each of its places, and goes with the last of them. What is shared
 //     is committed, and never becomes a chunk that may be written to.
+//   - All names of an inode are in one volume (volumes.go).
 //   - Only Apply changes anything.
 //
 // # Memory

@@ -71,12 +71,12 @@ func (t *tables) inodeID(slot uint32) proto.InodeID {
 }
 
 // newInode makes an inode without a name whose times are all now.
-func (t *tables) newInode(mode, uid, gid uint32, now Time) uint32 {
+func (t *tables) newInode(mode uint32, owner ownerKey, now Time) uint32 {
 	slot := t.inodes.alloc()
 	n := t.inodes.mut(slot)
 	*n = inode{generation: max(n.generation, t.restore.Generation), mode: uint16(mode), change: 1}
 	t.putTimes(slot, times{atime: now, mtime: now, ctime: now, btime: now})
-	t.putOwner(slot, uid, gid)
+	t.putOwner(slot, owner)
 	t.counts.add(n.kind(), 1)
 	return slot
 }
@@ -182,7 +182,7 @@ func (t *tables) attr(slot uint32) Attr {
 		Inode: t.inodeID(slot), Mode: uint32(n.mode), Nlink: t.nlink(slot), UID: owner.uid, GID: owner.gid,
 		Size:  t.size(n),
 		Atime: w.atime, Mtime: w.mtime, Ctime: w.ctime, Btime: w.btime,
-		Change: t.change(slot), Plain: t.xattrs(slot) == 0,
+		Change: t.change(slot), Plain: t.xattrs(slot) == 0, Volume: owner.volume,
 	}
 	switch n.kind() {
 	case typeFile:

@@ -48,6 +48,8 @@ func Load(r io.Reader) (*State, error) {
 	l.each(sectionSilences, l.loadSilence)
 	l.each(sectionRecords, l.loadRecord)
 	l.each(sectionBindings, l.loadBinding)
+	l.each(sectionVolumes, l.loadVolume)
+	l.after(l.afterVolumes)
 	l.end()
 	if l.err != nil {
 		return nil, l.err
@@ -80,6 +82,7 @@ type loader struct {
 	answers    slotGroup
 	silent     proto.SessionID // of the record before, in the section of silences
 	bound      proto.SessionID // likewise, of bindings
+	lastVolume uint32          // the highest that an inode is in
 }
 
 // xattrTail is the end of the list of attributes of the inode read last.

@@ -9,6 +9,7 @@ type inodeRecord struct {
 	generation     uint32
 	nlink          uint32
 	uid, gid, rdev uint32
+	volume         uint32
 	size, change   uint64
 	times          times
 }
@@ -21,6 +22,10 @@ func (l *loader) decodeInode(r *inodeRecord) {
 		return
 	}
 	r.mode, r.nlink, r.uid, r.gid, r.rdev, r.size = l.u16(), l.u32(), l.u32(), l.u32(), l.u32(), l.u64()
+	if r.volume = 0; l.format > checkpointFormatLevel4 {
+		r.volume = l.u32()
+		l.lastVolume = max(l.lastVolume, r.volume)
+	}
 	mtime, btime := l.stamp(), l.stamp()
 	r.change = l.u64()
 	r.times = l.times(r.form, mtime, btime)
@@ -75,7 +80,7 @@ func (l *loader) putInode(r *inodeRecord) string {
 	l.inodes.live++
 	*n = inode{generation: r.generation, mode: r.mode}
 	l.putTimes(slot, r.times)
-	l.putOwner(slot, r.uid, r.gid)
+	l.putOwner(slot, ownerKey{r.uid, r.gid, r.volume})
 	l.putSize(slot, r.size)
 	l.putChange(slot, r.change)
 	switch n.kind() {

@@ -101,6 +101,9 @@ func (s *State) makeOf(c *Make, reserved uint32) Result {
 	if kind := s.checkMake(c, mode); kind != proto.OK {
 		return Result{Kind: kind}
 	}
+	if reserved != 0 && !s.mayName(reserved, l.dir) {
+		return Result{Kind: proto.CrossDevice}
+	}
 	isDir := mode&typeMask == typeDir
 	if isDir && s.directory(l.dir).nlink >= maxDirLinks {
 		return Result{Kind: proto.TooManyLinks}
@@ -108,11 +111,11 @@ func (s *State) makeOf(c *Make, reserved uint32) Result {
 
 	now := c.Now
 	inherited := s.inherit(l.dir, &c.Cred, mode, c.Umask)
-	slot := reserved
+	slot, owner := reserved, ownerKey{c.Cred.UID, inherited.gid, s.volume(l.dir)}
 	if slot == 0 {
-		slot = s.newInode(inherited.mode, c.Cred.UID, inherited.gid, now)
+		slot = s.newInode(inherited.mode, owner, now)
 	} else {
-		s.becomes(slot, inherited.mode, c.Cred.UID, inherited.gid, now)
+		s.becomes(slot, inherited.mode, owner, now)
 	}
 	n := s.inodes.mut(slot)
 	n.nlink = 1
@@ -167,8 +170,11 @@ func (s *State) link(c *Link) Result {
 		return Result{Kind: proto.NotPermitted}
 	case n.nlink == 0:
 		return Result{Kind: proto.NotFound}
+	case !s.mayName(slot, l.dir):
+		return Result{Kind: proto.CrossDevice}
 	case n.nlink == unnamed:
 		s.adopt(slot)
+		s.putVolume(slot, s.volume(l.dir))
 	case n.nlink >= MaxLinks:
 		return Result{Kind: proto.TooManyLinks}
 	}

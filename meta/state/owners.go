@@ -1,6 +1,6 @@
 package state
 
-// ownerRecord is a user and a group that inodes belong to. There are few such pairs, so the
+// ownerRecord is a user, a group and a volume that inodes belong to. There are few of them, so the
 // record of an inode has a number of 32 bits in their place. Numbers are nothing that a
 // checkpoint or an answer tells of.
 type ownerRecord struct {
@@ -8,12 +8,9 @@ type ownerRecord struct {
 	uses uint32 // by inodes; of a free slot the next one
 }
 
-type ownerKey struct{ uid, gid uint32 }
+type ownerKey struct{ uid, gid, volume uint32 }
 
 func (o *ownerRecord) freeLink() *uint32 { return &o.uses }
-
-// rootOwner is the number of user and group 0, who are always known.
-const rootOwner = 1
 
 // owners are the pairs in use.
 type owners struct {
@@ -23,7 +20,7 @@ type owners struct {
 
 func newOwners() owners {
 	o := owners{slab: newSlab[ownerRecord](8), numbers: map[ownerKey]uint32{}}
-	o.use(ownerKey{}) // rootOwner
+	o.use(ownerKey{}) // root keeps number 1
 	return o
 }
 
@@ -61,10 +58,10 @@ func (t *tables) ownerNumber(n *inode) uint32 {
 	return number
 }
 
-// putOwner sets user and group of an inode.
-func (t *tables) putOwner(slot, uid, gid uint32) {
+// putOwner sets user, group and volume of an inode.
+func (t *tables) putOwner(slot uint32, key ownerKey) {
 	before := t.ownerNumber(t.inodes.get(slot))
-	number := t.owners.use(ownerKey{uid, gid})
+	number := t.owners.use(key)
 	if before != 0 {
 		t.owners.drop(before)
 	}

@@ -2,7 +2,8 @@ package state
 
 import "github.com/distrifs/distrifs/proto"
 
-// KnownPrivileges are the privileges that a log record may carry.
+// KnownPrivileges are the privileges that a client may state. A log record may also carry
+// proto.Squashed, from feature level 5 on.
 const KnownPrivileges = proto.PrivilegeAccess | proto.PrivilegeOwner | proto.PrivilegeSetID
 
 // clientCommand is a command with a Header.
@@ -32,7 +33,7 @@ func decodeRecord(op Op, t *take) Command {
 	if !ok {
 		return nil
 	}
-	t.bad = t.bad || privileges == 0 || privileges&^KnownPrivileges != 0
+	t.bad = t.bad || privileges == 0 || privileges&^(KnownPrivileges|proto.Squashed) != 0
 	c.cred().Privileges = privileges
 	return c
 }

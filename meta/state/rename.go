@@ -56,6 +56,8 @@ func (t *tables) checkRename(c *Rename, from, to *location) proto.Kind {
 	switch {
 	case from.entry == 0:
 		return proto.NotFound
+	case t.volume(from.dir) != t.volume(to.dir):
+		return proto.CrossDevice
 	case c.NoReplace && to.entry != 0:
 		return proto.Exists
 	case c.Exchange && to.entry == 0:

@@ -1,13 +1,16 @@
 package state
 
-import "github.com/distrifs/distrifs/proto"
+import (
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/proto"
+)
 
 // Inodes that are reserved are orphans, as files of O_TMPFILE are, and go like them when
 // the session that reserved them has them open no more: nobody has to remember which
 // they are.
 
 func (s *State) reserve(c *Reserve) Result {
-	if len(c.Chains) == 0 || len(c.Chains) > MaxAssign {
+	if len(c.Chains) == 0 || len(c.Chains) > MaxAssign || uint64(c.Volume) > uint64(len(s.volumes)) {
 		return Result{Kind: proto.Invalid}
 	}
 	for _, chain := range c.Chains {
@@ -18,9 +21,13 @@ func (s *State) reserve(c *Reserve) Result {
 			return Result{Kind: kind}
 		}
 	}
+	owner := ownerKey{volume: c.Volume}
+	if c.Cred.IsSquashed() { // it can write to them, and could link one as it is
+		owner.uid, owner.gid = posix.Nobody, posix.Nobody
+	}
 	var r Result
 	for _, chain := range c.Chains {
-		slot := s.newInode(typeFile, 0, 0, c.Now)
+		slot := s.newInode(typeFile, owner, c.Now)
 		s.inodes.mut(slot).nlink = unnamed
 		s.addOrphan(slot)
 		r.Inodes = append(r.Inodes, s.inodeID(slot))
@@ -51,16 +58,25 @@ func (s *State) Reserved(ino proto.InodeID) bool {
 // isReserved tells whether an inode is as Reserve made it.
 func (t *tables) isReserved(slot uint32) bool {
 	n := t.inodes.get(slot)
-	return n.mode == typeFile && n.nlink == unnamed && n.owner == rootOwner && n.cold == 0 && n.change == 1 && n.size == 0
+	if n.mode != typeFile || n.nlink != unnamed || n.change != 1 || n.size != 0 {
+		return false
+	}
+	owner := t.owner(n)
+	if t.level < proto.FeatureLevel5 {
+		return owner == ownerKey{} && n.cold == 0
+	}
+	// Whether there is a cold record depends on the owner's number, which differs among masters.
+	return owner.uid == owner.gid && (owner.uid == 0 || owner.uid == posix.Nobody) &&
+		t.change(slot) == 1 && t.size(n) == 0 && t.xattrs(slot) == 0
 }
 
 // becomes makes what newInode makes of an inode that is reserved.
-func (t *tables) becomes(slot uint32, mode, uid, gid uint32, now Time) {
+func (t *tables) becomes(slot, mode uint32, owner ownerKey, now Time) {
 	t.adopt(slot)
 	n := t.inodes.mut(slot)
 	t.counts.add(n.kind(), -1)
-	*n = inode{generation: n.generation, mode: uint16(mode), owner: n.owner, change: 1, content: n.content}
+	*n = inode{generation: n.generation, mode: uint16(mode), owner: n.owner, cold: n.cold, change: 1, content: n.content}
 	t.putTimes(slot, times{atime: now, mtime: now, ctime: now, btime: now})
-	t.putOwner(slot, uid, gid)
+	t.putOwner(slot, owner)
 	t.counts.add(n.kind(), 1)
 }

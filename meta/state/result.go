@@ -37,6 +37,7 @@ type Attr struct {
 	Atime, Mtime, Ctime, Btime Time
 	Change                     uint64 // raised by every change of the inode
 	Plain                      bool   // no extended attributes; false, as a slot recalls it: perhaps some
+	Volume                     uint32 // see volumes.go
 }
 
 // Chunk is a chunk as the log knows it: who may be trusted at which version.

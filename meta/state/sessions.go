@@ -134,6 +134,9 @@ func (t *tables) recall(o Origin) (result Result, done bool) {
 	default:
 		result, _ = decodeResult(t.arena.blob(nil, kept.answer)) // what encodeResult wrote
 		result.Repeated = true
+		if slot, ok := t.inode(result.Attr.Inode); ok { // a slot does not keep it
+			result.Attr.Volume = t.volume(slot)
+		}
 		return result, true
 	}
 }

@@ -140,6 +140,8 @@ func (s *State) executeGrowing(c Command) Result {
 		return s.access(c)
 	case *Reserve:
 		return s.reserve(c)
+	case *MakeVolume:
+		return s.makeVolume(c)
 	case *CopyChunks:
 		return s.copyChunks(c)
 	}
@@ -158,7 +160,7 @@ func (s *State) init(c *Init) Result {
 		return Result{Kind: proto.Invalid}
 	}
 	s.config = config
-	root := s.newInode(typeDir|0o755, 0, 0, c.Now)
+	root := s.newInode(typeDir|0o755, ownerKey{}, c.Now)
 	s.inodes.mut(root).content = s.newDirectory(root)
 	return Result{Inode: s.inodeID(root), Attr: s.attr(root)}
 }

@@ -15,6 +15,7 @@ type tables struct {
 	restore     Restore
 	timeouts    Timeouts
 	records     *Records
+	volumes     []uint32 // by id from 1: the volume that it is nested in; see volumes.go
 
 	inodes   slab[inode, *inode]
 	owners   owners
@@ -39,6 +40,8 @@ type tables struct {
 type limits struct {
 	slots uint32 // of each slab
 	pages int    // of the arena
+
+	volumeInodes int
 }
 
 // newTables makes empty tables. Pages are about 64 KiB; where records are many, a
@@ -58,7 +61,7 @@ func newTables() tables {
 		nodes:    newSlab[node](8),
 		arena:    newArena(),
 		hash:     hashName,
-		limits:   limits{slots: MaxInodes, pages: maxArenaPages - sparePages},
+		limits:   limits{slots: MaxInodes, pages: maxArenaPages - sparePages, volumeInodes: MaxVolumeInodes},
 	}
 }
 

@@ -26,7 +26,7 @@ func (s *State) makeUnnamed(c *MakeUnnamed) Result {
 		}
 	}
 	inherited := s.inherit(dir, &c.Cred, typeFile|c.Mode&posix.PermMask, c.Umask)
-	slot := s.newInode(inherited.mode, c.Cred.UID, inherited.gid, c.Now)
+	slot := s.newInode(inherited.mode, ownerKey{c.Cred.UID, inherited.gid, s.volume(dir)}, c.Now)
 	s.inodes.mut(slot).nlink = unnamed
 	s.addOrphan(slot)
 	s.receive(slot, inherited)

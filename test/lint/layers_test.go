@@ -21,6 +21,7 @@ var layers = map[string][][]string{
 	"meta": {
 		{"consensus"},
 		{"activity", "task", "wire", "store", "peer", "health", "chunklock", "command"},
+		{"access"},
 		{"membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "nodetest"},
 		{"coherence", "writeback", "repair"},
 		{"admin"},

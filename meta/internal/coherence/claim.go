@@ -37,6 +37,7 @@ type Claim struct {
 
 	leases *Leases
 	call   *session.Call
+	st     *state.State // valid inside store.Read
 
 	inodes        [maxCovered]proto.InodeID
 	growing       [maxCovered]bool // which of them are under construction
@@ -114,7 +115,7 @@ func (c *Claim) Acquire(ctx context.Context, exclusive bool, check Check) error 
 func (c *Claim) Grant(read func(st *state.State)) {
 	l := c.leases
 	l.cfg.Store.Read(func(st *state.State) {
-		c.count = 0
+		c.count, c.st = 0, st
 		read(st)
 		c.noteGrowing(st)
 		if c.count > 0 && !l.disabled() && !l.inGrace() {
@@ -152,7 +153,7 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 		var unrecovered proto.InodeID
 		ready := true
 		l.cfg.Store.Read(func(st *state.State) {
-			c.count = 0
+			c.count, c.st = 0, st
 			kind = check(st)
 			c.noteGrowing(st)
 			switch {
@@ -260,7 +261,7 @@ func (c *Claim) grant(t *leases.Table) {
 		return got
 	}
 	mode := func(ino proto.InodeID, exclusive bool) leases.Mode {
-		if exclusive && sessions.IsOpenOnlyBy(c.call.Session, ino) {
+		if exclusive && sessions.IsOpenOnlyBy(c.call.Session, ino) && c.call.Peer.MayWrite(c.st, ino) {
 			return leases.Exclusive
 		}
 		return leases.Shared

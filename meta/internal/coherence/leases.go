@@ -55,6 +55,7 @@ type Leases struct {
 	// orphans were not open in the reaper's last round. They are leased only to sessions that have
 	// them open; otherwise repeated lookups could keep one alive forever.
 	orphans map[proto.InodeID]bool
+	empty   chan struct{} // closed when no lease is held; nil unless RevokeAll has waited for that
 }
 
 // NewLeases returns an empty table, in its grace period if any session is absent.
@@ -76,6 +77,10 @@ func (l *Leases) update(fn func(t *leases.Table)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	fn(l.table)
+	if l.empty != nil && l.table.Stats().Held == 0 {
+		close(l.empty)
+		l.empty = nil
+	}
 	for _, id := range l.table.News() {
 		l.cfg.Sessions.NotifyRecalls(id)
 	}

@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 
+	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
@@ -40,7 +41,8 @@ func (s *Session) slot(number uint32) *slot {
 type Call struct {
 	Op, Subject string // for errors: "create", `"x" in inode 7`
 	Cred        state.Cred
-	Session     *Session // nil for a call without a session, which may only read
+	Peer        *access.Caller // nil for the master's own work
+	Session     *Session       // nil for a call without a session, which may only read
 
 	origin state.Origin
 	slot   *slot // held; nil without a sequence
@@ -48,15 +50,15 @@ type Call struct {
 
 // Begin identifies a caller. A session that it names must be live and must have resumed in this
 // term: what Hello restates is older than this call, and Hello may show that this master is stale.
-func (t *Table) Begin(caller *pb.Caller, op, subject string) (Call, error) {
-	c := Call{Op: op, Subject: subject, Cred: wire.Cred(caller), origin: state.Origin{
+func (t *Table) Begin(who *access.Caller, caller *pb.Caller, op, subject string) (Call, error) {
+	c := Call{Op: op, Subject: subject, Peer: who, Cred: who.Cred(wire.Cred(caller)), origin: state.Origin{
 		Session: proto.SessionID(caller.GetSession()), Slot: caller.GetSlot(), Sequence: caller.GetSequence(),
 	}}
 	if len(c.Cred.Groups) > proto.MaxGroups {
 		return c, c.Fail(proto.Invalid, "too many groups")
 	}
 	if id := c.origin.Session; id != 0 {
-		if c.Session = t.Find(id); c.Session == nil || t.IsAbsent(c.Session) {
+		if c.Session = t.FindFor(who, id); c.Session == nil || t.IsAbsent(c.Session) {
 			return c, c.Fail(proto.SessionExpired, "resume the session, or open a new one")
 		}
 	}

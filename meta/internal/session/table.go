@@ -33,9 +33,10 @@ type Session struct {
 	ID     proto.SessionID
 	Client string
 
-	ended   chan struct{}
-	leased  atomic.Bool
-	evicted atomic.Bool
+	ended    chan struct{}
+	leased   atomic.Bool
+	identity atomic.Uint64
+	evicted  atomic.Bool
 
 	slotsMu sync.Mutex
 	slots   []*slot // by number, allocated on first use: many sessions change nothing
@@ -48,6 +49,8 @@ type Session struct {
 	delegated map[proto.InodeID]bool
 	feed      *Feed          // of the newest stream, or nil
 	levels    *pb.LevelRange // nil until welcomed in this term
+
+	identityName string // empty until it has connected in this term
 
 	silenceLogged bool // the log may say that it has been absent
 	resuming      bool // ClearSilence was called
@@ -76,6 +79,7 @@ func NewTable(st *store.Store, clock *Clock) *Table {
 			s := t.add(info.ID, info.Client)
 			s.heard = s.heard.Add(-info.Silence)
 			s.renewed, s.absent, s.silenceLogged = s.heard, true, info.Silence > 0
+			s.identity.Store(info.Identity)
 			t.absent++
 		}
 	}
@@ -280,7 +284,7 @@ func (t *Table) Status(st *state.State) (list []*pb.SessionStatus) {
 			}
 		}
 		list = append(list, &pb.SessionStatus{
-			Session: uint64(s.ID), Client: s.Client, Levels: s.levels,
+			Session: uint64(s.ID), Client: s.Client, Levels: s.levels, Identity: s.identityName,
 			LastHeardMs: uint64(now.Sub(s.heard).Milliseconds()), OpenFiles: uint32(files),
 		})
 	}

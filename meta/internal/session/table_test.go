@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -51,7 +52,7 @@ func mustOpen(t *testing.T, table *Table) *Session {
 
 // mutation begins a call in slot 1.
 func mutation(ctx context.Context, table *Table, s *Session, sequence uint64) (*Call, error) {
-	call, err := table.Begin(&pb.Caller{Session: uint64(s.ID), Slot: 1, Sequence: sequence}, "test", "")
+	call, err := table.Begin(&access.Caller{}, &pb.Caller{Session: uint64(s.ID), Slot: 1, Sequence: sequence}, "test", "")
 	if err == nil {
 		err = call.TakeSlot(ctx)
 	}

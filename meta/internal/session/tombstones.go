@@ -37,11 +37,12 @@ const (
 // work for the client to reclaim, and tells the next term that writes of a dead session may still
 // be in flight.
 type Tombstone struct {
-	record  proto.SessionID // the logged session that stores it; orders tombstones
-	session proto.SessionID // the one that expired
-	applied uint64
-	after   proto.SessionID // it may have written to files of tombstones up to this record
-	at      int64           // when it expired
+	record   proto.SessionID // the logged session that stores it; orders tombstones
+	session  proto.SessionID // the one that expired
+	applied  uint64
+	after    proto.SessionID // it may have written to files of tombstones up to this record
+	at       int64           // when it expired
+	identity uint64          // of the session; the record is bound to it
 
 	// files maps the inodes that the session could change to their change counters at its end (0
 	// without a lease). It is not logged: nil means that any inode may be among them.
@@ -53,12 +54,15 @@ type Tombstone struct {
 // Applied returns how many of the session's metadata write-back operations were applied.
 func (t *Tombstone) Applied() uint64 { return t.applied }
 
+// Identity returns the identity that the session belonged to, or 0.
+func (t *Tombstone) Identity() uint64 { return t.identity }
+
 func (t *Tombstone) name() string {
 	return fmt.Sprintf(tombstoneFormat, uint64(t.session), t.applied, uint64(t.after), t.at)
 }
 
 func parseTombstone(info state.SessionInfo) (*Tombstone, bool) {
-	t := &Tombstone{record: info.ID, slots: info.Slots}
+	t := &Tombstone{record: info.ID, slots: info.Slots, identity: info.Identity}
 	_, err := fmt.Sscanf(info.Client, tombstoneFormat, &t.session, &t.applied, &t.after, &t.at)
 	return t, err == nil && t.name() == info.Client
 }
@@ -114,7 +118,7 @@ func (ts *Tombstones) Inherited() bool { return ts.loaded != 0 }
 // those it had open for writing. They are unknown for an absent session.
 func (ts *Tombstones) LogExpiry(s *Session, files []proto.InodeID, absent bool) error {
 	now := ts.now()
-	t := &Tombstone{session: s.ID, at: now.Unix()}
+	t := &Tombstone{session: s.ID, at: now.Unix(), identity: s.Identity()}
 	if !absent {
 		t.files = make(map[proto.InodeID]uint64, len(files))
 		for _, ino := range files {
@@ -131,7 +135,11 @@ func (ts *Tombstones) LogExpiry(s *Session, files []proto.InodeID, absent bool) 
 		if err != nil { // a full session table must not keep sessions from ending
 			ts.log.Warn("uncommitted work of an expired session cannot be kept", "session", s.ID, "error", err)
 		}
-		t.record = result.Session
+		if t.record = result.Session; t.record != 0 && t.identity != 0 {
+			if _, err := ts.store.Propose(&state.BindSession{Session: t.record, Identity: t.identity}); err != nil {
+				return err
+			}
+		}
 	}
 	if err := ts.logEnd(s.ID); err != nil || t.record == 0 {
 		return err

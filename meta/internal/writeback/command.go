@@ -2,6 +2,7 @@ package writeback
 
 import (
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -9,10 +10,10 @@ import (
 )
 
 // command converts an operation to the command that is logged for it.
-func command(id proto.SessionID, sequence uint64, change *pb.ChangeBehind) (state.Command, error) {
+func command(who *access.Caller, id proto.SessionID, sequence uint64, change *pb.ChangeBehind) (state.Command, error) {
 	h := state.Header{
 		Origin: state.Origin{Session: id, Slot: state.StreamSlot, Sequence: sequence},
-		Cred:   state.Cred{UID: change.CallerUid, GID: change.CallerGid, Groups: change.CallerGroups},
+		Cred:   who.Cred(state.Cred{UID: change.CallerUid, GID: change.CallerGid, Groups: change.CallerGroups}),
 		Now:    state.Time{Sec: change.Sec, Nsec: change.Nsec},
 	}
 	if len(h.Cred.Groups) > proto.MaxGroups {

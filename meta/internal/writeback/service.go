@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -56,7 +57,7 @@ func (w *Service) Serve(conn Conn) error {
 	var q *queue
 	select {
 	case first := <-hello:
-		if q = w.queueOf(proto.SessionID(first.Session)); q == nil {
+		if q = w.queueOf(access.From(conn.Context()), proto.SessionID(first.Session)); q == nil {
 			return proto.E(proto.SessionExpired, op, "", "open a new session")
 		}
 	case err := <-broken:
@@ -91,8 +92,8 @@ func (w *Service) Serve(conn Conn) error {
 }
 
 // queueOf returns nil if the session has ended.
-func (w *Service) queueOf(id proto.SessionID) *queue {
-	s := w.sessions.Find(id)
+func (w *Service) queueOf(who *access.Caller, id proto.SessionID) *queue {
+	s := w.sessions.FindFor(who, id)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if s == nil || s.Ended() { // Drain may have run, and nothing else would remove the queue
@@ -180,6 +181,12 @@ func (w *Service) submitBatch(s *stream, batch *pb.ChangesBehind) (reply bool) {
 }
 
 func (w *Service) submit(s *stream, sequence uint64, change *pb.ChangeBehind) error {
+	if s.peer.Restricted() {
+		var err error
+		if w.store.Read(func(st *state.State) { err = s.peer.CheckChange(st, change) }); err != nil {
+			return err
+		}
+	}
 	id := s.queue.session.ID
 	if !w.leases.Owns(id, [...]proto.InodeID{
 		proto.InodeID(change.Inode), proto.InodeID(change.Parent),
@@ -187,7 +194,7 @@ func (w *Service) submit(s *stream, sequence uint64, change *pb.ChangeBehind) er
 	}) {
 		return proto.E(proto.Stale, op, wire.InodeName(change.Inode), "the session lacks an exclusive lease")
 	}
-	c, err := command(id, sequence, change)
+	c, err := command(s.peer, id, sequence, change)
 	if err != nil {
 		return err
 	}

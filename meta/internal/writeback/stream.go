@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -36,7 +37,10 @@ func newQueue(s *session.Session) *queue {
 
 // attach makes a new stream the current one and waits for what its predecessor submitted.
 func (q *queue) attach(conn Conn) *stream {
-	s := &stream{queue: q, conn: conn, replaced: make(chan struct{}), wake: make(chan struct{}, 1), sending: make(chan struct{}, 1)}
+	s := &stream{
+		queue: q, conn: conn, peer: access.From(conn.Context()),
+		replaced: make(chan struct{}), wake: make(chan struct{}, 1), sending: make(chan struct{}, 1),
+	}
 	q.mu.Lock()
 	if q.current != nil {
 		close(q.current.replaced)
@@ -93,6 +97,7 @@ func (q *queue) done(count int) {
 // stream tracks the progress of one connection. Its numbers are sequences.
 type stream struct {
 	queue    *queue
+	peer     *access.Caller
 	replaced chan struct{} // closed when a later stream has taken over
 	wake     chan struct{} // fires when a report is due
 

@@ -1,0 +1,106 @@
+package meta
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"strings"
+
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// maxNamedLinks bounds the list in an error message.
+const maxNamedLinks = 5
+
+// export makes the directory at an absolute path the root of a volume, unless it is one.
+func (t *term) export(ctx context.Context, dir string) (root proto.InodeID, volume uint32, err error) {
+	call := &session.Call{Op: "export", Subject: fmt.Sprintf("%q", dir)}
+	attr, err := t.findDirectory(ctx, call, dir)
+	if err != nil {
+		return 0, 0, err
+	}
+	var isRoot bool
+	t.store.Read(func(st *state.State) {
+		if isRoot = st.IsVolumeRoot(attr.Inode); isRoot {
+			attr, _ = st.Attr(attr.Inode)
+		}
+	})
+	if isRoot {
+		return attr.Inode, attr.Volume, nil
+	}
+	c := &state.MakeVolume{Directory: attr.Inode, IfEmpty: attr.Size == 0}
+	result, err := t.makeVolume(ctx, c)
+	if result.Kind == proto.NotEmpty {
+		c.IfEmpty = false
+		result, err = t.makeVolume(ctx, c)
+	}
+	switch result.Kind {
+	case proto.CrossDevice:
+		return 0, 0, call.Fail(result.Kind, t.describeLinks(attr.Inode))
+	case proto.TooBig:
+		return 0, 0, call.Fail(result.Kind, fmt.Sprintf("it holds more than %d files; export its subdirectories", state.MaxVolumeInodes))
+	case proto.Invalid:
+		return 0, 0, call.Fail(proto.NotSupported, "exports need feature level 5")
+	}
+	return attr.Inode, result.Attr.Volume, call.Wrap(err)
+}
+
+// makeVolume recalls the leases first, because clients decide by cached volume ids whether a link
+// or rename can be written back later.
+func (t *term) makeVolume(ctx context.Context, c *state.MakeVolume) (result state.Result, err error) {
+	var release func()
+	if c.IfEmpty {
+		release, err = t.leases.Revoke(ctx, "recall the leases on", c.Directory)
+	} else {
+		release, err = t.leases.RevokeAll(ctx, "recall leases")
+	}
+	if err != nil {
+		return result, err
+	}
+	defer release()
+	return t.store.Propose(c)
+}
+
+// findDirectory resolves a path, including what clients have not written back yet. It follows no
+// symbolic link: whoever owns one could point it at a directory that was not meant.
+func (t *term) findDirectory(ctx context.Context, call *session.Call, dir string) (state.Attr, error) {
+	if !path.IsAbs(dir) {
+		return state.Attr{}, call.Fail(proto.Invalid, "the path must be absolute")
+	}
+	claim := t.leases.NewClaim(call)
+	defer claim.Release()
+	attr := t.store.Attr(proto.RootInode)
+	for name := range strings.FieldsFuncSeq(path.Clean(dir), func(r rune) bool { return r == '/' }) {
+		parent := attr.Inode
+		err := claim.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
+			claim.Cover(parent)
+			if attr, kind = st.Lookup(parent, []byte(name), state.Cred{}); kind == proto.OK {
+				claim.Cover(attr.Inode)
+			}
+			return kind
+		})
+		switch {
+		case err != nil:
+			return attr, err
+		case attr.Mode&posix.TypeMask == posix.TypeSymlink:
+			return attr, call.Fail(proto.NotDir, fmt.Sprintf("%q is a symbolic link; name its target", name))
+		case attr.Mode&posix.TypeMask != posix.TypeDir:
+			return attr, call.Fail(proto.NotDir, "")
+		}
+	}
+	return attr, nil
+}
+
+func (t *term) describeLinks(dir proto.InodeID) string {
+	var count int
+	var paths []string
+	t.store.Read(func(st *state.State) { count, paths = st.LinksOutside(dir, maxNamedLinks) })
+	text := fmt.Sprintf("replace these files by copies, because they have hard links outside it: %.300q", paths)
+	if more := count - len(paths); more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}

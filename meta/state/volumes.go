@@ -1,0 +1,215 @@
+package state
+
+import (
+	"slices"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// A volume is a directory tree whose inodes all carry its id, so that one comparison tells whether
+// an inode is in the tree. Volume 0 is the whole filesystem. Volumes nest and are never removed.
+// All names of an inode are in one volume, and an inode only ever moves to a volume that is nested
+// in its present one: what a volume contains, it contains for good.
+
+// Limits of volumes.
+const (
+	MaxVolumes      = 1 << 20
+	MaxVolumeInodes = 10_000_000 // names in a tree that becomes a volume; Apply blocks meanwhile
+)
+
+// MakeVolume makes a directory the root of a volume, unless it is one, and answers with its
+// attributes. It needs feature level 5. CrossDevice: a file in the tree has a name outside it, see
+// LinksOutside. TooBig: the tree has more than MaxVolumeInodes names.
+type MakeVolume struct {
+	Directory proto.InodeID
+	IfEmpty   bool // fail with NotEmpty if it has entries
+}
+
+// Op returns the operation code.
+func (*MakeVolume) Op() Op { return OpMakeVolume }
+
+// Encode appends the payload to dst.
+func (c *MakeVolume) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.u64(uint64(c.Directory))
+	p.flag(c.IfEmpty)
+	return dst
+}
+
+func (t *tables) volume(slot uint32) uint32 { return t.owner(t.inodes.get(slot)).volume }
+
+func (t *tables) putVolume(slot, volume uint32) {
+	if key := t.owner(t.inodes.get(slot)); key.volume != volume {
+		key.volume = volume
+		t.putOwner(slot, key)
+	}
+}
+
+// encloses reports whether inner is the volume outer or is nested in it.
+func (t *tables) encloses(outer, inner uint32) bool {
+	for outer != 0 && inner != 0 && inner != outer {
+		inner = t.volumes[inner-1]
+	}
+	return outer == 0 || inner == outer
+}
+
+// InVolume reports whether an inode exists, and whether it is in a volume or one nested in it.
+func (s *State) InVolume(ino proto.InodeID, volume uint32) (exists, inside bool) {
+	slot, exists := s.inode(ino)
+	return exists, exists && s.encloses(volume, s.volume(slot))
+}
+
+// IsVolumeRoot reports whether an inode is the root directory of a volume.
+func (s *State) IsVolumeRoot(ino proto.InodeID) bool {
+	slot, ok := s.inode(ino)
+	return ok && s.inodes.get(slot).isDir() &&
+		(ino == proto.RootInode || s.volume(slot) != s.volume(s.directory(slot).parent))
+}
+
+// walkVolume calls fn for the entries below a directory until it returns false. It does not enter
+// the directories for which fn returns false for enter.
+func (t *tables) walkVolume(top uint32, fn func(dir, slot uint32, name []byte) (enter, more bool)) {
+	more := true
+	for stack := []uint32{top}; more && len(stack) > 0; {
+		dir := stack[len(stack)-1]
+		stack = stack[:len(stack)-1]
+		t.entryTrie().walk(t.directory(dir).root, 0, func(entry uint32) bool {
+			e := t.arena.block(entry)
+			slot, enter := entryInode(e), false
+			if enter, more = fn(dir, slot, entryName(e)); enter && t.inodes.get(slot).isDir() {
+				stack = append(stack, slot)
+			}
+			return more
+		})
+	}
+}
+
+// partlyOutside returns the files below a directory that have names elsewhere too, ignoring nested
+// volumes. ok is false if the tree is too large.
+func (t *tables) partlyOutside(top uint32) (files map[uint32]uint16, ok bool) {
+	files, volume, names := map[uint32]uint16{}, t.volume(top), 0
+	t.walkVolume(top, func(_, slot uint32, _ []byte) (enter, more bool) {
+		n := t.inodes.get(slot)
+		if !n.isDir() && n.nlink > 1 {
+			if files[slot]++; files[slot] == n.nlink {
+				delete(files, slot)
+			}
+		}
+		names++
+		return n.isDir() && t.volume(slot) == volume, names <= t.limits.volumeInodes
+	})
+	return files, names <= t.limits.volumeInodes
+}
+
+// LinksOutside returns how many files below a directory also have a name outside it, and the
+// relative paths of at most limit of them. It walks the tree.
+func (s *State) LinksOutside(dir proto.InodeID, limit int) (count int, paths []string) {
+	top, kind := s.dirSlot(dir, &Cred{})
+	if kind != proto.OK {
+		return 0, nil
+	}
+	files, ok := s.partlyOutside(top)
+	if !ok {
+		return 0, nil
+	}
+	count = len(files)
+	names := map[uint32]string{} // of directories
+	s.walkVolume(top, func(dir, slot uint32, name []byte) (enter, more bool) {
+		if s.inodes.get(slot).isDir() {
+			names[slot] = string(name)
+		} else if files[slot] != 0 {
+			delete(files, slot)
+			path := string(name)
+			for ; dir != top; dir = s.directory(dir).parent {
+				path = names[dir] + "/" + path
+			}
+			paths = append(paths, path)
+		}
+		return s.volume(slot) == s.volume(top), len(paths) < min(limit, count)
+	})
+	return count, paths
+}
+
+func (s *State) makeVolume(c *MakeVolume) Result {
+	top, kind := s.dirSlot(c.Directory, &Cred{})
+	switch {
+	case s.level < proto.FeatureLevel5:
+		return Result{Kind: proto.Invalid}
+	case kind != proto.OK:
+		return Result{Kind: kind}
+	case s.nlink(top) == 0:
+		return Result{Kind: proto.NotFound}
+	case s.IsVolumeRoot(c.Directory):
+		return Result{Inode: c.Directory, Attr: s.attr(top)}
+	case c.IfEmpty && s.directory(top).entries > 0:
+		return Result{Kind: proto.NotEmpty}
+	case len(s.volumes) >= MaxVolumes:
+		return Result{Kind: proto.NoSpace}
+	}
+	if files, ok := s.partlyOutside(top); !ok {
+		return Result{Kind: proto.TooBig}
+	} else if len(files) > 0 {
+		return Result{Kind: proto.CrossDevice}
+	}
+	outer := s.volume(top)
+	s.volumes = append(slices.Clip(s.volumes), outer) // a copy: snapshots share the slice
+	volume := uint32(len(s.volumes))
+	s.putVolume(top, volume)
+	s.walkVolume(top, func(_, slot uint32, _ []byte) (enter, more bool) {
+		label := s.volume(slot)
+		if label == outer {
+			s.putVolume(slot, volume)
+		} else if label != volume {
+			s.volumes[label-1] = volume
+		}
+		return label == outer, true
+	})
+	return Result{Inode: c.Directory, Attr: s.attr(top)}
+}
+
+// mayName reports whether a file may get a name in a directory. One that never had a name may move
+// inward, because it may be older than the directory's volume.
+func (t *tables) mayName(slot, dir uint32) bool {
+	own, target := t.volume(slot), t.volume(dir)
+	return own == target || t.inodes.get(slot).nlink == unnamed && t.encloses(own, target)
+}
+
+func (w *checkpointWriter) volumes(t *tables) {
+	w.begin(sectionVolumes)
+	for _, outer := range t.volumes {
+		w.u32(outer)
+		w.next()
+	}
+}
+
+func (l *loader) loadVolume() {
+	l.volumes = append(l.volumes, l.u32())
+	l.check(l.level >= proto.FeatureLevel5 && len(l.volumes) <= MaxVolumes, "too many volumes")
+}
+
+// afterVolumes checks that the volumes form a tree, and that the inodes' labels agree with it.
+func (l *loader) afterVolumes() {
+	count := uint32(len(l.volumes))
+	known := l.lastVolume <= count && !slices.ContainsFunc(l.volumes, func(outer uint32) bool { return outer > count })
+	if l.check(known, "a reference to a volume that does not exist"); !known || count == 0 {
+		return
+	}
+	reachedFrom := make([]uint32, count+1)
+	for first := uint32(1); first <= count; first++ {
+		at := first
+		for ; at != 0 && reachedFrom[at] == 0; at = l.volumes[at-1] {
+			reachedFrom[at] = first
+		}
+		l.check(at == 0 || reachedFrom[at] != first, "a volume inside itself")
+	}
+	root, hasRoot := proto.RootInode.Slot(), make([]bool, count+1)
+	l.check(l.volume(root) == 0, "the root directory is not in volume 0")
+	l.walkVolume(root, func(dir, slot uint32, _ []byte) (enter, more bool) {
+		if own, outer := l.volume(slot), l.volume(dir); own != outer {
+			ok := own != 0 && l.inodes.get(slot).isDir() && l.volumes[own-1] == outer && !hasRoot[own]
+			l.check(ok, "an entry that leads out of its volume")
+			hasRoot[own] = true
+		}
+		return true, l.err == nil
+	})
+}
