@@ -73,6 +73,10 @@ func Dial(ctx context.Context, master string, opts Options) (*Client, error) {
 		}
 	}
 	opts.setDefaults()
+	var err error
+	if opts.source, err = opts.openCredentials(master); err != nil {
+		return nil, err
+	}
 	conn, err := leader.Dial(master, opts.grpcOptions()...)
 	if err != nil {
 		return nil, &proto.Error{Kind: proto.Invalid, Op: "connect to master", Subject: master, Err: err}
@@ -112,6 +116,7 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 	queue, locks := writeback.New(opts.IOTimeout, log), filelock.NewTable()
 	sessions := session.New(session.Config{
 		Conn: conn, Name: opts.Name, Leases: !opts.NoLeases, Timeout: opts.IOTimeout, Barrier: queue.Drain, Logger: log,
+		Announce: opts.source.Announce,
 	})
 	atimes := atime.New(sessions.Now)
 	atimes.SetMode(opts.Atime)
@@ -159,6 +164,7 @@ func (c *Client) start() {
 	})
 	spawn(c.files.CommitPeriodically)
 	spawn(c.releaseLoop)
+	spawn(func() { c.opts.source.Run(ctx, c.conn.Addresses, c.opts.Dial) })
 }
 
 // findRoot waits for the first session and resolves Options.Subfolder.
@@ -169,6 +175,9 @@ func (c *Client) findRoot(ctx context.Context, master string) error {
 	if err != nil {
 		if ctx.Err() != nil {
 			return wire.Interrupted(ctx, "connect to master")
+		}
+		if limited.Err() == nil { // a refusal
+			return proto.E(proto.KindOf(err), "connect to master", master, proto.ToFailure(err).Detail)
 		}
 		if noLeader := c.conn.Err(); noLeader != nil {
 			return proto.E(proto.Unavailable, "connect to master", master, proto.ToFailure(noLeader).Detail)

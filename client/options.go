@@ -11,7 +11,6 @@ import (
 
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/distrifs/distrifs/internal/auth"
@@ -40,6 +39,10 @@ type Options struct {
 	Name string
 	// Subfolder is the directory that paths and [Client.Root] start at. Default: "/".
 	Subfolder string
+	// Credentials is the directory that 'distrifs join' wrote, or "none" for an open cluster. Default:
+	// $DISTRIFS_CREDENTIALS, or else any found in ~/.config/distrifs/credentials or
+	// /etc/distrifs/credentials. With credentials, the client never connects without TLS.
+	Credentials string
 	// Cred is the identity of path-based calls. Default: this process, with its current umask.
 	Cred Cred
 
@@ -88,7 +91,7 @@ type Options struct {
 	// DialOptions are added to those of the gRPC connection to the master.
 	DialOptions []grpc.DialOption
 
-	source       *auth.Source              // the credentials; nil: there are none
+	source       *auth.Source              // set by Dial
 	processUmask bool                      // Cred is the default; see creator
 	maxLeases    int                       // for tests; 0 selects the default
 	wrapData     func(dataPlane) dataPlane // for tests; may be nil
@@ -128,9 +131,17 @@ func processCred() Cred {
 	return cred
 }
 
+// openCredentials loads the client's credentials for a list of masters, if there are any.
+func (o *Options) openCredentials(masters string) (*auth.Source, error) {
+	return auth.Open(auth.Options{
+		Dir: cmp.Or(o.Credentials, os.Getenv("DISTRIFS_CREDENTIALS")), Search: auth.SearchPath(masters),
+		Roles: []auth.Role{auth.RoleClient, auth.RoleAdmin}, Log: o.Logger,
+	})
+}
+
 func (o *Options) grpcOptions() []grpc.DialOption {
 	options := []grpc.DialOption{
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		o.source.DialOption(),
 		grpc.WithNoProxy(),
 		grpc.WithStaticStreamWindowSize(proto.StreamWindow),
 		grpc.WithStaticConnWindowSize(proto.ConnectionWindow),
@@ -144,5 +155,9 @@ func (o *Options) grpcOptions() []grpc.DialOption {
 	if o.shortCircuits() {
 		options = append(options, grpc.WithContextDialer(o.dialer().Control))
 	}
-	return append(options, o.DialOptions...)
+	options = append(options, o.DialOptions...)
+	if o.source.Credentials() != nil { // nothing may replace TLS
+		options = append(options, o.source.DialOption())
+	}
+	return options
 }

@@ -9,9 +9,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/membership"
+	"github.com/distrifs/distrifs/meta/internal/security"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
@@ -33,6 +35,12 @@ type Config struct {
 	// Join lists masters, separated by commas, whose group an empty directory is to join. For a
 	// directory that is a member already it is only checked.
 	Join string
+
+	// Credentials is the directory with this master's credentials, or "none". If it is empty, they are
+	// looked for in Dir/credentials and then in CredentialsSearch. Without any, the cluster is open.
+	Credentials         string
+	CredentialsSearch   []string
+	CertificateLifetime time.Duration // of those that this master issues; default 30 days
 
 	// Properties of the cluster. They are fixed when it is created. Afterwards zero accepts the
 	// stored value, and anything else must match it.
@@ -102,6 +110,7 @@ func (c *Config) setDefaults() error {
 	set(&c.CopyTimeout, 5*time.Minute)
 	set(&c.BackupEvery, time.Hour)
 	set(&c.AuditEvery, 10*time.Minute)
+	set(&c.CertificateLifetime, auth.DefaultLifetime)
 	if c.BackupKeep == 0 {
 		c.BackupKeep = 24
 	}
@@ -149,6 +158,8 @@ func (c *Config) check() error {
 		return invalid("the audit interval and the retained log must not be negative")
 	case (c.Join != "" || c.Advertise != "") && membership.CheckAddress(c.Advertise) != nil:
 		return membership.CheckAddress(c.Advertise)
+	case c.CertificateLifetime < 4*time.Second || c.CertificateLifetime > security.MaxLifetime:
+		return invalid("certificate-lifetime must be from 4s to 366 days")
 	case c.ReclaimTime < 0:
 		return invalid("reclaim-time must not be negative")
 	case c.RepairStreams < 0 || c.RepairDelay < 0:

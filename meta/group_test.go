@@ -15,6 +15,9 @@ import (
 
 	"google.golang.org/grpc/test/bufconn"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/meta/backup"
@@ -274,7 +277,7 @@ func TestRestoreDoesNotDisplaceAWorkingGroup(t *testing.T) {
 			t.Fatal(err)
 		}
 		g.start(Config{Advertise: "elsewhere:1", FS: fsys})
-		conn, err := leader.Dial("elsewhere:1,m2:1", peer.DialOptions(g.running["m1:1"].cfg.Dial)...)
+		conn, err := leader.Dial("elsewhere:1,m2:1", peer.DialOptions(g.running["m1:1"].cfg.Dial, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 		if err != nil {
 			t.Fatal(err)
 		}

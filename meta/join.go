@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/meta/internal/consensus"
@@ -29,7 +30,7 @@ const (
 
 // prepareMember makes an empty directory a member's if the configuration asks to join, and checks
 // the configuration against an existing member's. It changes nothing if it fails.
-func prepareMember(cfg *Config) error {
+func prepareMember(cfg *Config, source *auth.Source) error {
 	id, address, err := wal.ReadIdentity(cfg.FS, cfg.Dir)
 	switch {
 	case err != nil:
@@ -45,7 +46,7 @@ func prepareMember(cfg *Config) error {
 	case cfg.Join == "":
 		return nil
 	}
-	conn, err := leader.Dial(cfg.Join, peer.DialOptions(cfg.Dial)...)
+	conn, err := leader.Dial(cfg.Join, peer.DialOptions(cfg.Dial, source.DialOption())...)
 	if err != nil {
 		return err
 	}

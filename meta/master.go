@@ -17,12 +17,14 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/activity"
 	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/meta/internal/feature"
 	"github.com/distrifs/distrifs/meta/internal/peer"
+	"github.com/distrifs/distrifs/meta/internal/security"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/state"
@@ -41,7 +43,11 @@ type Master struct {
 	store    *store.Store
 	node     *consensus.Node
 	schedule *backup.Schedule
+	source   *auth.Source
+	security *security.Keeper
+	audit    *auth.Audit
 	server   *grpc.Server
+	lobby    *grpc.Server           // for peers that are refused
 	address  atomic.Pointer[string] // of the latest network listener
 	shortage shortage
 	metrics  *instruments
@@ -76,14 +82,17 @@ func Open(cfg Config) (*Master, error) {
 		return nil, proto.E(proto.Invalid, "start master", cfg.Dir,
 			"this is a chunkserver's directory (it has a superblock); give the master a directory of its own")
 	}
-	if err := prepareMember(&cfg); err != nil {
+	source, err := openCredentials(&cfg)
+	if err != nil {
 		return nil, err
 	}
-	m := &Master{cfg: cfg, metrics: newInstruments(cfg.Metrics), tasks: task.NewGroup(), termChanged: make(chan struct{})}
+	if err := prepareMember(&cfg, source); err != nil {
+		return nil, err
+	}
+	m := &Master{cfg: cfg, source: source, metrics: newInstruments(cfg.Metrics), tasks: task.NewGroup(), termChanged: make(chan struct{})}
 	cfg.Logger = m.events.Logger(cfg.Logger)
 	m.cfg.Logger = cfg.Logger
 	m.failed, m.fail = context.WithCancelCause(context.Background())
-	var err error
 	m.store, err = store.Open(wal.Options{
 		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Stopping: m.tasks.Done(), Version: cfg.Version,
 		CheckpointEvery: cfg.CheckpointEvery, CheckpointBytes: cfg.CheckpointBytes, RetainBytes: cfg.RetainBytes,
@@ -103,25 +112,39 @@ func (m *Master) start() (err error) {
 	group := m.store.Group()
 	m.node, m.cluster = group.Node(), group.Identity().Cluster
 	if group.Identity().Group == 0 {
-		err = initCluster(m.store, &m.cfg)
+		err = initCluster(m.store, &m.cfg, m.source)
 		m.cluster = m.store.Config().Cluster
 	} else if stored := m.store.Config(); stored.ChunkSize != 0 {
 		err = m.cfg.checkAgainst(stored)
 	}
 	m.schedule = newSchedule(m, m.cluster)
+	if err == nil {
+		err = m.startSecurity()
+	}
 	if err == nil && len(m.node.View().Members) == 1 {
 		err = m.beginTerm()
 	}
 	if err != nil {
 		return err
 	}
-	peers := peer.New(m.tasks.Context(), peer.Config{Group: group, Dial: m.cfg.Dial, Log: m.cfg.Logger, Foreign: m.checkForeign})
-	m.server = newServer(m, peers)
+	peers := peer.New(m.tasks.Context(), peer.Config{Group: group, Dial: m.cfg.Dial, Credentials: m.source.DialOption(), Log: m.cfg.Logger, Foreign: m.checkForeign})
+	d := door{m.security.Gate(), newHandoff()}
+	m.server, m.lobby = newServer(m, d, peers), newLobby(m, d)
+	m.source.Announce(m.cluster, m.security.Policy().State)          // before the first connection to a peer
+	m.tasks.Go(func(context.Context) { _ = m.lobby.Serve(d.lobby) }) // it ends only by closeDoor
+	m.tasks.Go(func(ctx context.Context) { <-ctx.Done(); m.closeDoor() })
+	m.tasks.Go(m.security.Run)
 	m.tasks.Go(func(context.Context) { peers.Run() })
 	m.tasks.Go(m.lead)
 	m.tasks.Go(m.schedule.Run)
 	m.register()
 	return nil
+}
+
+// closeDoor ends the connections that have not been admitted.
+func (m *Master) closeDoor() {
+	m.security.Gate().Close()
+	m.lobby.Stop()
 }
 
 // ownAddress is empty until a master without Advertise serves.
@@ -144,9 +167,9 @@ func belongsToChunkserver(fsys disk.FS, dir string) bool {
 
 // initCluster creates a cluster in an empty store, or checks the configuration against an existing
 // one.
-func initCluster(st *store.Store, cfg *Config) (err error) {
+func initCluster(st *store.Store, cfg *Config, source *auth.Source) (err error) {
 	if stored := st.Config(); stored.ChunkSize == 0 {
-		err = createCluster(st, cfg)
+		err = createCluster(st, cfg, source)
 	} else {
 		err = cfg.checkAgainst(stored)
 	}
@@ -156,7 +179,11 @@ func initCluster(st *store.Store, cfg *Config) (err error) {
 	return feature.Init(st, cfg.InitialFeatureLevel)
 }
 
-func createCluster(st *store.Store, cfg *Config) error {
+func createCluster(st *store.Store, cfg *Config, source *auth.Source) error {
+	chosen, err := newClusterID(source, cfg.Dir)
+	if err != nil {
+		return err
+	}
 	var seed [8]byte
 	_, seedErr := rand.Read(seed[:])
 	id, idErr := uuid.NewRandom()
@@ -164,8 +191,8 @@ func createCluster(st *store.Store, cfg *Config) error {
 		return fmt.Errorf("create cluster: %w", err)
 	}
 	replicas := cmp.Or(cfg.Replicas, max(3, cfg.MinReplicas))
-	_, err := st.Propose(&state.Init{
-		Cluster: proto.ClusterID(id), Seed: binary.LittleEndian.Uint64(seed[:]), Now: store.Time(cfg.Now()),
+	_, err = st.Propose(&state.Init{
+		Cluster: cmp.Or(chosen, proto.ClusterID(id)), Seed: binary.LittleEndian.Uint64(seed[:]), Now: store.Time(cfg.Now()),
 		ChunkSize: cmp.Or(cfg.ChunkSize, proto.DefaultChunkSize),
 		Replicas:  replicas, MinReplicas: cmp.Or(cfg.MinReplicas, min(2, replicas)),
 	})
@@ -199,6 +226,7 @@ func (m *Master) Serve(l net.Listener) error {
 	case <-m.store.Failed():
 	case <-m.failed.Done():
 	}
+	m.closeDoor()
 	m.server.Stop()
 	var retired *wal.Retired
 	switch failure := m.store.Status().Failure; {

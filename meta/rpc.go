@@ -204,6 +204,7 @@ func (m *Master) Status(context.Context, *pb.StatusRequest) (reply *pb.StatusRep
 		return nil, err
 	}
 	reply.Version, reply.Masters = m.cfg.Version, membership.Status(m.node.View(), m.ownAddress())
+	reply.Security = m.security.Status()
 	if address := m.address.Load(); address != nil {
 		reply.Address = *address
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/cputime"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -38,7 +39,7 @@ func newLibrary(b *testing.B, fsys disk.FS, dir string, files int) (m *Master, f
 
 // newcomer opens a session that is granted leases.
 func newcomer(b *testing.B, m *Master) *session.Session {
-	one, err := m.term.establish(&pb.Hello{Client: "host", Leases: true})
+	one, err := m.term.establish(&access.Caller{}, &pb.Hello{Client: "host", Leases: true})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -13,24 +13,27 @@ import (
 
 // Limits of the gRPC server.
 const (
-	maxMessage   = 32 << 20        // bytes received: a Hello at the limits of a session is the largest
+	maxMessage   = 32 << 20 // bytes received: a Hello at the limits of a session is the largest
+	maxHeaders   = 64 << 10
 	maxStreams   = 1 << 14         // concurrent calls on one connection
 	pingAfter    = 4 * time.Second // with pingTimeout, how long a silent connection lasts
 	pingTimeout  = 10 * time.Second
 	minPingEvery = time.Second // clients that ping more often are disconnected
 )
 
-func newServer(m *Master, peers pb.PeersServer) *grpc.Server {
+func newServer(m *Master, d door, peers pb.PeersServer) *grpc.Server {
 	server := grpc.NewServer(m.metrics.serverOptions(
+		grpc.Creds(d),
 		grpc.MaxRecvMsgSize(maxMessage),
+		grpc.MaxHeaderListSize(maxHeaders),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.StaticStreamWindowSize(proto.StreamWindow),
 		grpc.StaticConnWindowSize(proto.ConnectionWindow),
 		grpc.ConnectionTimeout(pingTimeout),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPingEvery, PermitWithoutStream: true}),
-		grpc.ChainUnaryInterceptor(unaryErrors),
-		grpc.ChainStreamInterceptor(streamErrors),
+		grpc.ChainUnaryInterceptor(unaryErrors, m.authorizeUnary),
+		grpc.ChainStreamInterceptor(streamErrors, m.authorizeStream),
 	)...)
 	pb.RegisterMasterServer(server, m)
 	pb.RegisterRecoveryServer(server, recoveryServer{master: m})
@@ -38,6 +41,8 @@ func newServer(m *Master, peers pb.PeersServer) *grpc.Server {
 	pb.RegisterDataNodesServer(server, m)
 	pb.RegisterMastersServer(server, mastersServer{master: m})
 	pb.RegisterMonitorServer(server, monitorServer{master: m})
+	pb.RegisterEnrollmentServer(server, enrollmentServer{master: m})
+	pb.RegisterSecurityServer(server, securityServer{master: m})
 	pb.RegisterPeersServer(server, peers)
 	return server
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
 	"github.com/distrifs/distrifs/meta/internal/repair"
+	"github.com/distrifs/distrifs/meta/internal/security"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/task"
@@ -72,6 +73,7 @@ type term struct {
 	reaper     *gc.Reaper
 	repairs    *repair.Scheduler
 	members    *membership.Service
+	security   *security.Service
 
 	// The RPC handlers, by topic.
 	lookupService
@@ -90,6 +92,7 @@ type process struct {
 	schedule *backup.Schedule
 	address  func() string
 	shortage *shortage
+	security *security.Keeper
 }
 
 // newTerm logs a new epoch, rebuilds the soft state and starts the background loops.
@@ -108,6 +111,9 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 		own := state.Timeouts{Lease: cfg.LeaseTime, Session: cfg.SessionTimeout, DeadAfter: cfg.DeadAfter}
 		t.timeouts, err = timeouts.Begin(st, own, cfg.Now)
 	}
+	if err == nil {
+		err = p.security.BeginTerm(st)
+	}
 	if err != nil {
 		t.tasks.Stop()
 		return nil, err
@@ -123,6 +129,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	t.buildCoherence(cfg)
 	t.buildMaintenance(cfg)
 	t.buildServices(cfg, cluster, p)
+	t.buildSecurity(cfg, p.security)
 
 	st.Observe(t.applied)
 	for _, loop := range []func(context.Context){

@@ -91,7 +91,7 @@ func TestKindsMatchStandardErrors(t *testing.T) {
 	for target, kinds := range map[error][]Kind{
 		fs.ErrNotExist:           {NotFound},
 		fs.ErrExist:              {Exists, NotEmpty},
-		fs.ErrPermission:         {Access, NotPermitted},
+		fs.ErrPermission:         {Access, NotPermitted, Unauthenticated},
 		fs.ErrInvalid:            {Invalid},
 		fs.ErrClosed:             nil,
 		errors.ErrUnsupported:    {NotSupported},

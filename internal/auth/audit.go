@@ -13,12 +13,13 @@ import (
 // Refusals and actions have separate budgets, so that a stranger cannot keep an action out of the
 // log. Repetitions have a smaller one, so that one retrying peer does not hide the others.
 const (
-	recordsPerSecond = 20
-	recordsBurst     = 1000
-	repeatEvery      = 10 * time.Second
-	repeatBurst      = 5
-	maxRepeaters     = 1024
-	maxAuditText     = 512
+	actionsPerSecond  = 100
+	refusalsPerSecond = 2
+	recordsBurst      = 1000
+	repeatEvery       = 10 * time.Second
+	repeatBurst       = 5
+	maxRepeaters      = 1024
+	maxAuditText      = 512
 )
 
 // Audit records administrative actions and refusals at a bounded rate. A nil Audit records nothing.
@@ -38,8 +39,8 @@ type budget struct {
 // NewAudit returns an Audit that writes to log.
 func NewAudit(log *slog.Logger) *Audit {
 	a := &Audit{log: log}
-	a.actions.limiter = rate.NewLimiter(recordsPerSecond, recordsBurst)
-	a.refusals.limiter = rate.NewLimiter(recordsPerSecond, recordsBurst)
+	a.actions.limiter = rate.NewLimiter(actionsPerSecond, recordsBurst)
+	a.refusals.limiter = rate.NewLimiter(refusalsPerSecond, recordsBurst)
 	a.repeats, _ = simplelru.NewLRU[[2]string, *rate.Limiter](maxRepeaters, nil) // the size is valid
 	return a
 }

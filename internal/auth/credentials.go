@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -165,24 +166,31 @@ func Load(path string) (*Credentials, error) {
 	return c, nil
 }
 
-// createTemp makes a private file in dir, and dir if necessary. Root gives the file to the owner of
-// dir, so that an operator can join on behalf of a server's user.
+// createTemp makes a private file in dir, and dir if necessary.
 func createTemp(dir string) (*os.File, error) {
+	dir = filepath.Clean(dir)
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := os.Mkdir(dir, 0o700); err == nil {
+		inheritOwner(dir)
+	} else if !errors.Is(err, fs.ErrExist) {
 		return nil, err
 	}
 	f, err := os.CreateTemp(dir, ".new-*")
-	if err != nil {
-		return nil, err
+	if err == nil {
+		inheritOwner(f.Name())
 	}
-	if info, err := os.Stat(dir); err == nil && os.Geteuid() == 0 {
+	return f, err
+}
+
+// inheritOwner lets root join on behalf of a server's user, by giving what it creates to the owner of
+// the directory.
+func inheritOwner(path string) {
+	if info, err := os.Stat(filepath.Dir(path)); err == nil && os.Geteuid() == 0 {
 		owner := info.Sys().(*syscall.Stat_t)
-		_ = f.Chown(int(owner.Uid), int(owner.Gid)) // else it stays root's, which is safe
+		_ = os.Lchown(path, int(owner.Uid), int(owner.Gid)) // else it stays root's, which is safe
 	}
-	return f, nil
 }
 
 // checkWritable fails if credentials could not be saved in dir.

@@ -70,6 +70,9 @@ func found(cluster proto.ClusterID, dir string, phase pb.SecurityPhase, adminKey
 // Found gives the master of an open cluster credentials with a Founding that begins a conversion.
 // They are saved before they can be logged, or a crash could lose the only key to the CA.
 func (s *Source) Found(cluster proto.ClusterID, dir string, adminKey ed25519.PublicKey, adminHost string) error {
+	if err := checkVacant(dir, RoleMaster, true); err != nil {
+		return err
+	}
 	c, _, err := found(cluster, dir, pb.SecurityPhase_PHASE_SERVERS, adminKey, adminHost)
 	if err == nil {
 		err = c.save()

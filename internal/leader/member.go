@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -20,8 +21,9 @@ type member struct {
 	drop    context.CancelFunc
 
 	// Guarded by Conn.mu.
-	view  *pb.MasterView // nil unless its Watch stream is open
-	tried bool           // it has answered or failed
+	view    *pb.MasterView // nil unless its Watch stream is open
+	refusal error          // why it will not talk to this process; nil while it has a view
+	tried   bool           // it has answered or failed
 }
 
 // add connects to an address. It needs c.mu.
@@ -40,7 +42,9 @@ func (c *Conn) add(address string, given bool) error {
 // follow keeps m's view current until ctx ends, and then closes its connection.
 func (c *Conn) follow(ctx context.Context, m *member) {
 	defer m.conn.Close()
-	show := func(view *pb.MasterView) { c.update(func() { m.view, m.tried = view, true }) }
+	show := func(view *pb.MasterView, err error) {
+		c.update(func() { m.view, m.refusal, m.tried = view, refusalOf(err), true })
+	}
 	delays := backoff.Reconnect.Start()
 	// The first attempt reports a refused connection. Later ones leave the redialing to gRPC.
 	for wait := false; ; wait = true {
@@ -48,18 +52,37 @@ func (c *Conn) follow(ctx context.Context, m *member) {
 		for err == nil {
 			var view *pb.MasterView
 			if view, err = stream.Recv(); err == nil {
-				show(view)
+				show(view, nil)
 				delays.Reset()
 			}
 		}
 		if status.Code(err) == codes.Unimplemented {
 			// A master that predates groups serves alone, until it is restarted with a newer program.
-			show(&pb.MasterView{Serving: true})
+			show(&pb.MasterView{Serving: true}, nil)
 			m.conn.WaitForStateChange(ctx, connectivity.Ready)
 		}
-		show(nil)
+		show(nil, err)
 		if delays.Wait(ctx) != nil {
 			return
 		}
 	}
+}
+
+// refusalOf returns err if it is about credentials, the cluster or the clock, and otherwise nil.
+func refusalOf(err error) error {
+	switch err = proto.FromStatus(err); proto.KindOf(err) {
+	case proto.Unauthenticated, proto.WrongCluster, proto.Invalid:
+		return err
+	}
+	return nil
+}
+
+// Addresses returns the given addresses and those that members have announced.
+func (c *Conn) Addresses() (addresses []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, m := range c.members {
+		addresses = append(addresses, m.address)
+	}
+	return addresses
 }

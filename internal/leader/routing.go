@@ -124,12 +124,28 @@ func (c *Conn) fallback() (*member, error) {
 		return nil, nil
 	case len(c.members) == 1 && (c.met || !c.members[0].inGroup()):
 		return c.members[0], nil
+	case c.refusal() != nil:
+		return nil, c.refusal()
 	case c.met || slices.ContainsFunc(c.members, func(m *member) bool { return m.view == nil }):
 		return nil, nil
 	}
 	// Every address is another cluster's, and its followers would only answer Unavailable.
 	return nil, proto.E(proto.WrongCluster, "connect to master", c.given,
 		"it belongs to cluster "+printable(c.members[0].view.Cluster)+", not to "+c.cluster+": check the address")
+}
+
+// refusal returns why no member talks to this process, if waiting will not change that. Once it has
+// met its cluster, a stranger at one address is no reason to give up on the others.
+func (c *Conn) refusal() (refusal error) {
+	for _, m := range c.members {
+		if m.view != nil || !m.tried {
+			return nil
+		}
+		if refusal == nil && (!c.met || proto.KindOf(m.refusal) == proto.Unauthenticated) {
+			refusal = m.refusal
+		}
+	}
+	return refusal
 }
 
 // Err returns why there is no route, as one line with what each member says. It returns nil if
@@ -157,6 +173,8 @@ func (c *Conn) Err() error {
 
 func (c *Conn) reason(m *member) string {
 	switch {
+	case m.refusal != nil:
+		return printable(proto.ToFailure(m.refusal).Detail)
 	case m.view == nil:
 		return "unreachable"
 	case !c.trusts(m):

@@ -40,6 +40,9 @@ func Replay(opts Options, m Machine) error {
 	return r.replay()
 }
 
+// CredentialsName is the subdirectory with a master's credentials, which may precede its log.
+const CredentialsName = "credentials"
+
 // CheckEmpty returns the error that Create would give for the directory's contents. What an
 // interrupted Create leaves behind does not count.
 func CheckEmpty(fsys disk.FS, dir string) error {
@@ -48,7 +51,7 @@ func CheckEmpty(fsys disk.FS, dir string) error {
 		return nil
 	}
 	for _, e := range entries {
-		if name := e.Name(); name != filepath.Base(lockName(dir)) && name != creatingName && name != memberName+temporary && name != "lost+found" {
+		if name := e.Name(); name != filepath.Base(lockName(dir)) && name != creatingName && name != memberName+temporary && name != "lost+found" && name != CredentialsName {
 			return proto.E(proto.Exists, "create master directory", dir, "it is not empty; use a new directory")
 		}
 	}

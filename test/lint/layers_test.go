@@ -22,7 +22,7 @@ var layers = map[string][][]string{
 		{"consensus"},
 		{"activity", "task", "wire", "store", "peer", "health", "chunklock", "command"},
 		{"access"},
-		{"membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "nodetest"},
+		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "nodetest"},
 		{"coherence", "writeback", "repair"},
 		{"admin"},
 	},

@@ -66,6 +66,8 @@ func (b *Budget) Exhausted(op, subject string, last error) error {
 		e.Kind = proto.KindOf(b.caller.Err())
 	case errors.Is(last, fs.ErrClosed):
 		e.Kind, e.Detail = proto.BadHandle, "the client is closed"
+	case errors.Is(last, proto.Unauthenticated):
+		e.Kind = proto.Unauthenticated
 	case proto.KindOf(last) == proto.NoSpace:
 		e.Kind, e.Detail = proto.NoSpace, "no chunkserver had free space within io-timeout; delete files or add chunkservers"
 	case proto.KindOf(last) == proto.ChainBroken:

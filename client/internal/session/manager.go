@@ -30,6 +30,8 @@ type Config struct {
 	// Barrier waits until the master has applied every operation that was completed locally.
 	Barrier func(context.Context) error
 	Logger  *slog.Logger
+	// Announce is told the security state of each Welcome and keepalive reply. It may be nil.
+	Announce func(proto.ClusterID, *pb.SecurityState)
 }
 
 // Session is one session at the master.
@@ -189,8 +191,11 @@ func (m *Manager) await(ctx context.Context, ready func() bool) (*Session, error
 		default:
 		}
 		m.mu.Lock()
-		current, changed, lastErr, ok := m.current, m.changed, m.lastErr, ready()
+		current, changed, lastErr, ok, refused := m.current, m.changed, m.lastErr, ready(), m.refused()
 		m.mu.Unlock()
+		if refused {
+			return nil, lastErr
+		}
 		if ok {
 			return current, nil
 		}
@@ -201,6 +206,13 @@ func (m *Manager) await(ctx context.Context, ready func() bool) (*Session, error
 			return nil, &proto.Error{Kind: proto.KindOf(ctx.Err()), Op: "wait for a session", Err: lastErr}
 		}
 	}
+}
+
+// refused reports whether waiting for a session is futile. A client that has had one outwaits a
+// stranger at the master's address, or a wrong clock. It needs m.mu.
+func (m *Manager) refused() bool {
+	kind := proto.KindOf(m.lastErr)
+	return kind == proto.Unauthenticated || m.welcomes == 0 && (kind == proto.WrongCluster || kind == proto.Invalid)
 }
 
 // broadcast wakes await. It needs m.mu.

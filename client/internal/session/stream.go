@@ -74,7 +74,7 @@ func (m *Manager) Run(ctx context.Context, h Handler) {
 		s := &stream{m: m, Handler: h, timeout: welcomeWait, interval: welcomeWait / 3}
 		rerouted := m.Rerouted()
 		err := s.serve(ctx)
-		if s.ended || ctx.Err() != nil || m.Closing() && !m.hasSession() {
+		if s.ended || ctx.Err() != nil || m.Closing() && (!m.hasSession() || proto.KindOf(err) == proto.Unauthenticated) {
 			return
 		}
 		if err == nil {
@@ -95,6 +95,12 @@ func (m *Manager) Run(ctx context.Context, h Handler) {
 			bye, delays = nil, backoff.Reconnect.Start()
 		case <-ctx.Done():
 		}
+	}
+}
+
+func (m *Manager) announce(state *pb.SecurityState) {
+	if m.cfg.Announce != nil {
+		m.cfg.Announce(m.clusterID, state)
 	}
 }
 
@@ -228,7 +234,9 @@ func (s *stream) loop() (err error) {
 				}
 				m.update(func() { m.confirmed = s.helloSent.Add(s.timeout) })
 				tick.Reset(s.interval)
+				m.announce(e.Welcome.Security)
 			case *pb.SessionEvent_Alive:
+				m.announce(e.Alive.GetSecurity())
 				s.alive(e.Alive.GetUnixNanos())
 			case *pb.SessionEvent_Position:
 				m.mu.Lock()

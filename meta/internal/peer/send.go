@@ -11,7 +11,6 @@ import (
 
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/distrifs/distrifs/internal/backoff"
@@ -37,9 +36,9 @@ const (
 type Dialer func(ctx context.Context, address string) (net.Conn, error)
 
 // DialOptions configure a gRPC connection between masters.
-func DialOptions(dial Dialer) []grpc.DialOption {
+func DialOptions(dial Dialer, credentials grpc.DialOption) []grpc.DialOption {
 	return []grpc.DialOption{
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		credentials,
 		grpc.WithContextDialer(dial),
 		grpc.WithStaticStreamWindowSize(proto.StreamWindow),
 		grpc.WithStaticConnWindowSize(proto.ConnectionWindow),
@@ -50,9 +49,10 @@ func DialOptions(dial Dialer) []grpc.DialOption {
 
 // Config holds the dependencies of a Transport. All fields are required.
 type Config struct {
-	Group *wal.Group
-	Dial  Dialer
-	Log   *slog.Logger
+	Group       *wal.Group
+	Dial        Dialer
+	Credentials grpc.DialOption
+	Log         *slog.Logger
 	// Foreign is told when a member of another group takes this master for one of its own.
 	Foreign func(*pb.PeerHello)
 }
@@ -95,7 +95,7 @@ func (t *Transport) serve(link *consensus.Link) {
 	ctx, cancel := context.WithCancel(link.Context())
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
-	conn, err := grpc.NewClient("passthrough:///"+link.Address, DialOptions(t.cfg.Dial)...)
+	conn, err := grpc.NewClient("passthrough:///"+link.Address, DialOptions(t.cfg.Dial, t.cfg.Credentials)...)
 	if err != nil {
 		t.cfg.Log.Error("the address of a master is unusable", "master", link.Address, "error", err)
 		return

@@ -1,0 +1,154 @@
+package meta
+
+import (
+	"context"
+	"path"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protojson"
+	protobuf "google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/meta/internal/access"
+	"github.com/distrifs/distrifs/meta/internal/security"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// authorize checks a call against the rules, and puts its caller into the context for the checks
+// of exports. It judges the peer anew, so nothing depends on how soon its connection is closed.
+func (m *Master) authorize(ctx context.Context, method string) (context.Context, error) {
+	entry, policy := entryOf(ctx), m.security.Policy()
+	var err error
+	switch {
+	case entry.Peer != nil:
+		err = m.security.Check(*entry.Peer)
+	case !m.security.IsOpen():
+		err = auth.ErrNoCredentials
+	}
+	if err == nil {
+		err = rules[method].allows(entry.Peer, policy.Phase())
+	}
+	if err != nil && policy.State != nil {
+		m.audit.Refused(entry.Who(), method, err)
+	}
+	if err != nil || entry.Peer == nil {
+		return ctx, err
+	}
+	policy = m.security.Policy() // not older than the check, so it has the identity's export
+	if entry.Peer.Restricted && policy.Export(entry.Peer.ID) == nil {
+		return nil, auth.ErrNoCredentials
+	}
+	return access.With(ctx, access.Caller{
+		Identity: entry.Peer.ID, Name: entry.Peer.Name, Export: policy.Export(entry.Peer.ID),
+		Keys: policy.Keys, AnySquashed: policy.AnySquashed,
+		Refused: func(what string, why error) { m.audit.Refused(entry.Who(), what, why) },
+	}), nil
+}
+
+func (m *Master) authorizeUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	ctx, err := m.authorize(ctx, info.FullMethod)
+	if err != nil {
+		return nil, err
+	}
+	reply, err := handle(ctx, req)
+	if registered, ok := reply.(*pb.RegisterDataNodeReply); ok && err == nil && entryOf(ctx).Peer != nil {
+		registered.Security = m.security.Policy().Node
+	}
+	if rules[info.FullMethod].audited {
+		m.auditCall(ctx, info.FullMethod, req, reply, err)
+	}
+	return reply, err
+}
+
+func (m *Master) auditCall(ctx context.Context, method string, req, reply any, err error) {
+	if m.security.Policy().State == nil || proto.KindOf(err) == proto.Unavailable { // the caller repeats it
+		return
+	}
+	details := []any{"request", withoutBytes(req.(protobuf.Message))}
+	if token, ok := reply.(*pb.TokenInfo); ok && err == nil {
+		details = append(details, "token", token.Id)
+	}
+	if err != nil {
+		details = append(details, "failed", err.Error())
+	}
+	m.audit.Action(entryOf(ctx).Who(), path.Base(method), details...)
+}
+
+// withoutBytes describes a request without its fields of type bytes, which is where secrets are.
+func withoutBytes(req protobuf.Message) string {
+	m := protobuf.Clone(req).ProtoReflect()
+	m.Range(func(field protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
+		if field.Kind() == protoreflect.BytesKind {
+			m.Clear(field)
+		}
+		return true
+	})
+	text := protojson.MarshalOptions{UseProtoNames: true}.Format(m.Interface())
+	return text[:min(len(text), 1024)]
+}
+
+func (m *Master) authorizeStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+	ctx, err := m.authorize(stream.Context(), info.FullMethod)
+	if err != nil {
+		return err
+	}
+	return handle(srv, &authorizedStream{ServerStream: stream, ctx: ctx, master: m, method: info.FullMethod})
+}
+
+// authorizedStream adds the security state to what the master sends on a stream.
+type authorizedStream struct {
+	grpc.ServerStream
+	ctx    context.Context
+	master *Master
+	method string
+
+	received bool             // belongs to the receiver
+	told     *security.Policy // to a chunkserver; belongs to the sender
+}
+
+func (s *authorizedStream) Context() context.Context { return s.ctx }
+
+func (s *authorizedStream) RecvMsg(message any) error {
+	if err := s.ServerStream.RecvMsg(message); err != nil || s.received {
+		return err
+	}
+	s.received = true
+	switch first := message.(type) {
+	case *pb.HeartbeatRequest:
+		if entryOf(s.ctx).Peer != nil {
+			context.AfterFunc(s.ctx, s.master.security.NodeConnected(proto.NodeID(first.Node)))
+		}
+	case *pb.SessionRequest:
+		// An older client would acknowledge a rename across the edge of a volume.
+		if s.master.security.Policy().State != nil && proto.LevelRangeOf(first.GetHello().GetLevels()).Max < proto.FeatureLevel5 {
+			return proto.E(proto.NotSupported, "open session", "", "this cluster is being secured, which needs a newer client")
+		}
+	}
+	if rules[s.method].audited {
+		s.master.auditCall(s.ctx, s.method, message, nil, nil)
+	}
+	return nil
+}
+
+// SendMsg tells a chunkserver of a change with the next command, so no heartbeat is answered, and
+// its lease renewed, before it knows of a revocation.
+func (s *authorizedStream) SendMsg(message any) error {
+	switch m := message.(type) {
+	case *pb.SessionEvent:
+		if welcome := m.GetWelcome(); welcome != nil {
+			welcome.Security = s.master.security.Policy().State
+		} else if alive := m.GetAlive(); alive != nil {
+			alive.Security = s.master.security.Policy().State
+		}
+	case *pb.NodeCommand:
+		if policy := s.master.security.Policy(); policy.State != nil && policy != s.told {
+			m = protobuf.CloneOf(m)
+			if s.told, m.Phase, message = policy, policy.Phase(), m; entryOf(s.ctx).Peer != nil {
+				m.Security = policy.Node
+			}
+		}
+	}
+	return s.ServerStream.SendMsg(message)
+}

@@ -1,0 +1,113 @@
+package meta
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/meta/internal/membership"
+	"github.com/distrifs/distrifs/meta/internal/security"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/meta/wal"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// credentialsSearch returns where the master looks for credentials. It creates its own in the first.
+func (c *Config) credentialsSearch() []string {
+	if c.FS != disk.OS { // credentials are always real files
+		return c.CredentialsSearch
+	}
+	return slices.Concat([]string{filepath.Join(c.absoluteDir(), wal.CredentialsName)}, c.CredentialsSearch)
+}
+
+func (c *Config) absoluteDir() string {
+	if dir, err := filepath.Abs(c.Dir); err == nil {
+		return dir
+	}
+	return c.Dir
+}
+
+// openCredentials loads the master's credentials, and checks that they allow what an empty directory
+// is about to become.
+func openCredentials(cfg *Config) (*auth.Source, error) {
+	source, err := auth.Open(auth.Options{Dir: cfg.Credentials, Search: cfg.credentialsSearch(), Roles: []auth.Role{auth.RoleMaster}, Log: cfg.Logger})
+	if err != nil || source.Credentials() == nil || wal.CheckEmpty(cfg.FS, cfg.Dir) != nil {
+		return source, err
+	}
+	if cfg.Join == "" {
+		_, err = newClusterID(source, cfg.Dir)
+	} else if own := source.Credentials(); own.Founding != nil {
+		err = proto.E(proto.Invalid, "join", cfg.Join, own.Path+" is from 'distrifs init', which makes a new cluster; to add a master, use 'distrifs join'")
+	} else if masters, invalid := leader.ParseAddresses(cfg.Join); invalid == nil {
+		source.RenewIfDue(context.Background(), masters, cfg.Dial)
+	}
+	return source, err
+}
+
+// newClusterID returns the id that 'distrifs init' has chosen, or zero for an open cluster.
+func newClusterID(source *auth.Source, dir string) (proto.ClusterID, error) {
+	switch own := source.Credentials(); {
+	case own == nil:
+		return proto.ClusterID{}, nil
+	case own.Founding == nil || own.Peer.Converting:
+		return proto.ClusterID{}, proto.E(proto.Invalid, "start master", dir, fmt.Sprintf(
+			"it is empty, but %s is for the existing cluster %v; check that the disk is mounted, or start with --join", own.Path, own.Peer.Cluster))
+	default:
+		return own.Peer.Cluster, nil
+	}
+}
+
+// startSecurity needs the cluster's id, and comes before the first term.
+func (m *Master) startSecurity() error {
+	file := security.NewAuditFile(m.cfg.FS, m.cfg.Dir, m.cfg.Logger)
+	m.audit = auth.NewAudit(slog.New(slog.NewMultiHandler(slog.NewJSONHandler(file, nil), m.cfg.Logger.Handler())))
+	m.security = security.NewKeeper(security.KeeperConfig{
+		Store: m.store, Cluster: m.cluster, Source: m.source, Audit: m.audit, Lifetime: m.cfg.CertificateLifetime,
+		Log: m.cfg.Logger, Dial: m.cfg.Dial, Leads: m.leads, Others: m.otherMasters,
+	})
+	if err := m.security.CheckStart(m.cfg.Dir, len(m.node.View().Members) == 1); err != nil {
+		return err
+	}
+	if m.source.Credentials() == nil {
+		m.cfg.Logger.Warn("this cluster is OPEN: anyone who can reach its ports can read and change everything; 'distrifs secure' converts it")
+	}
+	m.tasks.Go(file.Run)
+	return nil
+}
+
+func (m *Master) leads() bool {
+	t, _ := m.currentTerm()
+	return t != nil
+}
+
+func (m *Master) otherMasters() []string {
+	view := m.node.View()
+	return slices.DeleteFunc(membership.Addresses(view), func(address string) bool { return address == view.Find(view.Self).Address })
+}
+
+func (t *term) buildSecurity(cfg *Config, keeper *security.Keeper) {
+	t.security = security.New(security.Config{
+		Keeper: keeper, Store: t.store, Dir: cfg.absoluteDir(), Credentials: append(cfg.credentialsSearch(), auth.None)[0],
+		Export: t.export,
+		Nodes:  t.nodes.Status,
+		RaiseLevel: func(level proto.FeatureLevel) error {
+			return t.levels.Raise(&pb.OperateRequest{FeatureLevel: uint32(max(level, t.store.FeatureLevel()))})
+		},
+		OpenSessions: func() (clients []string) {
+			t.store.Read(func(st *state.State) {
+				for _, s := range t.sessions.Status(st) {
+					if st.SessionIdentity(proto.SessionID(s.Session)) == 0 {
+						clients = append(clients, s.Client)
+					}
+				}
+			})
+			return clients
+		},
+	})
+}

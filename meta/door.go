@@ -1,0 +1,145 @@
+package meta
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/peer"
+
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Peers that the gate refuses never reach the master's gRPC server. They get a second one, the
+// lobby, which is small, knows only Enrollment, and answers every other call with the refusal.
+const (
+	lobbyMessage = 4 << 10
+	lobbyStreams = 8
+	lobbyAge     = 2 * time.Second // then the peer is asked to reconnect, and is judged again
+	lobbyLimit   = 10 * time.Second
+)
+
+// door is the server's transport credentials.
+type door struct {
+	gate  *auth.Gate
+	lobby *handoff
+}
+
+// gatedConn is a connection with the gate's verdict on it.
+type gatedConn struct {
+	net.Conn
+	entry *auth.Entry
+}
+
+func (*gatedConn) AuthType() string { return "distrifs" }
+
+func (c *gatedConn) Close() error {
+	c.entry.Leave()
+	return c.Conn.Close()
+}
+
+// Write leaves the gate on failure, because gRPC closes only the socket if its greeting fails.
+func (c *gatedConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	if err != nil {
+		c.entry.Leave()
+	}
+	return n, err
+}
+
+// entryOf returns the connection of a call that came through the door.
+func entryOf(ctx context.Context) *auth.Entry {
+	p, _ := peer.FromContext(ctx)
+	return p.AuthInfo.(*gatedConn).entry
+}
+
+func (d door) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	if conn, inLobby := raw.(*gatedConn); inLobby {
+		return conn, conn, nil
+	}
+	entry, err := d.gate.Examine(raw)
+	if err != nil {
+		return nil, nil, io.EOF // which gRPC does not log
+	}
+	conn := &gatedConn{entry.Conn, entry}
+	if entry.Refusal == nil {
+		_ = raw.SetDeadline(time.Now().Add(pingTimeout)) // the gate has cleared gRPC's
+		return conn, conn, nil
+	}
+	time.AfterFunc(lobbyLimit, func() { conn.Close() })
+	d.lobby.put(conn)
+	return nil, nil, credentials.ErrConnDispatched
+}
+
+func (door) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return nil, nil, errors.ErrUnsupported
+}
+
+func (door) Info() credentials.ProtocolInfo {
+	return credentials.ProtocolInfo{SecurityProtocol: "distrifs"}
+}
+func (d door) Clone() credentials.TransportCredentials { return d }
+func (door) OverrideServerName(string) error           { return nil }
+
+func newLobby(m *Master, d door) *grpc.Server {
+	lobby := grpc.NewServer(
+		grpc.Creds(d),
+		grpc.MaxRecvMsgSize(lobbyMessage),
+		grpc.MaxHeaderListSize(lobbyMessage),
+		grpc.MaxConcurrentStreams(lobbyStreams),
+		grpc.StaticStreamWindowSize(64<<10),
+		grpc.ReadBufferSize(lobbyMessage),
+		grpc.WriteBufferSize(lobbyMessage),
+		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: lobbyAge}),
+		grpc.ChainUnaryInterceptor(unaryErrors),
+		grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+			entry := entryOf(stream.Context())
+			method, _ := grpc.MethodFromServerStream(stream)
+			m.audit.Refused(entry.Who(), method, entry.Refusal)
+			return proto.ToStatus(entry.Refusal)
+		}),
+	)
+	pb.RegisterEnrollmentServer(lobby, enrollmentServer{master: m})
+	return lobby
+}
+
+// handoff is a listener for connections that were accepted elsewhere.
+type handoff struct {
+	conns   chan net.Conn
+	closed  chan struct{}
+	closing sync.Once
+}
+
+func newHandoff() *handoff { return &handoff{conns: make(chan net.Conn), closed: make(chan struct{})} }
+
+func (h *handoff) put(conn net.Conn) {
+	select {
+	case h.conns <- conn:
+	case <-h.closed:
+		conn.Close()
+	}
+}
+
+func (h *handoff) Accept() (net.Conn, error) {
+	select {
+	case conn := <-h.conns:
+		return conn, nil
+	case <-h.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (h *handoff) Close() error {
+	h.closing.Do(func() { close(h.closed) })
+	return nil
+}
+
+func (*handoff) Addr() net.Addr { return &net.UnixAddr{Name: "lobby", Net: "unix"} }

@@ -1,0 +1,336 @@
+package meta_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/meta"
+	"github.com/distrifs/distrifs/meta/backup"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// secured is a master on loopback, because credentials are real files and TLS has real deadlines.
+type secured struct {
+	t       *testing.T
+	cfg     meta.Config
+	master  *meta.Master
+	address string
+}
+
+func noError[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func credentialsOf(dir string) string { return filepath.Join(dir, "credentials") }
+
+func serveOnLoopback(t *testing.T, cfg meta.Config) *secured {
+	s := &secured{t: t, cfg: cfg, address: "127.0.0.1:0"}
+	s.start()
+	return s
+}
+
+func initAndServe(t *testing.T, lifetime time.Duration) *secured {
+	dir := t.TempDir()
+	noError(auth.Found(auth.FoundOptions{MasterDir: credentialsOf(dir), AdminDir: credentialsOf(dir)}))
+	return serveOnLoopback(t, meta.Config{Dir: dir, CertificateLifetime: lifetime})
+}
+
+func (s *secured) start() {
+	l := noError(net.Listen("tcp", s.address))
+	s.address, s.cfg.Advertise = l.Addr().String(), l.Addr().String()
+	m := noError(meta.Open(s.cfg))
+	s.master = m
+	go m.Serve(l)
+	s.t.Cleanup(func() { m.Close() })
+}
+
+// as connects with credentials, which renew themselves.
+func (s *secured) as(dir string, role auth.Role) *leader.Conn {
+	source := noError(auth.Open(auth.Options{Dir: dir, Roles: []auth.Role{role}}))
+	conn := noError(leader.Dial(s.address, source.DialOption()))
+	done := make(chan struct{})
+	go func() { source.Run(s.t.Context(), conn.Addresses, nil); close(done) }()
+	s.t.Cleanup(func() { conn.Close(); <-done })
+	return conn
+}
+
+func (s *secured) admin() pb.SecurityClient {
+	return pb.NewSecurityClient(s.as(credentialsOf(s.cfg.Dir), auth.RoleAdmin))
+}
+
+func (s *secured) token(admin pb.SecurityClient, req *pb.CreateTokenRequest) auth.JoinToken {
+	token := auth.NewJoinToken(auth.Role(req.Role))
+	req.Secret = token.Secret[:]
+	s.soon("create a token", func(ctx context.Context) error {
+		info, err := admin.CreateToken(ctx, req)
+		copy(token.Fingerprint[:], info.GetCaFingerprint())
+		return err
+	})
+	return token
+}
+
+func (s *secured) join(token auth.JoinToken, dir string) (*auth.Credentials, error) {
+	return auth.Join(s.t.Context(), auth.JoinOptions{Token: token, Masters: []string{s.address}, Dir: dir})
+}
+
+func (s *secured) soon(what string, try func(context.Context) error) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
+	defer cancel()
+	for err := try(ctx); err != nil; err = try(ctx) {
+		if ctx.Err() != nil {
+			s.t.Fatalf("%s: %v", what, err)
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+func listMasters(conn grpc.ClientConnInterface) func(context.Context) error {
+	return func(ctx context.Context) error {
+		_, err := pb.NewMastersClient(conn).List(ctx, &pb.ListMastersRequest{})
+		return proto.FromStatus(err)
+	}
+}
+
+// refusedWith turns a call into one that succeeds when it is refused with the text.
+func refusedWith(text string, call func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if err := call(ctx); err == nil || !strings.Contains(err.Error(), text) {
+			return fmt.Errorf("got %v, want %q", err, text)
+		}
+		return nil
+	}
+}
+
+func wantText(t *testing.T, what string, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("%s: got %v, want %q", what, err, text)
+	}
+}
+
+func TestJoinTokens(t *testing.T) {
+	t.Parallel()
+	s, other := initAndServe(t, 0), initAndServe(t, 0)
+	admin, ctx := s.admin(), t.Context()
+	short := s.token(admin, &pb.CreateTokenRequest{Role: "client", TtlSeconds: 1})
+	token := s.token(admin, &pb.CreateTokenRequest{Role: "client", Uses: 2})
+
+	_, err := other.join(token, t.TempDir())
+	wantText(t, "another cluster", err, "not made by this cluster")
+	_, err = serveOnLoopback(t, meta.Config{Dir: t.TempDir()}).join(token, t.TempDir())
+	wantText(t, "an open cluster", err, "does not speak TLS")
+	_, err = s.join(token, "/dev/null/credentials")
+	wantText(t, "an unusable directory", err, "cannot save credentials")
+	raised := token
+	raised.Role = auth.RoleAdmin
+	_, err = s.join(raised, t.TempDir())
+	wantText(t, "another role", err, "does not know this token")
+
+	anonymous := noError(grpc.NewClient(s.address, grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{InsecureSkipVerify: true}))))
+	defer anonymous.Close()
+	wantText(t, "TLS without a certificate", listMasters(anonymous)(ctx), "no credentials")
+	req := &pb.EnrollRequest{Secret: token.Secret[:], Role: "client", PublicKey: make([]byte, ed25519.PublicKeySize), UnixSeconds: time.Now().Unix() - 3600}
+	_, err = pb.NewEnrollmentClient(anonymous).Enroll(ctx, req)
+	wantText(t, "a skewed clock", err, "synchronize the clocks")
+	req.Host = strings.Repeat("x", 8<<10)
+	_, err = pb.NewEnrollmentClient(anonymous).Enroll(ctx, req)
+	wantText(t, "a large message", err, "larger than max")
+	req.Host, req.UnixSeconds = "", time.Now().Unix()
+	for range 3 { // as after lost replies
+		noError(pb.NewEnrollmentClient(anonymous).Enroll(ctx, req))
+	}
+
+	// All of that has used the token once.
+	joined := noError(s.join(token, t.TempDir()))
+	_, err = s.join(token, t.TempDir())
+	wantText(t, "a used token", err, fmt.Sprintf("already used, by %q", joined.Peer.Name))
+	s.soon("the token expires", func(ctx context.Context) error {
+		if list, err := admin.ListTokens(ctx, &pb.ListTokensRequest{}); err != nil || len(list.Tokens) > 0 {
+			return fmt.Errorf("%v, %v", list, err)
+		}
+		return nil
+	})
+	_, err = s.join(short, t.TempDir())
+	wantText(t, "an expired token", err, "expired on")
+
+	s.master.Close()
+	for _, file := range noError(os.ReadDir(s.cfg.Dir)) {
+		if text, _ := os.ReadFile(filepath.Join(s.cfg.Dir, file.Name())); bytes.Contains(text, token.Secret[:]) {
+			t.Errorf("%s contains a token's secret", file.Name())
+		}
+	}
+	audit := string(noError(os.ReadFile(filepath.Join(s.cfg.Dir, "audit.log"))))
+	if !strings.Contains(audit, "CreateToken") || !strings.Contains(audit, "already used") || strings.Contains(audit, "secret") {
+		t.Errorf("the audit log:\n%s", audit)
+	}
+}
+
+func TestRevocation(t *testing.T) {
+	t.Parallel()
+	s, ctx := initAndServe(t, 0), t.Context()
+	admin, dir := s.admin(), t.TempDir()
+	revoke := func(name string) error {
+		_, err := admin.RevokeIdentity(ctx, &pb.RevokeRequest{Name: name})
+		return err
+	}
+	for _, id := range noError(admin.ListIdentities(ctx, &pb.ListIdentitiesRequest{})).Identities {
+		if err := proto.FromStatus(revoke(id.Name)); proto.KindOf(err) != proto.Busy {
+			t.Errorf("revoking the only %s: %v", id.Role, err)
+		}
+	}
+	noError(s.join(s.token(admin, &pb.CreateTokenRequest{Role: "admin", Name: "laptop"}), dir))
+	stolen := s.as(dir, auth.RoleAdmin)
+	planted := s.token(pb.NewSecurityClient(stolen), &pb.CreateTokenRequest{Role: "admin"})
+	watch := noError(pb.NewMastersClient(stolen).Watch(ctx, &pb.WatchMastersRequest{}))
+	noError(watch.Recv())
+	noError(0, revoke("laptop"))
+	if view, err := watch.Recv(); err == nil {
+		t.Errorf("a stream outlived the revocation: %v", view)
+	}
+	s.soon("the revoked peer learns why", refusedWith("was revoked", listMasters(stolen)))
+	_, err := noError(auth.Open(auth.Options{Dir: dir, Roles: auth.Roles})).Renew(ctx, []string{s.address}, nil)
+	wantText(t, "renewal", err, "was revoked")
+	_, err = s.join(planted, t.TempDir())
+	wantText(t, "its unused token", err, "token was revoked")
+}
+
+func TestMachinesThatWereOffComeBack(t *testing.T) {
+	t.Parallel()
+	s := initAndServe(t, 4*time.Second)
+	admin, dir := s.admin(), t.TempDir()
+	off := noError(s.join(s.token(admin, &pb.CreateTokenRequest{Role: "client"}), dir))
+	oldToken := s.token(admin, &pb.CreateTokenRequest{Role: "client"})
+	for range 2 {
+		req := &pb.RotateCARequest{Force: true}
+		s.soon("rotate", func(ctx context.Context) error {
+			reply, err := admin.RotateCA(ctx, req)
+			if req.Generation = max(req.Generation, reply.GetGeneration()); err == nil && !reply.Done {
+				err = fmt.Errorf("waiting for %v", reply.Waiting)
+			}
+			return err
+		})
+	}
+	frozen := noError(leader.Dial(s.address, noError(auth.Open(auth.Options{Dir: dir, Roles: auth.Roles})).DialOption()))
+	defer frozen.Close()
+	s.soon("a retired CA is refused", refusedWith("not from a current CA", listMasters(frozen)))
+
+	s.master.Close()
+	time.Sleep(time.Until(noError(auth.Load(auth.File(credentialsOf(s.cfg.Dir), auth.RoleMaster))).Peer.Expires) + time.Second)
+	s.start() // every certificate has expired
+	s.soon("the client renews", listMasters(s.as(dir, auth.RoleClient)))
+	s.soon("and saves", func(context.Context) error {
+		if saved := noError(auth.Load(off.Path)).Peer; saved.CA != 3 || saved.ID != off.Peer.ID {
+			return fmt.Errorf("%+v", saved)
+		}
+		return nil
+	})
+	noError(s.join(oldToken, t.TempDir()))
+}
+
+func TestStartNeedsFittingCredentials(t *testing.T) {
+	t.Parallel()
+	s, other := initAndServe(t, 0), initAndServe(t, 0)
+	dir, client := s.cfg.Dir, t.TempDir()
+	noError(s.join(s.token(s.admin(), &pb.CreateTokenRequest{Role: "client"}), client))
+	s.master.Close()
+	restored, empty := filepath.Join(t.TempDir(), "restored"), t.TempDir()
+	info := noError(backup.Restore(backup.RestoreOptions{FS: disk.OS, Source: dir, Dir: restored, Now: time.Now()}))
+	for text, cfg := range map[string]meta.Config{
+		"no master's credentials": {Dir: dir, Credentials: auth.None},
+		"init --rekey":            {Dir: restored},
+		"is for cluster":          {Dir: dir, Credentials: credentialsOf(other.cfg.Dir)},
+		"disk is mounted":         {Dir: empty, Credentials: credentialsOf(dir)},
+		"none for the role":       {Dir: dir, Credentials: client},
+	} {
+		_, err := meta.Open(cfg)
+		wantText(t, cfg.Dir, err, text)
+	}
+	if left := noError(os.ReadDir(empty)); len(left) > 0 {
+		t.Errorf("a refused start left %v", left)
+	}
+
+	withOldKeys := serveOnLoopback(t, meta.Config{Dir: restored, Credentials: credentialsOf(dir)})
+	s.soon("identities survive a restore", listMasters(withOldKeys.as(client, auth.RoleClient)))
+	withOldKeys.master.Close()
+
+	noError(auth.Found(auth.FoundOptions{Cluster: info.Cluster, MasterDir: credentialsOf(restored), AdminDir: credentialsOf(restored)}))
+	rekeyed := serveOnLoopback(t, meta.Config{Dir: restored})
+	s.soon("old credentials are void", refusedWith("new keys", listMasters(rekeyed.as(client, auth.RoleClient))))
+	noError(rekeyed.join(rekeyed.token(rekeyed.admin(), &pb.CreateTokenRequest{Role: "chunkserver"}), t.TempDir()))
+}
+
+func TestConversionOfAGroup(t *testing.T) {
+	t.Parallel()
+	first, ctx := serveOnLoopback(t, meta.Config{Dir: t.TempDir()}), t.Context()
+	group := []*secured{first}
+	for range 2 {
+		group = append(group, serveOnLoopback(t, meta.Config{Dir: t.TempDir(), Join: first.address}))
+	}
+	open, adminDir := first.as(auth.None, auth.RoleAdmin), t.TempDir()
+	first.soon("begin", func(ctx context.Context) error {
+		_, err := auth.BeginSecuring(ctx, pb.NewSecurityClient(open), adminDir)
+		return err
+	})
+	_, err := auth.BeginSecuring(ctx, pb.NewSecurityClient(open), t.TempDir())
+	wantText(t, "a second administrator without a token", err, "already has a CA")
+	_, err = pb.NewMastersClient(open).Join(ctx, &pb.JoinMasterRequest{})
+	wantText(t, "a master without credentials", err, "no credentials")
+
+	admin := pb.NewSecurityClient(first.as(adminDir, auth.RoleAdmin))
+	if reply := noError(admin.ContinueSecuring(ctx, &pb.ContinueSecuringRequest{Force: true})); len(reply.Waiting) != 2 {
+		t.Fatalf("before the followers have joined: %v", reply)
+	}
+	_, err = admin.CreateToken(ctx, &pb.CreateTokenRequest{Role: "chunkserver", Secret: make([]byte, 16)})
+	wantText(t, "a chunkserver too early", err, "after the masters")
+	for _, s := range group {
+		if _, err := os.Stat(credentialsOf(s.cfg.Dir)); err != nil {
+			noError(first.join(first.token(admin, &pb.CreateTokenRequest{Role: "master"}), credentialsOf(s.cfg.Dir)))
+		}
+	}
+	first.soon("finish", func(ctx context.Context) error {
+		reply, err := admin.ContinueSecuring(ctx, &pb.ContinueSecuringRequest{})
+		if err == nil && reply.Phase != pb.SecurityPhase_PHASE_SECURE {
+			err = fmt.Errorf("%v", reply)
+		}
+		return err
+	})
+	for _, s := range group {
+		first.soon("plaintext is refused", refusedWith("no credentials", listMasters(s.as(auth.None, auth.RoleAdmin))))
+	}
+
+	// A member that misses a whole rotation gets back in, and a follower refers a join to the leader.
+	group[2].master.Close()
+	req := new(pb.RotateCARequest)
+	first.soon("rotate", func(ctx context.Context) error {
+		reply, err := admin.RotateCA(ctx, req)
+		if req.Generation = max(req.Generation, reply.GetGeneration()); err == nil && !reply.Done {
+			err = fmt.Errorf("waiting for %v", reply.Waiting)
+		}
+		return err
+	})
+	group[2].start()
+	first.master.Close()
+	for _, s := range group[1:] {
+		noError(s.join(first.token(admin, &pb.CreateTokenRequest{Role: "client"}), t.TempDir()))
+	}
+}
