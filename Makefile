@@ -96,6 +96,7 @@ lint:
 	$(GO) vet -tags release,failover ./test/upgrade ./test/programs
 	$(GO) tool staticcheck ./...
 	$(GO) test -count=1 ./test/lint
+	test/lint/js/run
 
 proto:
 	test/deps proto

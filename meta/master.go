@@ -52,6 +52,7 @@ type Master struct {
 	shortage shortage
 	metrics  *instruments
 	events   activity.Events
+	page     atomic.Pointer[servedPage] // nil: there is none
 
 	tasks    *task.Group     // canceled when Close has handed over
 	failed   context.Context // its cause is why the master cannot continue

@@ -50,6 +50,7 @@ type options struct {
 	interval   time.Duration
 	keep       int
 	http       *monitor.Flags
+	web        webServer
 	logging    *cli.Logging
 	root       owner
 	formatting *service.Formatting
@@ -105,6 +106,7 @@ distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 	o.flags.Lookup("root-owner").DefValue = ""
 	o.formatting = service.FormatFlags(o.flags)
 	o.http = monitor.NewFlags(o.flags, "master", cli.MasterHTTPPort)
+	o.web.declare(o.flags)
 	o.logging = cli.LogFlags(o.flags)
 	cmd.RunE = func(c *cobra.Command, _ []string) error { return o.run(c.Context()) }
 	return cmd
@@ -141,7 +143,7 @@ func (o *options) run(ctx context.Context) error {
 		return errors.Join(err, listener.Close())
 	}
 	log := o.logging.DaemonLogger(os.Stderr)
-	endpoints, err := o.http.Start(log)
+	endpoints, err := o.web.start(o.http, log)
 	if err != nil {
 		return errors.Join(err, listener.Close())
 	}
@@ -157,7 +159,7 @@ func (o *options) run(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, listener.Close()) // what is beside it ends with the process
 	}
-	endpoints.Started(monitor.Service{Ready: master.Ready})
+	endpoints.Started(monitor.Service{Ready: master.Ready, Page: o.web.page(master)})
 	log.Info("serving", "address", listener.Addr().String())
 	service.NotifyStarted(log)
 	served := make(chan error, len(listeners))

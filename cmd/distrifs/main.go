@@ -37,7 +37,7 @@ distrifs down`,
 		}
 	}
 	group("Local Cluster Commands:", upCommand(), downCommand())
-	group("Monitoring Commands:", healthCommand(master), topCommand(master), eventsCommand(master), doctorCommand(master))
+	group("Monitoring Commands:", healthCommand(master), topCommand(master), eventsCommand(master), doctorCommand(master), webCommand(master))
 	group("Administration Commands:", statusCommand(master), mastersCommand(master), dfCommand(master), fsckCommand(master),
 		decommissionCommand(master), maintenanceCommand(master), rebalanceCommand(master), featureLevelCommand(master),
 		sessionsCommand(master))

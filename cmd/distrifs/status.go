@@ -131,7 +131,7 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 		row("safe mode", "on: repair and deletion are paused until enough chunks have been reported")
 	}
 	row("chunkservers", "%d, %s", len(s.Nodes), flag(dead, "dead"))
-	if n := inService(s); n < s.MinReplicas {
+	if n := verdict.InService(s); n < s.MinReplicas {
 		row("writes", "BLOCKED: chunkservers in service: %d, but a write needs %d  <---", n, s.MinReplicas)
 	}
 	row("space", "%s raw, %s used (%s), %s free", humanize.IBytes(s.TotalBytes), humanize.IBytes(used), percent(used, s.TotalBytes), humanize.IBytes(s.FreeBytes))
@@ -145,7 +145,7 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 	row("  missing", "%s", flag(int(chunks.Missing), "with no valid replica"))
 	row("  misplaced", "%s", flag(int(chunks.Misplaced), "on too few hosts"))
 	row("  corrupt replicas", "%s", flag(int(chunks.CorruptReplicas), "awaiting replacement"))
-	row("  repair", "%s", repairText(s))
+	row("  repair", "%s", verdict.RepairText(s))
 	if s.Rebalancing {
 		row("  rebalancing", "in progress; stop it with 'distrifs rebalance --cancel'")
 	}

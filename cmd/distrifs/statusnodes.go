@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -15,16 +14,6 @@ import (
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
-
-// inService counts the chunkservers that can be given new replicas.
-func inService(s *pb.StatusReply) (count uint32) {
-	for _, n := range s.Nodes {
-		if n.Alive && !n.Decommissioned {
-			count++
-		}
-	}
-	return count
-}
 
 func printNodes(w io.Writer, nodes []*pb.NodeStatus) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -119,44 +108,4 @@ func printDisks(w io.Writer, nodes []*pb.NodeStatus, now time.Time) error {
 		}
 	}
 	return table.Flush()
-}
-
-// lacking is how many chunks are to have replicas, or to have them elsewhere.
-func lacking(s *pb.StatusReply) uint64 {
-	count := s.Chunks.GetUnderReplicated() + s.Chunks.GetMisplaced()
-	for _, n := range s.Nodes {
-		count += n.ToMove
-	}
-	return count
-}
-
-// repairText tells how far the copying is that gives chunks their replicas back.
-func repairText(s *pb.StatusReply) string {
-	r := s.Repair
-	switch {
-	case r.GetWaiting()+r.GetActive() > 0:
-	case lacking(s) == 0:
-		return "idle"
-	case slices.ContainsFunc(s.Nodes, func(n *pb.NodeStatus) bool { return n.Maintenance != 0 }):
-		return "waiting: chunks on chunkservers in maintenance are not re-replicated"
-	case inService(s) < s.Replicas:
-		return fmt.Sprintf("waiting: for chunkservers; %d in service, but each chunk needs %d", inService(s), s.Replicas)
-	default:
-		return "waiting: for recently used chunks to become idle, or for chunkservers with free space"
-	}
-	moving := ""
-	if r.Moving > 0 {
-		moving = fmt.Sprintf(" (%s only to relocate)", count(r.Moving))
-	}
-	text := fmt.Sprintf("%s queued%s, %s being copied, %s left", chunksText(r.Waiting), moving, count(r.Active), humanize.IBytes(r.BytesLeft))
-	if r.BytesPerSecond > 0 {
-		text += fmt.Sprintf(", at %s/s", humanize.IBytes(r.BytesPerSecond))
-	}
-	if r.Limit > 0 {
-		text += fmt.Sprintf(" (limit %s/s per chunkserver)", humanize.IBytes(r.Limit))
-	}
-	if r.SecondsLeft > 0 {
-		text += fmt.Sprintf(", about %v remaining", time.Duration(r.SecondsLeft)*time.Second)
-	}
-	return text
 }

@@ -265,7 +265,7 @@ func (j *judge) moves() {
 	}
 }
 
-func nodeName(n *pb.NodeStatus) string { return fmt.Sprintf("%d (%s)", n.Node, n.Address) }
+func nodeName(n *pb.NodeStatus) string { return fmt.Sprintf("#%d (%s)", n.Node, n.Address) }
 
 func counted(n uint64, one, many string) string {
 	return humanize.Comma(int64(n)) + " " + english.PluralWord(int(n), one, many)
@@ -276,7 +276,7 @@ func listed[T any](items []T, one, many string, name func(T) string) string {
 	const most = 5
 	var names []string
 	for _, item := range items[:min(len(items), most)] {
-		names = append(names, name(item))
+		names = append(names, fmt.Sprintf("%.300s", name(item)))
 	}
 	if len(items) > most {
 		names = append(names, fmt.Sprintf("and %d more", len(items)-most))

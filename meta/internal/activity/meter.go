@@ -29,12 +29,6 @@ type Clients interface {
 	ClientOf(proto.SessionID) (name string, live bool)
 }
 
-// Sample is the load of all clients during one Interval, per second.
-type Sample struct {
-	Operations, ReadBytes, WrittenBytes float64
-	MedianSeconds, P99Seconds           float64 // 0: there was no request
-}
-
 // Meter measures the load during one term.
 type Meter struct {
 	clients Clients
@@ -48,7 +42,7 @@ type Meter struct {
 	clocks    map[proto.NodeID]int64 // milliseconds ahead
 	total     *pb.Load               // this and busiest are replaced, never modified
 	busiest   []*pb.SessionLoad
-	history   []Sample
+	history   []*pb.Load
 }
 
 // account is what one session has done since the last sample.
@@ -162,9 +156,7 @@ func (m *Meter) Sample() {
 		return cmp.Or(cmp.Compare(weight(b.Load), weight(a.Load)), cmp.Compare(a.Session, b.Session))
 	})
 	m.sampled, m.latencies, m.total, m.busiest = now, histogram{}, total, busy[:min(len(busy), maxListed)]
-	m.history = append(m.history[max(0, len(m.history)+1-HistoryLength):], Sample{
-		total.Operations, total.ReadBytes, total.WrittenBytes, total.MedianSeconds, total.P99Seconds,
-	})
+	m.history = append(m.history[max(0, len(m.history)+1-HistoryLength):], total)
 }
 
 func (a *account) updateRates(now time.Time, live bool) {
@@ -205,8 +197,8 @@ func (m *Meter) Report() *pb.ActivityReply {
 	return reply
 }
 
-// History returns up to HistoryLength samples, the oldest first.
-func (m *Meter) History() []Sample {
+// History returns up to HistoryLength samples, the oldest first. They must not be modified.
+func (m *Meter) History() []*pb.Load {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.history)

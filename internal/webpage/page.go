@@ -1,0 +1,196 @@
+package webpage
+
+import (
+	"cmp"
+	"compress/gzip"
+	"context"
+	"embed"
+	"encoding/json"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/netip"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+//go:embed static
+var static embed.FS
+
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
+	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+
+// Cluster is the master behind a page.
+type Cluster interface {
+	// Status and Activity fail unless this master leads.
+	Status() (*pb.StatusReply, error)
+	Activity() (Activity, error)
+	// Leader describes another master that leads, or returns nil.
+	Leader() *pb.MasterStatus
+	// IsOpen reports whether anybody may see the status.
+	IsOpen() bool
+	// Check fails if an identity is no longer valid.
+	Check(auth.Peer) error
+}
+
+// Activity is the recent past of a cluster.
+type Activity struct {
+	Latest  *pb.ActivityReply
+	History []*pb.Load // the oldest first
+	Step    time.Duration
+	Length  int // of a complete history
+}
+
+// Page is the http.Handler.
+type Page struct {
+	cluster Cluster
+	mux     *http.ServeMux
+	logins  logins
+
+	scanning chan struct{} // full while held; protects the fields below
+	status   *pb.StatusReply
+	scanned  time.Time
+	reuseFor time.Duration
+}
+
+// New returns the page of a cluster.
+func New(cluster Cluster) *Page {
+	p := &Page{cluster: cluster, mux: http.NewServeMux(), scanning: make(chan struct{}, 1)}
+	files, _ := fs.Sub(static, "static") // the name is valid
+	p.mux.Handle("GET /", http.FileServerFS(files))
+	p.mux.HandleFunc("GET /api/state", p.serveState)
+	p.mux.HandleFunc("POST /api/login", p.serveLogin)
+	p.mux.HandleFunc("POST /api/logout", func(w http.ResponseWriter, r *http.Request) {
+		p.logins.take(kindToken, bearer(r))
+		w.WriteHeader(http.StatusNoContent)
+	})
+	return p
+}
+
+func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	h := w.Header()
+	h.Set("Content-Security-Policy", policy)
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Referrer-Policy", "no-referrer")
+	h.Set("Cache-Control", "no-store")
+	switch {
+	case p.cluster.IsOpen() || isPrivate(r):
+		p.mux.ServeHTTP(w, r)
+	case r.URL.Path == "/": // the script that would send a login is never loaded in plaintext
+		http.Redirect(w, r, "https://"+r.Host+"/", http.StatusTemporaryRedirect)
+	default:
+		http.Error(w, "this cluster is secure: use https on this port", http.StatusForbidden)
+	}
+}
+
+// isPrivate reports whether a request cannot have been read on the network.
+func isPrivate(r *http.Request) bool {
+	from, err := netip.ParseAddrPort(r.RemoteAddr)
+	return r.TLS != nil || err == nil && from.Addr().IsLoopback()
+}
+
+func bearer(r *http.Request) string {
+	return strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
+}
+
+// state is the reply of api/state. See the typedefs in static/types.js.
+type state struct {
+	Verdict   *verdict.Verdict `json:"verdict,omitempty"`
+	LeaderURL string           `json:"leader_url,omitempty"`
+	Cluster   *clusterView     `json:"cluster,omitempty"` // only from the leader
+}
+
+func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
+	activity, err := p.cluster.Activity()
+	if err == nil && !p.cluster.IsOpen() {
+		if holder, ok := p.logins.find(kindToken, bearer(r)); !ok || p.cluster.Check(holder) != nil {
+			unauthorized(w, "log in with 'distrifs web login'")
+			return
+		}
+	}
+	var status *pb.StatusReply
+	var age time.Duration
+	if err == nil {
+		status, age, err = p.recentStatus(r.Context())
+	}
+	if err != nil {
+		writeJSON(w, r, p.notLeading(err))
+		return
+	}
+	query := r.URL.Query()
+	width, _ := strconv.Atoi(query.Get("width")) // 0 if invalid
+	view := newClusterView(status, activity.Latest, query.Get("filter"))
+	view.AgeSeconds = int(age.Seconds())
+	if view.Charts, err = drawCharts(activity, width, query.Has("dark")); err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	writeJSON(w, r, state{Verdict: new(verdict.Of(status, time.Now())), Cluster: view})
+}
+
+// notLeading needs no login. It tells no more than /readyz and the leader's address.
+func (p *Page) notLeading(why error) state {
+	leader := p.cluster.Leader()
+	if leader == nil {
+		return state{Verdict: new(verdict.NoLeader(why.Error()))}
+	}
+	pointer := verdict.Problem{Code: "follower", Summary: "The leader is " + leader.Address + ".", Remedy: "Its page shows the cluster."}
+	link := URL("http", leader.WebAddress, leader.Address)
+	if link == "" {
+		pointer.Remedy = "It serves no page: start it with --http, or run 'distrifs health'."
+	}
+	return state{Verdict: &verdict.Verdict{Headline: "This master is a follower.", Problems: []verdict.Problem{pointer}}, LeaderURL: link}
+}
+
+// URL returns the link to a page that listens on address, or "" if there is none. If that stands
+// for all of a machine's addresses, the link has the host of reachedAt.
+func URL(scheme, address, reachedAt string) string {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return ""
+	}
+	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
+		host, _, _ = net.SplitHostPort(reachedAt)
+	}
+	return scheme + "://" + net.JoinHostPort(cmp.Or(host, "127.0.0.1"), port) + "/"
+}
+
+// recentStatus reuses a status for ten times as long as it took, because it scans every chunk.
+func (p *Page) recentStatus(ctx context.Context) (status *pb.StatusReply, age time.Duration, err error) {
+	select {
+	case p.scanning <- struct{}{}:
+		defer func() { <-p.scanning }()
+	case <-ctx.Done():
+		return nil, 0, ctx.Err()
+	}
+	if began := time.Now(); p.status == nil || began.Sub(p.scanned) >= p.reuseFor {
+		if p.status, err = p.cluster.Status(); err != nil {
+			return nil, 0, err
+		}
+		p.scanned, p.reuseFor = began, max(time.Second, 10*time.Since(began))
+	}
+	return p.status, time.Since(p.scanned), nil
+}
+
+func unauthorized(w http.ResponseWriter, why string) {
+	w.Header().Set("WWW-Authenticate", "Bearer")
+	http.Error(w, why, http.StatusUnauthorized)
+}
+
+// writeJSON ignores errors, which mean that the browser has gone.
+func writeJSON(w http.ResponseWriter, r *http.Request, value any) {
+	w.Header().Set("Content-Type", "application/json")
+	if !strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
+		_ = json.NewEncoder(w).Encode(value)
+		return
+	}
+	w.Header().Set("Content-Encoding", "gzip")
+	compressed, _ := gzip.NewWriterLevel(w, gzip.BestSpeed)
+	_ = json.NewEncoder(compressed).Encode(value)
+	_ = compressed.Close()
+}

@@ -1,0 +1,155 @@
+package webpage
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const maxClients, maxEvents = 25, 50
+
+// clusterView is what the page shows, formatted except for times, which need the viewer's zone.
+type clusterView struct {
+	Title      string      `json:"title"`
+	AgeSeconds int         `json:"age_seconds"`
+	Facts      []fact      `json:"facts"`
+	Charts     []chart     `json:"charts"`
+	Repair     repairView  `json:"repair"`
+	Masters    table       `json:"masters"`
+	Storage    storageView `json:"storage"`
+	Clients    table       `json:"clients"`
+	Events     []eventView `json:"events"`
+}
+
+type fact struct {
+	Name  string `json:"name"`
+	Value string `json:"value"`
+	Note  string `json:"note"`
+}
+
+type table struct {
+	Columns []string `json:"columns"`
+	Rows    []row    `json:"rows"`
+	Note    string   `json:"note"`
+}
+
+type row struct {
+	Severity verdict.Severity `json:"severity"`
+	Cells    []string         `json:"cells"`
+	Link     string           `json:"link,omitempty"` // of the first cell
+}
+
+type repairView struct {
+	Left     uint64 `json:"left"` // chunks
+	Text     string `json:"text"`
+	Repaired string `json:"repaired"`
+}
+
+type eventView struct {
+	UnixMs  int64  `json:"unix_ms"`
+	Level   string `json:"level"`
+	Message string `json:"message"`
+	Detail  string `json:"detail"`
+	Count   uint64 `json:"count"`
+}
+
+func count[N int | uint32 | uint64](n N) string { return humanize.Comma(int64(n)) }
+
+func newClusterView(s *pb.StatusReply, a *pb.ActivityReply, filter string) *clusterView {
+	v := &clusterView{
+		Title: fmt.Sprintf("cluster %.8s · %s · %s", s.Cluster, cmp.Or(s.Security.GetMode(), "open"), s.Version),
+		Facts: facts(s), Repair: repair(s), Masters: masters(s), Storage: storage(s.Nodes, filter),
+		Clients: clients(s, a), Events: []eventView{},
+	}
+	for _, e := range a.Events[:min(len(a.Events), maxEvents)] {
+		v.Events = append(v.Events, eventView{e.UnixMs, e.Level, e.Message, e.Detail, e.Count})
+	}
+	return v
+}
+
+func facts(s *pb.StatusReply) []fact {
+	var up, expected int
+	for _, n := range s.Nodes {
+		if n.Alive {
+			up++
+		}
+		if n.Alive || !verdict.Emptied(n) {
+			expected++
+		}
+	}
+	return []fact{
+		{"Free space", humanize.IBytes(s.FreeBytes), "of " + humanize.IBytes(s.TotalBytes) + " raw"},
+		{"Chunkservers up", count(up) + " of " + count(expected), count(verdict.Writable(s)) + " taking new chunks"},
+		{"Files", count(s.Files), "directories: " + count(s.Directories)},
+		{"Chunks", count(s.Chunks.GetTotal() - min(s.Chunks.GetAssigned(), s.Chunks.GetTotal())), "replicas of each: " + count(s.Replicas)},
+		{"Clients", count(len(s.Sessions)), "leases: " + count(s.Leases)},
+	}
+}
+
+func repair(s *pb.StatusReply) repairView {
+	r := s.Repair
+	v := repairView{Left: verdict.ChunksToCopy(s), Text: verdict.RepairText(s)}
+	if v.Left = max(v.Left, r.GetWaiting()+r.GetActive()); r.GetRepaired() > 0 {
+		v.Repaired = "Chunks copied under this leader: " + count(r.Repaired)
+	}
+	return v
+}
+
+func masters(s *pb.StatusReply) table {
+	t := table{Columns: []string{"Master", "Role", "State", "Lag", "Version"}, Rows: []row{}}
+	for _, m := range s.Masters {
+		r := row{Cells: []string{m.Address, m.Role, cmp.Or(m.Fault, "up"), count(m.Lag), m.Version}}
+		if !m.Reachable {
+			r.Cells[2] = "unreachable"
+		} else if m.Role != "leader" {
+			r.Link = URL("http", m.WebAddress, m.Address)
+		}
+		if !m.Reachable || m.Fault != "" {
+			r.Severity = verdict.Warning
+		}
+		t.Rows = append(t.Rows, r)
+	}
+	return t
+}
+
+// clients lists the busiest sessions, and then idle ones.
+func clients(s *pb.StatusReply, a *pb.ActivityReply) table {
+	t := table{Columns: []string{"Client", "Session", "Operations", "Read", "Written", "Open files", "Most frequent"}, Rows: []row{}}
+	idle := map[uint64]*pb.SessionStatus{}
+	for _, session := range s.Sessions {
+		idle[session.Session] = session
+	}
+	add := func(id uint64, client string, load *pb.Load) {
+		if identity := idle[id].GetIdentity(); identity != "" {
+			client += " (" + identity + ")"
+		}
+		var names []string
+		for _, op := range load.GetByOperation()[:min(len(load.GetByOperation()), 3)] {
+			names = append(names, op.Name)
+		}
+		t.Rows = append(t.Rows, row{Cells: []string{
+			client, fmt.Sprint(id), rate(load.GetOperations()), byteRate(load.GetReadBytes()), byteRate(load.GetWrittenBytes()),
+			count(idle[id].GetOpenFiles()), strings.Join(names, ", "),
+		}})
+		delete(idle, id)
+	}
+	for _, busy := range a.Sessions[:min(len(a.Sessions), maxClients)] {
+		add(busy.Session, busy.Client, busy.Load)
+	}
+	for _, session := range s.Sessions {
+		if idle[session.Session] != nil && len(t.Rows) < maxClients {
+			add(session.Session, session.Client, nil)
+		}
+	}
+	if len(idle) > 0 {
+		t.Note = count(len(idle)) + " more; see 'distrifs sessions list'."
+	} else if len(t.Rows) == 0 {
+		t.Note = "No client is connected."
+	}
+	return t
+}
