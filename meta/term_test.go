@@ -31,7 +31,8 @@ func termGoroutines() (stacks []string) {
 			file := match[1]
 			return file != "master.go" && file != "listener.go" && !strings.HasPrefix(file, "wal/") && !strings.HasSuffix(file, "_test.go")
 		})
-		ofMaster := strings.Contains(stack, "(*Master).lead(") || strings.Contains(stack, "(*Transport).Run(")
+		ofMaster := slices.ContainsFunc([]string{"(*Master).lead(", "(*Transport).Run(", "(*Keeper).Run", "(*AuditFile).Run(", "(*Master).start."},
+			func(name string) bool { return strings.Contains(stack, name) })
 		if ofTerm && !ofMaster && bubbleID.FindString(stack) == own {
 			stacks = append(stacks, stack)
 		}
