@@ -40,6 +40,9 @@ type Client struct {
 	cred Cred // of path-based calls
 	root proto.InodeID
 
+	export Export
+	above  []string // the components of paths that lead to root; none with Options.Subfolder
+
 	conn   *leader.Conn
 	master pb.MasterClient
 	data   dataPlane
@@ -185,6 +188,7 @@ func (c *Client) findRoot(ctx context.Context, master string) error {
 		return session.DialError(master, c.opts.DialTimeout, err)
 	}
 	c.root = max(proto.InodeID(s.Welcome().Root), proto.RootInode)
+	c.adoptExport(s.Welcome().Export)
 	if clean(c.opts.Subfolder) == "/" {
 		return nil
 	}
@@ -197,7 +201,7 @@ func (c *Client) findRoot(ctx context.Context, master string) error {
 	case !attr.IsDir():
 		return proto.E(proto.NotDir, "open subdirectory", c.opts.Subfolder, "")
 	}
-	c.root = attr.Inode
+	c.root, c.above = attr.Inode, nil
 	return nil
 }
 
@@ -237,7 +241,8 @@ func (c *Client) shutDown() error {
 	return nil
 }
 
-// Root returns the inode that paths start at: the cluster's root, or [Options.Subfolder].
+// Root returns the top directory that the client can see: [Options.Subfolder], or else the root of
+// its [Export].
 func (c *Client) Root() proto.InodeID { return c.root }
 
 // Cluster returns the identity of the cluster.

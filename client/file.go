@@ -202,7 +202,7 @@ func (f *File) SetAttr(ctx context.Context, cred Cred, set SetAttr) (Attr, error
 	if set.Size == nil {
 		return f.c.SetAttr(ctx, cred, f.Inode(), set)
 	}
-	return f.h.Truncate(ctx, cred, set)
+	return f.h.Truncate(ctx, f.c.effective(cred), set)
 }
 
 // Allocate fails with NoSpace unless the cluster has space for n bytes at off, and extends the file

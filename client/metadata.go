@@ -16,6 +16,7 @@ import (
 
 // Lookup finds a name in a directory.
 func (c *Client) Lookup(ctx context.Context, cred Cred, parent proto.InodeID, name string) (Attr, error) {
+	cred = c.effective(cred)
 	found, err := c.lookup(ctx, cred, metacache.Key{Dir: parent, Name: name})
 	if found.Partial {
 		return c.GetAttr(ctx, found.Attr.Inode)
@@ -26,6 +27,7 @@ func (c *Client) Lookup(ctx context.Context, cred Cred, parent proto.InodeID, na
 // Find is a cheaper Lookup for intermediate path components. A directory's size, link count, times
 // and change counter may predate this client's last changes in it; AttrTTL returns 0 in that case.
 func (c *Client) Find(ctx context.Context, cred Cred, parent proto.InodeID, name string) (Attr, error) {
+	cred = c.effective(cred)
 	found, err := c.lookup(ctx, cred, metacache.Key{Dir: parent, Name: name})
 	return found.Attr, err
 }
@@ -66,7 +68,7 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 // cachedEntry is lookup without the master. The cache does not check search permission, so it
 // serves only root and callers that have checked it themselves.
 func (c *Client) cachedEntry(cred Cred, key metacache.Key) (found metacache.Found, ok bool) {
-	if !c.opts.PermissionsChecked && cred.UID != 0 || len(key.Name) > proto.MaxName || key.Name == "." || key.Name == ".." {
+	if !c.maySearchCached(cred, key.Dir) || len(key.Name) > proto.MaxName || key.Name == "." || key.Name == ".." {
 		return found, false
 	}
 	if found, ok = c.cache.Lookup(key); ok && !found.Absent && !found.Partial {
@@ -100,6 +102,7 @@ func (c *Client) ReadLink(ctx context.Context, ino proto.InodeID) (string, error
 
 // ReadDir lists the entries after a cookie; 0 is the start of the directory.
 func (c *Client) ReadDir(ctx context.Context, cred Cred, ino proto.InodeID, cookie uint64, want ListAttrs) (page DirPage, err error) {
+	cred = c.effective(cred)
 	attrs, cached := want != NoAttrs, false
 	if cookie == 0 {
 		page, cached = c.cache.List(cred, ino, attrs)

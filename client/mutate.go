@@ -20,6 +20,7 @@ const poolWaits = 8 // for reserved inodes, before a create goes to the master
 // SetAttr changes attributes and returns all of them. A change of the size is ordered with this
 // client's buffered writes.
 func (c *Client) SetAttr(ctx context.Context, cred Cred, ino proto.InodeID, set SetAttr) (Attr, error) {
+	cred = c.effective(cred)
 	attr, err := c.files.SetAttr(ctx, cred, ino, set)
 	if err != nil {
 		return Attr{}, err
@@ -62,6 +63,7 @@ func (c *Client) createLocally(ctx context.Context, cred Cred, key metacache.Key
 
 // Mkdir creates a directory.
 func (c *Client) Mkdir(ctx context.Context, cred Cred, parent proto.InodeID, name string, mode uint32) (Attr, error) {
+	cred = c.effective(cred)
 	n := metacache.Node{Mode: posix.TypeDir | mode&posix.PermMask}
 	return c.createNode(ctx, cred, "mkdir", parent, name, n, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.Mkdir(ctx, &pb.MkdirRequest{Caller: who, Parent: uint64(parent), Name: []byte(name), Mode: mode})
@@ -70,6 +72,7 @@ func (c *Client) Mkdir(ctx context.Context, cred Cred, parent proto.InodeID, nam
 
 // Mknod creates a regular file, FIFO, socket or device. mode includes the type bits.
 func (c *Client) Mknod(ctx context.Context, cred Cred, parent proto.InodeID, name string, mode, rdev uint32) (Attr, error) {
+	cred = c.effective(cred)
 	n := metacache.Node{Mode: mode & (posix.TypeMask | posix.PermMask), Rdev: rdev}
 	return c.createNode(ctx, cred, "mknod", parent, name, n, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.Mknod(ctx, &pb.MknodRequest{Caller: who, Parent: uint64(parent), Name: []byte(name), Mode: mode, Rdev: rdev})
@@ -78,6 +81,7 @@ func (c *Client) Mknod(ctx context.Context, cred Cred, parent proto.InodeID, nam
 
 // Symlink creates a symbolic link to target.
 func (c *Client) Symlink(ctx context.Context, cred Cred, parent proto.InodeID, name, target string) (Attr, error) {
+	cred = c.effective(cred)
 	n := metacache.Node{Mode: posix.TypeSymlink | posix.RWXMask, Target: target}
 	return c.createNode(ctx, cred, "symlink", parent, name, n, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return c.master.Symlink(ctx, &pb.SymlinkRequest{Caller: who, Parent: uint64(parent), Name: []byte(name), Target: []byte(target)})
@@ -116,6 +120,7 @@ func (c *Client) addEntry(ctx context.Context, cred Cred, op string, key metacac
 
 // Link gives an inode another name.
 func (c *Client) Link(ctx context.Context, cred Cred, ino, parent proto.InodeID, name string) (Attr, error) {
+	cred = c.effective(cred)
 	key := metacache.Key{Dir: parent, Name: name}
 	var applied metacache.Applied
 	if c.tryLocally(ctx, parent, func() (ok bool) {
@@ -131,11 +136,13 @@ func (c *Client) Link(ctx context.Context, cred Cred, ino, parent proto.InodeID,
 
 // Unlink removes a name of anything but a directory.
 func (c *Client) Unlink(ctx context.Context, cred Cred, parent proto.InodeID, name string) error {
+	cred = c.effective(cred)
 	return c.removeEntry(ctx, cred, metacache.Key{Dir: parent, Name: name}, false)
 }
 
 // Rmdir removes an empty directory.
 func (c *Client) Rmdir(ctx context.Context, cred Cred, parent proto.InodeID, name string) error {
+	cred = c.effective(cred)
 	return c.removeEntry(ctx, cred, metacache.Key{Dir: parent, Name: name}, true)
 }
 
@@ -167,6 +174,7 @@ func (c *Client) removeEntry(ctx context.Context, cred Cred, key metacache.Key, 
 // renameat2(2): RENAME_NOREPLACE, RENAME_EXCHANGE or, from feature level 5 on, RENAME_WHITEOUT. Any
 // other is rejected as Invalid, never ignored (L14).
 func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, name string, newParent proto.InodeID, newName string, flags uint32) (moved [2]proto.InodeID, err error) {
+	cred = c.effective(cred)
 	from, to := metacache.Key{Dir: parent, Name: name}, metacache.Key{Dir: newParent, Name: newName}
 	subject := wire.EntryName(parent, name) + " to " + wire.EntryName(newParent, newName)
 	noReplace, exchange := flags&hostflags.RenameNoReplace != 0, flags == hostflags.RenameExchange

@@ -22,6 +22,7 @@ import (
 // OpenInode opens a file by inode. Of the flags of open(2) it honors the access mode, O_TRUNC,
 // O_APPEND, O_SYNC, O_DSYNC and O_NOATIME.
 func (c *Client) OpenInode(ctx context.Context, cred Cred, ino proto.InodeID, flags uint32) (f *File, err error) {
+	cred = c.effective(cred)
 	i := c.files.Acquire(ino)
 	if flags&syscall.O_TRUNC != 0 {
 		err = i.OpenTruncating(ctx, func() (err error) {
@@ -126,6 +127,7 @@ func (c *Client) refuseUnlinked(op string, attr *Attr) error {
 // CreateInode creates a regular file with the permission bits in mode, and opens it. If the name
 // exists, it opens that file unless flags include O_EXCL.
 func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeID, name string, mode, flags uint32) (*File, error) {
+	cred = c.effective(cred)
 	key := metacache.Key{Dir: parent, Name: name}
 	if made, first, ok := c.createLocally(ctx, cred, key, metacache.Node{Mode: posix.TypeRegular | mode&posix.PermMask, WithChunk: true}); ok {
 		h := c.files.Acquire(made.Attr.Inode).OpenNew(cred, flags, made.Attr, first, made.Mark)
@@ -171,6 +173,7 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 // CreateUnnamed creates a regular file without a name in a directory and opens it, as O_TMPFILE does.
 // It is deleted when it is closed, unless Link has given it a name.
 func (c *Client) CreateUnnamed(ctx context.Context, cred Cred, parent proto.InodeID, mode, flags uint32) (*File, error) {
+	cred = c.effective(cred)
 	ticket, began := c.sessions.Ticket(), c.cache.Begin()
 	reply, on, err := session.Mutate(ctx, c.sessions, cred, "create", "an unnamed file in "+wire.InodeName(parent), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
 		return c.master.CreateUnnamed(ctx, &pb.CreateUnnamedRequest{Caller: who, Parent: uint64(parent), Mode: mode, Flags: hostflags.ToWire(flags)})

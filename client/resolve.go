@@ -64,15 +64,25 @@ func followIfSlash(name string) pathMode {
 func (c *Client) walkPath(ctx context.Context, name string, mode pathMode) (resolved, error) {
 	parts, dirs := components(name), []proto.InodeID{c.Root()}
 	at, links := resolved{slash: strings.HasSuffix(name, "/")}, 0
+	depth := 0 // see descend
 	for len(parts) > 0 {
 		at.name, parts = parts[0], parts[1:]
+		if depth < len(c.above) {
+			var err error
+			if depth, err = c.descend(depth, at.name); err != nil {
+				return resolved{}, err
+			}
+			continue
+		}
 		dir, last := dirs[len(dirs)-1], len(parts) == 0
 		if at.name == "." || at.name == ".." {
 			if err := c.checkSearch(ctx, dir); err != nil {
 				return resolved{}, err
 			}
-			if at.name == ".." {
-				dirs = dirs[:max(len(dirs)-1, 1)]
+			if at.name == ".." && len(dirs) > 1 {
+				dirs = dirs[:len(dirs)-1]
+			} else if at.name == ".." {
+				depth = max(depth-1, 0)
 			}
 			continue
 		}
@@ -99,7 +109,7 @@ func (c *Client) walkPath(ctx context.Context, name string, mode pathMode) (reso
 				return resolved{}, err
 			}
 			if strings.HasPrefix(target, "/") {
-				dirs = dirs[:1]
+				dirs, depth = dirs[:1], 0
 			}
 			at = resolved{slash: at.slash || last && strings.HasSuffix(target, "/")}
 			parts = append(components(target), parts...)
@@ -111,6 +121,9 @@ func (c *Client) walkPath(ctx context.Context, name string, mode pathMode) (reso
 		default:
 			dirs = append(dirs, attr.Inode)
 		}
+	}
+	if depth < len(c.above) {
+		return resolved{}, c.outsideExport()
 	}
 	attr, err := c.GetAttr(ctx, dirs[len(dirs)-1])
 	return resolved{name: at.name, attr: attr, exists: err == nil}, err

@@ -16,6 +16,7 @@ import (
 
 // GetXattr reads an extended attribute. It fails with NoAttr if there is none of that name.
 func (c *Client) GetXattr(ctx context.Context, cred Cred, ino proto.InodeID, name string) ([]byte, error) {
+	cred = c.effective(cred)
 	switch value, exists, known := c.cache.Xattr(cred, ino, name, posix.Read); {
 	case exists:
 		return value, nil
@@ -37,6 +38,7 @@ func (c *Client) GetXattr(ctx context.Context, cred Cred, ino proto.InodeID, nam
 
 // ListXattr returns the names of the extended attributes that cred may see.
 func (c *Client) ListXattr(ctx context.Context, cred Cred, ino proto.InodeID) ([]string, error) {
+	cred = c.effective(cred)
 	if names, known := c.cache.XattrNames(cred, ino); known {
 		return names, nil
 	}
@@ -56,6 +58,7 @@ func (c *Client) ListXattr(ctx context.Context, cred Cred, ino proto.InodeID) ([
 // SetXattr sets an extended attribute. Flags are XATTR_CREATE and XATTR_REPLACE of setxattr(2); any
 // other is rejected as Invalid.
 func (c *Client) SetXattr(ctx context.Context, cred Cred, ino proto.InodeID, name string, value []byte, flags uint32) error {
+	cred = c.effective(cred)
 	if flags&^(unix.XATTR_CREATE|unix.XATTR_REPLACE) != 0 {
 		return proto.E(proto.Invalid, "setxattr", wire.InodeName(ino)+" "+name, "these flags are not supported")
 	}
@@ -73,6 +76,7 @@ func (c *Client) SetXattr(ctx context.Context, cred Cred, ino proto.InodeID, nam
 
 // RemoveXattr removes an extended attribute. It fails with NoAttr if there is none of that name.
 func (c *Client) RemoveXattr(ctx context.Context, cred Cred, ino proto.InodeID, name string) error {
+	cred = c.effective(cred)
 	if applied, done := c.cache.RemoveXattr(cred, ino, name); done {
 		c.view.Applied(applied)
 		return nil

@@ -10,8 +10,12 @@ import (
 )
 
 // privileged is for calls that the kernel has permitted by more than the
-// caller's ids: through an open file, or to execute.
-var privileged = client.Cred{}
+// caller's ids: through an open file, or to execute. The privileges tell it from a
+// call by root, which matters under root squash.
+var privileged = client.Cred{Privileges: proto.PrivilegeAccess | proto.PrivilegeSetID}
+
+// isSquashed reports whether the kernel has granted a caller more than the master will.
+func (s *fileSystem) isSquashed(caller *fuse.Caller) bool { return s.rootSquash && caller.Uid == 0 }
 
 // cred says on whose behalf a request is made. The request carries neither supplementary groups
 // nor capabilities: they are looked up, except for root, who needs none.

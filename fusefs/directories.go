@@ -2,6 +2,7 @@ package fusefs
 
 import (
 	"context"
+	"math"
 	"sort"
 	"sync"
 	"time"
@@ -42,6 +43,11 @@ type dirHandle struct {
 func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if s.isSquashed(&in.Caller) { // listing the empty tail checks the permission
+		if _, err := s.backend.ReadDir(ctx, s.cred(&in.Caller, 0), s.inode(in.NodeId), math.MaxInt64, client.NoAttrs); err != nil {
+			return status(err)
+		}
+	}
 	ino := s.inode(in.NodeId)
 	if err := s.backend.OpenDir(ctx, ino); err != nil {
 		return status(err)

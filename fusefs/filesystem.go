@@ -30,6 +30,7 @@ type fileSystem struct {
 	visible  func(thread uint32) bool // activity works for it
 	activity func(thread uint32) threadActivity
 
+	rootSquash  bool // see isSquashed
 	localLocks  bool // locks are the kernel's: it is not to ask for them
 	syncMount   bool // Options.Sync
 	inode32     bool // see inode32.go

@@ -54,6 +54,8 @@ type Server struct {
 // waits for the master for as long as the client does.
 func Mount(c *client.Client, mountpoint string, opts Options) (*Server, error) {
 	registerClient(opts.Metrics, c)
+	opts.ReadOnly = opts.ReadOnly || c.Export().ReadOnly
+	opts.rootSquash = c.Export().RootSquash
 	return mount(clientBackend{c}, mountpoint, opts)
 }
 
@@ -64,6 +66,7 @@ func mount(b backend, mountpoint string, opts Options) (*Server, error) {
 		return nil, err
 	}
 	fs := newFileSystem(b, opts.Logger)
+	fs.rootSquash = opts.rootSquash
 	fs.localLocks = opts.LocalLocks
 	fs.inode32, fs.syncMount = opts.Inode32, opts.Sync
 	fs.description = opts.Description

@@ -49,6 +49,8 @@ type Options struct {
 	Logger          *slog.Logger // default: discards
 	// Metrics receives the metrics of the mount and its client. Default: nothing is measured.
 	Metrics prometheus.Registerer
+
+	rootSquash bool // of the client's export
 }
 
 // Parse takes over a list of mount options as in mount(8): words between commas,

@@ -20,4 +20,4 @@ const (
 
 // Squashed marks the credentials of a root-squashed client, whose privileges reach only as far as
 // some user other than root could. The master sets it; it ignores what a client says.
-const Squashed Privileges = 1 << 7
+const Squashed Privileges = 1 << 3

@@ -28,6 +28,7 @@ type Attr struct {
 	Atime, Mtime, Ctime, Btime time.Time
 	Change                     uint64 // incremented by every change of the inode
 	Plain                      bool   // known to have no extended attributes
+	Volume                     uint32 // links and renames cannot cross volumes
 
 	lease Lease
 }

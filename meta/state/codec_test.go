@@ -59,6 +59,10 @@ func samples() []Command {
 		&Timeouts{Lease: 10e9, Session: 30e9, DeadAfter: 9e9},
 		&SetSilence{Sessions: []Silence{{Session: 5, Millis: 1500}, {Session: 6}}},
 		&Rename{Header: h, Parent: 1, Name: []byte("old"), NewParent: 2, NewName: []byte("new"), NoReplace: true, Whiteout: true},
+		&PutRecords{Records: []KeyValue{{"key", []byte("value")}, {Key: "deleted"}}, Reset: true},
+		&BindSession{Session: 5, Identity: 1<<40 | 7},
+		&MakeVolume{Directory: 1<<32 | 3, IfEmpty: true},
+		&Reserve{Header: h, Chains: [][]proto.NodeID{{1, 2, 3}}, Volume: 9},
 	}
 }
 

@@ -48,7 +48,7 @@ func (f *fixture) ok(c Command) Result {
 // fails must change nothing.
 func (f *fixture) want(kind proto.Kind, c Command) Result {
 	f.t.Helper()
-	decoded, err := Decode(c.Op(), c.Encode(nil))
+	decoded, err := Decode(Record(c))
 	if err != nil {
 		f.t.Fatalf("%T does not survive the log: %v", c, err)
 	}

@@ -142,6 +142,9 @@ func (c *Cache) Openable(ino proto.InodeID) (fstypes.Attr, bool) {
 // Permits reports whether attributes alone prove that a caller has the access in mask. An inode
 // with extended attributes may have an ACL, which can deny access to all but root and the owner.
 func Permits(cred fstypes.Cred, attr *fstypes.Attr, mask uint32) bool {
+	if anyUser := posix.AnyUser.Privileges; cred.Privileges&anyUser == anyUser { // no master declines it
+		return posix.AnyUser.May(posix.Inode{Mode: attr.Mode, UID: attr.UID}, mask) // an ACL may limit the group
+	}
 	who := unprivileged(cred)
 	return (cred.UID == 0 || cred.UID == attr.UID || attr.Plain) && who.May(inodeOf(attr), mask)
 }

@@ -192,7 +192,7 @@ func (c *Cache) Create(cred fstypes.Cred, key Key, n Node) (a Applied, first chu
 	l.mode, l.since, l.hasAttr = exclusive, l.generation, true
 	l.attr = fstypes.Attr{
 		Inode: r.ino, Mode: mode, Nlink: 1, UID: cred.UID, GID: gid, Size: uint64(len(n.Target)),
-		Atime: now, Mtime: now, Ctime: now, Btime: now, Change: 1, Plain: true,
+		Atime: now, Mtime: now, Ctime: now, Btime: now, Change: 1, Plain: true, Volume: dir.attr.Volume,
 	}
 	fstypes.SetLease(&l.attr, l)
 	switch mode & posix.TypeMask {
@@ -222,7 +222,7 @@ func (c *Cache) Link(cred fstypes.Cred, ino proto.InodeID, key Key) (Applied, bo
 	dir, existing := c.mutableEntry(cred, key)
 	l := c.mutable(ino)
 	if !c.mayGrow() || dir == nil || existing != 0 ||
-		l == nil || l.attr.IsDir() || l.attr.Nlink == 0 || l.attr.Nlink >= maxFileLinks {
+		l == nil || l.attr.IsDir() || l.attr.Nlink == 0 || l.attr.Nlink >= maxFileLinks || l.attr.Volume != dir.attr.Volume {
 		return Applied{}, false
 	}
 	now := c.timestamp(dir, l)
@@ -270,7 +270,7 @@ func (c *Cache) Rename(cred fstypes.Cred, from, to Key, noReplace bool) (proto.I
 		return 0, false
 	}
 	moved := c.detachable(cred, src, ino)
-	if moved == nil || moved.attr.IsDir() && src != dst {
+	if moved == nil || moved.attr.IsDir() && src != dst || src.attr.Volume != dst.attr.Volume {
 		return 0, false
 	}
 	var replaced *lease

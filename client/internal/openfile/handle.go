@@ -93,10 +93,13 @@ func (h *Handle) Size(ctx context.Context) (int64, error) {
 // writer returns the identity by which the master decides whether a write clears set-ID bits. Root
 // clears none.
 func (h *Handle) writer() fstypes.Cred {
-	if h.ino.KeepSetIDs {
-		return fstypes.Cred{}
+	switch {
+	case !h.ino.KeepSetIDs:
+		return h.cred
+	case h.cred.Privileges&proto.Squashed != 0:
+		return fstypes.Cred{UID: h.cred.UID, GID: h.cred.GID, Privileges: proto.PrivilegeAccess | proto.PrivilegeSetID}
 	}
-	return h.cred
+	return fstypes.Cred{}
 }
 
 func (h *Handle) accessed() {

@@ -119,7 +119,15 @@ func (r *recovery) reopen(ctx context.Context) {
 		_, err := r.Sessions.Open(ctx, fstypes.Cred{}, ino, flags)
 		return err
 	}
-	r.Files.Reopen(func(ino proto.InodeID) error { return open(ino, syscall.O_RDWR) })
+	r.Files.Reopen(func(ino proto.InodeID) (err error) {
+		for _, flags := range []uint32{syscall.O_RDWR, syscall.O_WRONLY, syscall.O_RDONLY} { // as the export allows
+			err = open(ino, flags)
+			if kind := proto.KindOf(err); kind != proto.Access && kind != proto.ReadOnly {
+				break
+			}
+		}
+		return err
+	})
 	for _, ino := range r.Files.Dirs() {
 		r.Files.OpenDir(ino) // so that the open is released even if the caller closes meanwhile
 		_ = open(ino, syscall.O_RDONLY)

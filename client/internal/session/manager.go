@@ -52,6 +52,9 @@ func (s *Session) Welcome() *pb.Welcome { return s.welcome }
 func (s *Session) Expired() bool { return syncx.IsClosed(s.gone) }
 
 func (s *Session) caller(cred fstypes.Cred) *pb.Caller {
+	if cred.UID == 0 && s.welcome.Export.GetRootSquash() { // our own work: callers were squashed before
+		cred.Privileges = proto.PrivilegeAccess | proto.PrivilegeSetID
+	}
 	return &pb.Caller{
 		Session: s.welcome.Session, Uid: cred.UID, Gid: cred.GID, Groups: cred.Groups, Umask: cred.Umask,
 		Privileges: uint32(cred.Privileges),

@@ -116,9 +116,10 @@ func (s *scope) confineRead(req any) (writes, known bool) {
 			s.inode(&req.Inode)
 		}
 	case *pb.ReportCorruptRequest:
-		// A shared chunk does not know its files. Its chunkserver reports the damage itself.
+		// A report takes a replica out of service, so only a writer's counts. A shared chunk has no
+		// inode here. Chunkservers report damage too.
 		c, _ := s.st.Chunk(proto.ChunkID(req.Chunk))
-		if s.Export.Volume != 0 && s.outside(uint64(c.Inode)) {
+		if s.outside(uint64(c.Inode)) || !s.MayWrite(s.st, c.Inode) {
 			req.Chunk = nowhere
 		}
 	default:

@@ -56,7 +56,7 @@ func New(st *store.Store, nodes Nodes, sessions Sessions, masters Masters, log *
 	return &Levels{store: st, nodes: nodes, sessions: sessions, masters: masters, log: log, stated: map[proto.NodeID]*pb.LevelRange{}}
 }
 
-// Check refuses a peer that cannot work at the cluster's level. Levels 2 to 4 change only the
+// Check refuses a peer that cannot work at the cluster's level. Levels 2 to 5 change only the
 // masters' own files, so programs built for level 1 remain welcome. They cannot find a new leader.
 func (l *Levels) Check(op, peer string, stated *pb.LevelRange) error {
 	level, supported := l.store.FeatureLevel(), proto.LevelRangeOf(stated)

@@ -9,9 +9,8 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// MaxPerExport is how many sessions a restricted identity may have, so that one cannot fill the
-// table.
-const MaxPerExport = 4096
+// MaxPerIdentity is how many sessions an identity may have, so that one cannot fill the table.
+const MaxPerIdentity = 4096
 
 // Identity returns the identity that a session belongs to, or 0 if it has no credentials.
 func (s *Session) Identity() uint64 { return s.identity.Load() }
@@ -29,8 +28,8 @@ func (t *Table) FindFor(who *access.Caller, id proto.SessionID) *Session {
 
 // OpenFor is Open for a caller.
 func (t *Table) OpenFor(who *access.Caller, client string) (*Session, error) {
-	if who.Restricted() && t.countOf(who.Identity) >= MaxPerExport {
-		return nil, proto.E(proto.NoSpace, "open session", client, fmt.Sprintf("these credentials have %d sessions already", MaxPerExport))
+	if who.Identity != 0 && t.countOf(who.Identity) >= MaxPerIdentity {
+		return nil, proto.E(proto.NoSpace, "open session", client, fmt.Sprintf("these credentials have %d sessions already", MaxPerIdentity))
 	}
 	s, err := t.Open(client)
 	if err != nil {
