@@ -58,14 +58,14 @@ func (c *cache) look(keep *replica) {
 		c.hand = 0
 	}
 	r := c.ring[c.hand]
-	if r == keep || r.used.Swap(false) || !r.mu.TryLock() {
+	if r == keep || !r.mu.TryLock() {
 		c.hand++
 		return
 	}
 	defer r.mu.Unlock()
 	needed := r.file != nil && r.lost.Load() == nil
 	unsynced := needed && r.writes != r.synced
-	if r.pins.Load() > 0 || needed && r.stale || unsynced && (keep == nil || keep.folder != r.folder) {
+	if r.used.Swap(false) || r.pins.Load() > 0 || needed && r.stale || unsynced && (keep == nil || keep.folder != r.folder) {
 		c.hand++
 		return
 	}

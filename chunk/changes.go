@@ -76,13 +76,13 @@ func (s *Store) stateWithin(ctx context.Context, id proto.ChunkID) (state *pb.Re
 		defer r.mu.RUnlock()
 		return r.describeLocked(), false
 	}
-	if !r.awaited.CompareAndSwap(false, true) {
+	if _, already := s.awaited.LoadOrStore(r, nil); already {
 		return nil, true // it has been in use since an earlier heartbeat
 	}
 	done := make(chan *pb.ReplicaState, 1)
 	go func() { // ends with the work on the replica; one for each at most
 		state := r.describe()
-		r.awaited.Store(false)
+		s.awaited.Delete(r)
 		done <- state
 	}()
 	select {
@@ -105,6 +105,7 @@ func (s *Store) noteBroken(chunk uuid.UUID, v proto.Version) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.version == v {
+			r.activate()
 			r.broken = v
 			s.changes.note(id, false)
 		}
@@ -124,25 +125,32 @@ func (r *replica) describeLocked() *pb.ReplicaState {
 	if r.state != whole {
 		return nil
 	}
-	return &pb.ReplicaState{
-		Chunk:   uint64(r.id),
-		Version: uint64(max(r.version, 1)),
-		Length:  uint64(r.length),
-		Unclean: r.unclean, Complete: r.unclean && !r.gaps,
-		Broken:  r.broken == r.version,
-		Corrupt: r.corrupt.Load() || r.lost.Load() != nil,
-		Slow:    r.folder.is(slow), Failing: r.folder.is(failing),
+	state := new(pb.ReplicaState)
+	r.describeInto(state)
+	return state
+}
+
+// describeInto needs mu, and a whole replica.
+func (r *replica) describeInto(st *pb.ReplicaState) {
+	st.Chunk, st.Version, st.Length = uint64(r.id), uint64(max(r.version, 1)), uint64(r.length)
+	st.Unclean, st.Complete = r.unclean, r.unclean && !r.gaps
+	st.Broken, st.Corrupt = r.broken == r.version, r.known()
+	st.Slow, st.Failing = r.folder.is(slow), r.folder.is(failing)
+}
+
+// appendBucket appends the replicas in one of so many report buckets, in no order.
+func (s *Store) appendBucket(list []*replica, number, buckets uint32) []*replica {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, r := range s.index.bucket(number, buckets) {
+		list = append(list, r)
 	}
+	return list
 }
 
 // bucketStates describes the replicas in one of so many report buckets, in order of ids.
 func (s *Store) bucketStates(number, buckets uint32) []*pb.ReplicaState {
-	var chosen []*replica
-	s.mu.RLock()
-	for _, r := range s.index.bucket(number, buckets) {
-		chosen = append(chosen, r)
-	}
-	s.mu.RUnlock()
+	chosen := s.appendBucket(nil, number, buckets)
 	slices.SortFunc(chosen, func(a, b *replica) int { return cmp.Compare(a.id, b.id) })
 	states := make([]*pb.ReplicaState, 0, len(chosen))
 	for _, r := range chosen {
@@ -151,6 +159,26 @@ func (s *Store) bucketStates(number, buckets uint32) []*pb.ReplicaState {
 		}
 	}
 	return states
+}
+
+// digests sums up each of so many report buckets, without allocating for each replica.
+func (s *Store) digests(buckets uint32) []uint64 {
+	digests := make([]uint64, buckets)
+	var chosen []*replica
+	var st pb.ReplicaState
+	for number := range buckets {
+		chosen = s.appendBucket(chosen[:0], number, buckets)
+		for _, r := range chosen {
+			r.mu.RLock()
+			if r.state == whole {
+				r.describeInto(&st)
+				flags := proto.FlagsOf(st.Unclean, st.Corrupt, st.Complete, st.Broken).OnDisk(st.Slow, st.Failing)
+				digests[number] += proto.ReplicaDigest(r.id, proto.Version(st.Version), flags)
+			}
+			r.mu.RUnlock()
+		}
+	}
+	return digests
 }
 
 // replicas lists those for whose ids want is true, in no order.

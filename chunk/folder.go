@@ -29,6 +29,7 @@ import (
 //	lock                             held while a process uses the folder
 //	00/ ... ff/chunk-<uuid>          footer.go; in the folder of the chunk id's low byte
 //	00/ ... ff/chunk-<uuid>.<n>      draft: a replica that is not whole yet, or that was deleted (leftovers.go)
+//	index                            indexformat.go
 //	boot                             boot.go
 //	origin                           origin.go
 //	scrub                            progress.go
@@ -56,6 +57,9 @@ type folder struct {
 	lock  io.Closer
 	pin   io.Closer // of fs
 	cache *cache    // the store's
+
+	index    *indexFile
+	replicas atomic.Int64 // whole ones
 
 	dirSyncs     [256]syncGate // by bucket
 	syncfsFailed atomic.Bool   // see settleTogether
@@ -100,6 +104,7 @@ type folder struct {
 // lockFolder takes the folder, which it makes if need be (L15).
 func lockFolder(fsys disk.FS, path string, log *slog.Logger) (*folder, error) {
 	f := &folder{fs: fsys, path: path, log: log.With("dir", path), saving: make(chan struct{}, 1), measuring: make(chan struct{}, 1), unlinking: make(chan struct{}, 1), doubts: make(chan struct{}, 1), orders: semaphore.NewWeighted(commandSlots), copies: semaphore.NewWeighted(copySlots), leftovers: leftovers{more: make(chan struct{}, 1)}, stretches: make(chan *replica, writeOutMost)}
+	f.index = newIndexFile(f)
 	err := makeDurably(fsys, path, disk.PrivateDir)
 	if err != nil {
 		return nil, fmt.Errorf("open data directory: %w", err)
@@ -118,6 +123,9 @@ func lockFolder(fsys disk.FS, path string, log *slog.Logger) (*folder, error) {
 
 // unlock lets go of the folder.
 func (f *folder) unlock() error {
+	f.index.lock()
+	f.index.close()
+	f.index.unlock()
 	return errors.Join(f.lockFile.Close(), f.lock.Close(), f.pin.Close())
 }
 
@@ -165,7 +173,7 @@ func (f *folder) checkEmpty() error {
 	}
 	for _, e := range entries {
 		switch name := e.Name(); name {
-		case lockName, superblockName + ".tmp", bootName, originName, probeName, progressName, positionName, startsName, markName, quarantineDir, "lost+found":
+		case lockName, superblockName + ".tmp", bootName, originName, probeName, progressName, positionName, startsName, markName, indexName, indexName + ".tmp", quarantineDir, "lost+found":
 		default:
 			if !isBucketDir(name) {
 				return f.refuse(proto.E(proto.Invalid, "", "", fmt.Sprintf("it contains %q but no superblock; use an empty directory or restore the superblock", name)))
@@ -271,6 +279,9 @@ func (f *folder) updateSuperblock(change func(*superblock)) error {
 	}
 	unsaved := f.outdated.Load()
 	if !unsaved {
+		if saved := f.incarnation.Load(); sb.Incarnation != saved || sb.Clean {
+			f.index.follow(saved, sb.Incarnation, sb.Clean)
+		}
 		err := f.withDescriptor(func() error { return f.saveSuperblock(sb) })
 		if unsaved = disk.IsFull(err); err != nil && !unsaved {
 			return err
@@ -310,8 +321,11 @@ func (f *folder) draftPath(id proto.ChunkID, name uuid.UUID) string {
 func isDraft(name string) (number uint64, ok bool) {
 	text, isChunk := strings.CutPrefix(name, chunkPrefix)
 	chunk, digits, numbered := strings.Cut(text, ".")
+	if !numbered {
+		return 0, false
+	}
 	number, err := strconv.ParseUint(digits, 10, 64)
-	return number, isChunk && numbered && err == nil && uuid.Validate(chunk) == nil
+	return number, isChunk && err == nil && uuid.Validate(chunk) == nil
 }
 
 // failed takes note of an error of the disk, of doing op to subject, and gives it its kind:

@@ -47,7 +47,7 @@ func (s *Store) Lend(chunk uuid.UUID, v proto.Version) (loan.File, loan.Geometry
 	}
 	l := r.layout()
 	g = loan.Geometry{Capacity: int64(l), TableAt: l.tableAt(), SealAt: l.footerAt() + sealOffset, Length: r.length}
-	page := (&footer{flags: r.flags, chunk: r.name, version: r.version, length: r.length, capacity: int64(l)}).encode(make([]byte, footerUsed))
+	page := (&footer{flags: r.flags, chunk: r.name(), version: r.version, length: r.length, capacity: int64(l)}).encode(make([]byte, footerUsed))
 	copy(g.Seal[:], page[sealOffset:])
 	return lent, g, nil
 }

@@ -36,8 +36,8 @@ func (s *Store) Mend(ctx context.Context, id proto.ChunkID, v proto.Version, oth
 	if r == nil {
 		return proto.E(proto.NoReplica, "repair", fmt.Sprintf("chunk %v", id), "")
 	}
-	if r.corrupt.Load() { // if nobody has this one, the others need not be looked at
-		if _, err := r.mendBlock(ctx, v, r.damaged.Load(), others); err != nil {
+	if block, ok := r.corrupt.first(); ok { // if nobody has this one, the others need not be looked at
+		if _, err := r.mendBlock(ctx, v, block, others); err != nil {
 			return err
 		}
 	}
@@ -50,7 +50,7 @@ func (s *Store) Mend(ctx context.Context, id proto.ChunkID, v proto.Version, oth
 	if err := r.sync(false); err != nil {
 		return err
 	}
-	r.corrupt.Store(false)
+	r.corrupt.clear()
 	s.changes.note(id, true)
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -63,13 +64,22 @@ func OpenStore(o StoreOptions) (*Store, error) {
 		s.unlockFolders()
 		return nil, err
 	}
-	for _, f := range s.folders {
-		f.noteBoot(o.Boot)
-	}
+	_ = s.inParallel(func(f *folder) error { f.noteBoot(o.Boot); return nil })
 	s.loadPosition()
 	s.loadMarks()
 	s.refresh()
 	return s, nil
+}
+
+// inParallel runs do for all directories at once, and returns the error of the first that has one.
+func (s *Store) inParallel(do func(*folder) error) error {
+	errs := make([]error, len(s.folders))
+	var group sync.WaitGroup
+	for i, f := range s.folders {
+		group.Go(func() { errs[i] = do(f) })
+	}
+	group.Wait()
+	return cmp.Or(errs...)
 }
 
 // take locks all folders and reads their superblocks, then settles who this
@@ -156,7 +166,10 @@ func (s *Store) begin(boot string) error {
 	if err := s.recordStart(now.Incarnation); err != nil {
 		return err
 	}
-	for _, f := range s.folders {
+	if now.Node != 0 {
+		s.membership.Store(&membership{proto.ClusterID(now.Cluster), now.Node, layout(now.ChunkSize), now.Epoch})
+	}
+	return s.inParallel(func(f *folder) error {
 		if f.sb.joined() && !f.sb.Clean {
 			f.log.Warn("unclean shutdown; checking the chunks that were being written")
 		}
@@ -167,25 +180,25 @@ func (s *Store) begin(boot string) error {
 		if err := errors.Join(f.recognizeBoot(boot), f.recognizeCopy(now.Incarnation)); err != nil {
 			return f.refuse(err)
 		}
-		if err := f.updateSuperblock(func(sb *superblock) {
+		if err := f.index.load(); err != nil {
+			return f.refuse(err)
+		}
+		return f.updateSuperblock(func(sb *superblock) {
 			sb.Cluster, sb.Node, sb.ChunkSize, sb.Instance = now.Cluster, now.Node, now.ChunkSize, s.instance
 			sb.Incarnation, sb.Epoch, sb.Clean = s.incarnation, now.Epoch, false
-		}); err != nil {
-			return err
-		}
-	}
-	if now.Node != 0 {
-		s.membership.Store(&membership{proto.ClusterID(now.Cluster), now.Node, layout(now.ChunkSize), now.Epoch})
-	}
-	return nil
+		})
+	})
 }
 
 // finishStart follows the scan, and settles which incarnation the server registers under.
 func (s *Store) finishStart() error {
-	for _, f := range s.folders {
+	if err := s.inParallel(func(f *folder) error {
 		if err := s.catchUp(f); err != nil && !disk.IsFull(err) {
 			return f.refuse(err)
 		}
+		return nil
+	}); err != nil {
+		return err
 	}
 	if saved := s.savedIncarnation(); saved != s.incarnation {
 		s.incarnation, s.reused = saved, true
@@ -316,6 +329,12 @@ func (s *Store) Close() error {
 		r.mu.Unlock()
 	}
 	s.mu.Unlock()
+	_ = s.inParallel(func(f *folder) error {
+		if f.writable() == nil {
+			s.updateIndex(f, 0)
+		}
+		return nil
+	})
 	for _, f := range s.folders {
 		if f.writable() == nil {
 			err = errors.Join(err, f.updateSuperblock(func(sb *superblock) { sb.Clean = !unclean[f] && !f.distrusted.Load() }))

@@ -98,6 +98,7 @@ func (r *replica) setVersion(v proto.Version, stands bool) error {
 			return err
 		}
 	}
+	r.inherited = r.inherited && v == before
 	if goesOn {
 		r.firm = v
 		return r.harden()
@@ -112,7 +113,7 @@ func (s *Store) Delete(id proto.ChunkID, v proto.Version, epoch proto.Epoch) err
 	if err := s.obey(epoch); err != nil {
 		return err
 	}
-	r := s.find(id)
+	r := s.findConfirmed(id)
 	if r == nil {
 		return nil
 	}
@@ -124,7 +125,7 @@ func (s *Store) Delete(id proto.ChunkID, v proto.Version, epoch proto.Epoch) err
 	if r.version > v {
 		return r.fail(proto.WrongVersion, "delete", fmt.Sprintf("the command applies only up to version %d", v), nil)
 	}
-	leftover := r.folder.draftPath(r.id, r.name)
+	leftover := r.folder.draftPath(r.id, r.name())
 	err := r.folder.fs.Rename(r.path(), leftover)
 	renamed := err == nil
 	if disk.IsFull(err) {
@@ -148,7 +149,7 @@ func (s *Store) Copy(ctx context.Context, id proto.ChunkID, v proto.Version, rea
 	if s.membership.Load() == nil || v == 0 {
 		return proto.E(proto.Unavailable, "copy", fmt.Sprintf("chunk %v version %d", id, v), "this chunkserver has not joined a cluster yet")
 	}
-	old := s.find(id)
+	old := s.findConfirmed(id)
 	if done, err := old.supersedes(v); done || err != nil {
 		return err
 	}
@@ -246,6 +247,9 @@ func (s *Store) install(d *replica) error {
 
 // name gives the draft the chunk's name, durably, and takes old out of service.
 func (s *Store) name(d, old *replica) error {
+	if old != nil {
+		old.reindex()
+	}
 	if err := d.adopt(); err != nil {
 		if old == nil {
 			s.drop(d)

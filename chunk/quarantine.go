@@ -97,6 +97,9 @@ func (s *Store) describeFile(f *folder, id proto.ChunkID, path string) *pb.Repli
 // reinstate puts a quarantined replica back into service; syncQuarantine makes that durable.
 func (s *Store) reinstate(id proto.ChunkID, q quarantined) error {
 	f := q.folder
+	if err := f.index.await(id); err != nil {
+		return err
+	}
 	if err := f.fs.Rename(q.path, f.chunkPath(id, s.membership.Load().cluster.ChunkUUID(id))); err != nil {
 		return f.failed("reinstate", q.path, err)
 	}

@@ -69,7 +69,7 @@ func (s *Store) loadMarks() {
 func (s *Store) fenceInherited(mark *pb.RestoreMark) {
 	for _, r := range s.replicas(func(id proto.ChunkID) bool { return id.Generation() < mark.GetGeneration() }) {
 		r.mu.Lock()
-		r.inherited = r.version
+		r.inherited = true
 		r.mu.Unlock()
 	}
 }

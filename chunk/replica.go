@@ -7,7 +7,6 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -15,48 +14,29 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// replica is one chunk's file. Its small state is always in memory; file and
-// table only while it is open (cache.go).
+// replica is one chunk's file. There is one in memory for every chunk, so it is kept within 96
+// bytes; what it needs only while in use is in activity.go.
 type replica struct {
-	store *Store
-	id    proto.ChunkID
-	name  uuid.UUID
-
-	used    atomic.Bool               // since the cache last looked
-	pins    atomic.Int32              // who uses file without mu; raised and lowered with mu held
-	corrupt atomic.Bool               // a block could not be read as it was written
-	damaged atomic.Int64              // the first of these blocks that was found, if it is corrupt
+	store   *Store
+	id      proto.ChunkID
 	lost    atomic.Pointer[lostCause] // nil: not lost
-	awaited atomic.Bool               // a heartbeat has somebody wait for mu
-	waits   disk.Waits                // of reads
-	syncs   syncGate                  // every sync of the named file goes through it
+	corrupt corruption
 
-	mu      sync.RWMutex // protects all below
-	folder  *folder
-	draft   string // its file until it is whole; then empty
-	version proto.Version
-	length  int64  // bytes
-	flags   uint32 // as in the footer on disk
-	state   replicaState
-	file    disk.File // nil: not open
-	table   table     // while open; right also when stale
-	charged int64     // bytes of the table that the cache counts
-
-	stale     bool          // the table or footer on disk is behind memory: a write of it failed
-	unclean   bool          // it was in a period when its chunkserver died, and the master has not settled it
-	gaps      bool          // unclean, and something that it acknowledged may be missing; put into the footer
-	inherited proto.Version // clients from before a restore may know this version: see fenceInherited
-	fence     proto.Version // requests of lower versions are refused: it is being made equal to that version
-	broken    proto.Version // at which a write was applied here and failed elsewhere in the chain; 0: none
-	torn      bool          // recovery found the disk full, and runs again when the file is opened
-	fresh     bool          // the name is not known to be durable
-	writes    uint64        // counts writes
-	synced    uint64        // value of writes at the last sync
-	firm      proto.Version // the version that the last sync has made durable; 0: none did
-	lastWrite time.Time     // end of the last write
-	growth    appended      // whether it is a log
-	stretch   stretch       // to be written out
+	mu          sync.RWMutex // protects all below
+	flags       uint32       // as in the footer on disk
+	folder      *folder
+	version     proto.Version
+	length      int64 // bytes
+	state       replicaState
+	unclean     bool // it was in a period when its chunkserver died, and the master has not settled it
+	gaps        bool // unclean, and something that it acknowledged may be missing; put into the footer
+	inherited   bool // clients from before a restore may know this version: see fenceInherited
+	unconfirmed bool // it was loaded from the index, and its footer has not been read yet
+	indexing    indexState
+	*activity
 }
+
+func (r *replica) name() uuid.UUID { return r.store.membership.Load().cluster.ChunkUUID(r.id) }
 
 type lostCause struct{ error }
 
@@ -74,7 +54,7 @@ func (r *replica) path() string {
 	if r.draft != "" {
 		return r.draft
 	}
-	return r.folder.chunkPath(r.id, r.name)
+	return r.folder.chunkPath(r.id, r.name())
 }
 
 func (r *replica) layout() layout { return r.store.layout() }
@@ -126,6 +106,7 @@ func (r *replica) lose(cause error) error {
 	if r.lost.CompareAndSwap(nil, &lostCause{cause}) {
 		r.store.log.Error("replica is lost", "chunk", r.id, "version", r.version, "dir", r.folder.path, "error", cause)
 		r.folder.distrust()
+		r.revokeBad()
 		r.store.changes.note(r.id, true)
 	}
 	return r.fail(proto.DataCorrupt, "use", "replica is lost", cause)
@@ -133,9 +114,9 @@ func (r *replica) lose(cause error) error {
 
 // damagedBlock reports a block that is not what was written (L13). Needs mu.
 func (r *replica) damagedBlock(block int64, cause error) {
-	if r.corrupt.CompareAndSwap(false, true) {
-		r.damaged.Store(block)
+	if r.corrupt.note(block) {
 		r.store.counters.corrupt.Add(1)
+		r.revokeBad()
 		r.store.log.Error("replica is corrupt", "chunk", r.id, "version", r.version, "dir", r.folder.path, "block", block, "error", cause)
 		r.store.changes.note(r.id, true)
 	}
@@ -160,6 +141,11 @@ func (r *replica) open() error {
 	if r.file != nil {
 		return nil
 	}
+	if changed, err := r.confirm(); err != nil {
+		return err
+	} else if changed { // the caller has checked the request against the entry
+		return r.fail(proto.NoReplica, "open", "replica is unclean: its file was changed externally", nil)
+	}
 	if r.torn {
 		if err := r.inspect(); err != nil {
 			return r.loseUnlessShortage(err)
@@ -174,6 +160,7 @@ func (r *replica) open() error {
 		_ = file.Close() // nothing was written
 		return err
 	}
+	r.activate()
 	r.file, r.table = file, t
 	r.store.cache.add(r)
 	return nil
@@ -189,7 +176,7 @@ func (r *replica) readTable(file disk.File) (table, error) {
 	if err != nil {
 		return nil, r.lose(err)
 	}
-	if f.chunk != r.name || f.version != r.version || f.length != r.length || layout(f.capacity) != l {
+	if f.chunk != r.name() || f.version != r.version || f.length != r.length || layout(f.capacity) != l {
 		return nil, r.lose(damaged("footer changed to chunk %v, version %d, length %d", f.chunk, f.version, f.length))
 	}
 	return decodeEntries(raw[footerPageSize:]), nil
@@ -218,14 +205,22 @@ func (r *replica) close() {
 	}
 	r.file, r.table = nil, nil
 	r.store.cache.charge(r)
+	r.deactivate()
 }
 
 // writeFooter brings the footer on disk up to date with version and length and
 // the flags given. Needs mu for writing, and an open file.
 func (r *replica) writeFooter(flags uint32) error {
+	if r.state == whole {
+		r.reindex()
+		if err := r.folder.index.await(r.id); err != nil {
+			return err
+		}
+	}
 	s := getScratch()
 	defer s.release()
 	if _, err := r.file.WriteAt(r.footer(s, flags), r.layout().footerAt()); err != nil {
+		r.unindex() // what the footer says now is unknown
 		return r.folder.failed("write footer of", r.subject(), err)
 	}
 	r.flags = flags
@@ -234,7 +229,7 @@ func (r *replica) writeFooter(flags uint32) error {
 
 // footer is what the footer's page is to be.
 func (r *replica) footer(s *scratch, flags uint32) []byte {
-	f := footer{flags: flags, chunk: r.name, version: r.version, length: r.length, capacity: int64(r.layout())}
+	f := footer{flags: flags, chunk: r.name(), version: r.version, length: r.length, capacity: int64(r.layout())}
 	return f.encode(s.footer[:])
 }
 

@@ -60,13 +60,7 @@ func (s *session) sendReport(ctx context.Context, request *pb.BlockReportRequest
 }
 
 func (s *session) addDigests(request *pb.BlockReportRequest) {
-	request.Digests = make([]uint64, s.buckets)
-	for number := range s.buckets {
-		for _, r := range s.store.bucketStates(number, s.buckets) {
-			flags := proto.FlagsOf(r.Unclean, r.Corrupt, r.Complete, r.Broken).OnDisk(r.Slow, r.Failing)
-			request.Digests[number] += proto.ReplicaDigest(proto.ChunkID(r.Chunk), proto.Version(r.Version), flags)
-		}
-	}
+	request.Digests = s.store.digests(s.buckets)
 }
 
 // sendBuckets sends buckets in full, as many in a message as fit; it returns those

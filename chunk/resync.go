@@ -57,7 +57,7 @@ func (s *Store) Resync(ctx context.Context, id proto.ChunkID, v proto.Version, f
 	if s.membership.Load() == nil || v == 0 {
 		return proto.E(proto.Unavailable, "copy", fmt.Sprintf("chunk %v version %d", id, v), "this chunkserver has not joined a cluster yet")
 	}
-	r := s.find(id)
+	r := s.findConfirmed(id)
 	switch equal, usable, err := r.beginResync(v); {
 	case err != nil || equal:
 		return err
@@ -100,6 +100,7 @@ func (r *replica) beginResync(v proto.Version) (equal, usable bool, err error) {
 	if r.exists("copy") != nil || r.corrupt.Load() || r.folder.writable() != nil {
 		return false, false, nil
 	}
+	r.activate()
 	r.fence = max(r.fence, v)
 	return false, true, nil
 }

@@ -15,25 +15,46 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// scanners bounds how many subfolders are read at once.
-const scanners = 4
+// scanners bounds how many subdirectories of one data directory are read at once.
+const scanners = 8
 
-// scan fills the index from what stands in the folders, and has drafts removed.
+// scan lists the chunk files of all directories and has drafts removed. It reads the footers of
+// those files only that have no index entry.
 func (s *Store) scan() error {
-	var group errgroup.Group
-	group.SetLimit(scanners)
-	for _, f := range s.folders {
-		if s.membership.Load() == nil {
-			continue
-		}
+	if s.membership.Load() == nil {
+		return nil
+	}
+	return s.inParallel(func(f *folder) error {
+		var group errgroup.Group
+		group.SetLimit(scanners)
 		for b := range 256 {
 			group.Go(func() error { return s.scanDir(f, proto.ChunkID(b)) })
 		}
+		err := group.Wait()
+		f.index.loaded = loadedIndex{}
+		f.index.flush()
+		return err
+	})
+}
+
+// indexEntries returns the usable entries of a subdirectory. If its names have changed since a
+// clean stop, somebody may have replaced files in it.
+func (f *folder) indexEntries(bucket proto.ChunkID) map[proto.ChunkID]indexRecord {
+	loaded := &f.index.loaded
+	entries := loaded.log.take(uint8(bucket))
+	if len(entries) == 0 || loaded.stopped.IsZero() {
+		return entries
 	}
-	return group.Wait()
+	if info, err := f.fs.Stat(f.dirOf(bucket)); err == nil && !info.ModTime().After(loaded.stopped) {
+		return entries
+	}
+	f.index.revokeAll(entries)
+	return nil
 }
 
 func (s *Store) scanDir(f *folder, bucket proto.ChunkID) error {
+	unused := f.indexEntries(bucket)
+	defer f.index.revokeAll(unused)
 	entries, err := f.fs.ReadDir(f.dirOf(bucket))
 	if disk.IsExhausted(err) {
 		return f.refuse(err)
@@ -48,12 +69,17 @@ func (s *Store) scanDir(f *folder, bucket proto.ChunkID) error {
 			f.leaveOld(filepath.Join(f.dirOf(bucket), e.Name()), number)
 			continue
 		}
-		text, isChunk := strings.CutPrefix(e.Name(), chunkPrefix)
-		name, err := uuid.Parse(text)
-		id, ours := cluster.ChunkOf(name)
-		if !isChunk || err != nil || !ours || name.String() != text || uint8(id) != uint8(bucket) {
+		id, ok := chunkOfFile(cluster, e.Name())
+		if !ok || uint8(id) != uint8(bucket) {
 			f.log.Warn("ignoring an unrecognized file", "file", filepath.Join(f.dirOf(bucket), e.Name()))
 			continue
+		}
+		if entry, ok := unused[id]; ok {
+			if s.foundIndexed(f, entry) {
+				delete(unused, id)
+				continue
+			}
+			f.index.revoke(id) // a duplicate is judged by its file
 		}
 		if err := s.found(f, id); err != nil {
 			return err
@@ -62,13 +88,37 @@ func (s *Store) scanDir(f *folder, bucket proto.ChunkID) error {
 	return nil
 }
 
-// found takes a chunk's file into the index. The error is NewerFormat or Unavailable; a
+// chunkOfFile accepts only the exact spelling that chunkPath gives.
+func chunkOfFile(cluster proto.ClusterID, file string) (proto.ChunkID, bool) {
+	const canonicalLength = 36
+	text, isChunk := strings.CutPrefix(file, chunkPrefix)
+	name, err := uuid.Parse(text)
+	id, ours := cluster.ChunkOf(name)
+	return id, isChunk && err == nil && ours && len(text) == canonicalLength && strings.ToLower(text) == text
+}
+
+// foundIndexed adds a replica without reading its file, unless the chunk has one already.
+func (s *Store) foundIndexed(f *folder, entry indexRecord) bool {
+	unclean := entry.flags&flagUnclean != 0
+	added := s.insert(&replica{
+		store: s, id: entry.id, folder: f, version: entry.version, length: int64(entry.length), flags: entry.flags,
+		state: whole, unclean: unclean, gaps: unclean, unconfirmed: true, indexing: indexed, activity: noActivity,
+	})
+	if added {
+		f.replicas.Add(1)
+	}
+	return added
+}
+
+// found reads a chunk's file and adds its replica. The error is NewerFormat or Unavailable; a
 // damaged file becomes a lost replica, which the master has replaced.
 func (s *Store) found(f *folder, id proto.ChunkID) error {
 	r := s.newReplica(id, 0)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.folder, r.state = f, whole
+	f.replicas.Add(1)
+	r.reindex()
 	if err := r.inspect(); errors.Is(err, proto.NewerFormat) || disk.IsExhausted(err) {
 		return fmt.Errorf("%s: %w", r.path(), err)
 	} else if r.torn && disk.IsFull(err) {
@@ -76,10 +126,13 @@ func (s *Store) found(f *folder, id proto.ChunkID) error {
 	} else if err != nil {
 		_ = r.lose(err) // remembered in r
 	}
-	if s.insert(r) {
-		return nil
+	r.deactivate()
+	for !s.insert(r) {
+		if decided, err := s.double(r); decided || err != nil {
+			return err
+		}
 	}
-	return s.double(r)
+	return nil
 }
 
 // inspect reads a chunk's file for the first time and, if it was being written
@@ -98,52 +151,70 @@ func (r *replica) inspect() error {
 	return errors.Join(err, file.Close())
 }
 
-func (r *replica) adoptFooter(file disk.File) error {
+func (r *replica) readFooter(file disk.File) (footer, error) {
 	size, err := file.Size()
 	if err != nil {
-		return r.folder.failed("read size of", r.path(), err)
+		return footer{}, r.folder.failed("read size of", r.path(), err)
 	}
 	if size != r.layout().fileSize() {
-		return damaged("file has %d bytes instead of %d", size, r.layout().fileSize())
+		return footer{}, damaged("file has %d bytes instead of %d", size, r.layout().fileSize())
 	}
-	var page [footerPageSize]byte
-	if n, err := file.ReadAt(page[:], r.layout().footerAt()); n < len(page) {
-		return r.folder.failed("read footer of", r.path(), err)
+	s := getScratch()
+	defer s.release()
+	page := s.block[:footerPageSize]
+	if n, err := file.ReadAt(page, r.layout().footerAt()); n < len(page) {
+		return footer{}, r.folder.failed("read footer of", r.path(), err)
 	}
-	f, err := decodeFooter(page[:])
+	f, err := decodeFooter(page)
+	if err == nil && (f.chunk != r.name() || layout(f.capacity) != r.layout()) {
+		err = damaged("footer belongs to chunk %v with chunk size %d", f.chunk, f.capacity)
+	}
+	return f, err
+}
+
+func (r *replica) adoptFooter(file disk.File) error {
+	f, err := r.readFooter(file)
 	if err != nil {
 		return err
 	}
-	if f.chunk != r.name || layout(f.capacity) != r.layout() {
-		return damaged("footer belongs to chunk %v with chunk size %d", f.chunk, f.capacity)
-	}
 	r.version, r.length, r.flags = f.version, f.length, f.flags
-	r.gaps = f.flags&flagUnclean != 0 || r.folder.outdated.Load()
+	r.gaps = r.gaps || f.flags&flagUnclean != 0 || r.folder.outdated.Load()
 	r.unclean = r.gaps
 	return nil
 }
 
 // double decides between two files of one chunk in different folders, which an
 // interrupted copy leaves behind: the newer version serves, the other goes to
-// quarantine (L2).
-func (s *Store) double(r *replica) error {
+// quarantine (L2). It decides nothing if a third file has displaced the other meanwhile.
+func (s *Store) double(r *replica) (decided bool, err error) {
 	other := s.find(r.id)
+	if other == nil {
+		return false, nil
+	}
 	other.mu.Lock()
 	defer other.mu.Unlock()
+	if other.state == gone {
+		return false, nil
+	}
+	if _, err := other.confirm(); disk.IsExhausted(err) {
+		return false, fmt.Errorf("%s: %w", other.path(), err)
+	} else if other.unconfirmed && other.lost.Load() != nil {
+		other.version = 0 // as for any file without a valid footer
+	}
 	loser := r
 	if other.version < r.version || other.version == r.version && (other.lost.Load() != nil || other.unclean && !r.unclean) {
 		loser = other
 		s.replace(other, r)
 	}
 	s.dirty.remove(loser)
-	loser.state = gone
+	loser.retire()
 	f := loser.folder
 	to := filepath.Join(f.path, quarantineDir, fmt.Sprintf("%s.%d", filepath.Base(loser.path()), s.incarnation))
 	f.log.Warn("chunk exists in two data directories; quarantining the older file", "chunk", r.id, "version", loser.version, "file", to)
 	if err := f.fs.Rename(loser.path(), to); err != nil {
 		_ = f.failed("quarantine", loser.path(), err) // noted: the folder is out of service and reported
 	}
-	return nil
+	return true, nil
 }
 
 // recover makes a replica readable that was being written when the process or the

@@ -175,6 +175,7 @@ type scrubItem struct {
 
 // scrubList lists the replicas of a folder behind an id, in order of ids.
 func (s *Store) scrubList(f *folder, after proto.ChunkID) (list []scrubItem) {
+	list = make([]scrubItem, 0, max(0, f.replicas.Load())) // it stays in memory for days
 	for _, r := range s.replicas(func(id proto.ChunkID) bool { return id > after }) {
 		r.mu.RLock()
 		if r.folder == f && r.state == whole {
@@ -213,7 +214,9 @@ func (r *replica) verify(buffer []byte, pace func(bytes int) bool) (found bool, 
 	}
 	v := verification{replica: r}
 	defer v.close()
-	err = v.open()
+	if err = v.begin(); err == nil {
+		err = v.open()
+	}
 	for off := int64(0); err == nil; off += int64(len(buffer)) {
 		n := v.next(int64(len(buffer)), off)
 		if n == 0 || !pace(int(n)) {
@@ -235,10 +238,26 @@ type verification struct {
 	writes uint64 // as of read
 }
 
+func (v *verification) begin() error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.activate()
+	v.verifiers++
+	_, err := v.confirm()
+	if proto.KindOf(err) == proto.IO {
+		v.damagedBlock(0, err)
+	}
+	return err
+}
+
 func (v *verification) close() {
 	if v.file != nil {
 		_ = v.file.Close() // nothing was written
 	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.verifiers--
+	v.deactivate()
 }
 
 // worth tells whether there is something to verify. Needs mu.

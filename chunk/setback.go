@@ -63,6 +63,13 @@ func (s *Store) doubtAll(f *folder) error {
 func (r *replica) doubt() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if changed, err := r.confirm(); changed {
+		return err
+	}
+	return r.doubtLocked()
+}
+
+func (r *replica) doubtLocked() error {
 	if r.state != whole || r.lost.Load() != nil {
 		return nil
 	}

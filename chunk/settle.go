@@ -88,7 +88,8 @@ func (f *folder) settleTogether(replicas []*replica) (left []*replica) {
 	began := make(map[*replica]moment, len(replicas))
 	for _, r := range replicas {
 		r.mu.RLock()
-		if r.state == whole && !r.stale && !r.unclean { // an unclean one predates lockFile
+		// An unclean one predates lockFile. Only a period keeps the counters from being reset.
+		if r.state == whole && !r.stale && !r.unclean && r.flags&flagWriting != 0 {
 			began[r] = r.moment()
 		}
 		r.mu.RUnlock()
@@ -112,7 +113,7 @@ func (f *folder) settleTogether(replicas []*replica) (left []*replica) {
 func (r *replica) settled(at moment) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.state != whole || r.lost.Load() != nil {
+	if r.state != whole || r.lost.Load() != nil || r.flags&flagWriting == 0 {
 		return nil
 	}
 	r.durable(at)

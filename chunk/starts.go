@@ -62,12 +62,12 @@ func (s *Store) recordStart(previous uint64) error {
 	if s.starts = append(s.starts, s.incarnation); len(s.starts) > maxStarts {
 		s.starts = slices.Delete(s.starts, 1, 2)
 	}
-	for _, f := range s.folders {
+	return s.inParallel(func(f *folder) error {
 		if err := f.overwrite(startsName, encodeStarts(s.starts), true, true); err != nil && !disk.IsFull(err) {
 			return f.refuse(err)
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // clearStarts follows a registration. A list that survives costs at most a needless resync.

@@ -34,6 +34,7 @@ type Store struct {
 	together int // StoreOptions.Together
 	changes  changes
 	counters counters
+	awaited  sync.Map // the replicas whose mu a heartbeat has a goroutine wait for
 
 	mu    sync.RWMutex // protects index
 	index replicaIndex
@@ -84,7 +85,7 @@ func (s *Store) find(id proto.ChunkID) *replica {
 
 // newReplica is one without a file.
 func (s *Store) newReplica(id proto.ChunkID, v proto.Version) *replica {
-	return &replica{store: s, id: id, name: s.membership.Load().cluster.ChunkUUID(id), version: v}
+	return &replica{store: s, id: id, version: v, activity: new(activity)}
 }
 
 // lockForWrite finds the replica and locks it for writing; with create it makes
@@ -128,7 +129,7 @@ func (s *Store) insert(r *replica) bool {
 
 // drop takes r out of the index for good. Needs r.mu for writing.
 func (s *Store) drop(r *replica) {
-	r.state = gone
+	r.retire()
 	s.dirty.remove(r)
 	if r.pins.Load() == 0 { // else who holds the pin closes it
 		r.close()
@@ -136,6 +137,15 @@ func (s *Store) drop(r *replica) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.index.remove(r)
+}
+
+// retire ends the replica's life in its directory. Needs mu for writing.
+func (r *replica) retire() {
+	if r.state == whole {
+		r.unindex()
+		r.folder.replicas.Add(-1)
+	}
+	r.state = gone
 }
 
 // replace gives r's place in the index to successor. Needs mu of both for writing.
@@ -214,14 +224,14 @@ func (s *Store) createIn(r *replica, write func() error) error {
 
 // draft opens an empty file for r. Needs r.mu for writing.
 func (s *Store) draft(r *replica) error {
-	r.draft = r.folder.draftPath(r.id, r.name)
+	r.draft = r.folder.draftPath(r.id, r.name())
 	file, err := r.folder.openFile(r.draft, os.O_RDWR|os.O_CREATE|os.O_EXCL)
 	if err != nil {
 		return r.folder.failed("create", r.subject(), err)
 	}
 	r.file, r.table, r.length, r.flags, r.stale = file, nil, 0, flagWriting|r.ownFlags(), false
 	r.lost.Store(nil) // of an attempt in another folder
-	r.corrupt.Store(false)
+	r.corrupt.clear()
 	l := s.layout()
 	err = file.Truncate(l.fileSize())
 	if err == nil { // room for the footer and the table's first entries: see put
@@ -237,10 +247,15 @@ func (s *Store) draft(r *replica) error {
 
 // adopt renames a draft to its name. Needs r.mu for writing.
 func (r *replica) adopt() error {
-	if err := r.folder.fs.Rename(r.draft, r.folder.chunkPath(r.id, r.name)); err != nil {
+	if err := r.folder.index.await(r.id); err != nil { // of an earlier file of this chunk
+		return err
+	}
+	if err := r.folder.fs.Rename(r.draft, r.folder.chunkPath(r.id, r.name())); err != nil {
 		return r.folder.failed("name", r.subject(), err)
 	}
 	r.draft, r.state = "", whole
+	r.folder.replicas.Add(1)
+	r.reindex()
 	return nil
 }
 

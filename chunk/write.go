@@ -62,7 +62,7 @@ func (s *Store) change(op string, chunk uuid.UUID, v proto.Version, off, n uint6
 	if n == 0 {
 		return nil
 	}
-	if r.inherited == v && proto.Epoch(r.folder.restoreMark().epoch).FencesWriters(time.Now()) {
+	if r.inherited && proto.Epoch(r.folder.restoreMark().epoch).FencesWriters(time.Now()) {
 		return r.fail(proto.WrongVersion, op, "the version must be raised after the master's restore", nil)
 	}
 	if err := r.folder.prompt(); err != nil {
