@@ -14,7 +14,7 @@ BENCHFLAGS ?= -benchtime 1s
 # Only the race detector needs cgo. Without it, all targets share one build cache.
 export CGO_ENABLED = 0
 
-.PHONY: build up down test test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-peers lint proto install install-helpers dist clean
+.PHONY: build up down test test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-restart bench-peers lint proto install install-helpers dist clean
 
 build:
 	$(GO) build -o bin/ ./cmd/...
@@ -82,6 +82,10 @@ bench:
 bench-failover:
 	test/deps test
 	$(GO) test -run '^$$' -bench Failover -benchtime 1x -timeout 0 ./test/bench -failover.files $(or $(FILES),1000000) -failover.rounds $(or $(ROUNDS),20)
+
+# How soon a chunkserver with CHUNKS=1000000 serves, with cold caches. Needs root and 5 KB a chunk.
+bench-restart: build
+	$(GO) test -run '^$$' -bench Restart -benchtime 1x -timeout 0 ./chunk -restart.chunks $(or $(CHUNKS),100000)
 
 # Beside MooseFS and GlusterFS, of Debian's packages, SeaweedFS if `weed` is installed and CubeFS if `cfs-server`
 # and `cfs-client` are, in one run: needs root.

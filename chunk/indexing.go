@@ -84,6 +84,9 @@ func (x *indexFile) takeBacklog() (backlog map[*replica]struct{}) {
 
 // maintainIndex keeps the index of a directory up to date until ctx ends.
 func (s *Store) maintainIndex(ctx context.Context, f *folder, after time.Duration) {
+	if after <= 0 {
+		after = defaultIndexAfter
+	}
 	for check := 1; sleepUntil(ctx, time.Now().Add(after/indexChecks)); check++ {
 		switch {
 		case f.index.backlogSize() >= indexBacklogLimit && f.indexable():

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
@@ -25,6 +26,7 @@ func (s *Store) scan() error {
 		return nil
 	}
 	return s.inParallel(func(f *folder) error {
+		began := time.Now()
 		var group errgroup.Group
 		group.SetLimit(scanners)
 		for b := range 256 {
@@ -33,6 +35,9 @@ func (s *Store) scan() error {
 		err := group.Wait()
 		f.index.loaded = loadedIndex{}
 		f.index.flush()
+		if chunks := f.replicas.Load(); err == nil && chunks > 0 {
+			f.log.Info("opened the data directory", "chunks", chunks, "from_index", max(0, chunks-int64(f.index.backlogSize())), "took", time.Since(began).Round(time.Millisecond))
+		}
 		return err
 	})
 }

@@ -42,6 +42,7 @@ type Config struct {
 	Together   int   // see StoreOptions
 
 	ScrubPeriod time.Duration // in which every replica is verified once; 0: 14 days; negative: never
+	IndexAfter  time.Duration // idle time after which a replica is added to the index; 0: 30 s
 
 	Metrics prometheus.Registerer // receives the metrics; nil: nothing is measured
 }
@@ -129,6 +130,7 @@ func (s *Server) Serve(listener net.Listener) error {
 		s.each(func(f *folder) { s.store.probe(s.ctx, f) }),
 		s.each(func(f *folder) { s.store.clearLeftovers(s.ctx, f) }),
 		s.each(func(f *folder) { f.writeOut(s.ctx) }),
+		s.each(func(f *folder) { s.store.maintainIndex(s.ctx, f, s.config.IndexAfter) }),
 		s.each(func(f *folder) { s.store.persistPosition(s.ctx, f) }),
 	)
 	if _, ok := listener.Addr().(*net.TCPAddr); ok { // a network of its own has no other processes on this host

@@ -20,7 +20,7 @@ var (
 	topFiles    = regexp.MustCompile(`^(lock|cluster\.json\.tmp)$`)
 	logFiles    = regexp.MustCompile(`^(supervisor|master-\d+|mount-0|chunkserver-\d+)\.log(\.1)?$`)
 	masterFiles = regexp.MustCompile(`^(lock|incoming|(epochs|member|master-\d{20}\.log|checkpoint-\d{20})(\.[a-z]+)?)$`)
-	storeFiles  = regexp.MustCompile(`^((lock|boot|origin|scrub|position|starts|restored|probe)(\.tmp)?|superblock\.tmp)$`)
+	storeFiles  = regexp.MustCompile(`^((lock|index|boot|origin|scrub|position|starts|restored|probe)(\.tmp)?|superblock\.tmp)$`)
 	chunkDirs   = regexp.MustCompile(`^([0-9a-f]{2}|quarantine)$`)
 	chunkFiles  = regexp.MustCompile(`^chunk-[0-9a-f-]{36}(\.\d+)?$`)
 )

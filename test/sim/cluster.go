@@ -104,7 +104,7 @@ func (c *cluster) machine(name string, open func(*machine, *process) (server, er
 func (c *cluster) openChunkServer(m *machine, p *process) (server, error) {
 	return chunk.Open(chunk.Config{
 		Dirs: []string{"/disk"}, Master: c.group.addresses(nil), FS: m.view(p), Dial: p.dial, Boot: m.bootName(),
-		Logger: c.log.With("on", m.name), Together: 2, OpenChunks: c.openChunks,
+		Logger: slog.New(indexWatcher{c.log.Handler(), c.history}).With("on", m.name), Together: 2, OpenChunks: c.openChunks, IndexAfter: indexAfter,
 	})
 }
 

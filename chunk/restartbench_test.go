@@ -1,0 +1,230 @@
+package chunk
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc"
+
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/pipeline"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+var (
+	restartChunks  = flag.Int("restart.chunks", 0, "chunks for BenchmarkRestart; 0 skips it")
+	restartProgram = flag.String("restart.program", "../bin/distrifs-chunkd", "the chunkserver for BenchmarkRestart")
+)
+
+// BenchmarkRestart times a real chunkserver from exec to its first read, with cold caches. It has a
+// filesystem of its own, so that unmounting evicts exactly its files. Needs root.
+func BenchmarkRestart(b *testing.B) {
+	if *restartChunks == 0 {
+		b.Skip("run make bench-restart")
+	}
+	r := newRestartRig(b, *restartChunks)
+	r.start("", 0)
+	r.emptyRSS = r.memory("VmRSS")
+	r.stop(syscall.SIGTERM)
+	r.fill()
+	r.start("without an index", r.chunks)
+	r.stop(syscall.SIGTERM)
+	r.start("after a clean stop", r.chunks)
+	const writing = 1000
+	began := time.Now()
+	for n := range min(writing, r.chunks) {
+		data := []byte("written")
+		must(b, r.client.Write(b.Context(), &pipeline.WriteRequest{Chunk: testChunk(n + 1), Version: 1, Data: data, Chain: []pipeline.Hop{r.hop}}))
+	}
+	fmt.Printf("the first write to an idle chunk takes %v\n", (time.Since(began) / time.Duration(min(writing, r.chunks))).Round(time.Microsecond))
+	r.stop(syscall.SIGKILL)
+	r.start("after a kill", r.chunks)
+	r.stop(syscall.SIGTERM)
+}
+
+type restartRig struct {
+	b            *testing.B
+	chunks       int
+	image, mount string
+	mounted      bool
+	master       *forgetfulMaster
+	address      string // of the master
+	client       *pipeline.Client
+	process      *exec.Cmd
+	hop          pipeline.Hop
+	emptyRSS     int
+}
+
+func newRestartRig(b *testing.B, chunks int) *restartRig {
+	r := &restartRig{b: b, chunks: chunks, image: filepath.Join(b.TempDir(), "image"), mount: b.TempDir()}
+	size := chunks*5000 + 512<<20
+	if _, free, err := disk.OS.Usage(r.mount); err != nil || free < uint64(size) {
+		b.Fatalf("%s needs %d MiB of free space: %v", r.mount, size>>20, err)
+	}
+	r.run("mkfs.ext4", "-q", "-b4096", "-m0", "-N", fmt.Sprint(chunks+10_000), "-Elazy_itable_init,lazy_journal_init", r.image, fmt.Sprintf("%dk", size>>10))
+	b.Cleanup(func() {
+		if r.process != nil {
+			r.stop(syscall.SIGKILL)
+		}
+		r.unmount()
+	})
+	r.master = &forgetfulMaster{registered: make(chan string, 16)}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(b, err)
+	server := grpc.NewServer()
+	pb.RegisterDataNodesServer(server, r.master)
+	go server.Serve(listener)
+	b.Cleanup(server.Stop)
+	r.address = listener.Addr().String()
+	r.client = pipeline.NewClient(pipeline.ClientOptions{ProgressTimeout: time.Minute})
+	b.Cleanup(r.client.Close)
+	return r
+}
+
+func (r *restartRig) run(command ...string) {
+	if output, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
+		r.b.Fatalf("%s: %v: %s", command[0], err, output)
+	}
+}
+
+func (r *restartRig) unmount() {
+	if r.mounted {
+		r.run("umount", r.mount)
+		r.mounted = false
+	}
+}
+
+func (r *restartRig) mountCold() {
+	r.unmount()
+	image, err := os.Open(r.image)
+	must(r.b, err)
+	defer image.Close()
+	must(r.b, image.Sync())
+	must(r.b, unix.Fadvise(int(image.Fd()), 0, 0, unix.FADV_DONTNEED))
+	r.run("mount", "-o", "loop,noinit_itable", r.image, r.mount)
+	r.mounted = true
+}
+
+// fill creates chunks of 4 KiB of zeros, which need only a footer.
+func (r *restartRig) fill() {
+	l := layout(testCapacity)
+	page := make([]byte, footerUsed)
+	for subdirectory := range 256 {
+		dir, err := os.Open(filepath.Join(r.mount, bucketDir(proto.ChunkID(subdirectory))))
+		must(r.b, err)
+		for n := (subdirectory+255)%256 + 1; n <= r.chunks; n += 256 {
+			fd, err := unix.Openat(int(dir.Fd()), chunkPrefix+testChunk(n).String(), unix.O_CREAT|unix.O_WRONLY, 0o600)
+			must(r.b, err)
+			must(r.b, unix.Ftruncate(fd, l.fileSize()))
+			_, err = unix.Pwrite(fd, (&footer{chunk: testChunk(n), version: 1, length: blockSize, capacity: testCapacity}).encode(page), l.footerAt())
+			must(r.b, err)
+			must(r.b, unix.Close(fd))
+		}
+		must(r.b, dir.Close())
+	}
+}
+
+func (r *restartRig) start(what string, chunks int) {
+	r.mountCold()
+	r.master.reported.Store(0)
+	r.process = exec.Command(*restartProgram, "--dir", r.mount, "--master", r.address, "--listen", "127.0.0.1:0", "--log-level", "error")
+	r.process.Stderr = os.Stderr
+	began := time.Now()
+	must(r.b, r.process.Start())
+	select {
+	case address := <-r.master.registered:
+		r.hop = pipeline.Hop{Node: 1, Address: address}
+	case <-time.After(time.Hour):
+		r.b.Fatal("the chunkserver did not register")
+	}
+	r.until(func() bool { // the reply to its registration is still on the way
+		_, err := r.client.Read(r.b.Context(), pipeline.ReadRequest{Chunk: testChunk(chunks), Version: 1, From: r.hop}, make([]byte, blockSize))
+		return err == nil || chunks == 0 && proto.KindOf(err) == proto.NoReplica
+	})
+	serving := time.Since(began)
+	r.until(func() bool { return r.master.reported.Load() == int64(chunks) })
+	if chunks == 0 {
+		return
+	}
+	perChunk := func(field string) int { return (r.memory(field) - r.emptyRSS) / chunks }
+	load, _ := os.ReadFile("/proc/loadavg")
+	fmt.Printf("%d chunks %-19s serves after %6.2f s, has reported after %6.2f s; RSS a chunk %d B, peak %d B; load %s\n",
+		chunks, what+":", serving.Seconds(), time.Since(began).Seconds(), perChunk("VmRSS"), perChunk("VmHWM"), strings.Fields(string(load))[0])
+}
+
+func (r *restartRig) until(done func() bool) {
+	for limit := time.Now().Add(time.Minute); !done(); time.Sleep(time.Millisecond) {
+		if time.Now().After(limit) {
+			r.b.Fatal("the chunkserver does not serve or report its chunks")
+		}
+	}
+}
+
+// memory returns a field of the chunkserver's /proc status, in bytes.
+func (r *restartRig) memory(field string) int {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", r.process.Process.Pid))
+	must(r.b, err)
+	_, rest, _ := strings.Cut(string(status), field+":")
+	var kib int
+	_, err = fmt.Sscan(rest, &kib)
+	must(r.b, err)
+	return kib << 10
+}
+
+func (r *restartRig) stop(signal syscall.Signal) {
+	process, began := r.process, time.Now()
+	r.process = nil
+	must(r.b, process.Process.Signal(signal))
+	if err := process.Wait(); signal != syscall.SIGKILL {
+		must(r.b, err)
+	}
+	cpu := process.ProcessState.UserTime() + process.ProcessState.SystemTime()
+	fmt.Printf("\t%v in %.2f s; the process used %.1f s of CPU\n", signal, time.Since(began).Seconds(), cpu.Seconds())
+}
+
+// forgetfulMaster asks for a full block report after each registration, and counts the replicas.
+type forgetfulMaster struct {
+	pb.UnimplementedDataNodesServer
+	registered chan string // data addresses
+	reported   atomic.Int64
+}
+
+func (m *forgetfulMaster) RegisterDataNode(_ context.Context, r *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {
+	m.registered <- r.Address
+	return &pb.RegisterDataNodeReply{
+		Cluster: testCluster.String(), Node: 1, Epoch: 1, HeartbeatMs: 1000, DeadAfterMs: 60_000, ReportMs: 3_600_000,
+		ChunkSize: testCapacity, Buckets: indexShards,
+	}, nil
+}
+
+func (m *forgetfulMaster) Heartbeat(stream grpc.BidiStreamingServer[pb.HeartbeatRequest, pb.NodeCommand]) (err error) {
+	for err == nil {
+		if _, err = stream.Recv(); err == nil {
+			err = stream.Send(&pb.NodeCommand{Epoch: 1, Command: &pb.NodeCommand_Acknowledge{Acknowledge: &pb.Acknowledge{}}})
+		}
+	}
+	return err
+}
+
+func (m *forgetfulMaster) BlockReport(_ context.Context, r *pb.BlockReportRequest) (*pb.BlockReportReply, error) {
+	reply := &pb.BlockReportReply{}
+	for number := range r.Digests {
+		reply.Wanted = append(reply.Wanted, uint32(number))
+	}
+	for _, bucket := range r.Buckets {
+		m.reported.Add(int64(len(bucket.Replicas)))
+	}
+	return reply, nil
+}
