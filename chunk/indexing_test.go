@@ -482,3 +482,12 @@ func TestIndexNeverContradictsTheFiles(t *testing.T) {
 }
 
 var indexSeeds = flag.Uint64("index.seeds", 25, "seeds of the index's crash test")
+
+func TestEntryOfAMissingFileIsRevokedAtStart(t *testing.T) {
+	mem := disk.NewMem()
+	indexedStore(t, mem, "/data").abandon()
+	must(t, mem.Remove(chunkFile(1)))
+	s := openStore(t, indexOptions(mem, "/data"))
+	must(t, s.SetVersion(1, 5, true))
+	wantEntries(t, openStore(t, indexOptions(mem.CrashClone(1), "/data")), 2)
+}
