@@ -53,6 +53,9 @@ func (s *Server) measure(store pipeline.Store) pipeline.Store {
 }
 
 func (s *Server) collect(scrape metrics.Scrape) {
+	if own := s.source.Credentials(); own != nil {
+		scrape.CertificateExpiry(own.Peer.Expires)
+	}
 	store := s.store
 	if node := store.node(); node != 0 {
 		scrape.With("node", strconv.Itoa(int(node))).Gauge("distrifs_chunkserver_info", "The chunkserver's id.", 1)

@@ -1,6 +1,10 @@
 package client
 
-import "github.com/distrifs/distrifs/client/internal/view"
+import (
+	"time"
+
+	"github.com/distrifs/distrifs/client/internal/view"
+)
 
 // CacheStats counts the requests that one of the metadata caches could and could not answer.
 type CacheStats struct{ Hits, Misses uint64 }
@@ -11,6 +15,8 @@ type Stats struct {
 	Connected bool
 	// SessionsExpired counts the sessions that the master has ended.
 	SessionsExpired uint64
+	// CertificateExpires is zero if the client has no credentials.
+	CertificateExpires time.Time
 
 	// Entries, Attributes and Listings describe the caches behind Lookup, GetAttr and ReadDir.
 	Entries, Attributes, Listings CacheStats
@@ -34,5 +40,8 @@ func (c *Client) Stats() Stats {
 		Recalls: c.cache.Recalls(), DirtyBytes: c.files.DirtyBytes(),
 	}
 	s.LocalReads, s.RemoteReads, s.HedgedReads = c.replicas.Counts()
+	if own := c.opts.source.Credentials(); own != nil {
+		s.CertificateExpires = own.Peer.Expires
+	}
 	return s
 }

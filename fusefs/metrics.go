@@ -72,6 +72,9 @@ func registerClient(r prometheus.Registerer, c *client.Client) {
 	}
 	r.MustRegister(metrics.Collector(func(s metrics.Scrape) {
 		stats := c.Stats()
+		if !stats.CertificateExpires.IsZero() {
+			s.CertificateExpiry(stats.CertificateExpires)
+		}
 		for name, cache := range map[string]client.CacheStats{"entry": stats.Entries, "attribute": stats.Attributes, "listing": stats.Listings} {
 			s := s.With("cache", name)
 			s.Counter("distrifs_mount_cache_hits_total", "Metadata requests that the mount's cache answered.", cache.Hits)

@@ -134,6 +134,10 @@ func (m *Master) collect(s metrics.Scrape) {
 	leads := m.whileLeading(func(t *term) { t.collect(s) })
 	s.Flag("distrifs_master_leader", "Whether this master is the leader.", leads)
 
+	if own := m.source.Credentials(); own != nil {
+		s.CertificateExpiry(own.Peer.Expires)
+	}
+
 	log := m.store.Status()
 	s.Gauge("distrifs_master_raft_term", "The Raft term, which grows with each election.", float64(log.Term))
 	s.Gauge("distrifs_master_raft_applied_index", "The last log record applied.", float64(log.AppliedIndex))

@@ -1,6 +1,11 @@
 package metrics
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"maps"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
 
 // Collector reports values that are kept elsewhere. It runs at each scrape, so it must neither wait
 // for a disk or a peer nor visit every file or chunk.
@@ -22,9 +27,7 @@ type Scrape struct {
 // With returns a Scrape that adds a label to its values.
 func (s Scrape) With(label, value string) Scrape {
 	labels := prometheus.Labels{label: value}
-	for label, value := range s.labels {
-		labels[label] = value
-	}
+	maps.Copy(labels, s.labels)
 	return Scrape{s.out, labels}
 }
 
@@ -45,6 +48,11 @@ func (s Scrape) Flag(name, help string, set bool) {
 		value = 1
 	}
 	s.Gauge(name, help, value)
+}
+
+// CertificateExpiry reports when the certificate of this process expires.
+func (s Scrape) CertificateExpiry(expires time.Time) {
+	s.Gauge("distrifs_certificate_expiry_timestamp_seconds", "When this process's certificate expires.", float64(expires.Unix()))
 }
 
 func (s Scrape) send(name, help string, kind prometheus.ValueType, value float64) {

@@ -1,0 +1,71 @@
+package metrics
+
+import (
+	"fmt"
+	"reflect"
+	"regexp"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+func TestOpsTotals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ops := NewOps(prometheus.NewRegistry(), "test", "tests")
+		for took, failure := range map[time.Duration]string{0: "", 2 * time.Second: "timeout", time.Minute: ""} {
+			began := Now()
+			time.Sleep(took)
+			ops.Observe("read", began, failure)
+		}
+		within := append(slices.Repeat([]uint64{1}, slices.Index(Buckets, 2.5)), 2, 2)
+		want := map[string]Totals{"read": {Count: 3, Errors: 1, Seconds: 62, Within: within}}
+		if got := ops.Totals(); !reflect.DeepEqual(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	})
+}
+
+func TestFailureNamesOnlyTheKind(t *testing.T) {
+	if got := Failure(fmt.Errorf("in /secret: %w", proto.E(proto.NotFound, "open", "/secret", ""))); got != "not_found" {
+		t.Errorf("got %q", got)
+	}
+	if got := Failure(nil); got != "" {
+		t.Errorf("got %q for success", got)
+	}
+	word := regexp.MustCompile(`^[a-z_]+$`)
+	for kind := range proto.Kind(100) {
+		if label := Failure(kind); !word.MatchString(label) {
+			t.Errorf("kind %d has the label %q", kind, label)
+		}
+	}
+}
+
+func TestScrapeLabelsDoNotLeak(t *testing.T) {
+	r := prometheus.NewRegistry()
+	r.MustRegister(Collector(func(s Scrape) {
+		outer := s.With("a", "1")
+		outer.With("b", "2").Counter("inner_total", "", 7)
+		outer.Flag("outer", "", true)
+	}))
+	families, err := r.Gather()
+	if err != nil || len(families) != 2 {
+		t.Fatal(families, err)
+	}
+	inner, outer := families[0].Metric[0], families[1].Metric[0]
+	if len(inner.Label) != 2 || inner.Counter.GetValue() != 7 || len(outer.Label) != 1 || outer.Gauge.GetValue() != 1 {
+		t.Errorf("got %v", families)
+	}
+}
+
+func BenchmarkObserve(b *testing.B) {
+	ops := NewOps(prometheus.NewRegistry(), "test", "tests")
+	b.ReportAllocs()
+	for b.Loop() {
+		ops.Observe("read", Now(), "")
+	}
+}
