@@ -1,12 +1,13 @@
 # DistriFS. `make up` gives a mounted cluster, `make test` runs every test.
 # MOUNT, DIR and PORT say where: make up MOUNT=~/distrifs DIR=~/cluster PORT=9500
-# MASTERS=3 starts a group of masters.
+# MASTERS=3 starts a group of masters, and SECURE=1 a secure cluster.
 
 GO         ?= go
 MOUNT      ?= /mnt/distrifs
 DIR        ?=
 PORT       ?=
 MASTERS    ?=
+SECURE     ?=
 PREFIX     ?= /usr/local
 SBIN       ?= /sbin
 BENCHFLAGS ?= -benchtime 1s
@@ -22,7 +23,7 @@ build:
 up: build
 	test/deps up
 	@grep -q ' $(MOUNT) ' /proc/mounts || mkdir -p $(MOUNT) || { echo "make up MOUNT=~/distrifs mounts it where you may write" >&2; exit 1; }
-	bin/distrifs up --detach --mount $(MOUNT) $(if $(DIR),--dir $(DIR)) $(if $(PORT),--port $(PORT)) $(if $(MASTERS),--masters $(MASTERS))
+	bin/distrifs up --detach --mount $(MOUNT) $(if $(DIR),--dir $(DIR)) $(if $(PORT),--port $(PORT)) $(if $(MASTERS),--masters $(MASTERS)) $(if $(filter-out 0 no false,$(SECURE)),--secure)
 
 down: build
 	bin/distrifs down $(if $(DIR),--dir $(DIR))

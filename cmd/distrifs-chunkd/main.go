@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/monitor"
 	"github.com/distrifs/distrifs/cmd/internal/service"
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -40,6 +41,7 @@ SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the lo
 	listen := flags.String("listen", "127.0.0.1:0", "`address` (host[:port]) to listen on; a host alone means port 9421; port 0 picks a free port; a master on another host rejects loopback addresses")
 	cli.DefaultPort(flags, "listen", cli.ChunkserverPort)
 	flags.StringVar(&config.Advertise, "advertise", "", "`address` (host[:port]) at which others reach this server, if different from --listen")
+	flags.StringVar(&config.Credentials, "credentials", "", cli.CredentialsUsage)
 	flags.IntVar(&config.OpenChunks, "open-chunks", 16384, "maximum open chunk files; capped at 3/4 of the open file limit")
 	tables := cli.Size(256 << 20)
 	flags.Var(&tables, "checksum-cache", "memory for caching the checksums of open chunks")
@@ -61,7 +63,7 @@ SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the lo
 		if config.OpenChunks < 1 || tables < 1 {
 			return cli.Usagef("--open-chunks and --checksum-cache must be positive")
 		}
-		config.OpenChunks = withinLimit(config.OpenChunks)
+		config.OpenChunks, config.CredentialsSearch = withinLimit(config.OpenChunks), auth.SearchPath("")
 		if formatting.Requested {
 			return storage.Format(os.Stdout, chunk.Format, config.Dirs...)
 		}

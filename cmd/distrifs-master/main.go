@@ -18,6 +18,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/monitor"
 	"github.com/distrifs/distrifs/cmd/internal/service"
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/samehost"
 	"github.com/distrifs/distrifs/meta"
 	"github.com/distrifs/distrifs/proto"
@@ -26,6 +27,9 @@ import (
 // gcPercent lets the heap grow little beyond the tables, which hardly change: they
 // are most of it, and there is nothing in them to collect.
 const gcPercent = 50
+
+// minLifetime leaves time to renew a certificate, whose validity is in whole seconds.
+const minLifetime = 4 * time.Second
 
 type options struct {
 	flags      *pflag.FlagSet
@@ -54,6 +58,9 @@ type options struct {
 	logging    *cli.Logging
 	root       owner
 	formatting *service.Formatting
+
+	credentials string
+	lifetime    time.Duration
 }
 
 func main() {
@@ -85,6 +92,8 @@ distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 	cli.DefaultPort(o.flags, "listen", cli.MasterPort)
 	o.flags.StringVar(&o.advertise, "advertise", "", "`address` (host[:port]) at which the others reach this master, if that is not --listen")
 	o.flags.StringVar(&o.join, "join", "", "join the cluster of these `masters` (host[:port], comma-separated); may stay set on later starts")
+	o.flags.StringVar(&o.credentials, "credentials", "", cli.CredentialsUsage+", after DIR/credentials")
+	o.flags.DurationVar(&o.lifetime, "certificate-lifetime", auth.DefaultLifetime, "lifetime of the certificates that this master issues; they are renewed after half of it")
 	o.chunkSize = cli.SizeFlag(o.flags, "chunk-size", proto.DefaultChunkSize, "chunk size, a power of two from 1MiB to 1GiB; fixed at the first start")
 	o.flags.Uint32Var(&o.replicas, "replicas", 3, "replicas per chunk, 1 to 8; fixed at the first start")
 	o.flags.Uint32Var(&o.least, "min-replicas", 2, "minimum replicas for a write to succeed; fixed at the first start; the default is capped at --replicas")
@@ -115,6 +124,9 @@ distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 func (o *options) run(ctx context.Context) error {
 	if o.dir == "" {
 		return cli.Usagef("--dir is required")
+	}
+	if o.lifetime < minLifetime {
+		return cli.Usagef("--certificate-lifetime must be at least %v", minLifetime)
 	}
 	if o.streams < 1 {
 		return cli.Usagef("--repair-streams must be positive")
@@ -185,6 +197,7 @@ func (o *options) run(ctx context.Context) error {
 func (o *options) config(log *slog.Logger) meta.Config {
 	c := meta.Config{
 		Dir: o.dir, Logger: log, Version: cli.Version(), Advertise: o.advertise, Join: o.join,
+		Credentials: o.credentials, CredentialsSearch: auth.SearchPath(""), CertificateLifetime: o.lifetime,
 		SessionTimeout: o.session, LeaseTime: o.lease, ReclaimTime: o.reclaim, DeadAfter: o.dead, RepairDelay: o.delay, RepairRate: uint64(*o.rate), RepairStreams: o.streams,
 		Heartbeat:       min(3*time.Second, o.dead/3),
 		CheckpointEvery: o.every, CheckpointBytes: int64(*o.bytes),

@@ -60,6 +60,7 @@ Mount options (-o):
   no-leases            cache metadata for 1s instead of holding leases
   no-short-circuit     use TCP even for servers on this host
   cache-new-files      faster reads, slower writes on the descriptor that created a file
+  credentials=DIR      the credentials for a secure cluster, from 'distrifs join'
   fsname=NAME, subtype=NAME
                        source and type shown in the mount table
   debug                log every FUSE request
@@ -182,6 +183,7 @@ func (s *settings) dial(ctx context.Context, p plan, log *slog.Logger) (*client.
 	return client.Dial(ctx, p.from.master, client.Options{
 		Name:           fmt.Sprintf("%s pid %d mount %s", host, os.Getpid(), p.mountpoint),
 		Subfolder:      p.from.folder,
+		Credentials:    s.credentials.String(),
 		DialTimeout:    *s.dialTimeout,
 		IOTimeout:      s.effectiveIOTimeout(),
 		ReadAhead:      int64(*s.readAhead),

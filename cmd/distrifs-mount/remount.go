@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/spf13/pflag"
@@ -94,7 +95,7 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 }
 
 func fixed(name, value string) error {
-	return cli.Usagef("%s is %s and cannot be changed by a remount; unmount and mount again", name, value)
+	return cli.Usagef("%s is %s and cannot be changed by a remount; unmount and mount again", name, cmp.Or(value, "not set"))
 }
 
 // ofSuperblock tells the options of a FUSE mount that the kernel reports, and mount(8)

@@ -13,6 +13,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/monitor"
 	"github.com/distrifs/distrifs/fusefs"
+	"github.com/distrifs/distrifs/internal/auth"
 )
 
 // settings are the values of the flags.
@@ -27,13 +28,17 @@ type settings struct {
 	ioTimeout   *time.Duration
 	readAhead   *cli.Size
 	writeBuffer *cli.Size
+	credentials *credentialsPath
 	logFile     *string
 	http        *monitor.Flags
 	logging     *cli.Logging
 }
 
 func newSettings(flags *pflag.FlagSet) *settings {
+	credentials := new(credentialsPath)
+	flags.Var(credentials, "credentials", cli.CredentialsUsage)
 	return &settings{
+		credentials: credentials,
 		flags:       flags,
 		foreground:  flags.BoolP("foreground", "f", false, "stay in the foreground"),
 		options:     flags.StringArrayP("options", "o", nil, "comma-separated mount `options`; may be repeated"),
@@ -47,6 +52,21 @@ func newSettings(flags *pflag.FlagSet) *settings {
 		http:        monitor.NewFlags(flags, "mount", cli.MountHTTPPort),
 		logging:     cli.LogFlags(flags),
 	}
+}
+
+// credentialsPath is absolute from the start, because a background mount changes its directory and
+// a remount compares it.
+type credentialsPath string
+
+func (p *credentialsPath) String() string { return string(*p) }
+func (p *credentialsPath) Type() string   { return "string" }
+
+func (p *credentialsPath) Set(text string) (err error) {
+	if text != "" && text != auth.None {
+		text, err = filepath.Abs(text)
+	}
+	*p = credentialsPath(text)
+	return err
 }
 
 // forever is the I/O time-out of a hard mount.

@@ -65,6 +65,12 @@ func describeBackup(info backup.Info) string {
 	return text
 }
 
+const secureRestore = `the cluster is secure, and a backup holds no keys. Before starting the master, either
+  copy the master.pem of any of its masters at the time of the backup into %s, or
+  run 'distrifs init --rekey --dir %s', after which every machine must join again
+identities and revocations made after the backup are lost: repeat the revocations
+`
+
 func restoreCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "restore SOURCE --dir NEWDIR",
@@ -76,7 +82,10 @@ SOURCE is not changed and no server is contacted, so this also tests a backup.
 Then stop the old master and all mounts, and start a master on NEWDIR at the same address.
 That LOSES all metadata changes made after SOURCE. The master serves once every chunkserver
 has reported or is written off; see 'distrifs status'. Afterwards 'distrifs fsck' lists the
-files that lost data.`,
+files that lost data.
+
+A secure cluster's master also needs credentials in NEWDIR/credentials: the master.pem of
+any master at the time of the backup, or new ones from 'distrifs init --rekey'.`,
 		Example: `distrifs restore /backups/monday.backup --dir /var/lib/distrifs/restored`,
 	}
 	dir := c.Flags().String("dir", "", "new master `directory`, which must be absent or empty (required)")
@@ -94,6 +103,9 @@ files that lost data.`,
 			return err
 		}
 		_, err = fmt.Printf("restored %s\nstop the old master and all mounts, then start a master with --dir %s\n", describeBackup(info), printable(*dir))
+		if err == nil && info.Secure {
+			_, err = fmt.Printf(secureRestore, printable(credentialsDir(*dir)), shellWord(*dir))
+		}
 		return err
 	})
 	return c

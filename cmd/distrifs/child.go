@@ -32,6 +32,7 @@ type child struct {
 	process             // what cluster.json tells; Pid is 0 while it does not run
 	argv       []string // program and arguments
 	servesHTTP bool
+	env        []string // added to the supervisor's environment
 
 	started  time.Time // of the run under way, or the last
 	failures int       // consecutive runs shorter than steadyAfter
@@ -57,6 +58,7 @@ func (c *child) start(exits chan<- exit, extraArgs ...string) error {
 	cmd.Env = append(os.Environ(), "DISTRIFS_CONFIG=") // that file holds the settings of distrifs
 	// Not a flag, which an older program would refuse after a rollback.
 	cmd.Env = append(cmd.Env, "DISTRIFS_HTTP="+c.HTTP)
+	cmd.Env = append(cmd.Env, c.env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", c, err)

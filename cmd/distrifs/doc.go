@@ -11,7 +11,8 @@
 //     cluster.json        who runs where, and the settings of the cluster
 //     lock                held by the supervisor while it lives
 //     log/<role>-<n>.log  what each process printed (and .log.1, the part before)
-//     master/             of distrifs-master
+//     credentials/        if it is secure: the administrator's, and each chunkserver's below it
+//     master/             of distrifs-master, with its credentials
 //     chunkserver-<n>/    of distrifs-chunkd
 //
 //   - remote path: HOST:PORT:/path, or :/path at the master of --master.

@@ -39,7 +39,7 @@ problem. It changes nothing. The exit status is 0, 1 for warnings, or 2 if somet
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
 		var d diagnosis
 		d.checkMachine()
-		err := withLeader(*master, func(conn *leader.Conn) error { return d.checkCluster(ctx, conn) })
+		err := withLeader(ctx, *master, func(conn *leader.Conn) error { return d.checkCluster(ctx, conn) })
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		} else if cli.IsUsage(err) {

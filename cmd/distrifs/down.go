@@ -89,6 +89,9 @@ func stopLeftovers(dir string) error {
 	if err := takeDown(file); err != nil {
 		return err
 	}
+	if file.Supervisor != nil { // else it has done so, and the ports may be another cluster's
+		localCluster{dir, file}.unregister()
+	}
 	file.Supervisor, file.Processes = nil, nil
 	return file.write(dir)
 }

@@ -31,7 +31,7 @@ distrifs health --json`,
 	asJSON := jsonFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
 		var v verdict.Verdict
-		err := withLeader(*master, func(conn *leader.Conn) error {
+		err := withLeader(ctx, *master, func(conn *leader.Conn) error {
 			status, err := queryStatus(ctx, conn)
 			if err == nil {
 				v = verdict.Of(status, time.Now())

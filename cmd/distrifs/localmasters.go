@@ -38,7 +38,10 @@ func masterDir(dir string, index int) string {
 // used, and is left to the master to explain.
 func hasMetadata(dir string) bool {
 	paths, err := matchingFiles(dir, masterFiles)
-	return err != nil || slices.ContainsFunc(paths, func(path string) bool { return filepath.Base(path) != "lock" })
+	return err != nil || slices.ContainsFunc(paths, func(path string) bool {
+		name := filepath.Base(path)
+		return name != "lock" && !strings.HasPrefix(name, "audit.log")
+	})
 }
 
 func (f *clusterFile) masterAddresses() (addresses []string) {
@@ -164,7 +167,7 @@ func (f *clusterFile) joinArgs(dir string, m *localMaster) ([]string, error) {
 // isRemoved reports whether the other masters have a leader and do not count address as a member.
 // It tries until one of the two is known or ctx ends.
 func isRemoved(ctx context.Context, others, address string) (removed bool) {
-	conn, err := dialMasters(others)
+	conn, err := dialMasters(ctx, others)
 	if err != nil {
 		return false
 	}

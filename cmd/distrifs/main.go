@@ -11,6 +11,8 @@ const (
 	defaultMaster = "127.0.0.1:9420"
 )
 
+const fileGroup = "File Commands:"
+
 func main() { cli.Main(rootCommand()) }
 
 func rootCommand() *cobra.Command {
@@ -29,10 +31,16 @@ distrifs status
 distrifs down`,
 	}
 	master := root.PersistentFlags().String("master", defaultMasters(), "`address` (host[:port]) of the default master, or a comma-separated list")
+	credentials := root.PersistentFlags().String("credentials", "", cli.CredentialsUsage)
 	group := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title})
 		for _, c := range commands {
 			c.GroupID = title
+			if title == fileGroup || c.Name() == "df" {
+				addLogin(c, credentials, fileRoles)
+			} else {
+				addLogin(c, credentials, adminRoles)
+			}
 			root.AddCommand(c)
 		}
 	}
@@ -41,8 +49,10 @@ distrifs down`,
 	group("Administration Commands:", statusCommand(master), mastersCommand(master), dfCommand(master), fsckCommand(master),
 		decommissionCommand(master), maintenanceCommand(master), rebalanceCommand(master), featureLevelCommand(master),
 		sessionsCommand(master))
+	group("Security Commands:", initCommand(master), tokenCommand(master), joinCommand(master), identitiesCommand(master),
+		caCommand(master), secureCommand(master))
 	group("Backup Commands:", backupCommand(master), restoreCommand(), writeOffCommand(master), quarantineCommand(master))
-	group("File Commands:", copyCommand(master), listCommand(master), catCommand(master),
+	group(fileGroup, copyCommand(master), listCommand(master), catCommand(master),
 		removeCommand(master), mkdirCommand(master), moveCommand(master), statCommand(master), duCommand(master))
 	return root
 }

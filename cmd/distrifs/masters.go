@@ -8,14 +8,16 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strings"
+	"sync"
 	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
@@ -58,25 +60,25 @@ distrifs masters remove 10.0.0.1:9420`,
 				return cli.Usagef("%v", err)
 			}
 		}
-		conn, err := dialMasters(*master)
+		conn, err := dialMasters(ctx, *master)
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
 		switch verb {
 		case "list":
-			err = listMasters(ctx, os.Stdout, conn, *asJSON)
+			err = listMasters(ctx, os.Stdout, conn.Conn, *asJSON)
 		case "remove":
-			err = removeMaster(ctx, os.Stdout, conn, args[1])
+			err = removeMaster(ctx, os.Stdout, conn.Conn, args[1])
 		default:
-			err = transferLeadership(ctx, os.Stdout, conn, args[1])
+			err = transferLeadership(ctx, os.Stdout, conn.Conn, args[1])
 		}
 		switch {
 		case err == nil:
 			return nil
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case proto.KindOf(err) == proto.NotSupported && proto.ToFailure(err).Op == "": // from gRPC
+		case predates(err):
 			return fmt.Errorf("the master at %s predates groups of masters; upgrade it first", printable(conn.Target()))
 		case proto.ToFailure(err).Op != "":
 			return err
@@ -86,25 +88,64 @@ distrifs masters remove 10.0.0.1:9420`,
 	return c
 }
 
-// dialMasters connects without a session, which would need a leader.
-func dialMasters(list string) (*leader.Conn, error) {
+// parseMasters splits the value of --master.
+func parseMasters(list string) ([]string, error) {
 	addresses, err := leader.ParseAddresses(list)
-	if err != nil {
-		return nil, err
-	}
 	for _, address := range addresses {
 		if _, _, err := net.SplitHostPort(address); err != nil {
 			return nil, cli.Usagef("invalid master address %q: expected HOST:PORT", address)
 		}
 	}
-	return leader.Dial(list, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(),
+	return addresses, err
+}
+
+// masterConn is a connection to the masters that keeps its certificate current.
+type masterConn struct {
+	*leader.Conn
+	addresses []string
+	source    *auth.Source
+	stop      context.CancelFunc
+	renewal   sync.WaitGroup
+}
+
+// dialMasters connects without a session, which would need a leader.
+func dialMasters(ctx context.Context, list string) (*masterConn, error) {
+	addresses, err := parseMasters(list)
+	if err != nil {
+		return nil, err
+	}
+	c := &masterConn{addresses: addresses}
+	if c.source, err = loginOf(ctx).open(list); err != nil {
+		return nil, err
+	}
+	c.source.RenewIfDue(ctx, addresses, nil)
+	c.Conn, err = leader.Dial(list, c.source.DialOption(), grpc.WithNoProxy(),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Dial, MinConnectTimeout: 3 * time.Second}))
+	if err != nil {
+		return nil, err
+	}
+	ctx, c.stop = context.WithCancel(ctx)
+	c.renewal.Go(func() { c.source.Run(ctx, func() []string { return addresses }, nil) })
+	return c, nil
+}
+
+// renew gets a certificate from the leader now. If that fails, the old one stays in use.
+func (c *masterConn) renew(ctx context.Context) {
+	if certificate, err := c.source.Renew(ctx, strings.Split(c.Target(), ","), nil); err == nil {
+		_ = c.source.Update(certificate)
+	}
+}
+
+func (c *masterConn) Close() error {
+	c.stop()
+	c.renewal.Wait()
+	return c.Conn.Close()
 }
 
 // requireLeader fails with the members' reasons if a group stays without a leader for longer than
 // an election takes. Other faults are left to client.Dial.
 func requireLeader(ctx context.Context, list string) error {
-	conn, err := dialMasters(list)
+	conn, err := dialMasters(ctx, list)
 	if err != nil {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/auth"
 )
 
 // errMasterRefuses is a result of a probe that waiting does not change.
@@ -18,7 +19,9 @@ var errMasterRefuses = errors.New("the master refuses to serve")
 // probe finds out whether parts of a cluster answer. It is used by one goroutine
 // at a time.
 type probe struct {
-	client *client.Client // nil until the master answered
+	cluster localCluster
+	client  *client.Client // nil until the master answered
+	mode    string         // of security, as the master reported it last
 }
 
 func (p *probe) close() {
@@ -31,7 +34,7 @@ func (p *probe) close() {
 func (p *probe) answers(ctx context.Context, role string, addresses []string) error {
 	switch role {
 	case roleMaster:
-		return p.mastersAnswer(ctx, addresses)
+		return p.cluster.explain(p.mastersAnswer(ctx, addresses))
 	case roleChunkserver:
 		return p.chunkserversAlive(ctx, addresses)
 	default:
@@ -54,7 +57,11 @@ func (p *probe) mastersAnswer(ctx context.Context, addresses []string) error {
 	}
 	conn.Close()
 	if p.client == nil {
-		if p.client, err = client.Dial(ctx, strings.Join(addresses, ","), client.Options{Name: "distrifs up"}); err != nil {
+		options := client.Options{Name: "distrifs up", Credentials: auth.None}
+		if p.cluster.secure() {
+			options.Credentials = auth.File(p.cluster.adminDir(), auth.RoleAdmin)
+		}
+		if p.client, err = client.Dial(ctx, strings.Join(addresses, ","), options); err != nil {
 			p.client = nil
 			return err
 		}
@@ -82,6 +89,7 @@ func (p *probe) chunkserversAlive(ctx context.Context, addresses []string) error
 	if reply.StaleDirectory != "" {
 		return fmt.Errorf("%w: %s", errMasterRefuses, reply.StaleDirectory)
 	}
+	p.mode = reply.Security.GetMode()
 	alive := map[string]bool{}
 	for _, node := range reply.Nodes {
 		alive[node.Address] = node.Alive

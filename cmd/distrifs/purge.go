@@ -19,7 +19,7 @@ import (
 var (
 	topFiles    = regexp.MustCompile(`^(lock|cluster\.json\.tmp)$`)
 	logFiles    = regexp.MustCompile(`^(supervisor|master-\d+|mount-0|chunkserver-\d+)\.log(\.1)?$`)
-	masterFiles = regexp.MustCompile(`^(lock|incoming|(epochs|member|master-\d{20}\.log|checkpoint-\d{20})(\.[a-z]+)?)$`)
+	masterFiles = regexp.MustCompile(`^(lock|incoming|audit\.log(\.1)?|(epochs|member|master-\d{20}\.log|checkpoint-\d{20})(\.[a-z]+)?)$`)
 	storeFiles  = regexp.MustCompile(`^((lock|index|boot|origin|scrub|position|starts|restored|probe)(\.tmp)?|superblock\.tmp)$`)
 	chunkDirs   = regexp.MustCompile(`^([0-9a-f]{2}|quarantine)$`)
 	chunkFiles  = regexp.MustCompile(`^chunk-[0-9a-f-]{36}(\.\d+)?$`)
@@ -36,7 +36,7 @@ func refuseNameClash(dir string) error {
 	if _, err := os.Lstat(clusterFilePath(dir)); err == nil || len(segments) > 0 {
 		return nil
 	}
-	for sub, names := range map[string]*regexp.Regexp{".": topFiles, "log": logFiles, "master": masterFiles} {
+	for sub, names := range map[string]*regexp.Regexp{".": topFiles, "log": logFiles, "master": masterFiles, "credentials": credentialFiles} {
 		paths, err := matchingFiles(filepath.Join(dir, sub), names)
 		if err != nil {
 			return err
@@ -82,8 +82,11 @@ func purgeFolder(dir string, file *clusterFile) error {
 		err = errors.Join(err, removeStore(store))
 	}
 	for _, master := range masters {
-		err = errors.Join(err, removeMatching(master, masterFiles))
+		if isRealDir(master) {
+			err = errors.Join(err, removeMatching(credentialsDir(master), credentialFiles), removeMatching(master, masterFiles))
+		}
 	}
+	err = errors.Join(err, localCluster{dir, file}.removeCredentials())
 	err = errors.Join(err, removeMatching(filepath.Join(dir, "log"), logFiles), removeMatching(dir, topFiles))
 	if err != nil {
 		return err

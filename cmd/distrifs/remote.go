@@ -119,8 +119,13 @@ func (c *connections) to(ctx context.Context, master string) (*client.Client, er
 	if err != nil {
 		return nil, err
 	}
+	credentials, err := loginOf(ctx).option(master)
+	if err != nil {
+		return nil, err
+	}
 	opened, err := client.Dial(ctx, master, client.Options{
-		Name: fmt.Sprintf("%s: distrifs %s, pid %d", host, c.verb, os.Getpid()), Cred: ownCred(),
+		Credentials: credentials,
+		Name:        fmt.Sprintf("%s: distrifs %s, pid %d", host, c.verb, os.Getpid()), Cred: ownCred(),
 		// Commands get killed and suspended. Other clients would then wait for their leases to expire.
 		NoLeases: true,
 	})

@@ -29,13 +29,13 @@ func writeJSON(w io.Writer, value any) error {
 
 // withLeader connects without a session, so that a report neither changes the cluster nor needs it
 // to accept changes.
-func withLeader(masters string, run func(*leader.Conn) error) error {
-	conn, err := dialMasters(masters)
+func withLeader(ctx context.Context, masters string, run func(*leader.Conn) error) error {
+	conn, err := dialMasters(ctx, masters)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	return run(conn)
+	return run(conn.Conn)
 }
 
 // query repeats a call while the leader is unavailable, for at most limit.
@@ -53,7 +53,7 @@ func query[R any](ctx context.Context, conn *leader.Conn, limit time.Duration, c
 		switch kind := proto.KindOf(err); {
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
-		case kind == proto.NotSupported && proto.ToFailure(err).Op == "": // from gRPC
+		case predates(err):
 			return nil, fmt.Errorf("the master at %s is too old for this command; upgrade it first", printable(conn.Target()))
 		case kind != proto.Unavailable && kind != proto.Timeout:
 			return reply, err

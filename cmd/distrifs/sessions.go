@@ -48,7 +48,7 @@ distrifs sessions end 17`,
 				return cli.Usagef("invalid session %q: expected a number from 'distrifs sessions list'", args[1])
 			}
 		}
-		return withLeader(*master, func(conn *leader.Conn) error {
+		return withLeader(ctx, *master, func(conn *leader.Conn) error {
 			status, err := queryStatus(ctx, conn)
 			switch {
 			case err != nil:

@@ -119,6 +119,7 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 	} else if at := s.Restore.GetTime(); at != 0 {
 		row("restore", "restored from a backup on %s", time.Unix(at, 0).Format(time.DateTime))
 	}
+	row("security", "%s", securityText(s.Security))
 	row("feature level", "%s", featureLevelText(s))
 	row("log", "at record %s, checkpoint at %s", count(s.LogIndex), count(s.CheckpointIndex))
 	if s.LogFault != "" {

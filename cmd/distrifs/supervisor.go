@@ -68,16 +68,13 @@ func (s *supervisor) run(ctx context.Context, announce func()) error {
 // child that ends meanwhile fails the start: its message tells more than a retry.
 func (s *supervisor) bringUp(ctx context.Context) error {
 	for _, role := range []string{roleMaster, roleChunkserver, roleMount} {
-		started := s.role(role)
-		if len(started) == 0 {
+		if len(s.role(role)) == 0 {
 			continue
 		}
-		for _, c := range started {
-			if err := s.start(c); err != nil {
-				return err
-			}
+		if err := s.startAll(ctx, role); err != nil {
+			return err
 		}
-		if err := s.await(ctx, role); err != nil {
+		if err := s.await(ctx, role, s.answers); err != nil {
 			return err
 		}
 		if role == roleMaster {
@@ -89,14 +86,48 @@ func (s *supervisor) bringUp(ctx context.Context) error {
 	return s.writeFile()
 }
 
+// startAll starts the children of a role. In a secure cluster, those that lack credentials get them
+// first, from the masters that could start.
+func (s *supervisor) startAll(ctx context.Context, role string) error {
+	local, waiting := s.local(), []*child(nil)
+	for _, c := range s.role(role) {
+		if len(local.lacking(c)) > 0 {
+			waiting = append(waiting, c)
+		} else if err := s.start(c); err != nil {
+			return err
+		}
+	}
+	if local.secure() {
+		wanted := []identity{local.admin()}
+		for _, c := range s.role(role) {
+			wanted = append(wanted, local.identityOf(c.Role, c.Index))
+		}
+		enroll := func(ctx context.Context, _ string, _ []string) error { return local.enrollAll(ctx, wanted) }
+		if err := s.await(ctx, role, enroll); err != nil {
+			return err
+		}
+	}
+	for _, c := range waiting {
+		if err := s.start(c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// local returns a copy that other goroutines may use.
+func (s *supervisor) local() localCluster {
+	return localCluster{s.dir, &clusterFile{Settings: s.file.Settings, Masters: slices.Clone(s.file.Masters)}}
+}
+
 // await repeats the probe until it succeeds, a child ends, or patience does.
-func (s *supervisor) await(parent context.Context, role string) error {
+func (s *supervisor) await(parent context.Context, role string, answers answers) error {
 	started := s.role(role)
 	addresses := make([]string, len(started))
 	for i, c := range started {
 		addresses[i] = c.Address
 	}
-	probe := func(ctx context.Context) error { return s.answers(ctx, role, addresses) }
+	probe := func(ctx context.Context) error { return answers(ctx, role, addresses) }
 	ctx, cancel := context.WithTimeoutCause(parent, startLimit, context.DeadlineExceeded)
 	defer cancel()
 	result := make(chan error, 1)
@@ -108,7 +139,7 @@ func (s *supervisor) await(parent context.Context, role string) error {
 		s.noteExit(e)
 		if s.removalCheck(e.child, startupVerdict)(parent) {
 			s.retire(e.child)
-			return s.await(parent, role)
+			return s.await(parent, role, answers)
 		}
 		return newStartError(e.child, e.ending)
 	case err := <-result:
@@ -192,10 +223,13 @@ func (s *supervisor) revive(ctx context.Context, c *child) {
 		return
 	}
 	wasRemoved := s.removalCheck(c, restartVerdict)
+	local := s.local()
 	time.AfterFunc(c.nextDelay(), func() {
 		next := s.due
 		if wasRemoved(ctx) {
 			next = s.removed
+		} else if err := local.enrollAll(ctx, local.lacking(c)); err != nil && ctx.Err() == nil {
+			s.log.Error("cannot create credentials", "role", c.Role, "index", c.Index, "error", err)
 		}
 		select {
 		case next <- c:
@@ -210,8 +244,9 @@ func (s *supervisor) revive(ctx context.Context, c *child) {
 func (s *supervisor) removalCheck(c *child, limit time.Duration) func(context.Context) bool {
 	m, address, others := s.file.master(c.process), c.Address, s.file.otherMasters(c.Address)
 	possible := m != nil && others != "" && !c.killed && (c.clean || !m.Joining)
+	local := s.local()
 	return func(ctx context.Context) bool {
-		ctx, cancel := context.WithTimeout(ctx, limit)
+		ctx, cancel := context.WithTimeout(local.login(ctx), limit)
 		defer cancel()
 		return possible && isRemoved(ctx, others, address)
 	}
@@ -291,6 +326,9 @@ func anyRuns(children []*child) bool {
 }
 
 func (s *supervisor) start(c *child) (err error) {
+	if lacking := s.local().lacking(c); len(lacking) > 0 {
+		return fmt.Errorf("%s has no credentials in %s", c, lacking[0].dir)
+	}
 	var join []string
 	if m := s.file.master(c.process); m != nil {
 		if join, err = s.file.joinArgs(s.dir, m); err != nil {

@@ -44,7 +44,7 @@ distrifs top --json --count 10`,
 		if !live && !c.Flags().Changed("count") {
 			*rounds = 1
 		}
-		return withLeader(*master, func(conn *leader.Conn) error {
+		return withLeader(ctx, *master, func(conn *leader.Conn) error {
 			for round := uint(1); ; round++ {
 				activity, err := queryActivity(ctx, conn)
 				if err == nil {
@@ -141,7 +141,7 @@ in memory since that master started.`,
 	}
 	asJSON := jsonFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
-		return withLeader(*master, func(conn *leader.Conn) error {
+		return withLeader(ctx, *master, func(conn *leader.Conn) error {
 			activity, err := queryActivity(ctx, conn)
 			if err != nil {
 				return err

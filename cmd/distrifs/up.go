@@ -47,6 +47,7 @@ type upOptions struct {
 	chunkservers int
 	replicas     int
 	chunkSize    *cli.Size
+	secure       bool
 	detach       bool
 	noRestart    bool
 }
@@ -63,9 +64,12 @@ If --dir holds an existing cluster, that cluster is restarted with its saved por
 count and chunk size; a larger --masters or --chunkservers grows it. To run several
 clusters, give each its own --dir, --mount and --port.
 'distrifs down' stops a cluster and keeps its data. SIGHUP makes all processes reopen
-their logs, which are in DIR/log.`,
+their logs, which are in DIR/log.
+
+Without --secure the cluster is open: every user of this machine has full access to it. A
+secure cluster stays secure, and this user's commands and mounts find its credentials.`,
 		Example: `distrifs up --detach --mount /mnt/distrifs
-distrifs up --detach --masters 3
+distrifs up --detach --secure --masters 3
 distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`,
 	}
 	o := &upOptions{flags: c.Flags()}
@@ -77,6 +81,7 @@ distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`,
 	o.chunkSize = cli.SizeFlag(o.flags, "chunk-size", proto.DefaultChunkSize, "chunk size, a power of two from 1MiB to 1GiB")
 	o.flags.IntVar(&o.port, "port", defaultPort, "master port on 127.0.0.1; chunkservers and other masters use the following ports")
 	o.flags.StringVar(&o.http, "http", "", "`address` (host:port) of the first master's web page and metrics; by default every process gets a free port on 127.0.0.1; 'none' turns them all off")
+	o.flags.BoolVar(&o.secure, "secure", false, "create a secure cluster, with the administrator's credentials in DIR/credentials")
 	o.flags.BoolVar(&o.detach, "detach", false, "run in the background; return once the cluster is ready")
 	o.flags.BoolVar(&o.noRestart, "no-restart", false, "do not restart processes that exit")
 	o.logging = cli.LogFlags(o.flags)
@@ -134,11 +139,17 @@ func (o *upOptions) supervise(ctx context.Context, report *reporter) error {
 	if err != nil {
 		return err
 	}
-	probe := new(probe)
+	local := localCluster{o.dir, file}
+	if err := local.found(o.secure); err != nil {
+		return err
+	}
+	local.register()
+	defer local.unregister()
+	probe := &probe{cluster: local}
 	s := newSupervisor(o.dir, file, children, probe.answers, !o.noRestart, log)
 	return s.run(ctx, func() {
 		probe.close()
-		report.ready(o.summary(file.Settings, file.webURL(), file.masterAddresses()...))
+		report.ready(o.summary(file.Settings, file.webURL(), file.masterAddresses()...) + "  access:  " + local.accessText(probe.mode) + "\n")
 	})
 }
 
@@ -183,6 +194,9 @@ func (o *upOptions) prepare() (*clusterFile, error) {
 		return nil, err
 	}
 	if err := o.settleMasters(file, oldPort); err != nil {
+		return nil, err
+	}
+	if err := o.settleSecurity(file); err != nil {
 		return nil, err
 	}
 	if err := takeDown(file); err != nil {
@@ -285,6 +299,7 @@ func (o *upOptions) children(f *clusterFile) ([]*child, error) {
 		missing = errors.Join(missing, err)
 		children = append(children, &child{
 			process: process{Role: role, Index: index, Address: address, Log: logPath(o.dir, role, index)},
+			env:     localCluster{o.dir, f}.environment(role, index),
 			argv:    append(append([]string{path}, args...), o.logging.Args()...),
 
 			servesHTTP: o.http != httpOff,

@@ -12,6 +12,12 @@ import (
 func upCommand() *cobra.Command   { return linuxOnly("up", "Start a cluster on this machine") }
 func downCommand() *cobra.Command { return linuxOnly("down", "Stop a cluster on this machine") }
 
+func initCommand(*string) *cobra.Command {
+	return linuxOnly("init", "Create a secure cluster for several machines")
+}
+
+func findLocalCluster(_, _ string) localConversion { return nil }
+
 func defaultMasters() string { return defaultMaster }
 
 func backupCommand(*string) *cobra.Command { return linuxOnly("backup", "Save a copy of the metadata") }

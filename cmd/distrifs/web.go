@@ -30,7 +30,7 @@ if that master restarts or the administrator's identity is revoked.`,
 		if args[0] != "login" {
 			return cli.Usagef("unknown action %q: expected login", args[0])
 		}
-		return withLeader(*master, func(conn *leader.Conn) error {
+		return withLeader(ctx, *master, func(conn *leader.Conn) error {
 			login, err := query(ctx, conn, queryLimit, func(ctx context.Context) (*pb.WebLoginReply, error) {
 				return pb.NewMonitorClient(conn).WebLogin(ctx, &pb.WebLoginRequest{})
 			})

@@ -44,6 +44,7 @@ type Info struct {
 	Index   uint64    // of the last log record that it includes
 	Taken   time.Time // zero for a master's directory
 	Size    int64     // in bytes; likewise
+	Secure  bool      // the cluster has identities; only Inspect and Restore find that out
 }
 
 // Write streams a backup of a snapshot, which the caller still has to release.

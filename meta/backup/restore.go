@@ -66,7 +66,30 @@ func inside(path, dir string) bool {
 	return err == nil && filepath.IsLocal(rel)
 }
 
-func readSource(fsys disk.FS, source string) (st *state.State, info Info, err error) {
+// Inspect describes a backup, or the directory of a stopped master. It reads the whole state.
+func Inspect(fsys disk.FS, source string) (Info, error) {
+	_, info, err := readSource(fsys, source)
+	if err == nil && info.Cluster == (proto.ClusterID{}) {
+		err = refusal(proto.Invalid, "it holds no master's log or checkpoint")
+	}
+	if err != nil {
+		return Info{}, fmt.Errorf("read %s: %w", source, err)
+	}
+	return info, nil
+}
+
+func readSource(fsys disk.FS, source string) (*state.State, Info, error) {
+	st, info, err := loadSource(fsys, source)
+	if err == nil {
+		for range st.Records().All() {
+			info.Secure = true
+			break
+		}
+	}
+	return st, info, err
+}
+
+func loadSource(fsys disk.FS, source string) (st *state.State, info Info, err error) {
 	if stat, err := fsys.Stat(source); err == nil && stat.IsDir() {
 		if st, err = store.Load(fsys, source); err != nil {
 			return nil, Info{}, err

@@ -246,7 +246,7 @@ func TestSDKWithManyGroups(t *testing.T) {
 	if _, err := admin.Mkdir(ctx, client.Cred{GID: lastGroup}, admin.Root(), "dir", 0o770); err != nil {
 		t.Fatal(err)
 	}
-	user, err := client.Dial(ctx, c.Master.Address, client.Options{NamesBehind: true, Cred: client.Cred{UID: 1000, GID: 1000, Groups: allGroups[uint32]()}})
+	user, err := client.Dial(ctx, c.Master.Address, client.Options{Credentials: c.Credentials(), NamesBehind: true, Cred: client.Cred{UID: 1000, GID: 1000, Groups: allGroups[uint32]()}})
 	if err != nil {
 		t.Fatal(err)
 	}

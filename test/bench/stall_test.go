@@ -194,7 +194,7 @@ func BenchmarkStalls(b *testing.B) {
 func makeFiles(b *testing.B, c *cluster.Cluster, n int) {
 	b.Helper()
 	const each = 10_000
-	cl, err := client.Dial(b.Context(), c.MasterList(), client.Options{NamesBehind: true})
+	cl, err := client.Dial(b.Context(), c.MasterList(), client.Options{Credentials: c.Credentials(), NamesBehind: true})
 	if err != nil {
 		b.Fatal(err)
 	}

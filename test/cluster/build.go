@@ -29,6 +29,7 @@ var binaries struct {
 // function if this process is a job, and otherwise the tests.
 func Main(m *testing.M) {
 	runJobFunction()
+	hideDefaultCredentials()
 	binaries.main = true
 	code := m.Run()
 	if binaries.made {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -29,6 +30,8 @@ type Options struct {
 	DiskBytes    int64    // if not 0, each chunkserver has a file system of its own, of that size; needs root
 	Network      *Network // if not nil, each server and mount is on a host of its own
 	SharedHosts  bool     // with a Network, each master is on the host of the chunkserver with its number
+	Secure       bool     // every process has an identity with its name; see also SecureEvery
+	Open         bool     // never secure, whatever SecureEvery and the environment say
 	MasterArgs   []string
 	ChunkdArgs   []string
 }
@@ -59,6 +62,7 @@ func Start(t testing.TB, o Options) *Cluster {
 	if o.MinReplicas == 0 {
 		o.MinReplicas = min(2, o.Replicas)
 	}
+	o.Secure = o.Secure || !o.Open && secureByDefault(t)
 	c := &Cluster{Dir: folder(t, o.Memory), t: t, o: o}
 	t.Cleanup(c.cleanUp)
 
@@ -67,6 +71,9 @@ func Start(t testing.TB, o Options) *Cluster {
 		args = append(args, "--chunk-size", strconv.FormatInt(o.ChunkSize, 10))
 	}
 	c.Master = c.newMaster("master", args...)
+	if o.Secure {
+		c.found()
+	}
 	c.Master.Launch()
 	for len(c.Masters) < o.Masters {
 		c.NewMaster().Launch()
@@ -137,6 +144,7 @@ func (c *Cluster) AddChunkserver() *Process {
 	if c.o.DiskBytes != 0 {
 		c.OwnDisk(p.Dir, c.o.DiskBytes)
 	}
+	c.enroll(name, auth.RoleChunkserver)
 	c.Chunkservers = append(c.Chunkservers, p)
 	p.Launch()
 	return p
@@ -161,7 +169,7 @@ func (c *Cluster) process(name, program string) *Process {
 	if built := os.Getenv(binariesVariable); built != "" && c.o.Plain {
 		path = filepath.Join(built, "plain", program)
 	}
-	return &Process{Name: name, Log: filepath.Join(c.Dir, name+".log"), t: c.t, program: path}
+	return &Process{Name: name, Log: filepath.Join(c.Dir, name+".log"), Credentials: c.credentialsDir(name), t: c.t, program: path}
 }
 
 // Restart stops the servers that run, then starts masters and chunkservers, and
@@ -190,7 +198,7 @@ func (c *Cluster) Client() *client.Client {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), StartLimit)
 	defer cancel()
-	cl, err := client.Dial(ctx, c.MasterList(), client.Options{Name: c.t.Name(), DialTimeout: StartLimit})
+	cl, err := client.Dial(ctx, c.MasterList(), client.Options{Name: c.t.Name(), DialTimeout: StartLimit, Credentials: c.Credentials()})
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -31,6 +31,8 @@
 // A data race or a panic in any log fails the test. Every process is ended at the end of
 // its test, by its own pid; if the test binary itself is killed they die with it.
 //
+// No process reads or writes the machine's default credentials: each has a location of its own.
+//
 // # Concurrency
 //
 // Cluster's own methods are for the test's goroutine. Methods of Process and Job may

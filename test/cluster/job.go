@@ -95,6 +95,7 @@ func (c *Cluster) start(host *Host, dir, what string, cmd *exec.Cmd) *Job {
 	}
 	defer output.Close()
 	cmd.Dir = dir
+	cmd.Env = c.jobEnvironment(cmd)
 	cmd.Stdout, cmd.Stderr = output, output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := host.do(cmd.Start); err != nil {

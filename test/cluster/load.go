@@ -99,7 +99,16 @@ func (c *Cluster) Load(mounts ...*Mount) *Load {
 	return l
 }
 
-func rounds(writer *Job) int { return strings.Count(writer.Output(), "\n") }
+// rounds counts those that are synced. An error may follow their numbers.
+func rounds(writer *Job) (n int) {
+	for line := range strings.Lines(writer.Output()) {
+		if line != strconv.Itoa(n)+"\n" {
+			break
+		}
+		n++
+	}
+	return n
+}
 
 func (l *Load) stopFile(m *Mount) string { return filepath.Join(l.c.Dir, l.active[m]+".stop") }
 
@@ -130,6 +139,21 @@ func (l *Load) Crash(m *Mount) {
 	writer.Signal(syscall.SIGKILL) // first, so that it prints no error
 	m.Kill()
 	writer.Kill()
+	delete(l.active, m)
+}
+
+// Refused waits until the writer on a mount that has lost its access fails, and kills the mount.
+// What the writer had synced is still verified.
+func (l *Load) Refused(m *Mount) {
+	l.c.t.Helper()
+	writer := l.writers[l.active[m]]
+	Until(l.c.t, StartLimit, l.active[m]+" is refused", func() error {
+		if !writer.Done() {
+			return fmt.Errorf("at round %d", rounds(writer))
+		}
+		return nil
+	})
+	m.Kill()
 	delete(l.active, m)
 }
 

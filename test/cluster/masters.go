@@ -7,9 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -20,7 +18,9 @@ const caughtUp = 500
 // NewMaster prepares a master that joins the earlier ones, and leaves it to the test to Launch it.
 func (c *Cluster) NewMaster() *Process {
 	c.t.Helper()
-	return c.newMaster(fmt.Sprint("master-", len(c.Masters)), "--join", c.MasterList())
+	name := fmt.Sprint("master-", len(c.Masters))
+	c.enroll(name, auth.RoleMaster)
+	return c.newMaster(name, "--join", c.MasterList())
 }
 
 func (c *Cluster) newMaster(name string, args ...string) *Process {
@@ -42,7 +42,7 @@ func (c *Cluster) MasterList() string {
 }
 
 func (c *Cluster) dialLeader(ctx context.Context) (*leader.Conn, error) {
-	conn, err := leader.Dial(c.MasterList(), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(c.operator().dial))
+	conn, err := c.DialMasters(ctx, c.Credentials())
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/distrifs/distrifs/internal/auth"
 )
 
 // fuseMagic is the type that statfs(2) gives for FUSE, as stat(1) prints it.
@@ -46,6 +48,7 @@ func (c *Cluster) NewMount(args ...string) *Mount {
 	if err := os.Mkdir(m.Path, 0o755); err != nil {
 		c.t.Fatal(err)
 	}
+	c.enroll(name, auth.RoleClient)
 	c.Mounts = append(c.Mounts, m)
 	return m
 }

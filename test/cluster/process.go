@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/distrifs/distrifs/internal/auth"
 )
 
 // Process is a server or a mount: the same program, address and folder in every
@@ -24,6 +26,8 @@ type Process struct {
 	Log     string   // what all runs have printed
 	Args    []string // may be changed between runs
 	Host    *Host    // where it runs; nil: beside the test
+
+	Credentials string // the directory that is its default location for them
 
 	t       testing.TB
 	program string
@@ -63,7 +67,7 @@ func (p *Process) Launch() {
 	defer log.Close()
 	cmd := exec.Command(p.program, p.Args...)
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.Env = environment()
+	cmd.Env = environment(auth.SearchVariable + "=" + p.Credentials)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	r := &run{cmd: cmd, began: time.Now(), ended: make(chan struct{})}
 	started := make(chan error)

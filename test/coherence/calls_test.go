@@ -48,6 +48,7 @@ func countedClient(t *testing.T, c *cluster.Cluster, opts client.Options) (*clie
 	t.Helper()
 	count := &callCount{}
 	opts.DialOptions = []grpc.DialOption{grpc.WithUnaryInterceptor(count.count)}
+	opts.Credentials = c.Credentials()
 	own, err := client.Dial(t.Context(), c.Master.Address, opts)
 	noError(t)(err)
 	return own, count

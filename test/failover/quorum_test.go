@@ -26,7 +26,8 @@ func TestResumedLeaderAnswersNothingStale(t *testing.T) {
 		old = c.Leader()
 		address := old.Address
 		pinned, err = client.Dial(t.Context(), address, client.Options{
-			NoLeases: true, IOTimeout: 2 * time.Second, DialTimeout: 2 * time.Second,
+			Credentials: c.Credentials(),
+			NoLeases:    true, IOTimeout: 2 * time.Second, DialTimeout: 2 * time.Second,
 			DialOptions: []grpc.DialOption{grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) {
 				if to != address {
 					return nil, errors.New("unreachable")

@@ -1,0 +1,149 @@
+//go:build linux
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/meta/backup"
+	"github.com/distrifs/distrifs/proto"
+)
+
+func initCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "init --dir MASTERDIR",
+		Short: "Create a secure cluster for several machines",
+		Long: `Prepare the directory of a new cluster's first master, and print the commands that come next.
+MASTERDIR/credentials gets the master's and the administrator's credentials. The latter are
+also saved in the directory given by --credentials, or else in the default location, unless
+that holds credentials of another cluster.
+
+--rekey is for a cluster whose masters' credentials are all lost, as after a restore. It takes
+the directory of a stopped, single master. At its next start that master replaces the CA and
+forgets ALL identities, so every machine must join again. Files are not affected.`,
+		Example: `distrifs init --dir /var/lib/distrifs/master
+distrifs init --dir /var/lib/distrifs/restored --rekey`,
+	}
+	dir := c.Flags().String("dir", "", "`directory` of the first master (required)")
+	rekey := c.Flags().Bool("rekey", false, "replace the CA and all identities of the existing cluster in --dir")
+	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
+		if *dir == "" {
+			return cli.Usagef("--dir is required")
+		}
+		dir, err := filepath.Abs(*dir)
+		if err != nil {
+			return err
+		}
+		id, err := found(dir, *rekey)
+		if err != nil {
+			return err
+		}
+		address := "HOST:9420"
+		if c.Flags().Changed("master") {
+			address = shellWord(*master)
+		}
+		printFirstSteps(id, dir, address, *rekey, shareAdmin(loginOf(ctx), dir, id))
+		return nil
+	})
+	return c
+}
+
+// found writes the first credentials of a new cluster, or with rekey of the one in dir.
+func found(dir string, rekey bool) (proto.ClusterID, error) {
+	o := auth.FoundOptions{MasterDir: credentialsDir(dir), AdminDir: credentialsDir(dir), Replace: rekey}
+	switch used := hasMetadata(dir); {
+	case exists(clusterFilePath(dir)):
+		return o.Cluster, fmt.Errorf("%s is a cluster of 'distrifs up'; convert it with 'distrifs secure', or choose another --dir", dir)
+	case exists(dir) && !isDirectory(dir):
+		return o.Cluster, fmt.Errorf("%s is not a directory", dir)
+	case rekey && !used:
+		return o.Cluster, fmt.Errorf("--rekey: %s is not the directory of a master that has run or was restored", dir)
+	case rekey:
+		info, err := backup.Inspect(disk.OS, dir)
+		if err != nil {
+			return o.Cluster, fmt.Errorf("--rekey needs the directory of a stopped master: %w", err)
+		}
+		o.Cluster = info.Cluster
+	case used:
+		return o.Cluster, fmt.Errorf("%s already holds a cluster; choose another --dir, convert an open cluster with 'distrifs secure', or see --rekey", dir)
+	case exists(auth.File(o.MasterDir, auth.RoleMaster)):
+		return o.Cluster, fmt.Errorf("%s already has a master's credentials; start 'distrifs-master --dir %s', or choose another --dir", dir, shellWord(dir))
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return o.Cluster, err
+	}
+	return auth.Found(o)
+}
+
+func isDirectory(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}
+
+// shareAdmin copies the new administrator's credentials to where this user's commands look. It
+// returns the flag that those commands need, if any.
+func shareAdmin(own login, masterDir string, id proto.ClusterID) (flag string) {
+	from := credentialsDir(masterDir)
+	to, err := own.destination()
+	if absolute, _ := filepath.Abs(to); err == nil && absolute != from {
+		err = copyAdmin(from, to, id)
+	}
+	switch {
+	case err != nil:
+		if own.dir != auth.None {
+			fmt.Fprintf(os.Stderr, "the administrator's credentials are only in %s: %v\n", from, err)
+		}
+		return " --credentials " + shellWord(from)
+	case own.dir != "":
+		return " --credentials " + shellWord(to)
+	}
+	fmt.Printf("saved the administrator's credentials in %s, this user's default location\n", to)
+	return ""
+}
+
+// copyAdmin leaves a directory of another cluster alone. Credentials of the same cluster can only be
+// from before a rekeying, and are worthless.
+func copyAdmin(from, to string, id proto.ClusterID) error {
+	for _, role := range auth.Roles {
+		if old, err := auth.Load(auth.File(to, role)); !errors.Is(err, fs.ErrNotExist) && (err != nil || old.Peer.Cluster != id) {
+			return cmp.Or(err, fmt.Errorf("%s has those of another cluster", to))
+		}
+	}
+	text, err := os.ReadFile(auth.File(from, auth.RoleAdmin))
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), os.MkdirAll(to, 0o700)); err != nil {
+		return err
+	}
+	return disk.ReplaceFile(disk.OS, auth.File(to, auth.RoleAdmin), text, 0o600)
+}
+
+func printFirstSteps(id proto.ClusterID, dir, address string, rekey bool, credentials string) {
+	what, force := "created the secure", ""
+	if rekey {
+		what, force = "rekeyed", " --force"
+	}
+	fmt.Printf(`%[1]s cluster %[2]v; its first credentials are in %[3]s
+
+1. Start the master here, on an address that the other machines reach:
+     distrifs-master --dir %[4]s --listen %[5]s
+2. Here, create a token for each machine. The roles are chunkserver, client, master and admin:
+     distrifs token create --master %[5]s%[6]s --role chunkserver
+3. On that machine, join and start its program:
+     distrifs join --master %[5]s%[7]s TOKEN
+     distrifs-chunkd --master %[5]s --listen ITS_ADDRESS:9421 --dir DATADIR    # a chunkserver
+     distrifs-mount %[5]s MOUNTPOINT    # a client
+`, what, id, credentialsDir(dir), shellWord(dir), address, credentials, force)
+}

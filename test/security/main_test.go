@@ -1,0 +1,11 @@
+package security
+
+import (
+	"testing"
+
+	"github.com/distrifs/distrifs/test/cluster"
+)
+
+func TestMain(m *testing.M) { cluster.Main(m) }
+
+func init() { cluster.WithoutRaceDetector() }
