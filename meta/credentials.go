@@ -99,6 +99,14 @@ func (t *term) buildSecurity(cfg *Config, keeper *security.Keeper) {
 		RaiseLevel: func(level proto.FeatureLevel) error {
 			return t.levels.Raise(&pb.OperateRequest{FeatureLevel: uint32(max(level, t.store.FeatureLevel()))})
 		},
+		HandOver: func(address string) {
+			node := t.store.Group().Node()
+			for _, member := range node.View().Members {
+				if member.Address == address && node.HandOver(member.ID) {
+					cfg.Logger.Info("handing over the leadership", "why", "this master has no credentials yet")
+				}
+			}
+		},
 		OpenSessions: func() (clients []string) {
 			t.store.Read(func(st *state.State) {
 				for _, s := range t.sessions.Status(st) {

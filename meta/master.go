@@ -128,7 +128,10 @@ func (m *Master) start() (err error) {
 	if err != nil {
 		return err
 	}
-	peers := peer.New(m.tasks.Context(), peer.Config{Group: group, Dial: m.cfg.Dial, Credentials: m.source.DialOption(), Log: m.cfg.Logger, Foreign: m.checkForeign})
+	peers := peer.New(m.tasks.Context(), peer.Config{
+		Group: group, Dial: m.cfg.Dial, Credentials: m.source.DialOption(), Outdated: m.source.Changed,
+		Log: m.cfg.Logger, Foreign: m.checkForeign,
+	})
 	d := door{m.security.Gate(), newHandoff()}
 	m.server, m.lobby = newServer(m, d, peers), newLobby(m, d)
 	m.source.Announce(m.cluster, m.security.Policy().State)          // before the first connection to a peer

@@ -120,7 +120,7 @@ func (r rule) allows(peer *auth.Peer, phase pb.SecurityPhase) error {
 	case peer == nil && phase < r.openBefore, peer != nil && slices.Contains(r.roles, peer.Role):
 		return nil
 	case peer == nil && phase == pb.SecurityPhase_PHASE_OPEN:
-		return proto.E(proto.NotSupported, "", "", "this cluster is open and has no identities; 'distrifs secure' converts it")
+		return proto.E(proto.NotSupported, "manage identities", "", "this cluster is open and has no identities; 'distrifs secure' converts it")
 	case peer == nil:
 		return auth.ErrNoCredentials
 	case len(r.roles) == 0:

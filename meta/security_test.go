@@ -287,6 +287,17 @@ func TestConversionOfAGroup(t *testing.T) {
 		group = append(group, serveOnLoopback(t, meta.Config{Dir: t.TempDir(), Join: first.address}))
 	}
 	open, adminDir := first.as(auth.None, auth.RoleAdmin), t.TempDir()
+	epoch := func(conn *leader.Conn) (epoch uint64) {
+		first.soon("three voters", func(ctx context.Context) error {
+			status, err := pb.NewMasterClient(conn).Status(ctx, &pb.StatusRequest{})
+			if epoch = status.GetEpoch(); err == nil && strings.Count(fmt.Sprint(status.Masters), "follower") != 2 {
+				err = fmt.Errorf("%v", status.Masters)
+			}
+			return err
+		})
+		return epoch
+	}
+	epoch(open)
 	first.soon("begin", func(ctx context.Context) error {
 		_, err := auth.BeginSecuring(ctx, pb.NewSecurityClient(open), adminDir)
 		return err
@@ -296,10 +307,23 @@ func TestConversionOfAGroup(t *testing.T) {
 	_, err = pb.NewMastersClient(open).Join(ctx, &pb.JoinMasterRequest{})
 	wantText(t, "a master without credentials", err, "no credentials")
 
+	// A leader without credentials hands back, because the administrator cannot reach it.
+	before := epoch(open)
+	first.soon("transfer", func(ctx context.Context) error {
+		if epoch(open) != before {
+			return nil
+		}
+		_, err := pb.NewMastersClient(open).Transfer(ctx, &pb.TransferLeaderRequest{Address: group[1].address})
+		return err
+	})
 	admin := pb.NewSecurityClient(first.as(adminDir, auth.RoleAdmin))
-	if reply := noError(admin.ContinueSecuring(ctx, &pb.ContinueSecuringRequest{Force: true})); len(reply.Waiting) != 2 {
-		t.Fatalf("before the followers have joined: %v", reply)
-	}
+	first.soon("the followers are awaited", func(ctx context.Context) error {
+		reply, err := admin.ContinueSecuring(ctx, &pb.ContinueSecuringRequest{Force: true})
+		if err == nil && len(reply.Waiting) != 2 {
+			t.Fatalf("before the followers have joined: %v", reply)
+		}
+		return err
+	})
 	_, err = admin.CreateToken(ctx, &pb.CreateTokenRequest{Role: "chunkserver", Secret: make([]byte, 16)})
 	wantText(t, "a chunkserver too early", err, "after the masters")
 	for _, s := range group {

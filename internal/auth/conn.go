@@ -102,6 +102,13 @@ func handshakeClient(ctx context.Context, raw net.Conn, own *Credentials, verify
 	return c, nil
 }
 
+// SpeaksTLS reports whether a server has credentials, without verifying them. It closes conn.
+func SpeaksTLS(ctx context.Context, conn net.Conn) bool {
+	defer conn.Close()
+	_, err := handshakeClient(ctx, conn, nil, func(Peer, []*x509.Certificate) error { return nil })
+	return err == nil
+}
+
 func isPlaintext(err error) bool {
 	_, ok := errors.AsType[tls.RecordHeaderError](err)
 	return ok

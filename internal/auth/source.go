@@ -111,13 +111,14 @@ func (s *Source) phase() pb.SecurityPhase {
 	return s.announced.GetPhase()
 }
 
-// change closes the connections to masters that would not be made like this any more. It needs mu.
+// change closes the connections to masters that would not be made like this any more. A master
+// replaces its own, because the others take a broken one for its death. It needs mu.
 func (s *Source) change() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 	c := s.Credentials()
 	for conn := range s.conns {
-		if c != nil && (conn.ca != c.Peer.CA || conn.expired) {
+		if c != nil && c.Peer.Role != RoleMaster && (conn.ca != c.Peer.CA || conn.expired) {
 			delete(s.conns, conn)
 			_ = conn.Conn.Close() // its user sees that, and connects again
 		}

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"fmt"
+	"io"
 
 	"google.golang.org/grpc"
 
@@ -17,13 +18,17 @@ var errStopping = proto.E(proto.Unavailable, "", "", "the master is being stoppe
 // Exchange receives another member's messages.
 func (t *Transport) Exchange(stream incoming) error {
 	return t.handle(stream, func(hello *pb.PeerHello) error {
-		defer t.node.Disconnected(hello.From)
 		for {
 			m, err := stream.Recv()
+			if err == io.EOF { // the sender is replacing its connection
+				return stream.SendAndClose(&pb.PeerReply{})
+			}
 			if err != nil {
+				t.node.Disconnected(hello.From)
 				return err
 			}
 			if err = t.node.Receive(hello, m); err != nil {
+				t.node.Disconnected(hello.From)
 				if err != error(consensus.ErrRemoved) { // that concerns the sender
 					t.cfg.Group.Retire(err)
 				}

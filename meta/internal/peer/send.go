@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
@@ -53,6 +54,8 @@ type Config struct {
 	Dial        Dialer
 	Credentials grpc.DialOption
 	Log         *slog.Logger
+	// Outdated returns a channel that is closed when the connections should be replaced.
+	Outdated func() <-chan struct{}
 	// Foreign is told when a member of another group takes this master for one of its own.
 	Foreign func(*pb.PeerHello)
 }
@@ -95,21 +98,34 @@ func (t *Transport) serve(link *consensus.Link) {
 	ctx, cancel := context.WithCancel(link.Context())
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
+	for t.connect(ctx, link) {
+	}
+}
+
+// connect serves a link on one connection, and reports whether another should follow.
+func (t *Transport) connect(ctx context.Context, link *consensus.Link) (again bool) {
+	outdated := t.cfg.Outdated()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	conn, err := grpc.NewClient("passthrough:///"+link.Address, DialOptions(t.cfg.Dial, t.cfg.Credentials)...)
 	if err != nil {
 		t.cfg.Log.Error("the address of a master is unusable", "master", link.Address, "error", err)
-		return
+		return false
 	}
 	defer conn.Close()
 	client := pb.NewPeersClient(conn)
 	var snapshots sync.WaitGroup
 	defer snapshots.Wait()
+	defer cancel()
 	snapshots.Go(func() { t.sendSnapshots(ctx, client, link) })
 
 	delays, warn := backoff.Reconnect.Start(), rate.Sometimes{Interval: time.Minute}
 	for ctx.Err() == nil {
 		began := time.Now()
-		err := t.exchange(ctx, client, link)
+		err := t.exchange(ctx, client, link, outdated)
+		if syncx.IsClosed(outdated) {
+			return ctx.Err() == nil
+		}
 		t.node.Unreachable(link)
 		if proto.KindOf(err) == consensus.ErrRemoved.Kind {
 			t.cfg.Group.Retire(consensus.ErrRemoved)
@@ -121,6 +137,7 @@ func (t *Transport) serve(link *consensus.Link) {
 		}
 		_ = delays.Wait(ctx) // the loop sees that it has ended
 	}
+	return false
 }
 
 type outgoing = grpc.ClientStreamingClient[pb.PeerMessage, pb.PeerReply]
@@ -144,18 +161,31 @@ func send(stream outgoing, m *pb.PeerMessage) error {
 	return proto.FromStatus(err)
 }
 
-// exchange sends a link's messages on one stream until that breaks.
-func (t *Transport) exchange(ctx context.Context, client pb.PeersClient, link *consensus.Link) error {
+// exchange sends a link's messages on one stream until that breaks or is outdated.
+func (t *Transport) exchange(ctx context.Context, client pb.PeersClient, link *consensus.Link, outdated <-chan struct{}) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := client.Exchange(ctx)
 	if err != nil {
 		return proto.FromStatus(err)
 	}
-	for m := t.hello(link); err == nil; m, err = link.Next(ctx) {
+	current, end := context.WithCancel(ctx)
+	defer end()
+	go func() {
+		select {
+		case <-outdated:
+			end()
+			time.AfterFunc(connectTimeout, cancel)
+		case <-current.Done():
+		}
+	}()
+	for m := t.hello(link); err == nil; m, err = link.Next(current) {
 		if err := send(stream, m); err != nil {
 			return err
 		}
+	}
+	if ctx.Err() == nil && syncx.IsClosed(outdated) {
+		_, _ = stream.CloseAndRecv() // an orderly end starts no election
 	}
 	return err
 }

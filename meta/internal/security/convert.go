@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"strings"
+	"time"
 
 	protobuf "google.golang.org/protobuf/proto"
 
@@ -13,8 +14,37 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// BeginSecuring creates the CA of an open cluster. A leader without credentials may also start over,
-// because the only master that had the CA may be gone.
+// Run hands the leadership to a master with credentials while this one has none, because the
+// administrator reaches only those.
+func (s *Service) Run(ctx context.Context) {
+	if s.keeper.Policy().Phase() != pb.SecurityPhase_PHASE_SERVERS {
+		return
+	}
+	for s.keeper.cfg.Source.Credentials() == nil {
+		if address := s.masterWithCredentials(ctx); address != "" {
+			s.cfg.HandOver(address)
+		}
+		select {
+		case <-time.After(probeTimeout):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (s *Service) masterWithCredentials(ctx context.Context) string {
+	for _, address := range s.keeper.cfg.Others() {
+		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+		conn, err := s.keeper.cfg.Dial(ctx, address)
+		found := err == nil && auth.SpeaksTLS(ctx, conn)
+		if cancel(); found {
+			return address
+		}
+	}
+	return ""
+}
+
+// BeginSecuring creates the CA of an open cluster. It starts over if no running master has the CA.
 func (s *Service) BeginSecuring(ctx context.Context, from string, req *pb.BeginSecuringRequest) (*pb.Certificate, error) {
 	if len(req.PublicKey) != ed25519.PublicKeySize {
 		return nil, refusal(proto.Malformed, "an Ed25519 key is required")
@@ -27,7 +57,7 @@ func (s *Service) BeginSecuring(ctx context.Context, from string, req *pb.BeginS
 		switch {
 		case len(p.live(isCaller)) > 0:
 			return nil
-		case p.Phase() > pb.SecurityPhase_PHASE_SERVERS || p.State != nil && source.Credentials() != nil:
+		case p.Phase() > pb.SecurityPhase_PHASE_SERVERS || p.State != nil && (source.Credentials() != nil || s.masterWithCredentials(ctx) != ""):
 			return refusal(proto.Exists, "the cluster already has a CA; continue with its administrator's --credentials, or with a master's")
 		}
 		if err := s.cfg.RaiseLevel(proto.FeatureLevel5); err != nil {

@@ -26,6 +26,8 @@ type Config struct {
 	// RaiseLevel raises the feature level if all peers support it.
 	RaiseLevel func(proto.FeatureLevel) error
 	Nodes      func() []*pb.NodeStatus
+	// HandOver tries to make the master at an address the leader.
+	HandOver func(address string)
 	// OpenSessions describes the sessions that belong to no identity.
 	OpenSessions func() []string
 }
