@@ -51,7 +51,9 @@
 // # Credentials
 //
 // Path-based calls act with the user, groups and current umask of the process, or as
-// [Options.Cred]. The master checks permissions against that identity but does not authenticate it.
+// [Options.Cred]. The master checks permissions against those ids and takes the client's word for
+// them. A secure cluster admits only clients with [Options.Credentials], and may limit them to an
+// export.
 //
 // # Concurrency
 //

@@ -10,6 +10,7 @@
 // (lead.go). It logs a new epoch and is built from the store alone; clients and chunkservers then
 // restate the rest. A failover is therefore a restart without loading.
 //
+// door.go admits connections, and authorize.go checks each call against the table in roles.go.
 // rpc.go routes each call to the current term. The handlers are in service_*.go, by topic. A
 // mutation takes its slot, is admitted once conflicting leases are released, is logged, and builds
 // its reply together with the leases that it grants (request.go).
@@ -31,6 +32,7 @@
 //	store       log and state behind one lock
 //	peer        streams between masters; nothing below outlasts a term
 //
+//	security    identities, join tokens and the CA
 //	membership  admitting, promoting and removing masters
 //	freshness   epochs, and detection of a stale master directory
 //	feature     the cluster's feature level
