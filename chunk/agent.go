@@ -80,7 +80,7 @@ func (a *agent) run(ctx context.Context) error {
 	defer a.under.Wait()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	a.under.Go(func() { a.source.Run(ctx, func() []string { return a.masters(conn) }, a.dial) })
+	a.under.Go(func() { a.source.Run(ctx, conn.Addresses, a.dial) })
 	if a.store.reused { // the master ignores numbers that the previous process has used
 		a.sequence.Store(uint64(time.Now().UnixNano()))
 	}

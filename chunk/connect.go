@@ -1,7 +1,6 @@
 package chunk
 
 import (
-	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -40,11 +39,4 @@ func (a *agent) connect() (*leader.Conn, error) {
 		return nil, &proto.Error{Kind: proto.Invalid, Op: "connect to master", Subject: a.master, Err: err}
 	}
 	return conn, nil
-}
-
-// masters lists where to renew the certificate: first the master that conn uses.
-func (a *agent) masters(conn *leader.Conn) []string {
-	given, _ := leader.ParseAddresses(a.master) // connect has accepted them
-	current, _ := leader.ParseAddresses(conn.Target())
-	return slices.Concat(current, slices.DeleteFunc(given, func(address string) bool { return slices.Contains(current, address) }))
 }

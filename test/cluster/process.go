@@ -31,6 +31,7 @@ type Process struct {
 
 	t       testing.TB
 	program string
+	user    *syscall.Credential // nil: that of the test
 
 	mu  sync.Mutex // protects what follows
 	run *run       // under way, or the last; nil before the first
@@ -68,7 +69,7 @@ func (p *Process) Launch() {
 	cmd := exec.Command(p.program, p.Args...)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = environment(auth.SearchVariable + "=" + p.Credentials)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: p.user}
 	r := &run{cmd: cmd, began: time.Now(), ended: make(chan struct{})}
 	started := make(chan error)
 	// The kernel sends Pdeathsig when the thread that made the process ends; this
