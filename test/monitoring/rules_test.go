@@ -93,7 +93,7 @@ func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 	}
 	rules, err := filepath.Abs("../../monitoring/alerts.yml")
 	must(t, err)
-	text, err := json.Marshal(object{"rule_files": []string{rules}, "evaluation_interval": "2m", "tests": tests})
+	text, err := json.Marshal(object{"rule_files": []string{rules}, "evaluation_interval": "5m", "tests": tests})
 	must(t, err)
 	file := filepath.Join(t.TempDir(), "tests.yml")
 	must(t, os.WriteFile(file, text, 0o644))
