@@ -2,9 +2,7 @@ package metrics
 
 import (
 	"fmt"
-	"reflect"
 	"regexp"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,18 +12,22 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-func TestOpsTotals(t *testing.T) {
+func TestOpsRecordLatencyAndErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ops := NewOps(prometheus.NewRegistry(), "test", "tests")
+		r := prometheus.NewRegistry()
+		ops := NewOps(r, "test", "tests")
 		for took, failure := range map[time.Duration]string{0: "", 2 * time.Second: "timeout", time.Minute: ""} {
 			began := Now()
 			time.Sleep(took)
 			ops.Observe("read", began, failure)
 		}
-		within := append(slices.Repeat([]uint64{1}, slices.Index(Buckets, 2.5)), 2, 2)
-		want := map[string]Totals{"read": {Count: 3, Errors: 1, Seconds: 62, Within: within}}
-		if got := ops.Totals(); !reflect.DeepEqual(got, want) {
-			t.Errorf("got %v, want %v", got, want)
+		families, err := r.Gather()
+		if err != nil || len(families) != 2 {
+			t.Fatal(families, err)
+		}
+		latency, errors := families[0].Metric[0].Histogram, families[1].Metric
+		if latency.GetSampleCount() != 3 || latency.GetSampleSum() != 62 || len(errors) != 1 || errors[0].Counter.GetValue() != 1 {
+			t.Errorf("got %v", families)
 		}
 	})
 }

@@ -3,11 +3,9 @@ package metrics
 import (
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
 
 	"github.com/distrifs/distrifs/proto"
 )
@@ -29,12 +27,7 @@ func Now() Instant { return Instant(time.Since(origin)) }
 type Ops struct {
 	latency *prometheus.HistogramVec
 	errors  *prometheus.CounterVec
-	byName  sync.Map // string to *op; much cheaper than the vectors' own lookup
-}
-
-type op struct {
-	latency prometheus.Histogram
-	errors  atomic.Uint64
+	byName  sync.Map // string to prometheus.Observer; much cheaper than the vectors' own lookup
 }
 
 // NewOps registers PREFIX_duration_seconds and PREFIX_errors_total. what names the requests in the
@@ -57,12 +50,10 @@ func (o *Ops) Observe(name string, began Instant, failure string) {
 	elapsed := time.Duration(Now() - began)
 	found, ok := o.byName.Load(name)
 	if !ok {
-		found, _ = o.byName.LoadOrStore(name, &op{latency: o.latency.WithLabelValues(name).(prometheus.Histogram)})
+		found, _ = o.byName.LoadOrStore(name, o.latency.WithLabelValues(name))
 	}
-	op := found.(*op)
-	op.latency.Observe(elapsed.Seconds())
+	found.(prometheus.Observer).Observe(elapsed.Seconds())
 	if failure != "" {
-		op.errors.Add(1)
 		o.errors.WithLabelValues(name, failure).Inc()
 	}
 }
@@ -75,27 +66,4 @@ func Failure(err error) string {
 		return ""
 	}
 	return labelWords.Replace(proto.KindOf(err).String())
-}
-
-// Totals describes all requests of one operation so far.
-type Totals struct {
-	Count, Errors uint64
-	Seconds       float64
-	Within        []uint64 // requests that took at most the corresponding bound in Buckets
-}
-
-// Totals returns the totals of each operation that has been observed.
-func (o *Ops) Totals() map[string]Totals {
-	all := map[string]Totals{}
-	for name, found := range o.byName.Range {
-		op := found.(*op)
-		var m dto.Metric
-		_ = op.latency.Write(&m) // a histogram never fails
-		t := Totals{Count: m.Histogram.GetSampleCount(), Errors: op.errors.Load(), Seconds: m.Histogram.GetSampleSum()}
-		for _, bucket := range m.Histogram.Bucket {
-			t.Within = append(t.Within, bucket.GetCumulativeCount())
-		}
-		all[name.(string)] = t
-	}
-	return all
 }
