@@ -1,0 +1,70 @@
+package packages
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/distrifs/distrifs/internal/auth"
+)
+
+var (
+	codeBlock   = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
+	placeholder = regexp.MustCompile(`\b([A-Z]+)_TOKEN\b`)
+)
+
+// codeBlocks returns the getting-started page's blocks in one language.
+func codeBlocks(t *testing.T, language string) (blocks []string) {
+	page, err := os.ReadFile("../../docs/GETTING-STARTED.md")
+	check(t, err)
+	for _, match := range codeBlock.FindAllStringSubmatch(string(page), -1) {
+		if match[1] == language {
+			blocks = append(blocks, match[2])
+		}
+	}
+	if len(blocks) == 0 {
+		t.Fatalf("the page has no %s block", language)
+	}
+	return blocks
+}
+
+// followPage types each shell block on the hosts that its first line names, and pastes the tokens
+// that earlier blocks printed.
+func followPage(t *testing.T, hosts []*host) {
+	tokens := map[auth.Role][]string{}
+	paste := func(name string) string {
+		role := auth.Role(strings.ToLower(strings.TrimSuffix(name, "_TOKEN")))
+		if len(tokens[role]) == 0 {
+			t.Fatalf("the page creates too few tokens for the role %s", role)
+		}
+		token := tokens[role][0]
+		tokens[role] = tokens[role][1:]
+		return token
+	}
+	for _, block := range codeBlocks(t, "sh") {
+		where, script, _ := strings.Cut(block, "\n")
+		typed := false
+		for _, h := range hosts {
+			if where != "# On every host" && !strings.Contains(where, h.Name) {
+				continue
+			}
+			typed = true
+			out := h.run(t, placeholder.ReplaceAllStringFunc(script, paste))
+			t.Logf("%s:\n%s", h.Name, out)
+			for line := range strings.Lines(out) {
+				if token, err := auth.ParseJoinToken(line); err == nil {
+					tokens[token.Role] = append(tokens[token.Role], token.Text())
+				}
+			}
+		}
+		if !typed {
+			t.Fatalf("a block begins with %q and names no host", where)
+		}
+	}
+	for role, left := range tokens {
+		if len(left) > 0 {
+			t.Errorf("the page leaves %d tokens for the role %s unused", len(left), role)
+		}
+	}
+}
