@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/service"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta"
@@ -35,9 +36,15 @@ func isFormatted(dir string) (bool, error) {
 // format creates a cluster, or joins one, and stops without serving.
 func (o *options) format(log *slog.Logger) error {
 	return storage.Format(os.Stdout, func(string) error {
-		config := o.config(log)
-		config.Advertise = cmp.Or(o.advertise, o.listen)
-		master, err := meta.Open(config)
+		listener, err := listen(o.listen) // the group must not record an address that cannot be served
+		if err != nil {
+			return err
+		}
+		defer listener.Close()
+		if o.advertise, err = cli.Advertised(cmp.Or(o.advertise, o.listen), listener); err != nil {
+			return err
+		}
+		master, err := meta.Open(o.config(log))
 		if err != nil {
 			return err
 		}
