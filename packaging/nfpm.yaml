@@ -12,6 +12,8 @@ description: |-
   Contains the master, the chunkserver, the FUSE client and the distrifs
   administration tool, with systemd units, alert rules and a dashboard.
 recommends: [fuse3]
+deb: {compression: "gzip:6"}
+rpm: {compression: "gzip:6"}
 overrides:
   deb:
     depends: [passwd]

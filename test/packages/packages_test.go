@@ -22,7 +22,7 @@ func makeDist(variables ...string) (string, error) {
 }
 
 func TestMakeDistRefusesBadInput(t *testing.T) {
-	for _, variable := range []string{"ARCHS=x86", "FORMATS=zip", "VERSION=one"} {
+	for _, variable := range []string{"ARCHS=x86", "FORMATS=zip", "VERSION=one", "GZIP_LEVEL=0"} {
 		dist := t.TempDir()
 		name, value, _ := strings.Cut(variable, "=")
 		out, err := makeDist("DIST="+dist, variable)
@@ -39,7 +39,7 @@ func TestPackagedCluster(t *testing.T) {
 	}
 	dist := t.TempDir()
 	start := time.Now()
-	if out, err := makeDist("DIST="+dist, "ARCHS=amd64", "BUILDFLAGS=", "VERSION="+version); err != nil {
+	if out, err := makeDist("DIST="+dist, "ARCHS=amd64", "BUILDFLAGS=", "GZIP_LEVEL=1", "VERSION="+version); err != nil {
 		t.Fatalf("make dist: %v\n%s", err, out)
 	}
 	hosts := newHosts(t, dist, "server1", "server2", "server3")
