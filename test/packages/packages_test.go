@@ -79,6 +79,7 @@ func checkContents(t *testing.T, hosts []*host) {
 			"; test -s /usr/share/zsh/vendor-completions/_"+program+" -a -s /usr/share/fish/vendor_completions.d/"+program+".fish")
 	}
 	h.run(t, "man distrifs >page; grep -F 'distrifs token create' page; man mount.distrifs >page; grep -F io-timeout page")
+	h.run(t, "grep -F google.golang.org/grpc/LICENSE /usr/share/doc/distrifs/THIRD-PARTY-LICENSES; test -s /usr/share/distrifs/monitoring/dashboard.json")
 	h.expect(t, "distrifs __completeNoDesc decomm 2>/dev/null | sed 1q", "decommission")
 
 	// Every setting that the files mention exists, with a valid value.
