@@ -13,6 +13,7 @@ import (
 	"github.com/distrifs/distrifs/internal/webpage"
 	"github.com/distrifs/distrifs/meta/internal/activity"
 	"github.com/distrifs/distrifs/meta/internal/membership"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -45,6 +46,10 @@ func (s monitorServer) WebLogin(ctx context.Context, _ *pb.WebLoginRequest) (*pb
 			if local, ok := p.LocalAddr.(*net.TCPAddr); ok {
 				reachedAt = local.String()
 			}
+		}
+		// An administrator on the leader's host usually has the browser on another.
+		if own := m.ownAddress(); (reachedAt == "" || wire.IsLoopback(reachedAt)) && own != "" && !wire.IsUnspecified(own) {
+			reachedAt = own
 		}
 		reply.Url = webpage.URL("http", page.address, reachedAt)
 		if m.security.IsOpen() {

@@ -130,10 +130,28 @@ func copyAdmin(from, to string, id proto.ClusterID) error {
 	return disk.ReplaceFile(disk.OS, auth.File(to, auth.RoleAdmin), text, 0o600)
 }
 
+// Where the packages keep a master's directory and settings.
+const (
+	packagedMasterDir = "/var/lib/distrifs/master"
+	packagedSettings  = "/etc/distrifs/master.conf"
+)
+
 func printFirstSteps(id proto.ClusterID, dir, address string, rekey bool, credentials string) {
 	what, force := "created the secure", ""
 	if rekey {
 		what, force = "rekeyed", " --force"
+	}
+	if !rekey && dir == packagedMasterDir && exists(packagedSettings) {
+		// Started by hand as root, the master would create files that its service cannot open.
+		fmt.Printf(`created the secure cluster %v; its first credentials are in %s
+
+1. Set DISTRIFS_ADVERTISE in %s to this host's name, and start the master:
+     systemctl enable --now distrifs-master
+2. Here, create a token for each machine. The roles are chunkserver, client, master and admin:
+     distrifs token create%s --role chunkserver
+3. Join each machine as GETTING-STARTED.md in /usr/share/doc/distrifs/docs describes.
+`, id, credentialsDir(dir), packagedSettings, credentials)
+		return
 	}
 	fmt.Printf(`%[1]s cluster %[2]v; its first credentials are in %[3]s
 

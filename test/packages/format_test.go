@@ -22,7 +22,7 @@ func checkFormat(t *testing.T, hosts []*host) {
 		"distrifs-master --require-formatted --dir /srv/used --listen 127.0.0.1:9520": "is not formatted",
 		"distrifs-master --require-formatted --dir /srv/open --join server2":          "is not formatted",
 		"distrifs-master --format --dir /srv/open --root-owner root":                  "numeric user and group",
-		"distrifs-master --format --dir /srv/disk1":                                   "chunkserver's directory",
+		"distrifs-master --format --dir /srv/disk1 --listen 127.0.0.1:9520":           "chunkserver's directory",
 	} {
 		if out, err := h.try(command); err == nil || !strings.Contains(out, want) || strings.Contains(out, "\n") {
 			t.Errorf("%s: %v; want one line with %q", command, err, want)
@@ -46,6 +46,6 @@ func checkFormat(t *testing.T, hosts []*host) {
 		serve open 9520
 		distrifs-master --format --dir /srv/open2 --listen 127.0.0.1:9522 --join 127.0.0.1:9520
 		serve open2 9522`)
-	h.await(t, "distrifs --credentials none --master 127.0.0.1:9522 masters | grep '9522.*follower'")
+	h.await(t, "distrifs --credentials none --master 127.0.0.1:9522 masters list | grep '9522.*follower'")
 	h.run(t, "distrifs --credentials none stat 127.0.0.1:9520:/ | grep '12.*34'; systemctl stop open2 open")
 }

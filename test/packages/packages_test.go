@@ -110,6 +110,11 @@ func checkCluster(t *testing.T, hosts []*host) {
 			admin.run(t, "curl -sf http://"+h.Name+port+"/metrics | grep -c ^distrifs_")
 		}
 	}
+	link, _, _ := strings.Cut(admin.run(t, "distrifs web login"), "#")
+	if !strings.HasPrefix(link, "https://") {
+		t.Errorf("the link %q is not for a browser on another host", link)
+	}
+	client.run(t, "curl -sfk "+link+" | grep -ci '<html'")
 	admin.run(t, "cat >prometheus.yml <<END\n"+codeBlocks(t, "yaml")[0]+"END\npromtool check config prometheus.yml")
 	client.await(t, "journalctl -t distrifs-mount -p info..info | grep 'msg=mounted.*/mnt/distrifs'")
 }
