@@ -193,6 +193,9 @@ func (s *Store) replicas(want func(proto.ChunkID) bool) (list []*replica) {
 	return list
 }
 
+// Chunks returns the number of replicas that the chunkserver holds.
+func (s *Server) Chunks() int { return s.store.count() }
+
 // count is the number of replicas.
 func (s *Store) count() int {
 	s.mu.RLock()

@@ -51,15 +51,18 @@
 //  8. A write-back error reaches every later sync of its replica (syncgate.go, cache.go).
 //  9. A lack of descriptors, memory or space condemns no replica and no disk (shortage.go).
 //  10. All I/O goes to the directory that was locked, whatever its path leads to later.
+//  11. The index only caches footers, and lists no files. An entry is durably revoked before
+//     its footer changes (indexfile.go), and is compared with the file before the first use.
 //
 // # Locks, in order
 //
 //	Store.joining  one change of the place in the cluster at a time
 //	folder.saving  one write of a superblock; it may last as long as its disk hangs
 //	replica.mu     one replica: held for writing by writes, for reading by reads
+//	indexFile.writing  one commit of a directory's index
 //	syncGate.mu    one sync of a file or directory
-//	Store.mu       the index of replicas
-//	cache.mu, folder.mu, leftovers.mu, changes.mu, dirtySet.mu, positionTracker.mu   leaves
+//	Store.mu       the map of replicas
+//	cache.mu, folder.mu, leftovers.mu, changes.mu, dirtySet.mu, positionTracker.mu, indexFile.mu   leaves
 //
 // A replica that is being made or copied is locked before it enters the index; only
 // then is a second replica.mu taken, that of the one it replaces.

@@ -35,22 +35,33 @@ func BenchmarkRestart(b *testing.B) {
 		b.Skip("run make bench-restart")
 	}
 	r := newRestartRig(b, *restartChunks)
+	r.mountCold()
 	r.start("", 0)
 	r.emptyRSS = r.memory("VmRSS")
 	r.stop(syscall.SIGTERM)
 	r.fill()
-	r.start("without an index", r.chunks)
-	r.stop(syscall.SIGTERM)
-	r.start("after a clean stop", r.chunks)
-	const writing = 1000
-	began := time.Now()
-	for n := range min(writing, r.chunks) {
-		data := []byte("written")
-		must(b, r.client.Write(b.Context(), &pipeline.WriteRequest{Chunk: testChunk(n + 1), Version: 1, Data: data, Chain: []pipeline.Hop{r.hop}}))
+	const coldRebuildLimit = 100_000 // beyond it, the setup would take too long
+	if r.chunks <= coldRebuildLimit {
+		r.mountCold()
+		r.start("without an index", r.chunks)
+	} else {
+		r.start("no index, warm", r.chunks)
 	}
-	fmt.Printf("the first write to an idle chunk takes %v\n", (time.Since(began) / time.Duration(min(writing, r.chunks))).Round(time.Microsecond))
-	r.stop(syscall.SIGKILL)
-	r.start("after a kill", r.chunks)
+	for round := range 3 {
+		r.stop(syscall.SIGTERM)
+		r.mountCold()
+		r.start("after a clean stop", r.chunks)
+		writing, began := min(1000, r.chunks/4), time.Now()
+		for n := range writing {
+			must(b, r.client.Write(b.Context(), &pipeline.WriteRequest{
+				Chunk: testChunk(round*writing + n + 1), Version: 1, Data: []byte("written"), Chain: []pipeline.Hop{r.hop},
+			}))
+		}
+		fmt.Printf("\twrote to %d chunks in %.2f s\n", writing, time.Since(began).Seconds())
+		r.stop(syscall.SIGKILL)
+		r.mountCold()
+		r.start("after a kill", r.chunks)
+	}
 	r.stop(syscall.SIGTERM)
 }
 
@@ -137,7 +148,6 @@ func (r *restartRig) fill() {
 }
 
 func (r *restartRig) start(what string, chunks int) {
-	r.mountCold()
 	r.master.reported.Store(0)
 	r.process = exec.Command(*restartProgram, "--dir", r.mount, "--master", r.address, "--listen", "127.0.0.1:0", "--log-level", "error")
 	r.process.Stderr = os.Stderr
@@ -150,18 +160,18 @@ func (r *restartRig) start(what string, chunks int) {
 		r.b.Fatal("the chunkserver did not register")
 	}
 	r.until(func() bool { // the reply to its registration is still on the way
-		_, err := r.client.Read(r.b.Context(), pipeline.ReadRequest{Chunk: testChunk(chunks), Version: 1, From: r.hop}, make([]byte, blockSize))
+		_, err := r.client.Read(r.b.Context(), pipeline.ReadRequest{Chunk: testChunk(max(chunks, 1)), Version: 1, From: r.hop}, make([]byte, blockSize))
 		return err == nil || chunks == 0 && proto.KindOf(err) == proto.NoReplica
 	})
-	serving := time.Since(began)
+	serving, cpu := time.Since(began), r.cpu()
 	r.until(func() bool { return r.master.reported.Load() == int64(chunks) })
 	if chunks == 0 {
 		return
 	}
 	perChunk := func(field string) int { return (r.memory(field) - r.emptyRSS) / chunks }
 	load, _ := os.ReadFile("/proc/loadavg")
-	fmt.Printf("%d chunks %-19s serves after %6.2f s, has reported after %6.2f s; RSS a chunk %d B, peak %d B; load %s\n",
-		chunks, what+":", serving.Seconds(), time.Since(began).Seconds(), perChunk("VmRSS"), perChunk("VmHWM"), strings.Fields(string(load))[0])
+	fmt.Printf("%d chunks %-19s serves after %6.2f s (CPU %.2f s), has reported after %6.2f s; RSS a chunk %d B, peak %d B; load %s\n",
+		chunks, what+":", serving.Seconds(), cpu, time.Since(began).Seconds(), perChunk("VmRSS"), perChunk("VmHWM"), strings.Fields(string(load))[0])
 }
 
 func (r *restartRig) until(done func() bool) {
@@ -170,6 +180,16 @@ func (r *restartRig) until(done func() bool) {
 			r.b.Fatal("the chunkserver does not serve or report its chunks")
 		}
 	}
+}
+
+// cpu returns the seconds that the chunkserver has used.
+func (r *restartRig) cpu() float64 {
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", r.process.Process.Pid))
+	must(r.b, err)
+	var user, system float64 // in hundredths
+	_, err = fmt.Sscan(strings.Join(strings.Fields(string(stat))[13:], " "), &user, &system)
+	must(r.b, err)
+	return (user + system) / 100
 }
 
 // memory returns a field of the chunkserver's /proc status, in bytes.

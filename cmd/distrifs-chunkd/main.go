@@ -105,7 +105,7 @@ func serve(ctx context.Context, config chunk.Config, address string, http *monit
 	}
 	defer endpoints.Close()
 	config.Metrics = endpoints.Registry()
-	server, err := chunk.Open(config)
+	server, err := openServer(ctx, config)
 	if err != nil {
 		return errors.Join(err, listener.Close())
 	}
