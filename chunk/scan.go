@@ -60,7 +60,7 @@ func (f *folder) indexEntries(bucket proto.ChunkID) map[proto.ChunkID]indexRecor
 func (s *Store) scanDir(f *folder, bucket proto.ChunkID) error {
 	unused := f.indexEntries(bucket)
 	defer f.index.revokeAll(unused)
-	entries, err := f.fs.ReadDir(f.dirOf(bucket))
+	names, err := disk.ReadNames(f.fs, f.dirOf(bucket))
 	if disk.IsExhausted(err) {
 		return f.refuse(err)
 	}
@@ -69,14 +69,14 @@ func (s *Store) scanDir(f *folder, bucket proto.ChunkID) error {
 		return nil
 	}
 	cluster := s.membership.Load().cluster
-	for _, e := range entries {
-		if number, ok := isDraft(e.Name()); ok {
-			f.leaveOld(filepath.Join(f.dirOf(bucket), e.Name()), number)
+	for _, name := range names {
+		if number, ok := isDraft(name); ok {
+			f.leaveOld(filepath.Join(f.dirOf(bucket), name), number)
 			continue
 		}
-		id, ok := chunkOfFile(cluster, e.Name())
+		id, ok := chunkOfFile(cluster, name)
 		if !ok || uint8(id) != uint8(bucket) {
-			f.log.Warn("ignoring an unrecognized file", "file", filepath.Join(f.dirOf(bucket), e.Name()))
+			f.log.Warn("ignoring an unrecognized file", "file", filepath.Join(f.dirOf(bucket), name))
 			continue
 		}
 		if entry, ok := unused[id]; ok {

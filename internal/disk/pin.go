@@ -125,6 +125,15 @@ func (p *pinnedFS) ReadDir(name string) ([]fs.DirEntry, error) {
 	return entries, err
 }
 
+func (p *pinnedFS) readNames(name string) ([]string, error) {
+	f, err := p.open(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return f.Readdirnames(-1)
+}
+
 func (p *pinnedFS) Stat(name string) (info fs.FileInfo, err error) {
 	err = p.at("stat", name, func(_ int, relative string) (err error) {
 		info, err = p.root.Stat(relative)
