@@ -590,3 +590,14 @@ func TestExportSaysWhyItRefuses(t *testing.T) {
 		}
 	})
 }
+
+func TestARestrictedClientCannotDeclareTheMasterStale(t *testing.T) {
+	withExport(t, func(t *testing.T, e *exported) {
+		liar := e.as(2, e.subtree()).dial(&pb.Hello{Epoch: e.admin.welcome.Epoch, LogIndex: 1 << 60})
+		defer liar.vanish()
+		if event, ok := <-liar.events; ok {
+			t.Errorf("it received %v", event)
+		}
+		e.expect(e.admin, "GetAttr", &pb.GetAttrRequest{Inode: e.in}, proto.OK)
+	})
+}

@@ -158,6 +158,11 @@ func (s *sessionService) establish(who *access.Caller, hello *pb.Hello) (*sessio
 		return nil, proto.E(proto.WrongCluster, "open session", hello.Client,
 			fmt.Sprintf("this is the master of cluster %v, not of %v", s.cluster.Cluster, cluster))
 	}
+	if who.Restricted() {
+		if err := s.freshness.CheckRestricted(hello); err != nil {
+			return nil, err
+		}
+	}
 	if err := s.freshness.CheckClient(hello); err != nil {
 		return nil, err
 	}

@@ -44,6 +44,17 @@ func (g *Guard) CheckClient(hello *pb.Hello) error {
 	return nil
 }
 
+// CheckRestricted precedes CheckClient for a client that is not trusted with the whole cluster. If
+// it claims to be ahead of the log, it alone is refused: its word must not stop the master.
+func (g *Guard) CheckRestricted(hello *pb.Hello) error {
+	if epoch := hello.Epoch; epoch == 0 || g.abandoned(epoch) || !g.remembers(epoch) ||
+		hello.LogIndex <= g.history.end(proto.Epoch(epoch), g.store.Applied()) {
+		return nil
+	}
+	return proto.E(proto.WrongCluster, "open session", hello.Client, "the client has seen log records that this master lacks"+
+		": if this is an older copy, start the master with the newest; otherwise mount again")
+}
+
 // CheckChunkserver weighs what a registering chunkserver knows and waits for the verdict.
 func (g *Guard) CheckChunkserver(ctx context.Context, req *pb.RegisterDataNodeRequest) error {
 	if req.Cluster != g.store.Config().Cluster.String() {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
+	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -142,5 +143,20 @@ func TestDoomedOrphanCannotBeOpened(t *testing.T) {
 	}
 	if open, doomed := table.AddOpen(call, 7, false, true), table.AddOpen(call, 8, false, true); open != proto.OK || doomed != proto.Stale {
 		t.Errorf("opening an open orphan: %v; a doomed one: %v", open, doomed)
+	}
+}
+
+func TestAnIdentityCannotFillTheTable(t *testing.T) {
+	st := storetest.New(t)
+	storetest.Apply(t, st, &state.RaiseFeatureLevel{Level: proto.FeatureLevel5})
+	table := NewTable(st, NewClock(time.Now))
+	for id := range proto.SessionID(MaxPerIdentity) {
+		table.add(1000+id, "test").identity.Store(1)
+	}
+	if _, err := table.OpenFor(&access.Caller{Identity: 1}, "test"); proto.KindOf(err) != proto.NoSpace {
+		t.Errorf("one session too many: %v", err)
+	}
+	if s, err := table.OpenFor(&access.Caller{Identity: 2}, "test"); err != nil || s.Identity() != 2 {
+		t.Errorf("another identity: %v", err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
 	"github.com/distrifs/distrifs/meta/state"
@@ -86,5 +87,18 @@ func TestEachChunkSpansBatchesAndStopsWithItsContext(t *testing.T) {
 	s.EachChunk(ctx, func(*state.State, state.Chunk) bool { cancel(); visited++; return true })
 	if len(seen) != chunks || visited != store.ScanBatch {
 		t.Errorf("visited %d of %d; %d after canceling in the first batch", len(seen), chunks, visited)
+	}
+}
+
+func TestRecordsAnnounceOnlyTheirOwnChanges(t *testing.T) {
+	s := storetest.New(t)
+	storetest.Apply(t, s, &state.RaiseFeatureLevel{Level: proto.FeatureLevel5})
+	before, changed := s.Records()
+	if storetest.AddFile(t, s, "f"); syncx.IsClosed(changed) {
+		t.Error("a new file was announced")
+	}
+	storetest.Apply(t, s, &state.PutRecords{Records: []state.KeyValue{{Key: "a", Value: []byte{1}}}})
+	if after, next := s.Records(); after == before || !syncx.IsClosed(changed) || syncx.IsClosed(next) {
+		t.Error("a new record was not announced exactly once")
 	}
 }
