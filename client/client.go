@@ -119,7 +119,7 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 	queue, locks := writeback.New(opts.IOTimeout, log), filelock.NewTable()
 	sessions := session.New(session.Config{
 		Conn: conn, Name: opts.Name, Leases: !opts.NoLeases, Timeout: opts.IOTimeout, Barrier: queue.Drain, Logger: log,
-		Announce: opts.source.Announce,
+		Announce: opts.source.Announce, Adopt: opts.source.AdoptAfter,
 	})
 	atimes := atime.New(sessions.Now)
 	atimes.SetMode(opts.Atime)

@@ -51,6 +51,8 @@ func (c *Cache) Pin(ctx context.Context, files Refresher, ino proto.InodeID, map
 			return release, true, nil
 		}
 		switch l := c.held[ino]; {
+		case c.session.refusal != nil:
+			return nil, false, c.session.refusal
 		case l != nil && l.blocksWriter(mapped):
 			c.awaitRecall(limited, l)
 		case l != nil && l.exclusive() || c.session.resuming || c.acquiring[ino] != nil:
@@ -115,7 +117,7 @@ func (c *Cache) awaitRecall(ctx context.Context, l *lease) {
 	r := l.recall
 	r.blockedWriters++
 	c.changed.Broadcast()
-	for l.recall == r && ctx.Err() == nil {
+	for l.recall == r && ctx.Err() == nil && c.session.refusal == nil {
 		c.changed.Wait()
 	}
 	r.blockedWriters--

@@ -23,6 +23,7 @@ type validity struct {
 	resuming bool                   // a Hello is in flight
 	resumes  uint64                 // Hellos so far
 	claimed  map[proto.InodeID]bool // by that Hello
+	refusal  error                  // why no Welcome is to be expected
 
 	oldest  uint64 // replies to requests that began before this clock grant nothing
 	recalls recallLog
@@ -68,7 +69,7 @@ func (c *Cache) Established(w *pb.Welcome, sent time.Time, resumed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := &c.session
-	s.leaseTime = time.Duration(w.LeaseMs) * time.Millisecond
+	s.leaseTime, s.refusal = time.Duration(w.LeaseMs)*time.Millisecond, nil
 	c.enabled.Store(c.cfg.Leases && s.leaseTime > 0)
 	switch {
 	case !resumed:
@@ -79,6 +80,14 @@ func (c *Cache) Established(w *pb.Welcome, sent time.Time, resumed bool) {
 	}
 	s.id, s.epoch, s.resuming, s.claimed = proto.SessionID(w.Session), w.Epoch, false, nil
 	c.renew(sent)
+}
+
+// Refused fails the writers that wait for a lease, until the next Welcome.
+func (c *Cache) Refused(err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.session.refusal = err
+	c.changed.Broadcast()
 }
 
 // Expire ends the session's leases. In the same step it empties the queue, so that the operations

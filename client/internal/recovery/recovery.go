@@ -8,6 +8,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/client/internal/openfile"
+	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
@@ -50,7 +51,11 @@ func (r *recovery) run(ctx context.Context) {
 	var v verdict
 	for replayed := false; !replayed; {
 		var err error
-		if r.session, err = r.Sessions.Latest(ctx); err != nil {
+		r.session, err = r.Sessions.Latest(ctx)
+		if proto.KindOf(err) == proto.Unauthenticated && retry.Sleep(ctx, retry.MaxDelay) == nil {
+			continue // credentials may still appear
+		}
+		if err != nil {
 			return
 		}
 		r.attempts = nil

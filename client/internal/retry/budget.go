@@ -67,7 +67,9 @@ func (b *Budget) Exhausted(op, subject string, last error) error {
 	case errors.Is(last, fs.ErrClosed):
 		e.Kind, e.Detail = proto.BadHandle, "the client is closed"
 	case errors.Is(last, proto.Unauthenticated):
-		e.Kind = proto.Unauthenticated
+		if e.Kind = proto.Unauthenticated; proto.KindOf(last) == e.Kind { // name the kind once
+			e.Detail, e.Err = proto.ToFailure(last).Detail, nil
+		}
 	case proto.KindOf(last) == proto.NoSpace:
 		e.Kind, e.Detail = proto.NoSpace, "no chunkserver had free space within io-timeout; delete files or add chunkservers"
 	case proto.KindOf(last) == proto.ChainBroken:

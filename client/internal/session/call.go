@@ -46,7 +46,7 @@ func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject
 		if err == nil {
 			return reply, nil
 		}
-		if last = proto.FromStatus(err); !wire.Transient(last) {
+		if last = m.checkRefusal(proto.FromStatus(err)); !wire.Transient(last) {
 			return none, describe(op, subject, last)
 		}
 		if proto.KindOf(last) == proto.SessionExpired {
@@ -96,7 +96,7 @@ func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subje
 		if err == nil {
 			return reply, s, nil
 		}
-		last := proto.FromStatus(err)
+		last := m.checkRefusal(proto.FromStatus(err))
 		kind := proto.KindOf(last)
 		if !wire.Transient(last) || kind == proto.TooFewReplicas {
 			return none, s, describe(op, subject, last)

@@ -92,7 +92,7 @@ func (m *Manager) Reclaim(ctx context.Context, s *Session, req *pb.ReclaimReques
 		attempt, cancel := context.WithTimeout(ctx, AttemptTimeout)
 		reply, err := pb.NewRecoveryClient(m.cfg.Conn).Reclaim(attempt, req)
 		cancel()
-		switch err = proto.FromStatus(err); {
+		switch err = m.checkRefusal(proto.FromStatus(err)); {
 		case err == nil && m.endReclaim(s, ino, req.Open, ticket):
 			return reply, nil
 		case err != nil && !wire.Transient(err):

@@ -32,6 +32,8 @@ type Config struct {
 	Logger  *slog.Logger
 	// Announce is told the security state of each Welcome and keepalive reply. It may be nil.
 	Announce func(proto.ClusterID, *pb.SecurityState)
+	// Adopt is told a refusal, and reports whether new credentials will overcome it. It may be nil.
+	Adopt func(refusal error) bool
 }
 
 // Session is one session at the master.

@@ -42,6 +42,8 @@ type Leases interface {
 	AwaitInvalidation()
 	// Established reports the reply to a Hello sent at the given time. It runs under Manager.mu.
 	Established(w *pb.Welcome, sent time.Time, resumed bool)
+	// Refused reports that the master does not admit this client, which holds until Established.
+	Refused(error)
 	// Renewed reports the reply to a keepalive sent at the given time.
 	Renewed(sent time.Time)
 	// Recall starts to release leases. It must not block.
@@ -73,7 +75,10 @@ func (m *Manager) Run(ctx context.Context, h Handler) {
 	for bye := m.bye; ; {
 		s := &stream{m: m, Handler: h, timeout: welcomeWait, interval: welcomeWait / 3}
 		rerouted := m.Rerouted()
-		err := s.serve(ctx)
+		err := m.checkRefusal(s.serve(ctx))
+		if proto.KindOf(err) == proto.Unauthenticated {
+			h.Leases.Refused(err)
+		}
 		if s.ended || ctx.Err() != nil || m.Closing() && (!m.hasSession() || proto.KindOf(err) == proto.Unauthenticated) {
 			return
 		}
@@ -102,6 +107,14 @@ func (m *Manager) announce(state *pb.SecurityState) {
 	if m.cfg.Announce != nil {
 		m.cfg.Announce(m.clusterID, state)
 	}
+}
+
+// checkRefusal makes a refusal transient if the client has found the credentials that it lacked.
+func (m *Manager) checkRefusal(err error) error {
+	if proto.KindOf(err) == proto.Unauthenticated && m.cfg.Adopt != nil && m.cfg.Adopt(err) {
+		return proto.E(proto.Unavailable, "", "", "reconnecting with new credentials")
+	}
+	return err
 }
 
 func (m *Manager) hasSession() bool {

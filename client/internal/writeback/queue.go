@@ -38,6 +38,7 @@ type waiter struct {
 	mark  Mark
 	stage stage
 	done  chan struct{}
+	err   error // set before done is closed
 }
 
 // Queue holds the operations that are not durable yet. It sends nothing until Run is called.
@@ -55,6 +56,7 @@ type Queue struct {
 	acked   [2]uint64          // the last sequence number that has reached each stage
 	round   uint64             // incremented when pending is dropped
 	waiters []*waiter
+	refusal error // why the master does not admit this client; nobody waits meanwhile
 
 	stream      stream      // nil while there is none
 	sending     bool        // a goroutine is in flush
@@ -196,7 +198,10 @@ func (q *Queue) await(ctx context.Context, m Mark, s stage) error {
 	if q.reached(m, s) {
 		return nil
 	}
-	w := &waiter{m, s, make(chan struct{})}
+	if q.refusal != nil {
+		return q.refusal
+	}
+	w := &waiter{mark: m, stage: s, done: make(chan struct{})}
 	q.waiters = append(q.waiters, w)
 	q.mu.Unlock()
 	err := late.Wait(ctx, w.done)
@@ -205,12 +210,15 @@ func (q *Queue) await(ctx context.Context, m Mark, s stage) error {
 		q.waiters = slices.DeleteFunc(q.waiters, func(other *waiter) bool { return other == w })
 		return wire.Interrupted(ctx, "wait for metadata write-back")
 	}
-	return nil
+	return w.err
 }
 
 func (q *Queue) wake() {
 	q.waiters = slices.DeleteFunc(q.waiters, func(w *waiter) bool {
-		done := q.reached(w.mark, w.stage)
+		if !q.reached(w.mark, w.stage) {
+			w.err = q.refusal
+		}
+		done := w.err != nil || q.reached(w.mark, w.stage)
 		if done {
 			close(w.done)
 		}

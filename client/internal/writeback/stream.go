@@ -34,9 +34,15 @@ func (q *Queue) Run(ctx context.Context, sessions *session.Manager, cache Cache,
 	for ctx.Err() == nil {
 		began := time.Now()
 		s, err := sessions.Latest(ctx)
+		if proto.KindOf(err) == proto.Unauthenticated { // until it has credentials, or for good
+			q.setRefusal(err)
+			_ = delays.Wait(ctx) // the loop checks ctx
+			continue
+		}
 		if err != nil {
 			return
 		}
+		q.setRefusal(nil)
 		rerouted := sessions.Rerouted()
 		err = q.serve(ctx, sessions.Master(), s, cache, files)
 		if ctx.Err() != nil || sessions.Closing() { // a goodbye ends this stream too
@@ -51,6 +57,13 @@ func (q *Queue) Run(ctx context.Context, sessions *session.Manager, cache Cache,
 		log.Do(func() { q.logger.Warn("metadata write-back stream broke; resending", "error", err) })
 		_ = delays.WaitUnless(ctx, rerouted) // likewise
 	}
+}
+
+func (q *Queue) setRefusal(err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.refusal = err
+	q.wake()
 }
 
 // serve opens one stream and handles its acknowledgements until it breaks.

@@ -73,6 +73,9 @@ func (NoLeases) Renewed(time.Time) {}
 // Recall implements session.Leases.
 func (NoLeases) Recall(*pb.Recall) {}
 
+// Refused implements session.Leases.
+func (NoLeases) Refused(error) {}
+
 // TakeReturned implements session.Leases.
 func (NoLeases) TakeReturned() []*pb.Returned { return nil }
 
