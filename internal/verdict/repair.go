@@ -10,15 +10,8 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// InService counts the chunkservers that run and are not decommissioned.
-func InService(s *pb.StatusReply) (count uint32) {
-	for _, n := range s.Nodes {
-		if n.Alive && !n.Decommissioned {
-			count++
-		}
-	}
-	return count
-}
+// InService counts the chunkservers that run and are neither decommissioned nor in maintenance.
+func InService(s *pb.StatusReply) uint32 { return uint32(len(filter(s.Nodes, staying))) }
 
 // ChunksToCopy counts the chunks that need more replicas, or need them elsewhere.
 func ChunksToCopy(s *pb.StatusReply) uint64 {
