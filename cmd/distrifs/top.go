@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -123,9 +124,9 @@ func operationsText(load *pb.Load, most int) string {
 
 func rate(perSecond float64) string {
 	if perSecond < 10 {
-		return humanize.FtoaWithDigits(perSecond, 1)
+		return humanize.Ftoa(math.Round(perSecond*10) / 10)
 	}
-	return count(uint64(perSecond))
+	return count(uint64(math.Round(perSecond)))
 }
 
 func byteRate(perSecond float64) string { return humanize.IBytes(uint64(perSecond)) + "/s" }

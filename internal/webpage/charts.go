@@ -145,9 +145,9 @@ func byteRate(v float64) string { return humanize.IBytes(uint64(v)) + "/s" }
 
 func rate(v float64) string {
 	if v < 10 {
-		return humanize.FtoaWithDigits(v, 1) + "/s"
+		return humanize.Ftoa(math.Round(v*10)/10) + "/s"
 	}
-	return humanize.Comma(int64(v)) + "/s"
+	return humanize.Comma(int64(math.Round(v))) + "/s"
 }
 
 func seconds(v float64) string {

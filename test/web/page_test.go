@@ -89,25 +89,14 @@ func (b *browser) checkNamesStayText() {
 func TestPageFollowsAFailureAndItsRepair(t *testing.T) {
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{
-		Masters: 3, Chunkservers: 4, ChunkSize: 1 << 20, Memory: true, MasterArgs: append(withPage, "--repair-rate", "1MiB"),
+		Chunkservers: 4, ChunkSize: 1 << 20, Memory: true, MasterArgs: append(withPage, "--repair-rate", "1MiB"),
 	})
 	one := dial(t, c, hostile)
 	write(t, one, "/data", 16<<20)
 	stop := keepBusy(t, one)
 
-	b, leader := newBrowser(t), c.Leader()
-	status, err := c.Status()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range status.Masters {
-		if m.Address == c.Others(leader)[0].Address {
-			b.open("http://" + m.WebAddress)
-		}
-	}
-	b.sees("h1", "This master is a follower")
-	b.check("follower")
-	b.eval("$('#verdict a').click()")
+	b := newBrowser(t)
+	b.open(strings.Fields(tool(t, c, 0, "needs no login", "web", "login"))[0])
 	b.sees("h1", "Your data is safe.")
 	b.sees("#clients", markup)
 	b.until("/read [1-9].*written [1-9]/s.test($('#charts').innerText)", "true")
@@ -143,8 +132,29 @@ func TestPageFollowsAFailureAndItsRepair(t *testing.T) {
 	b.sees("h1", "Some data is unavailable.")
 	tool(t, c, 2, `"code": "missing_chunks"`, "health", "--json")
 	one.Close()
-	leader.Kill()
+	c.Master.Kill()
 	b.sees("h1", "This master does not answer.")
+}
+
+// On a busy machine the leadership may move at any time, so this follows links until it arrives.
+func TestFollowerLinksToTheLeader(t *testing.T) {
+	t.Parallel()
+	b := newBrowser(t)
+	c := cluster.Start(t, cluster.Options{Masters: 3, Chunkservers: 1, Memory: true, MasterArgs: withPage})
+	cluster.Until(t, limit, "a follower's page links to the leader", func() error {
+		status, err := c.Status()
+		for _, m := range status.GetMasters() {
+			if m.Role == "follower" && m.WebAddress != "" {
+				b.open("http://" + m.WebAddress)
+				if b.sees("#verdict", "."); b.eval("$('#verdict a') && $('h1').innerText") == "This master is a follower." {
+					return nil
+				}
+			}
+		}
+		return errors.Join(err, errors.New("none does"))
+	})
+	b.check("follower")
+	b.until("($('#verdict a')?.click(), $('#masters')?.innerText)", "leader")
 }
 
 // large is a cluster of 1,000 chunkservers with 12 disks each, in racks.

@@ -93,7 +93,7 @@ func (r recorder) Handle(_ context.Context, record slog.Record) error {
 			value = quoted
 		}
 		parts = append(parts, a.Key+"="+value)
-		if slices.Contains([]string{"node", "address", "master", "leader", "session", "move", "on"}, a.Key) {
+		if slices.Contains([]string{"node", "address", "master", "leader", "session", "move", "on", "what", "identity"}, a.Key) {
 			v.topic += " " + value
 		}
 	}
