@@ -154,7 +154,7 @@ func TestRepairText(t *testing.T) {
 
 func TestFindNode(t *testing.T) {
 	nodes := []*pb.NodeStatus{{Node: 1, Address: "a:1"}, {Node: 2, Address: "b:1"}}
-	for _, name := range []string{"2", "b:1"} {
+	for _, name := range []string{"2", "b:1", "b"} {
 		if got, err := findNode(nodes, name); got != 2 || err != nil {
 			t.Errorf("%s: %d, %v", name, got, err)
 		}
@@ -163,7 +163,7 @@ func TestFindNode(t *testing.T) {
 	if got, err := findNode(nodes, "3"); got != 3 || err != nil {
 		t.Errorf("3: %d, %v", got, err)
 	}
-	for _, name := range []string{"4", "b", "", "a:1"} {
+	for _, name := range []string{"4", "a", "b:2", "c", "", "a:1"} {
 		if got, err := findNode(nodes, name); err == nil {
 			t.Errorf("%q is %d", name, got)
 		}
