@@ -74,7 +74,7 @@ func TestPageDoesNotGuardTheEndpoints(t *testing.T) {
 	s, _, expect := start(t)
 	s.Started(Service{
 		Ready: func() error { return nil },
-		Page:  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "log in", 401) }),
+		Page:  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "log in", http.StatusUnauthorized) }),
 	})
 	expect("/", 401, "log in")
 	expect("/other", 401, "log in")
