@@ -20,6 +20,8 @@ var (
 
 func TestMain(m *testing.M) { cluster.Main(m) }
 
+func init() { cluster.SecureEvery(1) }
+
 // Faults of all kinds happen to a cluster with programs working on it, and none of the
 // programs sees an error or a wrong byte (G1 to G7).
 func TestChaos(t *testing.T) {
@@ -32,8 +34,15 @@ func TestChaos(t *testing.T) {
 	s := newStage(t, *seed)
 	chosen := regexp.MustCompile(*only)
 	p := newPlan(*seed, slices.DeleteFunc(slices.Clone(kinds), func(k *kind) bool { return !s.has(k.needs) || !chosen.MatchString(k.name) }))
-	for end := time.Now().Add(*length); time.Now().Before(end); {
+	end := time.Now().Add(*length)
+	for _, k := range p.kinds { // a short run is dealt only some kinds
+		if k.needs == identities {
+			s.suffer(newPlan(*seed, []*kind{k}).next())
+		}
+	}
+	for time.Now().Before(end) {
 		s.suffer(p.next())
 	}
+	s.checkRenewals()
 	s.finish()
 }

@@ -30,6 +30,7 @@ const (
 	ownDisks          // file systems of their own
 	group             // several masters
 	groupOnHosts      // both
+	identities        // a secure cluster
 )
 
 // Holds stay below what the programs are promised to get over: a mount that does not hear of the
@@ -56,6 +57,8 @@ var kinds = []*kind{
 	{"wipe the leader", 0, 8 * time.Second, group, wipeLeader},
 	{"part the leader from the other masters", 3 * time.Second, 15 * time.Second, groupOnHosts, partLeader},
 	{"lose the leader's host", 4 * time.Second, 20 * time.Second, groupOnHosts, loseHost},
+	{"rotate the CA", 0, 2 * time.Second, identities, rotateCA},
+	{"revoke a client", 0, 2 * time.Second, identities, revokeClient},
 }
 
 func killChunkserver(s *stage, f fault) {

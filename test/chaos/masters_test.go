@@ -50,7 +50,10 @@ func partLeader(s *stage, f fault) {
 // off first, so that no connection is reset.
 func loseHost(s *stage, f fault) {
 	if s.doomed == nil {
-		s.doomed, s.load = s.c.NewMount(), s.c.Load()
+		s.doomed = s.c.NewMount()
+	}
+	if s.load == nil {
+		s.load = s.c.Load()
 	}
 	leader := s.c.Leader()
 	chunkserver := s.c.Chunkservers[slices.Index(s.c.Masters, leader)]

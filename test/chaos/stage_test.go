@@ -38,7 +38,7 @@ type stage struct {
 	dir     string // of what the workers and the test tell each other
 	jobs    []*cluster.Job
 	doomed  *cluster.Mount // dies with a host; nil before the first
-	load    *cluster.Load  // on doomed
+	load    *cluster.Load  // on doomed, and on mounts that are revoked
 	said    time.Time      // when a line was printed last
 }
 
@@ -50,6 +50,7 @@ func newStage(t *testing.T, seed uint64) *stage {
 		Masters: *masters, SharedHosts: *masters > 1,
 		Chunkservers: servers, Replicas: replicas, MinReplicas: 2, ChunkSize: chunkSize,
 		ChunkdArgs: []string{"--scrub-period", "16s"},
+		MasterArgs: []string{"--certificate-lifetime", certificateLifetime.String()},
 	}
 	var err error
 	if s.network, err = cluster.NewNetwork(t); err != nil {
@@ -95,6 +96,8 @@ func (s *stage) has(n need) bool {
 		return *masters > 1
 	case groupOnHosts:
 		return s.has(group) && s.has(hosts)
+	case identities:
+		return s.c.Secure()
 	default:
 		return true
 	}

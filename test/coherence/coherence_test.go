@@ -14,6 +14,8 @@ import (
 
 func TestMain(m *testing.M) { cluster.Main(m) }
 
+func init() { cluster.SecureEvery(2) }
+
 // two is a cluster with two mounts.
 func two(t *testing.T, masterArgs ...string) (c *cluster.Cluster, a, b *cluster.Mount) {
 	t.Helper()
