@@ -14,6 +14,7 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // maxTokenInput bounds what is read in search of a token, in bytes.
@@ -58,7 +59,13 @@ distrifs join --master 10.0.0.1:9420 --credentials /srv/master/credentials <toke
 		if err != nil {
 			return err
 		}
-		joined, err := auth.Join(ctx, auth.JoinOptions{Token: token, Masters: masters, Dir: dir, Name: *name, Replace: *force})
+		o := auth.JoinOptions{Token: token, Masters: masters, Dir: dir, Name: *name, Replace: *force}
+		joined, err := auth.Join(ctx, o)
+		if proto.KindOf(err) == proto.WrongCluster {
+			if o.Masters = withOtherMasters(ctx, masters); len(o.Masters) > len(masters) {
+				joined, err = auth.Join(ctx, o)
+			}
+		}
 		if err != nil {
 			return err
 		}

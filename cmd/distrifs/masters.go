@@ -118,8 +118,12 @@ func dialMasters(ctx context.Context, list string) (*masterConn, error) {
 	if c.source, err = loginOf(ctx).open(list); err != nil {
 		return nil, err
 	}
+	if own := c.source.Credentials(); own != nil && own.Peer.Converting {
+		addresses = withOtherMasters(ctx, addresses)
+		c.addresses = addresses
+	}
 	c.source.RenewIfDue(ctx, addresses, nil)
-	c.Conn, err = leader.Dial(list, c.source.DialOption(), grpc.WithNoProxy(),
+	c.Conn, err = leader.Dial(strings.Join(addresses, ","), c.source.DialOption(), grpc.WithNoProxy(),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Dial, MinConnectTimeout: 3 * time.Second}))
 	if err != nil {
 		return nil, err
@@ -127,6 +131,26 @@ func dialMasters(ctx context.Context, list string) (*masterConn, error) {
 	ctx, c.stop = context.WithCancel(ctx)
 	c.renewal.Go(func() { c.source.Run(ctx, func() []string { return addresses }, nil) })
 	return c, nil
+}
+
+// withOtherMasters adds the members that the given masters name over an open connection. During a
+// conversion the given ones may not speak TLS yet. This is only a hint: TLS still checks each.
+func withOtherMasters(ctx context.Context, given []string) []string {
+	ctx, cancel := context.WithTimeout(withLogin(ctx, auth.None, nil), leader.MaxWait)
+	defer cancel()
+	conn, err := dialMasters(ctx, strings.Join(given, ","))
+	if err != nil {
+		return given
+	}
+	defer conn.Close()
+	group, _ := conn.List(ctx)
+	all := slices.Clone(given)
+	for _, m := range group.GetMasters() {
+		if !slices.Contains(all, m.Address) {
+			all = append(all, m.Address)
+		}
+	}
+	return all[:min(len(all), leader.MaxAddresses)]
 }
 
 // renew gets a certificate from the leader now. If that fails, the old one stays in use.

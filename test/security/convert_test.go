@@ -14,10 +14,12 @@ func TestConvertByHand(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Open: true, Masters: 3, ChunkSize: 1 << 20, Memory: true, MasterArgs: []string{"--lease-time", "4s"}})
 	u, load := newTerminal(t, c), c.Load(c.Mount(), c.Mount())
 	straggler := c.Mount()
+	all := u
+	u = u.at(c.Others(c.Leader())[0].Address) // which is among the last to speak TLS
 	step := func(role string, processes ...*cluster.Process) {
 		t.Helper()
 		u.expect("secure", u.refused("distrifs secure", "still open"), []string{"distrifs token create", "--role " + role, "distrifs join"})
-		u.ok("distrifs status", "STILL OPEN")
+		all.ok("distrifs status", "STILL OPEN")
 		u.ok("distrifs token create --uses 3 --role " + role + " >token")
 		for _, p := range processes {
 			if _, err := os.Stat(auth.File(p.Dir+"/credentials", auth.RoleMaster)); err == nil {
