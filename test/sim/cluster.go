@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/chunk"
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/proto"
 )
 
 const (
@@ -36,6 +37,7 @@ type cluster struct {
 
 	namesBehind bool // clients answer changes of names before they are durable
 
+	keys     keyring
 	group    *group
 	master   *machine // the one that has created the cluster
 	holder   *holder  // nil outside simulate
@@ -53,6 +55,7 @@ type cluster struct {
 
 // shape is the configuration that varies between seeds.
 type shape struct {
+	security
 	chunkservers    [chunkServers]string // endpoints
 	openChunks      int                  // few, so that chunk files are opened again
 	checkpointEvery time.Duration
@@ -88,7 +91,18 @@ func (s shape) start(seed uint64, log *slog.Logger) *cluster {
 	c := &cluster{shape: s, seed: seed, random: rand.New(rand.NewPCG(seed, 1)), network: newNetwork(seed), history: newHistory(), log: log}
 	c.group = c.newGroup()
 	c.master = c.group.all[0].machine
+	c.keys.stopped = make(chan struct{})
+	var err error
+	if s.credentials != "" {
+		err = c.prepareCredentials()
+	}
 	c.master.start()
+	if err == nil && c.keys.secured.Load() {
+		err = c.joinMachines()
+	}
+	if err != nil {
+		c.history.violate(fmt.Errorf("set up credentials: %w", err))
+	}
 	for _, name := range s.chunkservers {
 		m := c.machine(name, c.openChunkServer)
 		c.chunks = append(c.chunks, m)
@@ -98,18 +112,21 @@ func (s shape) start(seed uint64, log *slog.Logger) *cluster {
 }
 
 func (c *cluster) machine(name string, open func(*machine, *process) (server, error)) *machine {
-	return &machine{name: name, network: c.network, open: open, note: c.history.note, disk: disk.NewMem(), downs: 1}
+	return &machine{name: name, search: c.searchPath(name), network: c.network, open: open, note: c.history.note, disk: disk.NewMem(), downs: 1}
 }
 
 func (c *cluster) openChunkServer(m *machine, p *process) (server, error) {
 	return chunk.Open(chunk.Config{
 		Dirs: []string{"/disk"}, Master: c.group.addresses(nil), FS: m.view(p), Dial: p.dial, Boot: m.bootName(),
 		Logger: slog.New(indexWatcher{c.log.Handler(), c.history}).With("on", m.name), Together: 2, OpenChunks: c.openChunks, IndexAfter: indexAfter,
+		CredentialsSearch: m.search,
 	})
 }
 
 // stop ends everything in order.
 func (c *cluster) stop() (errs []error) {
+	close(c.keys.stopped)
+	c.keys.renewers.Wait()
 	for _, m := range c.mounts {
 		if m.lost {
 			continue
@@ -155,7 +172,11 @@ func (c *cluster) visitor(role string) (*mount, error) {
 		if swaps%2 == 1 {
 			continue
 		}
+		secured := c.keys.secured.Load()
 		m, err := c.dial(context.Background(), c.uniqueName(role), healTime)
+		if !secured && proto.KindOf(err) == proto.Unauthenticated {
+			continue // it started before its machine had joined
+		}
 		if err != nil || c.masterSwaps.Load() == swaps {
 			return m, err
 		}
@@ -169,7 +190,7 @@ func (c *cluster) dial(ctx context.Context, host string, timeout time.Duration) 
 	connection, err := client.Dial(ctx, c.group.addresses(nil), client.Options{
 		Name: host, Cred: root, Logger: c.log.With("on", host), DialTimeout: timeout, IOTimeout: timeout,
 		PermissionsChecked: true, KeepSetIDs: true, Atime: client.RelAtime, NamesBehind: c.namesBehind,
-		Dial: p.dial, DialOptions: []grpc.DialOption{grpc.WithContextDialer(p.dial)},
+		Credentials: c.clientCredentials(host), Dial: p.dial, DialOptions: []grpc.DialOption{grpc.WithContextDialer(p.dial)},
 	})
 	if err != nil {
 		p.kill()

@@ -74,7 +74,7 @@ func (c *cluster) storeFile(m *mount, r run) (proto.InodeID, error) {
 func (r *round) cloneChunkserver(random *rand.Rand) error {
 	original := oneOf(random, r.victims...)
 	clone := r.machine(r.uniqueName("clone"), r.openChunkServer)
-	clone.disk = original.copyDisk(random.Uint64())
+	clone.disk, clone.search = original.copyDisk(random.Uint64()), original.search
 	r.history.note("%s is copied to %s", original.name, clone.name)
 	time.Sleep(upTo(random, 3*time.Second))
 	r.history.note("%s starts", clone.name)

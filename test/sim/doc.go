@@ -2,7 +2,7 @@
 // simulated network and simulated disks. Workers call the filesystem at random while rounds of
 // overlapping faults happen. The seed also chooses whether 1, 3 or 5 masters start, how chunkservers
 // share hosts, the pace of the workers, and whether clients use metadata write-back, which three
-// seeds in four do.
+// seeds in four do. One seed in four is secure, with certificates that are renewed within the run.
 //
 // # What is checked
 //
@@ -22,6 +22,9 @@
 //   - A deposed leader answers nothing stale (partitions.go). No term has two leaders (observer.go).
 //   - After each round the group is whole and has one leader. The members' state hashes agree, and
 //     none is disqualified unless it was started from an older copy (group.go).
+//   - A revoked client is shut out within a lease time, and a client stays inside its export
+//     (security.go). A stranger gets no answer (stranger.go). Neither these nor a rotation of the CA
+//     or a conversion (conversion.go) cause errors for others.
 //
 // A fault that may cause errors brings its own clients, files and checks, as an episode. Add such
 // a fault that way: shortening it until no worker sees an error leaves recovery untested.
@@ -33,15 +36,17 @@
 // is reached by most of them at once, and a restored snapshot is older than snapshotWindow.
 // A frozen master loses its links, its disk, Raft's ticks and the clock that measures silence; its
 // other timers keep running. The older copy of a member starts only after the others have committed
-// something without it.
+// something without it. Credentials are real files, which no fault touches. The members do not
+// change during a conversion.
 //
 // # How to run it
 //
-//	go test ./test/sim                        seeds from 1 on for 30 s, as make test does
+//	go test ./test/sim                        seeds from 1 on for 27 s, as make test does
 //	go test ./test/sim -seeds 5000            so many seeds; -survey goes on after failures
 //	go test ./test/sim -for 8h -timeout 0     new seeds for so long
 //	go test ./test/sim -seed 4711             one seed; -log shows what the parts log
 //	go test ./test/sim -masters 3 -v          always start with so many; -v shows totals of events
+//	go test ./test/sim -secure                only secure clusters; -secure=false: none
 //	go test ./test/sim -cores 1               in one process, where -cpuprofile shows something
 //	go test ./test/sim -faults pause,full     only these kinds of faults (see faults.go), or none
 //

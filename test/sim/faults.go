@@ -44,6 +44,13 @@ const (
 	wipes     fault = "wipe"     // a member loses its disk and joins again
 	resizes   fault = "resize"   // the group grows or shrinks
 
+	// Faults of a secure cluster.
+	rotations   fault = "rotate"   // the CA is replaced
+	revocations fault = "revoke"   // a client is revoked while it writes
+	strangers   fault = "stranger" // a process without valid credentials keeps calling
+	exports     fault = "export"   // directories are exported while they are in use
+	conversions fault = "convert"  // the cluster starts open, and is secured in the first round
+
 	// blackouts are power losses of more machines than the cluster survives without losing
 	// what was not synced: one at most, at the end of a run.
 	blackouts fault = "blackout"
@@ -58,16 +65,20 @@ var (
 	// masterFaults can happen to any number of masters, groupFaults only to several.
 	masterFaults = []fault{crashes, hosts, restarts, resizes}
 	groupFaults  = []fault{transfers, splits, freezes, votes, badDisks, lags, wipes}
+
+	securityFaults = []fault{rotations, revocations, strangers, exports}
 )
 
 func (f fault) hitsMasters() bool {
 	return slices.Contains(masterFaults, f) || slices.Contains(groupFaults, f)
 }
 
+func (f fault) needsSecurity() bool { return f == conversions || slices.Contains(securityFaults, f) }
+
 var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, kills, powers, flips, sick, blackouts,
 	pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances,
-}, masterFaults, groupFaults)
+}, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
 func parseFaults(list string) (faults []fault, err error) {
@@ -112,7 +123,9 @@ func (c *cluster) newRound(load *workload, of []fault) *round {
 	r := &round{cluster: c, load: load, random: rand.New(rand.NewPCG(c.random.Uint64(), 0)), master: c.random.IntN(3) == 0}
 	members := c.group.members()
 	r.other = oneOf(c.random, members...)
-	r.faults = someOf(c.random, 1+c.random.IntN(4), slices.DeleteFunc(slices.Clone(of), fault.hitsMasters))
+	r.faults = someOf(c.random, 1+c.random.IntN(4), slices.DeleteFunc(slices.Clone(of), func(f fault) bool {
+		return f.hitsMasters() || f.needsSecurity()
+	}))
 	stale := slices.Contains(r.faults, staleMasters)
 	count, kinds := oneOf(c.random, 1, 1, 2, 3), slices.Concat(masterFaults, groupFaults)
 	if len(members) == 1 {
@@ -122,6 +135,9 @@ func (c *cluster) newRound(load *workload, of []fault) *round {
 	}
 	kinds = slices.DeleteFunc(slices.Clone(kinds), func(f fault) bool { return !slices.Contains(of, f) })
 	r.faults = append(r.faults, someOf(c.random, count, kinds)...)
+	if c.credentials != "" {
+		r.faults = append(r.faults, c.pickSecurityFaults(of)...)
+	}
 	victims := slices.Clone(c.chunks)
 	most := len(victims)
 	// A master learns that its directory is stale from the chunkservers that reach it at its start.
@@ -220,6 +236,8 @@ func (r *round) happen(f fault) {
 		r.episode(f, r.rollBackChunkserver)
 	case rebalances:
 		r.episode(f, r.moveReplicas)
+	case rotations, revocations, strangers, exports, conversions:
+		r.episode(f, func(random *rand.Rand) error { return securityEpisodes[f](r, random) })
 	case breaks, slows, parts:
 		l := r.link(m)
 		if r.group.has(m.name) && !(r.group.has(l.from) && r.group.has(l.to)) {

@@ -106,6 +106,7 @@ func (c *cluster) withSpace(change func() error) error {
 type creator struct {
 	cluster *cluster
 	mount   *mount
+	name    string // of dir, in the root
 	dir     proto.InodeID
 	closed  []string
 	last    proto.InodeID
@@ -114,8 +115,9 @@ type creator struct {
 var createdContent = content{{100, 1}}
 
 func (c *cluster) newCreator(m *mount) (*creator, error) {
-	dir, err := m.client.Mkdir(context.Background(), root, proto.RootInode, c.uniqueName("dir"), 0o777)
-	files := &creator{cluster: c, mount: m, dir: dir.Inode}
+	name := c.uniqueName("dir")
+	dir, err := m.client.Mkdir(context.Background(), root, proto.RootInode, name, 0o777)
+	files := &creator{cluster: c, mount: m, name: name, dir: dir.Inode}
 	for i := 0; err == nil && i < 5; i++ { // the first creations go to the master
 		err = files.create()
 	}

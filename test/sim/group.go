@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/meta"
@@ -111,7 +112,7 @@ func (c *cluster) openMaster(m *member, p *process) (server, error) {
 		Dir: "/master", FS: m.view(p), Dial: p.dial, Logger: c.observe(m, p), LeaseTime: leaseTime,
 		ChunkSize: chunkSize, Replicas: replicas, MinReplicas: minReplicas, CheckpointEvery: c.checkpointEvery,
 		SegmentBytes: c.segmentBytes, RetainBytes: c.retainBytes, AuditEvery: auditEvery,
-		Now: clock.now, RaftClock: clock,
+		Now: clock.now, RaftClock: clock, CredentialsSearch: m.search, CertificateLifetime: c.lifetime,
 	}
 	if m.joins.Load() {
 		cfg.Advertise, cfg.Join = address(m.name), c.group.addresses(m)
@@ -236,16 +237,28 @@ func machinesOf(members []*member) (machines []*machine) {
 
 // dialOptions are those of a tool that has no session.
 func (c *cluster) dialOptions(host string) []grpc.DialOption {
-	p := &process{host: host, network: c.network}
+	return c.dialOptionsAs(c.keys.tools, host)
+}
+
+// dialOptionsAs takes nil for no credentials.
+func (c *cluster) dialOptionsAs(as *auth.Source, host string) []grpc.DialOption {
+	p, transport := &process{host: host, network: c.network}, grpc.WithTransportCredentials(insecure.NewCredentials())
+	if as != nil {
+		transport = as.DialOption()
+	}
 	return []grpc.DialOption{
-		grpc.WithContextDialer(p.dial), grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(p.dial), transport,
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Dial, MinConnectTimeout: 2 * time.Second}),
 	}
 }
 
 // administer repeats an operator's command until it succeeds or the time is up.
 func (c *cluster) administer(limit time.Duration, command func(context.Context, *leader.Conn) error) error {
-	conn, err := leader.Dial(c.group.addresses(nil), c.dialOptions("admin")...)
+	return c.administerAs(c.keys.tools, limit, command)
+}
+
+func (c *cluster) administerAs(as *auth.Source, limit time.Duration, command func(context.Context, *leader.Conn) error) error {
+	conn, err := leader.Dial(c.group.addresses(nil), c.dialOptionsAs(as, "admin")...)
 	if err != nil {
 		return err
 	}

@@ -23,6 +23,7 @@ type server interface {
 // supervisors do.
 type machine struct {
 	name    string
+	search  []string // for credentials
 	network *network
 	open    func(m *machine, p *process) (server, error)
 	note    func(format string, args ...any)

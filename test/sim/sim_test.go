@@ -9,6 +9,7 @@ import (
 	"math"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"runtime"
 	"runtime/debug"
@@ -18,11 +19,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/distrifs/distrifs/internal/auth"
 )
 
 var (
 	seedFlag    = flag.Uint64("seed", 0, "only this seed; with -seeds the first of them")
-	seedsFlag   = flag.Int("seeds", 0, "so many seeds; 0: two thousand, or as many as 30 s are enough for")
+	seedsFlag   = flag.Int("seeds", 0, "so many seeds; 0: two thousand, or as many as 27 s are enough for")
 	forFlag     = flag.Duration("for", 0, "new seeds for so long, unless -seeds says how many")
 	coresFlag   = flag.Int("cores", runtime.NumCPU(), "so many processes share the seeds; a profile shows what one of one core does")
 	callsFlag   = flag.Int("calls", 30, "of each worker")
@@ -31,13 +34,22 @@ var (
 	behindFlag  = flag.Bool("behind", false, "in all runs, and not three in four, clients answer changes of names before they are durable")
 	surveyFlag  = flag.Bool("survey", false, "go on after a failing seed, and print no timelines")
 	logFlag     = flag.Bool("log", false, "show what the parts log")
+	secureFlag  *bool // nil: the seed chooses
 )
+
+func init() {
+	flag.BoolFunc("secure", "all seeds are secure, or with -secure=false none; default: one in four", func(text string) error {
+		on, err := strconv.ParseBool(text)
+		secureFlag = &on
+		return err
+	})
+}
 
 // What is enough if nobody said how much: seeds, and the real time in which they are begun.
 const (
 	usualSeeds  = 2000
-	usualBudget = 30 * time.Second
-	shortBudget = 10 * time.Second
+	usualBudget = 27 * time.Second
+	shortBudget = 8 * time.Second
 )
 
 // G1 to G8: whatever happens, the cluster is one filesystem.
@@ -84,9 +96,9 @@ func (w work) run(t *testing.T, totals map[string]int) (done int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	began := time.Now()
+	began, credentials := time.Now(), credentialsDir(t)
 	for done < w.count && (w.budget == 0 || time.Since(began) < w.budget) {
-		if !runSeed(t, w.first+uint64(done), faults, totals) && !*surveyFlag {
+		if !runSeed(t, w.first+uint64(done), faults, credentials, totals) && !*surveyFlag {
 			break
 		}
 		done++
@@ -104,10 +116,14 @@ func (w work) inProcesses(t *testing.T, count int, totals map[string]int) (done 
 			to = w.count
 		}
 		all.Go(func() {
-			output, err := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestSimulation$", "-test.v", "-test.timeout", "0", "-cores", "1",
-				"-seed", fmt.Sprint(w.first+uint64(from)), "-seeds", fmt.Sprint(to-from), "-for", w.budget.String(),
+			args := []string{"-test.run", "^TestSimulation$", "-test.v", "-test.timeout", "0", "-cores", "1",
+				"-seed", fmt.Sprint(w.first + uint64(from)), "-seeds", fmt.Sprint(to - from), "-for", w.budget.String(),
 				"-calls", fmt.Sprint(*callsFlag), "-masters", fmt.Sprint(*mastersFlag), "-faults", *faultsFlag, fmt.Sprintf("-behind=%v", *behindFlag),
-				fmt.Sprintf("-survey=%v", *surveyFlag), fmt.Sprintf("-log=%v", *logFlag)).CombinedOutput()
+				fmt.Sprintf("-survey=%v", *surveyFlag), fmt.Sprintf("-log=%v", *logFlag)}
+			if secureFlag != nil {
+				args = append(args, fmt.Sprintf("-secure=%v", *secureFlag))
+			}
+			output, err := exec.CommandContext(t.Context(), os.Args[0], args...).CombinedOutput()
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -132,8 +148,23 @@ var (
 	totalLine = regexp.MustCompile(`(?m): total (.+): (\d+)$`)
 )
 
+// credentialsDir returns a directory for credentials, in memory if possible because each renewal
+// syncs, and makes it the only place where clients look for any.
+func credentialsDir(t *testing.T) string {
+	dir, err := os.MkdirTemp("/dev/shm", "distrifs-sim-")
+	if err != nil {
+		dir = t.TempDir()
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir = filepath.Join(dir, "credentials")
+	t.Setenv("DISTRIFS_CREDENTIALS", "")
+	t.Setenv(auth.SearchVariable, filepath.Join(dir, adoptedDir))
+	return dir
+}
+
 // runSeed runs one seed and checks what happened; false: something is wrong.
-func runSeed(t *testing.T, seed uint64, faults []fault, totals map[string]int) bool {
+func runSeed(t *testing.T, seed uint64, faults []fault, credentials string, totals map[string]int) bool {
+	defer os.RemoveAll(credentials)
 	log := slog.New(slog.DiscardHandler)
 	if *logFlag {
 		log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
@@ -149,6 +180,10 @@ func runSeed(t *testing.T, seed uint64, faults []fault, totals map[string]int) b
 		shape := randomShape(seed)
 		shape.masters = cmp.Or(*mastersFlag, shape.masters)
 		totals[fmt.Sprintf("runs that begin with a group of %d", shape.masters)]++
+		if security, chosen := randomSecurity(seed, credentials, faults); *cmp.Or(secureFlag, &chosen) {
+			shape.security = security
+			totals["secure runs"]++
+		}
 		c := shape.start(seed, log)
 		h, c.namesBehind = c.history, *behindFlag || seed%4 != 0
 		if err := simulate(c, *callsFlag, faults); err != nil {

@@ -25,6 +25,7 @@ var dataFiles = []string{"f0", "f1", "log", "log0", "log1", "log2"}
 const (
 	placeFiles = 2 // of dataFiles
 	logFile    = "log"
+	namesDir   = "names" // holds the directories in a secure cluster, so that they can be exported
 )
 
 // isLog tells whether a file is appended to, and nothing else.
@@ -45,8 +46,16 @@ func newWorkload(c *cluster, m *mount) (*workload, error) {
 	w := &workload{cluster: c, inodes: map[string]proto.InodeID{}, numbers: map[string]*atomic.Int32{}}
 	// Fast workers race with each other; slow ones are still at work when long faults end.
 	w.pause = oneOf(c.random, 50*time.Millisecond, 50*time.Millisecond, time.Second)
+	parent := proto.RootInode
+	if c.credentials != "" {
+		attr, err := m.client.Mkdir(ctx, root, parent, namesDir, 0o777)
+		if err != nil {
+			return nil, err
+		}
+		parent, w.pause = attr.Inode, c.pause
+	}
 	for i := range w.dirs {
-		attr, err := m.client.Mkdir(ctx, root, proto.RootInode, fmt.Sprint("d", i), 0o777)
+		attr, err := m.client.Mkdir(ctx, root, parent, fmt.Sprint("d", i), 0o777)
 		if err != nil {
 			return nil, err
 		}

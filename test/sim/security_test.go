@@ -1,0 +1,91 @@
+package sim
+
+import (
+	"errors"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// stageSecure is stage for a cluster that is secure, or is about to be converted.
+func stageSecure(t *testing.T, startsOpen bool, act func(s *scene, r *round)) {
+	shape := shape{chunkservers: layouts[0], security: security{credentials: credentialsDir(t), startsOpen: startsOpen}}
+	synctest.Test(t, func(t *testing.T) {
+		c := shape.start(1, slog.New(slog.DiscardHandler))
+		defer c.stop()
+		c.namesBehind = true
+		s := &scene{t, c}
+		s.must(c.healed(s.mount(), false))
+		act(s, &round{cluster: c})
+	})
+}
+
+func TestRevokedClientFailsWithoutWaiting(t *testing.T) {
+	stageSecure(t, false, func(s *scene, r *round) {
+		m, identity, err := s.c.guest("outcast", nil)
+		s.must(err)
+		files, err := s.c.newCreator(m)
+		s.must(err)
+		f, err := s.c.createFile(m, 0)
+		s.must(err)
+		s.must(writeSynced(f, run{100, 1}, 0))
+		s.part(m, true)
+		_, err = m.client.Mkdir(s.Context(), root, files.dir, "not written back", 0o777)
+		s.must(err)
+		s.must((&outcast{round: r, mount: m}).revoke(identity))
+		s.part(m, false)
+		time.Sleep(leaseTime)
+
+		began := time.Now()
+		_, lookup := m.client.Lookup(s.Context(), root, proto.RootInode, "unknown")
+		for what, err := range map[string]error{
+			"lookup": lookup, "write": writeRun(f, run{100, 2}, 0), "sync": m.client.Sync(s.Context()), "close": m.close(),
+		} {
+			if proto.KindOf(err) != proto.Unauthenticated {
+				t.Errorf("%s: %v", what, err)
+			}
+		}
+		if took := time.Since(began); took > leaseTime {
+			t.Errorf("the refusals took %v", took)
+		}
+	})
+}
+
+func TestClientThatMissesTheConversionAdoptsCredentials(t *testing.T) {
+	for name, joinsLate := range map[string]bool{"joined before its return": false, "joined after a refusal": true} {
+		t.Run(name, func(t *testing.T) {
+			stageSecure(t, true, func(s *scene, r *round) {
+				if joinsLate {
+					t.Setenv(auth.SearchVariable, s.c.dirOf("late"))
+				}
+				m := s.mount()
+				files, err := s.c.newCreator(m)
+				s.must(err)
+				s.part(m, true)
+				_, err = m.client.Mkdir(s.Context(), root, files.dir, "not written back", 0o777)
+				s.must(err)
+				s.must(r.convert(fork(s.c.random))) // which waits for its session to expire
+				s.part(m, false)
+				if joinsLate {
+					if err := m.client.Sync(s.Context()); proto.KindOf(err) != proto.Unauthenticated {
+						t.Errorf("without credentials: %v", err)
+					}
+					_, err := s.c.enroll(s.c.keys.tools, "late", auth.RoleClient, nil)
+					s.must(err)
+					time.Sleep(leaseTime)
+				}
+				s.must(errors.Join(files.create(), m.client.Sync(s.Context()), files.verify(s.c.mounts[0])))
+				s.must(m.with(files.last, unix.O_RDWR, func(f *client.File) error { return writeSynced(f, run{100, 2}, 0) }))
+				_, err = s.c.mounts[0].client.Lookup(s.Context(), root, files.dir, "not written back")
+				s.must(err)
+			})
+		})
+	}
+}
