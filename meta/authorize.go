@@ -71,7 +71,7 @@ func (m *Master) auditCall(ctx context.Context, method string, req, reply any, e
 		details = append(details, "token", token.Id)
 	}
 	if err != nil {
-		details = append(details, "failed", err.Error())
+		details = append(details, "failed", auth.RedactTokens(err.Error()))
 	}
 	m.audit.Action(entryOf(ctx).Who(), path.Base(method), details...)
 }
@@ -86,7 +86,7 @@ func withoutBytes(req protobuf.Message) string {
 		return true
 	})
 	text := protojson.MarshalOptions{UseProtoNames: true}.Format(m.Interface())
-	return text[:min(len(text), 1024)]
+	return auth.RedactTokens(text[:min(len(text), 1024)])
 }
 
 func (m *Master) authorizeStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {

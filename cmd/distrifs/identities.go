@@ -43,6 +43,9 @@ distrifs identities revoke client-laptop`,
 		if err := checkAction(args, "list", "revoke NAME"); err != nil {
 			return err
 		}
+		if args[0] == "revoke" && auth.HasToken(args[1]) {
+			return cli.Usagef("that is a token, not the name of an identity; use 'distrifs token revoke'")
+		}
 		return withSecurity(ctx, *master, func(c securityClient) error {
 			if args[0] == "list" {
 				return listIdentities(ctx, c, *asJSON)

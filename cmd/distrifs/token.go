@@ -36,7 +36,7 @@ password until it is used.
 
   create  print a new token, and nothing else, on standard output
   list    show the tokens that can still be used, without their secrets
-  revoke  withdraw a token; identities that joined with it stay
+  revoke  withdraw a token, given by its id or in full; identities that joined with it stay
 
 The roles are master, chunkserver, client (files only) and admin (files and administration).
 The servers enforce a client's --export, --read-only and --root-squash.`,
@@ -64,6 +64,12 @@ distrifs token list`,
 			if request, err = o.request(flags); err != nil {
 				return err
 			}
+		} else if args[0] == "revoke" && auth.HasToken(args[1]) {
+			token, err := auth.ParseJoinToken(args[1])
+			if err != nil {
+				return err
+			}
+			args[1] = token.ID()
 		}
 		return withSecurity(ctx, *master, func(c securityClient) error {
 			switch args[0] {

@@ -90,4 +90,4 @@ func (a *Audit) Action(who, what string, details ...any) {
 	}
 }
 
-func clip(text string) string { return text[:min(len(text), maxAuditText)] }
+func clip(text string) string { return RedactTokens(text[:min(len(text), maxAuditText)]) }

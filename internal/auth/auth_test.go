@@ -312,6 +312,15 @@ func TestAuditIsRateLimited(t *testing.T) {
 	})
 }
 
+func TestAuditHidesPastedTokens(t *testing.T) {
+	var log bytes.Buffer
+	token := NewJoinToken(RoleAdmin).Text()
+	NewAudit(slog.New(slog.NewJSONHandler(&log, nil))).Refused("admin", "revoke "+token, errors.New(strings.ToUpper(token)))
+	if strings.Count(log.String(), "(a join token)") != 2 || strings.Contains(strings.ToLower(log.String()), token[len(token)-20:]) {
+		t.Errorf("the log has a secret: %s", &log)
+	}
+}
+
 func FuzzJoinToken(f *testing.F) {
 	f.Add(NewJoinToken(RoleMaster).Text())
 	f.Fuzz(func(t *testing.T, text string) {

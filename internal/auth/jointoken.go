@@ -1,9 +1,12 @@
 package auth
 
 import (
+	"crypto/sha256"
 	"encoding/base32"
 	"encoding/binary"
+	"encoding/hex"
 	"hash/crc32"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -40,6 +43,20 @@ func (t JoinToken) Text() string {
 
 // String keeps the secret out of logs.
 func (t JoinToken) String() string { return "(" + string(t.Role) + " token)" }
+
+// ID names the token in lists and logs. It reveals nothing about the secret.
+func (t JoinToken) ID() string {
+	sum := sha256.Sum256(t.Secret[:])
+	return hex.EncodeToString(sum[:6])
+}
+
+var tokenText = regexp.MustCompile(`(?i)` + TokenPrefix + `[a-z]+-[a-z0-9]{8,}`)
+
+// HasToken reports whether text contains a join token, even a mistyped one.
+func HasToken(text string) bool { return tokenText.MatchString(text) }
+
+// RedactTokens removes join tokens from text, where a user may have pasted one by mistake.
+func RedactTokens(text string) string { return tokenText.ReplaceAllString(text, "(a join token)") }
 
 // ParseJoinToken ignores case, surrounding quotes, and white space anywhere, such as a line break
 // from an e-mail. Its errors do not quote the text.

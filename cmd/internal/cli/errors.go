@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/distrifs/distrifs/internal/auth"
 )
 
 // ErrReported makes Main exit with status 1 silently: the command has printed its errors itself.
@@ -16,7 +18,7 @@ func PrintError(err error) {
 	if err == ErrReported {
 		return
 	}
-	fmt.Fprintf(os.Stderr, "%s: %s\n", filepath.Base(os.Args[0]), OneLine(err.Error()))
+	fmt.Fprintf(os.Stderr, "%s: %s\n", filepath.Base(os.Args[0]), auth.RedactTokens(OneLine(err.Error())))
 }
 
 // OneLine joins the non-empty lines of text with "; ", or with a space after a colon.

@@ -64,7 +64,7 @@ func (s *Service) CreateToken(ctx context.Context, by string, req *pb.CreateToke
 		return nil, err
 	}
 	hash := hashOf(req.Secret)
-	info.Id, info.Expires = fmt.Sprintf("%x", hash[:6]), time.Now().Unix()+int64(cmp.Or(req.TtlSeconds, uint64(defaultTTL.Seconds())))
+	info.Id, info.Expires = auth.JoinToken{Secret: [16]byte(req.Secret)}.ID(), time.Now().Unix()+int64(cmp.Or(req.TtlSeconds, uint64(defaultTTL.Seconds())))
 	var ca *auth.Authority
 	_, err = s.update(ctx, func(p *Policy, c *change) (err error) {
 		if ca, err = p.signer(); err != nil || p.tokens[tokenKey(hash)] != nil {
