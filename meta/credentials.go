@@ -83,7 +83,7 @@ func (m *Master) startSecurity() error {
 
 func (m *Master) leads() bool {
 	t, _ := m.currentTerm()
-	return t != nil
+	return t != nil && t.store.Leadership().Confirm()
 }
 
 func (m *Master) otherMasters() []string {

@@ -28,7 +28,7 @@ type KeeperConfig struct {
 	Lifetime time.Duration // of the certificates that it issues
 	Log      *slog.Logger
 	Dial     auth.DialFunc
-	// Leads reports whether this master's state is current.
+	// Leads reports whether this master's state is current. It waits while that is in doubt.
 	Leads func() bool
 	// Others returns the addresses of the other masters.
 	Others func() []string
@@ -99,9 +99,14 @@ func (k *Keeper) identify(p *Policy, peer auth.Peer) (*pb.IdentityRecord, error)
 		return proto.E(kind, "", "", fmt.Sprintf("the identity %q %s", peer.Name, why))
 	}
 	const remedy = "; get a new token and run 'distrifs join --force'"
-	switch id := p.identities[peer.ID]; {
-	case id == nil && !k.cfg.Leads():
-		return nil, refuse(proto.Unavailable, "is not known to this follower")
+	id := p.identities[peer.ID]
+	if id == nil { // a refusal is final, so it needs state that is known to be current
+		if !k.cfg.Leads() {
+			return nil, refuse(proto.Unavailable, "is not known to this follower")
+		}
+		id = k.Policy().identities[peer.ID]
+	}
+	switch {
 	case id == nil || !peer.Key.Equal(publicKey(id.PublicKey)) || id.Role != string(peer.Role) || id.Name != peer.Name:
 		return nil, refuse(proto.Unauthenticated, "is not known to this cluster, which may have been restored from before it joined"+remedy)
 	case id.Revoked != 0:
