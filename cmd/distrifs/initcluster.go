@@ -17,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta/backup"
+	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -73,6 +74,12 @@ func found(dir string, rekey bool) (proto.ClusterID, error) {
 		info, err := backup.Inspect(disk.OS, dir)
 		if err != nil {
 			return o.Cluster, fmt.Errorf("--rekey needs the directory of a stopped master: %w", err)
+		}
+		if size, err := wal.GroupSize(disk.OS, dir); err != nil {
+			return o.Cluster, err
+		} else if size > 1 {
+			return o.Cluster, fmt.Errorf("--rekey: %s is one of %d masters; give it new credentials with 'distrifs join', "+
+				"or, only if those of all masters are lost, stop them all and rekey a copy made by 'distrifs restore'", dir, size)
 		}
 		o.Cluster = info.Cluster
 	case used:

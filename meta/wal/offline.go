@@ -40,6 +40,15 @@ func Replay(opts Options, m Machine) error {
 	return r.replay()
 }
 
+// GroupSize returns how many members a stopped master last knew, itself included.
+func GroupSize(fsys disk.FS, dir string) (int, error) {
+	member, err := loadMember(fsys, dir)
+	if member == nil {
+		return 1, err
+	}
+	return max(len(member.members.Members), 1), nil
+}
+
 // CredentialsName is the subdirectory with a master's credentials, which may precede its log.
 const CredentialsName = "credentials"
 
