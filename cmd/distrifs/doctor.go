@@ -75,10 +75,15 @@ func (d diagnosis) verdict() verdict.Verdict {
 
 func (d *diagnosis) checkCluster(ctx context.Context, conn *leader.Conn) error {
 	status, err := queryStatus(ctx, conn)
-	if err != nil {
+	if proto.KindOf(err) == proto.NotPermitted {
+		return d.checkMasters(ctx, conn)
+	} else if err != nil {
 		return err
 	}
 	d.checkReach(ctx, status)
+	if v := verdict.Of(status, time.Now()); v.Severity != verdict.OK {
+		d.fail(v.Severity, "health", v.Problems[0].Summary, "Run 'distrifs health'.")
+	}
 	sent := time.Now()
 	if activity, err := queryActivity(ctx, conn); err != nil {
 		d.fail(verdict.Warning, "clocks", "The clocks could not be compared: "+cli.OneLine(err.Error()), "Compare them with date(1).")
@@ -86,6 +91,21 @@ func (d *diagnosis) checkCluster(ctx context.Context, conn *leader.Conn) error {
 		d.checkClocks(status, activity, sent, time.Now())
 	}
 	d.checkVersions(status, cli.Version())
+	return nil
+}
+
+// checkMasters checks what credentials other than an administrator's may see.
+func (d *diagnosis) checkMasters(ctx context.Context, conn *leader.Conn) error {
+	group, err := query(ctx, conn, dialLimit, func(ctx context.Context) (*pb.ListMastersReply, error) {
+		return pb.NewMastersClient(conn).List(ctx, &pb.ListMastersRequest{})
+	})
+	if err != nil {
+		return err
+	}
+	d.pass("credentials", "The cluster accepts these credentials. Checking chunkservers, clocks and versions needs an administrator's.")
+	if len(group.Masters) > 1 {
+		d.checkReach(ctx, &pb.StatusReply{Masters: group.Masters})
+	}
 	return nil
 }
 
@@ -125,9 +145,6 @@ func (d *diagnosis) checkReach(ctx context.Context, s *pb.StatusReply) {
 			d.fail(verdict.Critical, "reachable", fmt.Sprintf("The %s at %s runs, but cannot be reached from here: %v", one.role, one.address, one.err),
 				"Open its port in the firewall, or give it an address that clients can reach with --advertise.")
 		}
-	}
-	if v := verdict.Of(s, time.Now()); v.Severity != verdict.OK {
-		d.fail(v.Severity, "health", v.Problems[0].Summary, "Run 'distrifs health'.")
 	}
 }
 

@@ -163,6 +163,13 @@ func TestTokenCommands(t *testing.T) {
 	u.at(other.MasterList()).refused("distrifs status", "cluster")
 	u.ok("distrifs token revoke " + created.ID)
 	u.refused("distrifs join --credentials new "+created.Token, "revoked")
+
+	// A token that is pasted where a name belongs is never repeated, and revoking it works.
+	u.ok("distrifs token create --role admin >pasted; cut -d- -f3 pasted >secret")
+	u.refused("distrifs identities revoke $(cat pasted)", "token revoke")
+	u.ok("! distrifs join --credentials new --token-file $(cat pasted) 2>said; ! distrifs masters remove $(cat pasted) 2>>said")
+	u.ok("distrifs token revoke $(cat pasted) >>said; distrifs events >>said; ! grep -f secret said")
+	u.refused("distrifs join --credentials new pasted", "revoked")
 	u.eventually(`test "$(distrifs token list | wc -l)" = 1`)
 	u.refused("distrifs join --credentials new expired", "expired")
 	u.ok("test ! -e new/client.pem")
@@ -188,6 +195,7 @@ func TestRolesOfCommands(t *testing.T) {
 	u.ok("rm " + auth.File(c.AdminDir(), auth.RoleAdmin))
 	u.ok("distrifs df; distrifs cat :/file", "private")
 	u.refused("distrifs status", "client")
+	u.ok("distrifs doctor || test $? = 1", "accepts these credentials")
 	u.refused("distrifs token create --role admin", "client")
 	u.ok("distrifs token create --role admin --name again --credentials " + c.Master.Credentials + " | distrifs join")
 	u.ok("distrifs identities list --json", `"name": "again"`)
@@ -197,6 +205,16 @@ func TestRolesOfCommands(t *testing.T) {
 		u.ok("rm -rf offline; cp -a "+c.AdminDir()+" offline; distrifs ca rotate", "rotated")
 		u.on("offline").ok("distrifs " + line)
 	}
+}
+
+func TestRekeyRefusesAMemberOfAGroup(t *testing.T) {
+	t.Parallel()
+	c := cluster.Start(t, cluster.Options{Secure: true, Masters: 3, Chunkservers: 1, Memory: true})
+	u, member := newTerminal(t, c), c.Masters[1]
+	member.Stop()
+	u.refused("distrifs init --rekey --dir "+member.Dir, "one of 3 masters")
+	member.Launch()
+	c.WaitMasters()
 }
 
 func TestRevokedMountFailsAndUnmounts(t *testing.T) {
