@@ -6,9 +6,11 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/distrifs/distrifs/proto"
@@ -198,7 +200,9 @@ func (e *Entry) handshake(own *Credentials, local *net.UnixConn) error {
 	c, config := &Conn{wire: &wire{Conn: conn}, own: own.Peer}, baseConfig()
 	config.ClientAuth, config.Certificates = tls.RequestClientCert, []tls.Certificate{*own.tls()}
 	session := tls.Server(c.wire, config)
-	if err := session.Handshake(); err != nil {
+	if err := session.Handshake(); hungUp(err) {
+		return err // not a refusal: a client abandons its other dials once one master answers
+	} else if err != nil {
 		return proto.E(proto.Unauthenticated, "", "", fmt.Sprintf("the TLS handshake failed: %.200v", err))
 	}
 	c.Conn, e.Conn, e.usesTLS = session, c, true
@@ -212,6 +216,10 @@ func (e *Entry) handshake(own *Credentials, local *net.UnixConn) error {
 		return checkBinding(c, local)
 	}
 	return nil
+}
+
+func hungUp(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // ErrNoCredentials is the refusal of a peer that has presented no certificate.

@@ -75,7 +75,7 @@ func (c *Caller) Confine(st *state.State, req any) error {
 }
 
 func (c *Caller) readOnly() error {
-	return c.refuse(proto.ReadOnly, "change", fmt.Sprintf("%q", c.Export.Path), "it is exported read-only")
+	return c.refuse(proto.ReadOnly, "change", "a file", fmt.Sprintf("%q is exported read-only", c.Export.Path))
 }
 
 // confineRead handles the requests that need not change anything.

@@ -159,7 +159,7 @@ func (p *Policy) shareCAs(c *change, master *pb.IdentityRecord) error {
 
 // ListIdentities returns all identities by name.
 func (s *Service) ListIdentities() *pb.ListIdentitiesReply {
-	connections := map[uint64]uint32{}
+	connections := map[uint64]uint32{s.keeper.Policy().self: 1}
 	for _, e := range s.keeper.gate.Admitted() {
 		if e.Peer != nil {
 			connections[e.Peer.ID]++
