@@ -35,6 +35,7 @@ reaches every server, and whether clocks and versions agree. Run it on the machi
 problem. It changes nothing. The exit status is 0, 1 for warnings, or 2 if something will fail.`,
 		Example: "distrifs doctor --master 10.0.0.1",
 	}
+	cli.MarkAsCheck(c)
 	asJSON := jsonFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
 		var d diagnosis
@@ -81,8 +82,10 @@ func (d *diagnosis) checkCluster(ctx context.Context, conn *leader.Conn) error {
 		return err
 	}
 	d.checkReach(ctx, status)
-	if v := verdict.Of(status, time.Now()); v.Severity != verdict.OK {
-		d.fail(v.Severity, "health", v.Problems[0].Summary, "Run 'distrifs health'.")
+	for _, p := range verdict.Of(status, time.Now()).Problems {
+		if p.Severity != verdict.OK {
+			d.fail(p.Severity, "health", p.Summary, p.Remedy)
+		}
 	}
 	sent := time.Now()
 	if activity, err := queryActivity(ctx, conn); err != nil {
@@ -137,7 +140,7 @@ func (d *diagnosis) checkReach(ctx context.Context, s *pb.StatusReply) {
 			return one.err
 		})
 	}
-	if group.Wait() == nil {
+	if group.Wait() == nil && len(servers) > 0 {
 		d.pass("reachable", fmt.Sprintf("All %s that the leader sees accept connections from here.", counted(uint64(len(servers)), "server")))
 	}
 	for _, one := range servers {

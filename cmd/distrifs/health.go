@@ -28,6 +28,7 @@ func healthCommand(master *string) *cobra.Command {
 		Example: `distrifs health
 distrifs health --json`,
 	}
+	cli.MarkAsCheck(c)
 	asJSON := jsonFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
 		var v verdict.Verdict

@@ -55,9 +55,9 @@ func NoLeader(reason string) Verdict {
 func Of(s *pb.StatusReply, now time.Time) Verdict {
 	j := &judge{s, []Problem{}}
 	j.service()
+	j.chunkservers() // causes before their effects
 	j.chunks()
 	j.writes()
-	j.chunkservers()
 	j.disks()
 	j.masters()
 	j.security(now)
@@ -180,8 +180,12 @@ const lowSpace = 10
 
 func (j *judge) chunkservers() {
 	if dead := filter(j.Nodes, Dead); len(dead) > 0 {
+		first := ""
+		if InService(j.StatusReply) < j.Replicas {
+			first = "add a replacement, then "
+		}
 		j.add(Warning, "dead_chunkservers", listed(dead, "chunkserver is down", "chunkservers are down", nodeName),
-			"Start each one again. If one is gone for good, run 'distrifs decommission NODE'.")
+			"Start each one again. If one is gone for good, "+first+"run 'distrifs decommission NODE'.")
 	}
 	if len(j.Refused) > 0 {
 		j.add(Warning, "refused_chunkservers", listed(j.Refused, "chunkserver is refused", "chunkservers are refused",

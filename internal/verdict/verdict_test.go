@@ -42,7 +42,7 @@ func TestVerdicts(t *testing.T) {
 		{func(*status) {}, OK, "", true},
 		{func(s *status) { s.Replicas, s.MinReplicas = 1, 1 }, OK, "", false},
 		{each(die, 1), Warning, "dead_chunkservers", true},
-		{each(die, 2), Warning, "too_few_chunkservers dead_chunkservers", true},
+		{each(die, 2), Warning, "dead_chunkservers too_few_chunkservers", true},
 		{each(die, 4), Critical, "writes_blocked dead_chunkservers", false},
 		{func(s *status) { s.Nodes = nil }, Critical, "writes_blocked", false},
 		{each(func(n *pb.NodeStatus) { n.Alive, n.Maintenance = false, 1 }, 1), OK, "maintenance", true},
@@ -78,6 +78,16 @@ func TestVerdicts(t *testing.T) {
 		}
 		if v.Severity != c.severity || strings.Join(codes, " ") != c.codes || strings.Contains(v.Headline, "safe") != c.safe {
 			t.Errorf("case %d: got %v, %q, %q; want %v, %q", i, v.Severity, codes, v.Headline, c.severity, c.codes)
+		}
+	}
+}
+
+func TestRemedyForADeadChunkserverCanBeFollowed(t *testing.T) {
+	for nodes, replace := range map[int]bool{3: true, 4: false} {
+		s := healthy(nodes)
+		each(die, 1)(s)
+		if remedy := Of(s, time.Now()).Problems[0].Remedy; strings.Contains(remedy, "replacement") != replace {
+			t.Errorf("%d chunkservers: %s", nodes, remedy)
 		}
 	}
 }

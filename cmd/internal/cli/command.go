@@ -32,6 +32,9 @@ func Main(root *cobra.Command) {
 	}
 	if err != nil {
 		PrintError(err)
+		if _, ok := errors.AsType[failedCheck](err); ok {
+			os.Exit(2)
+		}
 		os.Exit(1)
 	}
 	os.Exit(0)
@@ -60,10 +63,22 @@ func Execute(ctx context.Context, root *cobra.Command, args []string, stdout io.
 		cmd, err = root.ExecuteContextC(ctx)
 	}
 	if usage, ok := errors.AsType[*usageError](err); ok && usage.command == "" {
-		return &usageError{text: err.Error(), command: cmd.CommandPath()}
+		err = &usageError{text: err.Error(), command: cmd.CommandPath()}
+	}
+	if err != nil && cmd.Annotations[checkAnnotation] != "" {
+		return failedCheck{err}
 	}
 	return err
 }
+
+const checkAnnotation = "check"
+
+// MarkAsCheck makes a command's errors exit with 2, because its status 1 means a mere warning.
+func MarkAsCheck(c *cobra.Command) { c.Annotations = map[string]string{checkAnnotation: "yes"} }
+
+type failedCheck struct{ error }
+
+func (e failedCheck) Unwrap() error { return e.error }
 
 func configure(root *cobra.Command) {
 	root.SilenceErrors, root.SilenceUsage, root.CompletionOptions.DisableDefaultCmd = true, true, true
