@@ -30,6 +30,7 @@ type event struct {
 	at                            time.Time
 	level, message, topic, detail string
 	count                         uint64
+	ordered                       bool // an operator's order, whose place among the others matters
 }
 
 // Logger returns a logger that writes to log and to e, whatever the level of log.
@@ -51,7 +52,7 @@ func (e *Events) add(v event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for i, old := range slices.Backward(e.list) {
-		if v.at.Sub(old.at) > mergeWithin {
+		if v.ordered || v.at.Sub(old.at) > mergeWithin {
 			break
 		}
 		if old.message == v.message && old.topic == v.topic {
@@ -93,7 +94,8 @@ func (r recorder) Handle(_ context.Context, record slog.Record) error {
 			value = quoted
 		}
 		parts = append(parts, a.Key+"="+value)
-		if slices.Contains([]string{"node", "address", "master", "leader", "session", "move", "on", "what", "identity"}, a.Key) {
+		v.ordered = v.ordered || a.Key == "move"
+		if slices.Contains([]string{"node", "address", "master", "leader", "session", "what", "identity"}, a.Key) {
 			v.topic += " " + value
 		}
 	}
