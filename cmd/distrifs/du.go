@@ -41,8 +41,8 @@ func duCommand(master *string) *cobra.Command {
 		Short: "Show how much space directories take",
 		Args:  cli.Args(0, -1),
 		Long: `Show the space and the number of files below each directory, like du -h. Sizes are before
-replication. Holes do not count, a file with several names counts once for each PATH, and
-reflinked copies count in full. The default PATH is :/.`,
+replication. A hole counts if data follows it in the same 64 MiB chunk. A file with several
+names counts once for each PATH, and reflinked copies count in full. The default PATH is :/.`,
 		Example: `distrifs du -d 1
 distrifs du -s :/home :/projects`,
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -123,6 +125,10 @@ func operate(ctx context.Context, master, name string, req *pb.OperateRequest, t
 			if req.Node, err = findNode(status.Nodes, name); err != nil {
 				return err
 			}
+			if req.Move == pb.Move_MOVE_DECOMMISSION && !req.On &&
+				!slices.ContainsFunc(status.Nodes, func(n *pb.NodeStatus) bool { return n.Node == req.Node && n.Decommissioned }) {
+				fmt.Fprintf(os.Stderr, "warning: chunkserver %d was not being decommissioned\n", req.Node)
+			}
 		}
 		reply, err := c.Operate(ctx, req)
 		if err != nil {
@@ -168,7 +174,7 @@ func isOnHost(address, host string) bool {
 // findNode finds a chunkserver by number, address or host. One that came back with empty folders
 // is a new one, at the address of the old.
 func findNode(nodes []*pb.NodeStatus, name string) (uint32, error) {
-	number, err := strconv.ParseUint(name, 10, 32)
+	number, err := strconv.ParseUint(strings.TrimPrefix(name, "#"), 10, 32)
 	var found []uint32
 	for _, n := range nodes {
 		if err == nil && uint64(n.Node) == number || n.Address == name || err != nil && isOnHost(n.Address, name) {

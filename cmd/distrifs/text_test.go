@@ -154,7 +154,7 @@ func TestRepairText(t *testing.T) {
 
 func TestFindNode(t *testing.T) {
 	nodes := []*pb.NodeStatus{{Node: 1, Address: "a:1"}, {Node: 2, Address: "b:1"}}
-	for _, name := range []string{"2", "b:1", "b"} {
+	for _, name := range []string{"2", "#2", "b:1", "b"} {
 		if got, err := findNode(nodes, name); got != 2 || err != nil {
 			t.Errorf("%s: %d, %v", name, got, err)
 		}
