@@ -94,6 +94,17 @@ func TestMeterIsBounded(t *testing.T) {
 	})
 }
 
+func TestOrdersAreNotMerged(t *testing.T) {
+	var e Events
+	log := e.Logger(slog.New(slog.DiscardHandler))
+	for _, on := range []bool{true, false, true} {
+		log.Info("operator request", "move", "maintenance", "node", 1, "on", on)
+	}
+	if list := e.List(); len(list) != 3 {
+		t.Errorf("events %v", list)
+	}
+}
+
 func TestEvents(t *testing.T) {
 	var e Events
 	log := e.Logger(slog.New(slog.DiscardHandler))
