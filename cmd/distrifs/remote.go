@@ -55,7 +55,7 @@ func parseLocation(text, defaultMaster string) location {
 	host, rest, ok := strings.Cut(text, ":/")
 	if !ok || strings.Contains(host, "/") {
 		match := relativeRemote.FindStringSubmatch(text)
-		if match == nil {
+		if match == nil || text == ":" {
 			return local
 		}
 		first, _, _ := strings.Cut(text, "/")

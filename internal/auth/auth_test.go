@@ -152,6 +152,7 @@ func TestIdleStrangersAreBoundedAndLockNobodyOut(t *testing.T) {
 			t.Error(err)
 		}
 		time.Sleep(handshakeTimeout + time.Second)
+		synctest.Wait()
 		if len(ended) != 2*MaxPendingPerHost || len(gate.pending) != 0 {
 			t.Errorf("%d connections are still pending", len(gate.pending))
 		}
