@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"hash/crc32"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -41,6 +42,21 @@ func Main(m *testing.M) {
 // WithoutRaceDetector selects programs built without the race detector, which makes them several
 // times faster. A package that tests semantics rather than concurrency calls it from init.
 func WithoutRaceDetector() { binaries.plain = true }
+
+// raceEvery is set by RaceEvery; 0 means all tests.
+var raceEvery uint32
+
+// RaceEvery keeps the race detector in the servers and mounts of one test in n, chosen by the test's
+// name, because it triples their CPU time. A package calls it from init. DISTRIFS_TEST_RACE=1
+// selects all tests, and DISTRIFS_TEST_RACE=0 none.
+func RaceEvery(n uint32) { raceEvery = n }
+
+func raceByDefault(t testing.TB) bool {
+	if value := os.Getenv("DISTRIFS_TEST_RACE"); value != "" {
+		return value != "0"
+	}
+	return raceEvery == 0 || crc32.ChecksumIEEE([]byte(t.Name()))>>8%raceEvery == 0 // SecureEvery uses the low bits
+}
 
 // Binary gives the path of one of our programs.
 func Binary(t testing.TB, name string) string {

@@ -62,6 +62,7 @@ func Start(t testing.TB, o Options) *Cluster {
 	if o.MinReplicas == 0 {
 		o.MinReplicas = min(2, o.Replicas)
 	}
+	o.Plain = o.Plain || !raceByDefault(t)
 	o.Secure = o.Secure || !o.Open && secureByDefault(t)
 	c := &Cluster{Dir: folder(t, o.Memory), t: t, o: o}
 	t.Cleanup(c.cleanUp)

@@ -14,7 +14,10 @@ import (
 
 func TestMain(m *testing.M) { cluster.Main(m) }
 
-func init() { cluster.SecureEvery(2) }
+func init() {
+	cluster.SecureEvery(2)
+	cluster.RaceEvery(4)
+}
 
 // two is a cluster with two mounts.
 func two(t *testing.T, masterArgs ...string) (c *cluster.Cluster, a, b *cluster.Mount) {

@@ -13,6 +13,8 @@ import (
 
 func TestMain(m *testing.M) { cluster.Main(m) }
 
+func init() { cluster.RaceEvery(3) }
+
 // rounds of killing the master.
 const rounds = 50
 
