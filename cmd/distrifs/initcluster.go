@@ -17,7 +17,6 @@ import (
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta/backup"
-	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -75,7 +74,7 @@ func found(dir string, rekey bool) (proto.ClusterID, error) {
 		if err != nil {
 			return o.Cluster, fmt.Errorf("--rekey needs the directory of a stopped master: %w", err)
 		}
-		if size, err := wal.GroupSize(disk.OS, dir); err != nil {
+		if size, err := backup.GroupSize(disk.OS, dir); err != nil {
 			return o.Cluster, err
 		} else if size > 1 {
 			return o.Cluster, fmt.Errorf("--rekey: %s is one of %d masters; give it new credentials with 'distrifs join', "+

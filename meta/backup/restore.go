@@ -78,6 +78,9 @@ func Inspect(fsys disk.FS, source string) (Info, error) {
 	return info, nil
 }
 
+// GroupSize returns how many masters the group had when the one in dir stopped.
+func GroupSize(fsys disk.FS, dir string) (int, error) { return wal.GroupSize(fsys, dir) }
+
 func readSource(fsys disk.FS, source string) (*state.State, Info, error) {
 	st, info, err := loadSource(fsys, source)
 	if err == nil {
