@@ -140,6 +140,7 @@ func (c *cluster) connect(m *member) {
 	ctx, cancel := context.WithCancel(context.Background())
 	transport := New(ctx, Config{
 		Group: m.Group, Log: slog.New(slog.DiscardHandler), Foreign: func(*pb.PeerHello) { m.foreign.Add(1) },
+		Outdated: func() <-chan struct{} { return nil },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			if l := c.members[address[0]-'0'].listener.Load(); l != nil {
 				return l.DialContext(ctx)

@@ -86,27 +86,34 @@ func (k *Keeper) IsOpen() bool {
 // Check refuses a peer that the log does not vouch for. Only a follower, whose log may lag, takes
 // the CA's word for another master: that may be the leader from which it has to catch up.
 func (k *Keeper) Check(peer auth.Peer) error {
-	p := k.Policy()
-	if p.identities[peer.ID] == nil && peer.Role == auth.RoleMaster && !k.cfg.Leads() {
+	p, current := k.policyFor(peer)
+	if !current && peer.Role == auth.RoleMaster {
 		return nil
 	}
-	_, err := k.identify(p, peer)
+	_, err := identify(p, current, peer)
 	return err
 }
 
-func (k *Keeper) identify(p *Policy, peer auth.Peer) (*pb.IdentityRecord, error) {
+// policyFor reports whether the policy is recent enough to judge peer. One that lacks the identity
+// must have been read after the leadership was confirmed, because a refusal is final.
+func (k *Keeper) policyFor(peer auth.Peer) (p *Policy, current bool) {
+	if p = k.Policy(); p.identities[peer.ID] != nil {
+		return p, true
+	}
+	if !k.cfg.Leads() {
+		return p, false
+	}
+	return k.Policy(), true
+}
+
+func identify(p *Policy, current bool, peer auth.Peer) (*pb.IdentityRecord, error) {
 	refuse := func(kind proto.Kind, why string) error {
 		return proto.E(kind, "", "", fmt.Sprintf("the identity %q %s", peer.Name, why))
 	}
 	const remedy = "; get a new token and run 'distrifs join --force'"
-	id := p.identities[peer.ID]
-	if id == nil { // a refusal is final, so it needs state that is known to be current
-		if !k.cfg.Leads() {
-			return nil, refuse(proto.Unavailable, "is not known to this follower")
-		}
-		id = k.Policy().identities[peer.ID]
-	}
-	switch {
+	switch id := p.identities[peer.ID]; {
+	case !current:
+		return nil, refuse(proto.Unavailable, "is not known to this follower")
 	case id == nil || !peer.Key.Equal(publicKey(id.PublicKey)) || id.Role != string(peer.Role) || id.Name != peer.Name:
 		return nil, refuse(proto.Unauthenticated, "is not known to this cluster, which may have been restored from before it joined"+remedy)
 	case id.Revoked != 0:
@@ -120,8 +127,8 @@ func timeText(unix int64) string { return time.Unix(unix, 0).UTC().Format(time.D
 
 // Renew issues a certificate to a peer that has proven its key.
 func (k *Keeper) Renew(peer auth.Peer) (*pb.Certificate, error) {
-	p := k.Policy()
-	id, err := k.identify(p, peer)
+	p, current := k.policyFor(peer)
+	id, err := identify(p, current, peer)
 	if err != nil {
 		return nil, err
 	}

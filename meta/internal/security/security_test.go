@@ -65,9 +65,8 @@ func TestAnUnreadableRecordAdmitsNobody(t *testing.T) {
 
 func TestAStolenCAKeyImpersonatesNobody(t *testing.T) {
 	p, _ := policyOf(t, golden(t)...)
-	k := &Keeper{cfg: KeeperConfig{Leads: func() bool { return true }}}
 	genuine := auth.Peer{ID: 7, Name: "c", Role: auth.RoleClient, Key: make([]byte, ed25519.PublicKeySize)}
-	if _, err := k.identify(p, genuine); err != nil {
+	if _, err := identify(p, true, genuine); err != nil {
 		t.Fatal(err)
 	}
 	for name, forge := range map[string]func(*auth.Peer){
@@ -78,9 +77,12 @@ func TestAStolenCAKeyImpersonatesNobody(t *testing.T) {
 	} {
 		forged := genuine
 		forge(&forged)
-		if _, err := k.identify(p, forged); proto.KindOf(err) != proto.Unauthenticated {
+		if _, err := identify(p, true, forged); proto.KindOf(err) != proto.Unauthenticated {
 			t.Errorf("another %s: %v", name, err)
 		}
+	}
+	if _, err := identify(p, false, auth.Peer{ID: 99}); proto.KindOf(err) != proto.Unavailable {
+		t.Errorf("a master whose state may be old: %v", err)
 	}
 }
 
