@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/distrifs/distrifs/internal/disk"
@@ -140,7 +141,8 @@ func (c *cluster) connect(m *member) {
 	ctx, cancel := context.WithCancel(context.Background())
 	transport := New(ctx, Config{
 		Group: m.Group, Log: slog.New(slog.DiscardHandler), Foreign: func(*pb.PeerHello) { m.foreign.Add(1) },
-		Outdated: func() <-chan struct{} { return nil },
+		Credentials: grpc.WithTransportCredentials(insecure.NewCredentials()),
+		Outdated:    func() <-chan struct{} { return nil },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			if l := c.members[address[0]-'0'].listener.Load(); l != nil {
 				return l.DialContext(ctx)
