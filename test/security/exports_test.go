@@ -144,5 +144,5 @@ func TestExportUnderLoadAndAcrossAFailover(t *testing.T) {
 	load.Finish()
 	u := newTerminal(t, c)
 	u.refused("distrifs mv :/projects/a/load-0 :/projects/moved", "cross-device")
-	u.ok("distrifs fsck")
+	u.eventually("distrifs fsck") // it refuses until the chunkservers have reported to the new leader
 }
