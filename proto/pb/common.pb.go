@@ -507,6 +507,7 @@ type ChunkLocation struct {
 	Fresh         bool                   `protobuf:"varint,7,opt,name=fresh,proto3" json:"fresh,omitempty"`                            // made with this answer, for who gets it: nobody has written to it
 	ReadToken     []byte                 `protobuf:"bytes,8,opt,name=read_token,json=readToken,proto3" json:"read_token,omitempty"`    // a proto.ChunkToken for any replica; only for callers with credentials
 	ChainToken    []byte                 `protobuf:"bytes,9,opt,name=chain_token,json=chainToken,proto3" json:"chain_token,omitempty"` // likewise for this chain, to write and sync or only to sync
+	Coding        *Coding                `protobuf:"bytes,10,opt,name=coding,proto3" json:"coding,omitempty"`                          // present: the chain is empty, and the chunk is committed, shared and durable
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -604,6 +605,176 @@ func (x *ChunkLocation) GetChainToken() []byte {
 	return nil
 }
 
+func (x *ChunkLocation) GetCoding() *Coding {
+	if x != nil {
+		return x.Coding
+	}
+	return nil
+}
+
+// Coding says how a chunk is erasure-coded, and where its shards are. Package internal/erasure
+// specifies the format.
+type Coding struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          uint32                 `protobuf:"varint,1,opt,name=data,proto3" json:"data,omitempty"`     // shards, 2 to 16
+	Parity        uint32                 `protobuf:"varint,2,opt,name=parity,proto3" json:"parity,omitempty"` // shards, 1 to 4
+	Cell          uint32                 `protobuf:"varint,3,opt,name=cell,proto3" json:"cell,omitempty"`     // bytes; a power of two from 4 KiB to 64 KiB
+	Length        uint64                 `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"` // of the chunk
+	Matrix        uint32                 `protobuf:"varint,5,opt,name=matrix,proto3" json:"matrix,omitempty"` // erasure.Matrix
+	Shards        []*Shard               `protobuf:"bytes,6,rep,name=shards,proto3" json:"shards,omitempty"`  // all of them, data shards first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Coding) Reset() {
+	*x = Coding{}
+	mi := &file_common_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Coding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Coding) ProtoMessage() {}
+
+func (x *Coding) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Coding.ProtoReflect.Descriptor instead.
+func (*Coding) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Coding) GetData() uint32 {
+	if x != nil {
+		return x.Data
+	}
+	return 0
+}
+
+func (x *Coding) GetParity() uint32 {
+	if x != nil {
+		return x.Parity
+	}
+	return 0
+}
+
+func (x *Coding) GetCell() uint32 {
+	if x != nil {
+		return x.Cell
+	}
+	return 0
+}
+
+func (x *Coding) GetLength() uint64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *Coding) GetMatrix() uint32 {
+	if x != nil {
+		return x.Matrix
+	}
+	return 0
+}
+
+func (x *Coding) GetShards() []*Shard {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
+// Shard is an ordinary chunk with one replica that never changes.
+type Shard struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Replica       *Replica               `protobuf:"bytes,3,opt,name=replica,proto3" json:"replica,omitempty"`                      // absent or without an address: unavailable
+	Checksum      uint64                 `protobuf:"fixed64,4,opt,name=checksum,proto3" json:"checksum,omitempty"`                  // of the whole shard; only chunkservers need it
+	ReadToken     []byte                 `protobuf:"bytes,5,opt,name=read_token,json=readToken,proto3" json:"read_token,omitempty"` // as in ChunkLocation
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Shard) Reset() {
+	*x = Shard{}
+	mi := &file_common_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Shard) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Shard) ProtoMessage() {}
+
+func (x *Shard) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Shard.ProtoReflect.Descriptor instead.
+func (*Shard) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Shard) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *Shard) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *Shard) GetReplica() *Replica {
+	if x != nil {
+		return x.Replica
+	}
+	return nil
+}
+
+func (x *Shard) GetChecksum() uint64 {
+	if x != nil {
+		return x.Checksum
+	}
+	return 0
+}
+
+func (x *Shard) GetReadToken() []byte {
+	if x != nil {
+		return x.ReadToken
+	}
+	return nil
+}
+
 // SecurityState is what a master announces to its peers.
 type SecurityState struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -615,7 +786,7 @@ type SecurityState struct {
 
 func (x *SecurityState) Reset() {
 	*x = SecurityState{}
-	mi := &file_common_proto_msgTypes[5]
+	mi := &file_common_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -627,7 +798,7 @@ func (x *SecurityState) String() string {
 func (*SecurityState) ProtoMessage() {}
 
 func (x *SecurityState) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[5]
+	mi := &file_common_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -640,7 +811,7 @@ func (x *SecurityState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityState.ProtoReflect.Descriptor instead.
 func (*SecurityState) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{5}
+	return file_common_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SecurityState) GetPhase() SecurityPhase {
@@ -671,7 +842,7 @@ type Export struct {
 
 func (x *Export) Reset() {
 	*x = Export{}
-	mi := &file_common_proto_msgTypes[6]
+	mi := &file_common_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -683,7 +854,7 @@ func (x *Export) String() string {
 func (*Export) ProtoMessage() {}
 
 func (x *Export) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[6]
+	mi := &file_common_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -696,7 +867,7 @@ func (x *Export) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Export.ProtoReflect.Descriptor instead.
 func (*Export) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{6}
+	return file_common_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Export) GetPath() string {
@@ -782,7 +953,7 @@ const file_common_proto_rawDesc = "" +
 	"\x06volume\x18\x13 \x01(\rR\x06volume\"7\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\tR\aaddress\"\x8a\x02\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xb4\x02\n" +
 	"\rChunkLocation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -794,7 +965,23 @@ const file_common_proto_rawDesc = "" +
 	"\n" +
 	"read_token\x18\b \x01(\fR\treadToken\x12\x1f\n" +
 	"\vchain_token\x18\t \x01(\fR\n" +
-	"chainToken\"c\n" +
+	"chainToken\x12(\n" +
+	"\x06coding\x18\n" +
+	" \x01(\v2\x10.distrifs.CodingR\x06coding\"\xa1\x01\n" +
+	"\x06Coding\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\rR\x04data\x12\x16\n" +
+	"\x06parity\x18\x02 \x01(\rR\x06parity\x12\x12\n" +
+	"\x04cell\x18\x03 \x01(\rR\x04cell\x12\x16\n" +
+	"\x06length\x18\x04 \x01(\x04R\x06length\x12\x16\n" +
+	"\x06matrix\x18\x05 \x01(\rR\x06matrix\x12'\n" +
+	"\x06shards\x18\x06 \x03(\v2\x0f.distrifs.ShardR\x06shards\"\x9f\x01\n" +
+	"\x05Shard\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12+\n" +
+	"\areplica\x18\x03 \x01(\v2\x11.distrifs.ReplicaR\areplica\x12\x1a\n" +
+	"\bchecksum\x18\x04 \x01(\x06R\bchecksum\x12\x1d\n" +
+	"\n" +
+	"read_token\x18\x05 \x01(\fR\treadToken\"c\n" +
 	"\rSecurityState\x12-\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phase\x12#\n" +
 	"\rtrust_version\x18\x02 \x01(\x04R\ftrustVersion\"\x86\x01\n" +
@@ -825,7 +1012,7 @@ func file_common_proto_rawDescGZIP() []byte {
 }
 
 var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_common_proto_goTypes = []any{
 	(SecurityPhase)(0),    // 0: distrifs.SecurityPhase
 	(*Failure)(nil),       // 1: distrifs.Failure
@@ -833,17 +1020,22 @@ var file_common_proto_goTypes = []any{
 	(*Attr)(nil),          // 3: distrifs.Attr
 	(*Replica)(nil),       // 4: distrifs.Replica
 	(*ChunkLocation)(nil), // 5: distrifs.ChunkLocation
-	(*SecurityState)(nil), // 6: distrifs.SecurityState
-	(*Export)(nil),        // 7: distrifs.Export
+	(*Coding)(nil),        // 6: distrifs.Coding
+	(*Shard)(nil),         // 7: distrifs.Shard
+	(*SecurityState)(nil), // 8: distrifs.SecurityState
+	(*Export)(nil),        // 9: distrifs.Export
 }
 var file_common_proto_depIdxs = []int32{
 	4, // 0: distrifs.ChunkLocation.chain:type_name -> distrifs.Replica
-	0, // 1: distrifs.SecurityState.phase:type_name -> distrifs.SecurityPhase
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	6, // 1: distrifs.ChunkLocation.coding:type_name -> distrifs.Coding
+	7, // 2: distrifs.Coding.shards:type_name -> distrifs.Shard
+	4, // 3: distrifs.Shard.replica:type_name -> distrifs.Replica
+	0, // 4: distrifs.SecurityState.phase:type_name -> distrifs.SecurityPhase
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_common_proto_init() }
@@ -857,7 +1049,7 @@ func file_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

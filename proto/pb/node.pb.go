@@ -879,6 +879,7 @@ type NodeCommand struct {
 	//	*NodeCommand_Position
 	//	*NodeCommand_DeleteQuarantined
 	//	*NodeCommand_Query
+	//	*NodeCommand_Encode
 	Command isNodeCommand_Command `protobuf_oneof:"command"`
 	// For a chunkserver with credentials: on the first command of a stream, and after each change.
 	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
@@ -1029,6 +1030,15 @@ func (x *NodeCommand) GetQuery() *QueryReplica {
 	return nil
 }
 
+func (x *NodeCommand) GetEncode() *EncodeChunk {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_Encode); ok {
+			return x.Encode
+		}
+	}
+	return nil
+}
+
 func (x *NodeCommand) GetSecurity() *NodeSecurity {
 	if x != nil {
 		return x.Security
@@ -1087,6 +1097,10 @@ type NodeCommand_Query struct {
 	Query *QueryReplica `protobuf:"bytes,12,opt,name=query,proto3,oneof"` // only if the registration stated level 4
 }
 
+type NodeCommand_Encode struct {
+	Encode *EncodeChunk `protobuf:"bytes,15,opt,name=encode,proto3,oneof"` // from feature level 6
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -1106,6 +1120,8 @@ func (*NodeCommand_Position) isNodeCommand_Command() {}
 func (*NodeCommand_DeleteQuarantined) isNodeCommand_Command() {}
 
 func (*NodeCommand_Query) isNodeCommand_Command() {}
+
+func (*NodeCommand_Encode) isNodeCommand_Command() {}
 
 // QueryReplica changes nothing. Its result has the replica's state, or none if there is no replica.
 type QueryReplica struct {
@@ -1161,6 +1177,7 @@ type SetVersion struct {
 	Stands        bool                   `protobuf:"varint,4,opt,name=stands,proto3" json:"stands,omitempty"`   // an unclean replica's bytes are to stand; otherwise it is refused
 	Unclean       bool                   `protobuf:"varint,5,opt,name=unclean,proto3" json:"unclean,omitempty"` // the replica becomes or stays unclean: it may differ from others of the version
 	Verify        bool                   `protobuf:"varint,6,opt,name=verify,proto3" json:"verify,omitempty"`   // only if every block matches its checksum
+	Sync          bool                   `protobuf:"varint,7,opt,name=sync,proto3" json:"sync,omitempty"`       // from feature level 6: all its bytes become durable too
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1237,19 +1254,33 @@ func (x *SetVersion) GetVerify() bool {
 	return false
 }
 
+func (x *SetVersion) GetSync() bool {
+	if x != nil {
+		return x.Sync
+	}
+	return false
+}
+
 // CopyChunk makes a replica of `version` that is equal to one of the sources. Of a replica
 // that is there, only the blocks that differ are fetched. The sources hold the same chunk
 // and version, unless it is to be a copy of another: then
 // the chunkserver's own replica of that one, if it is named, is a source, too.
 type CopyChunk struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Sources       []*Replica             `protobuf:"bytes,3,rep,name=sources,proto3" json:"sources,omitempty"`
-	OfChunk       uint64                 `protobuf:"varint,4,opt,name=of_chunk,json=ofChunk,proto3" json:"of_chunk,omitempty"` // 0: the same
-	OfVersion     uint64                 `protobuf:"varint,5,opt,name=of_version,json=ofVersion,proto3" json:"of_version,omitempty"`
-	Rate          uint64                 `protobuf:"varint,6,opt,name=rate,proto3" json:"rate,omitempty"`     // bytes a second at most; 0: as fast as it goes
-	Afresh        bool                   `protobuf:"varint,7,opt,name=afresh,proto3" json:"afresh,omitempty"` // what is there is not to be trusted: fetch everything
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Chunk     uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version   uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Sources   []*Replica             `protobuf:"bytes,3,rep,name=sources,proto3" json:"sources,omitempty"`
+	OfChunk   uint64                 `protobuf:"varint,4,opt,name=of_chunk,json=ofChunk,proto3" json:"of_chunk,omitempty"` // 0: the same
+	OfVersion uint64                 `protobuf:"varint,5,opt,name=of_version,json=ofVersion,proto3" json:"of_version,omitempty"`
+	Rate      uint64                 `protobuf:"varint,6,opt,name=rate,proto3" json:"rate,omitempty"`     // bytes a second at most; 0: as fast as it goes
+	Afresh    bool                   `protobuf:"varint,7,opt,name=afresh,proto3" json:"afresh,omitempty"` // what is there is not to be trusted: fetch everything
+	// From feature level 6: the source is these shards, of which any `data` suffice. `sources`,
+	// `of_chunk` and `of_version` are ignored, and `rate` counts the bytes of the result.
+	Coded *Coding `protobuf:"bytes,8,opt,name=coded,proto3" json:"coded,omitempty"`
+	// With `coded`. False: the result is the whole decoded chunk. True: it is the one among the
+	// shards whose id is `chunk`, and must match that shard's checksum. If a replica that is already
+	// there matches it, even an unclean or older one, it gets `version` and no other shard is needed.
+	Rebuild       bool `protobuf:"varint,9,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1333,6 +1364,92 @@ func (x *CopyChunk) GetAfresh() bool {
 	return false
 }
 
+func (x *CopyChunk) GetCoded() *Coding {
+	if x != nil {
+		return x.Coded
+	}
+	return nil
+}
+
+func (x *CopyChunk) GetRebuild() bool {
+	if x != nil {
+		return x.Rebuild
+	}
+	return false
+}
+
+// EncodeChunk goes to a holder of a sealed replica, which writes the shards to their chunkservers.
+// It succeeds only when all are synced, read back, and verified by decoding against the replica.
+// It may be repeated, on any holder. A shard that a crash left unclean fails it: delete that first,
+// or assign new shards.
+type EncodeChunk struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Coding        *Coding                `protobuf:"bytes,3,opt,name=coding,proto3" json:"coding,omitempty"` // without length and checksums, which CommandResult.encoded adds
+	Rate          uint64                 `protobuf:"varint,4,opt,name=rate,proto3" json:"rate,omitempty"`    // bytes of the replica a second at most; 0: as fast as it goes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EncodeChunk) Reset() {
+	*x = EncodeChunk{}
+	mi := &file_node_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EncodeChunk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EncodeChunk) ProtoMessage() {}
+
+func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EncodeChunk.ProtoReflect.Descriptor instead.
+func (*EncodeChunk) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *EncodeChunk) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *EncodeChunk) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *EncodeChunk) GetCoding() *Coding {
+	if x != nil {
+		return x.Coding
+	}
+	return nil
+}
+
+func (x *EncodeChunk) GetRate() uint64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
 // MendChunk puts a replica right that does not match its checksums, and has `version`: each damaged block
 // is taken from whoever has one that does match, at whatever version.
 type MendChunk struct {
@@ -1346,7 +1463,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1358,7 +1475,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1371,7 +1488,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{12}
+	return file_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -1407,7 +1524,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1419,7 +1536,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1432,7 +1549,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{13}
+	return file_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -1471,7 +1588,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1600,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1613,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{14}
+	return file_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -1529,7 +1646,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1541,7 +1658,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1554,7 +1671,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{15}
+	return file_node_proto_rawDescGZIP(), []int{16}
 }
 
 type Acknowledge struct {
@@ -1566,7 +1683,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1578,7 +1695,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1591,7 +1708,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{16}
+	return file_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -1609,7 +1726,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1621,7 +1738,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1634,21 +1751,23 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{17}
+	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
 type CommandResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Failure       *Failure               `protobuf:"bytes,2,opt,name=failure,proto3" json:"failure,omitempty"` // absent: done
-	State         *ReplicaState          `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`     // of the chunk, afterwards
+	Failure       *Failure               `protobuf:"bytes,2,opt,name=failure,proto3" json:"failure,omitempty"`                             // absent: done
+	State         *ReplicaState          `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`                                 // of the chunk, afterwards
+	Encoded       *Coding                `protobuf:"bytes,4,opt,name=encoded,proto3" json:"encoded,omitempty"`                             // EncodeChunk succeeded
+	FailedShard   uint64                 `protobuf:"varint,5,opt,name=failed_shard,json=failedShard,proto3" json:"failed_shard,omitempty"` // EncodeChunk could not store or read back the shard with this id
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1660,7 +1779,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1673,7 +1792,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -1697,6 +1816,20 @@ func (x *CommandResult) GetState() *ReplicaState {
 	return nil
 }
 
+func (x *CommandResult) GetEncoded() *Coding {
+	if x != nil {
+		return x.Encoded
+	}
+	return nil
+}
+
+func (x *CommandResult) GetFailedShard() uint64 {
+	if x != nil {
+		return x.FailedShard
+	}
+	return 0
+}
+
 type BlockReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -1710,7 +1843,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1722,7 +1855,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1735,7 +1868,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -1783,7 +1916,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1795,7 +1928,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1808,7 +1941,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -1834,7 +1967,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1846,7 +1979,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1859,7 +1992,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{21}
+	return file_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -1879,7 +2012,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1891,7 +2024,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +2064,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1943,7 +2076,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1956,7 +2089,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{12, 0}
+	return file_node_proto_rawDescGZIP(), []int{13, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -2067,7 +2200,7 @@ const file_node_proto_rawDesc = "" +
 	"\bcomplete\x18\x06 \x01(\bR\bcomplete\x12\x16\n" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
-	"\afailing\x18\t \x01(\bR\afailing\"\xc2\x05\n" +
+	"\afailing\x18\t \x01(\bR\afailing\"\xf3\x05\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -2082,12 +2215,13 @@ const file_node_proto_rawDesc = "" +
 	"\bposition\x18\n" +
 	" \x01(\v2\x15.distrifs.LogPositionH\x00R\bposition\x12L\n" +
 	"\x12delete_quarantined\x18\v \x01(\v2\x1b.distrifs.DeleteQuarantinedH\x00R\x11deleteQuarantined\x12.\n" +
-	"\x05query\x18\f \x01(\v2\x16.distrifs.QueryReplicaH\x00R\x05query\x122\n" +
+	"\x05query\x18\f \x01(\v2\x16.distrifs.QueryReplicaH\x00R\x05query\x12/\n" +
+	"\x06encode\x18\x0f \x01(\v2\x15.distrifs.EncodeChunkH\x00R\x06encode\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
 	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phaseB\t\n" +
 	"\acommand\"$\n" +
 	"\fQueryReplica\x12\x14\n" +
-	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"\x9e\x01\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"\xb2\x01\n" +
 	"\n" +
 	"SetVersion\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -2095,7 +2229,8 @@ const file_node_proto_rawDesc = "" +
 	"\x06create\x18\x03 \x01(\bR\x06create\x12\x16\n" +
 	"\x06stands\x18\x04 \x01(\bR\x06stands\x12\x18\n" +
 	"\aunclean\x18\x05 \x01(\bR\aunclean\x12\x16\n" +
-	"\x06verify\x18\x06 \x01(\bR\x06verify\"\xce\x01\n" +
+	"\x06verify\x18\x06 \x01(\bR\x06verify\x12\x12\n" +
+	"\x04sync\x18\a \x01(\bR\x04sync\"\x90\x02\n" +
 	"\tCopyChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12+\n" +
@@ -2104,7 +2239,14 @@ const file_node_proto_rawDesc = "" +
 	"\n" +
 	"of_version\x18\x05 \x01(\x04R\tofVersion\x12\x12\n" +
 	"\x04rate\x18\x06 \x01(\x04R\x04rate\x12\x16\n" +
-	"\x06afresh\x18\a \x01(\bR\x06afresh\"\xc2\x01\n" +
+	"\x06afresh\x18\a \x01(\bR\x06afresh\x12&\n" +
+	"\x05coded\x18\b \x01(\v2\x10.distrifs.CodingR\x05coded\x12\x18\n" +
+	"\arebuild\x18\t \x01(\bR\arebuild\"{\n" +
+	"\vEncodeChunk\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12(\n" +
+	"\x06coding\x18\x03 \x01(\v2\x10.distrifs.CodingR\x06coding\x12\x12\n" +
+	"\x04rate\x18\x04 \x01(\x04R\x04rate\"\xc2\x01\n" +
 	"\tMendChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x124\n" +
@@ -2123,11 +2265,13 @@ const file_node_proto_rawDesc = "" +
 	"\x11DeleteQuarantined\";\n" +
 	"\vAcknowledge\x12,\n" +
 	"\x12typical_latency_us\x18\x01 \x01(\x04R\x10typicalLatencyUs\"\x0f\n" +
-	"\rRegisterAgain\"z\n" +
+	"\rRegisterAgain\"\xc9\x01\n" +
 	"\rCommandResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\afailure\x18\x02 \x01(\v2\x11.distrifs.FailureR\afailure\x12,\n" +
-	"\x05state\x18\x03 \x01(\v2\x16.distrifs.ReplicaStateR\x05state\"\xac\x01\n" +
+	"\x05state\x18\x03 \x01(\v2\x16.distrifs.ReplicaStateR\x05state\x12*\n" +
+	"\aencoded\x18\x04 \x01(\v2\x10.distrifs.CodingR\aencoded\x12!\n" +
+	"\ffailed_shard\x18\x05 \x01(\x04R\vfailedShard\"\xac\x01\n" +
 	"\x12BlockReportRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -2157,7 +2301,7 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_node_proto_goTypes = []any{
 	(Reconciliation_Step)(0),        // 0: distrifs.Reconciliation.Step
 	(*RegisterDataNodeRequest)(nil), // 1: distrifs.RegisterDataNodeRequest
@@ -2172,74 +2316,80 @@ var file_node_proto_goTypes = []any{
 	(*QueryReplica)(nil),            // 10: distrifs.QueryReplica
 	(*SetVersion)(nil),              // 11: distrifs.SetVersion
 	(*CopyChunk)(nil),               // 12: distrifs.CopyChunk
-	(*MendChunk)(nil),               // 13: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 14: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 15: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 16: distrifs.DeleteQuarantined
-	(*Acknowledge)(nil),             // 17: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 18: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 19: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 20: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 21: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 22: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 23: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 24: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 25: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 26: distrifs.LevelRange
-	(*LogPosition)(nil),             // 27: distrifs.LogPosition
-	(*SecurityState)(nil),           // 28: distrifs.SecurityState
-	(SecurityPhase)(0),              // 29: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 30: distrifs.Replica
-	(*Failure)(nil),                 // 31: distrifs.Failure
+	(*EncodeChunk)(nil),             // 13: distrifs.EncodeChunk
+	(*MendChunk)(nil),               // 14: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 15: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 16: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 17: distrifs.DeleteQuarantined
+	(*Acknowledge)(nil),             // 18: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 19: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 20: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 21: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 22: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 23: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 24: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 25: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 26: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 27: distrifs.LevelRange
+	(*LogPosition)(nil),             // 28: distrifs.LogPosition
+	(*SecurityState)(nil),           // 29: distrifs.SecurityState
+	(SecurityPhase)(0),              // 30: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 31: distrifs.Replica
+	(*Coding)(nil),                  // 32: distrifs.Coding
+	(*Failure)(nil),                 // 33: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	25, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	26, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	27, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	26, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	27, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	28, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
 	4,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
 	6,  // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
 	5,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
 	4,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
 	3,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
-	28, // 8: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	23, // 9: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	29, // 8: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	24, // 9: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
 	0,  // 10: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
 	4,  // 11: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
 	0,  // 12: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
 	8,  // 13: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
-	25, // 14: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	26, // 14: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
 	8,  // 15: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	19, // 16: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	20, // 16: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
 	11, // 17: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
 	12, // 18: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	14, // 19: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	17, // 20: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	18, // 21: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	13, // 22: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	15, // 23: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	27, // 24: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	16, // 25: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	15, // 19: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	18, // 20: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	19, // 21: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	14, // 22: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	16, // 23: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	28, // 24: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	17, // 25: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
 	10, // 26: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	3,  // 27: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	29, // 28: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	30, // 29: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	24, // 30: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	31, // 31: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	8,  // 32: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	21, // 33: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	8,  // 34: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	30, // 35: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	1,  // 36: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	7,  // 37: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	20, // 38: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	2,  // 39: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	9,  // 40: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	22, // 41: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	39, // [39:42] is the sub-list for method output_type
-	36, // [36:39] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	13, // 27: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	3,  // 28: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	30, // 29: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	31, // 30: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	32, // 31: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	32, // 32: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	25, // 33: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	33, // 34: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	8,  // 35: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	32, // 36: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	22, // 37: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	8,  // 38: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	31, // 39: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	1,  // 40: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	7,  // 41: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	21, // 42: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	2,  // 43: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	9,  // 44: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	23, // 45: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	43, // [43:46] is the sub-list for method output_type
+	40, // [40:43] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -2260,6 +2410,7 @@ func file_node_proto_init() {
 		(*NodeCommand_Position)(nil),
 		(*NodeCommand_DeleteQuarantined)(nil),
 		(*NodeCommand_Query)(nil),
+		(*NodeCommand_Encode)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2267,7 +2418,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
