@@ -14,7 +14,7 @@ import (
 // A checkpoint is the whole state in a stream of bytes. Parts are written as in
 // codec.go (little-endian, nothing padded); name is u8 length and so many bytes.
 //
-//	header  8 bytes "DFSCHECK", u32 format (10), u64 log index applied last,
+//	header  8 bytes "DFSCHECK", u32 format (11), u64 log index applied last,
 //	        u32 CRC-32C of the 20 bytes before
 //	block   u8 section, u32 length (1 to 2^20), u32 CRC-32C of the 5 bytes before and
 //	        the payload, payload
@@ -28,7 +28,7 @@ import (
 //	2 nodes        in order of ids from 1: uuid instance, bytes address
 //	3 inodes       in order of slots from 1: u8 form, u32 generation. Form 0: the slot is free.
 //	               The others go on: u16 mode, u32 nlink, u32 uid, u32 gid, u32 rdev, u64 size,
-//	               u32 volume,
+//	               u32 volume, u16 policy,
 //	               stamp mtime, stamp btime, u64 change (below 2^48), in form 2 also: stamp atime, stamp ctime;
 //	               nlink 65535 is a file that never had a name and may get one;
 //	               form 1 when atime = btime and ctime = mtime. Form 3 (a time without a stamp):
@@ -58,6 +58,11 @@ import (
 //	17 records     in order of keys: bytes key, bytes value (not empty)
 //	18 bindings    in order of ids: u64 session, u64 identity (not 0)
 //	19 volumes     in order of ids from 1: u32 the volume that it is nested in
+//	20 sites       in order of ids, of the nodes that have one: as the payload of SetSite
+//	21 policies    in order of numbers from 1: policy, see policies.go
+//	22 policy jobs oldest first, see policyjobs.go
+//	23 coding      see coding.go
+//	24 space       see space.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -65,14 +70,14 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
-// Format 9 is the same without the sections from 17 on and the inodes' volumes, 8 also without
-// sections 15 and 16, 7 also without section 14, and 6 also without the feature level. They are
-// written while the cluster is at level 4, 3, 2 and 1.
+// Format 10 is the same without the sections from 20 on and the inodes' policies, 9 also without
+// those from 17 on and the inodes' volumes, 8 also without sections 15 and 16, 7 also without section
+// 14, and 6 also without the feature level. They are written while the cluster is at level 5 to 1.
 // Older formats are still read: 5 is the same without section 13, 4 is the same without section 12, 3 also without move 4, 2 also without form 3 of inodes, 1 also
 // without forms 3 and 4 of chunks.
 const (
 	checkpointMagic  = "DFSCHECK"
-	checkpointFormat = 10
+	checkpointFormat = 11
 	checkpointHead   = 8 + 4 + 8 + 4
 	blockHeader      = 1 + 4 + 4
 	maxBlockPayload  = 1 << 20
@@ -84,6 +89,7 @@ const (
 	checkpointFormatLevel2 = 7
 	checkpointFormatLevel3 = 8
 	checkpointFormatLevel4 = 9
+	checkpointFormatLevel5 = 10
 )
 
 const (
@@ -106,6 +112,11 @@ const (
 	sectionRecords
 	sectionBindings
 	sectionVolumes
+	sectionSites
+	sectionPolicies
+	sectionPolicyJobs
+	sectionCoding
+	sectionSpace
 	sectionEnd uint8 = 255
 )
 
@@ -275,6 +286,13 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.records(t)
 	w.bindings(t)
 	w.volumes(t)
+	w.begin(sectionSites)
+	w.begin(sectionPolicies)
+	w.begin(sectionPolicyJobs)
+
+	w.begin(sectionCoding)
+
+	w.begin(sectionSpace)
 }
 
 func (w *checkpointWriter) growing(t *tables) {

@@ -47,6 +47,8 @@ func checkpointFormatAt(level proto.FeatureLevel) uint32 {
 		return checkpointFormatLevel3
 	case proto.FeatureLevel4:
 		return checkpointFormatLevel4
+	case proto.FeatureLevel5:
+		return checkpointFormatLevel5
 	}
 	return checkpointFormat
 }

@@ -275,6 +275,7 @@ type Attr struct {
 	Change        uint64                 `protobuf:"varint,17,opt,name=change,proto3" json:"change,omitempty"` // raised by every change of the inode (statx STATX_CHANGE_COOKIE)
 	Plain         bool                   `protobuf:"varint,18,opt,name=plain,proto3" json:"plain,omitempty"`   // it has no extended attributes; false: it may have some
 	Volume        uint32                 `protobuf:"varint,19,opt,name=volume,proto3" json:"volume,omitempty"` // links and renames cannot cross volumes
+	Policy        uint32                 `protobuf:"varint,20,opt,name=policy,proto3" json:"policy,omitempty"` // of a directory: the number of the storage policy that new files get
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -438,6 +439,13 @@ func (x *Attr) GetPlain() bool {
 func (x *Attr) GetVolume() uint32 {
 	if x != nil {
 		return x.Volume
+	}
+	return 0
+}
+
+func (x *Attr) GetPolicy() uint32 {
+	if x != nil {
+		return x.Policy
 	}
 	return 0
 }
@@ -925,7 +933,7 @@ const file_common_proto_rawDesc = "" +
 	"\x05umask\x18\a \x01(\rR\x05umask\x12\x1e\n" +
 	"\n" +
 	"privileges\x18\b \x01(\rR\n" +
-	"privileges\"\xe0\x03\n" +
+	"privileges\"\xf8\x03\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -950,7 +958,8 @@ const file_common_proto_rawDesc = "" +
 	"btime_nsec\x18\x10 \x01(\rR\tbtimeNsec\x12\x16\n" +
 	"\x06change\x18\x11 \x01(\x04R\x06change\x12\x14\n" +
 	"\x05plain\x18\x12 \x01(\bR\x05plain\x12\x16\n" +
-	"\x06volume\x18\x13 \x01(\rR\x06volume\"7\n" +
+	"\x06volume\x18\x13 \x01(\rR\x06volume\x12\x16\n" +
+	"\x06policy\x18\x14 \x01(\rR\x06policy\"7\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xb4\x02\n" +

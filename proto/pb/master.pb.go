@@ -1562,8 +1562,9 @@ func (x *AcquireReply) GetGrants() *Grants {
 type ReserveRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Files         uint32                 `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"`   // with a chunk each; at most 512
-	Others        uint32                 `protobuf:"varint,3,opt,name=others,proto3" json:"others,omitempty"` // for anything but files; likewise
+	Files         uint32                 `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"`         // with a chunk each; at most 512
+	Others        uint32                 `protobuf:"varint,3,opt,name=others,proto3" json:"others,omitempty"`       // for anything but files; likewise
+	Policy        *uint32                `protobuf:"varint,4,opt,name=policy,proto3,oneof" json:"policy,omitempty"` // Attr.policy of the directories that the files are for
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1615,6 +1616,13 @@ func (x *ReserveRequest) GetFiles() uint32 {
 func (x *ReserveRequest) GetOthers() uint32 {
 	if x != nil {
 		return x.Others
+	}
+	return 0
+}
+
+func (x *ReserveRequest) GetPolicy() uint32 {
+	if x != nil && x.Policy != nil {
+		return *x.Policy
 	}
 	return 0
 }
@@ -2759,6 +2767,7 @@ type Entries struct {
 	Shared        []bool   `protobuf:"varint,42,rep,packed,name=shared,proto3" json:"shared,omitempty"`
 	Chains        []uint32 `protobuf:"varint,43,rep,packed,name=chains,proto3" json:"chains,omitempty"`                   // places in ReadDirReply.chains
 	ReadTokens    []byte   `protobuf:"bytes,44,opt,name=read_tokens,json=readTokens,proto3" json:"read_tokens,omitempty"` // a proto.ChunkToken for every entry, zero without a chunk; or empty
+	Policies      []uint32 `protobuf:"varint,45,rep,packed,name=policies,proto3" json:"policies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3006,6 +3015,13 @@ func (x *Entries) GetChains() []uint32 {
 func (x *Entries) GetReadTokens() []byte {
 	if x != nil {
 		return x.ReadTokens
+	}
+	return nil
+}
+
+func (x *Entries) GetPolicies() []uint32 {
+	if x != nil {
+		return x.Policies
 	}
 	return nil
 }
@@ -4322,6 +4338,7 @@ func (x *RemoveXattrRequest) GetName() []byte {
 type StatFSRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"` // whose policy counts; 0: the root of the export
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4361,6 +4378,13 @@ func (x *StatFSRequest) GetCaller() *Caller {
 		return x.Caller
 	}
 	return nil
+}
+
+func (x *StatFSRequest) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
 }
 
 // StatFSReply counts usable space: the file data whose replicas can be placed.
@@ -5817,6 +5841,7 @@ type StatusReply struct {
 	Restore         *RestoreStatus         `protobuf:"bytes,32,opt,name=restore,proto3" json:"restore,omitempty"`
 	Masters         []*MasterStatus        `protobuf:"bytes,33,rep,name=masters,proto3" json:"masters,omitempty"`
 	Security        *SecurityStatus        `protobuf:"bytes,34,opt,name=security,proto3" json:"security,omitempty"`
+	Policies        *PolicyStatus          `protobuf:"bytes,35,opt,name=policies,proto3" json:"policies,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -6085,6 +6110,13 @@ func (x *StatusReply) GetMasters() []*MasterStatus {
 func (x *StatusReply) GetSecurity() *SecurityStatus {
 	if x != nil {
 		return x.Security
+	}
+	return nil
+}
+
+func (x *StatusReply) GetPolicies() *PolicyStatus {
+	if x != nil {
+		return x.Policies
 	}
 	return nil
 }
@@ -6584,6 +6616,8 @@ type NodeStatus struct {
 	Reporting      bool                   `protobuf:"varint,13,opt,name=reporting,proto3" json:"reporting,omitempty"`           // what it has is not known for sure: it has registered, and not reported all of it yet
 	Levels         *LevelRange            `protobuf:"bytes,14,opt,name=levels,proto3" json:"levels,omitempty"`                  // absent: it has not connected since the master started
 	Rack           string                 `protobuf:"bytes,15,opt,name=rack,proto3" json:"rack,omitempty"`                      // empty: it has stated none
+	Host           string                 `protobuf:"bytes,16,opt,name=host,proto3" json:"host,omitempty"`                      // as stated, or that of its address
+	Labels         []string               `protobuf:"bytes,17,rep,name=labels,proto3" json:"labels,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -6721,6 +6755,20 @@ func (x *NodeStatus) GetRack() string {
 		return x.Rack
 	}
 	return ""
+}
+
+func (x *NodeStatus) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *NodeStatus) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
 }
 
 type FsckRequest struct {
@@ -7777,7 +7825,7 @@ var File_master_proto protoreflect.FileDescriptor
 
 const file_master_proto_rawDesc = "" +
 	"\n" +
-	"\fmaster.proto\x12\bdistrifs\x1a\fcommon.proto\"\xac\x01\n" +
+	"\fmaster.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fpolicy.proto\"\xac\x01\n" +
 	"\x0eSessionRequest\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.distrifs.HelloH\x00R\x05hello\x124\n" +
 	"\n" +
@@ -7873,11 +7921,13 @@ const file_master_proto_rawDesc = "" +
 	"\aif_free\x18\x04 \x01(\bR\x06ifFree\"\\\n" +
 	"\fAcquireReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12(\n" +
-	"\x06grants\x18\x02 \x01(\v2\x10.distrifs.GrantsR\x06grants\"h\n" +
+	"\x06grants\x18\x02 \x01(\v2\x10.distrifs.GrantsR\x06grants\"\x90\x01\n" +
 	"\x0eReserveRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\rR\x05files\x12\x16\n" +
-	"\x06others\x18\x03 \x01(\rR\x06others\"\xbd\x01\n" +
+	"\x06others\x18\x03 \x01(\rR\x06others\x12\x1b\n" +
+	"\x06policy\x18\x04 \x01(\rH\x00R\x06policy\x88\x01\x01B\t\n" +
+	"\a_policy\"\xbd\x01\n" +
 	"\fReserveReply\x12\x14\n" +
 	"\x05files\x18\x01 \x03(\x04R\x05files\x12/\n" +
 	"\x06chunks\x18\x02 \x03(\v2\x17.distrifs.ChunkLocationR\x06chunks\x12\x16\n" +
@@ -8002,7 +8052,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06change\x18\x05 \x01(\x04R\x06change\x12'\n" +
 	"\x06chains\x18\x06 \x03(\v2\x0f.distrifs.ChainR\x06chains\x12\x14\n" +
 	"\x05inode\x18\a \x01(\x04R\x05inode\x12*\n" +
-	"\x04also\x18\b \x03(\v2\x16.distrifs.ReadDirReplyR\x04also\"\xb5\x06\n" +
+	"\x04also\x18\b \x03(\v2\x16.distrifs.ReadDirReplyR\x04also\"\xd1\x06\n" +
 	"\aEntries\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x14\n" +
 	"\x05names\x18\x02 \x01(\fR\x05names\x12\x1d\n" +
@@ -8045,7 +8095,8 @@ const file_master_proto_rawDesc = "" +
 	"\x06shared\x18* \x03(\bR\x06shared\x12\x16\n" +
 	"\x06chains\x18+ \x03(\rR\x06chains\x12\x1f\n" +
 	"\vread_tokens\x18, \x01(\fR\n" +
-	"readTokens\"6\n" +
+	"readTokens\x12\x1a\n" +
+	"\bpolicies\x18- \x03(\rR\bpolicies\"6\n" +
 	"\x05Chain\x12-\n" +
 	"\breplicas\x18\x01 \x03(\v2\x11.distrifs.ReplicaR\breplicas\"Q\n" +
 	"\x0fReadLinkRequest\x12(\n" +
@@ -8141,9 +8192,10 @@ const file_master_proto_rawDesc = "" +
 	"\x12RemoveXattrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\fR\x04name\"9\n" +
+	"\x04name\x18\x03 \x01(\fR\x04name\"O\n" +
 	"\rStatFSRequest\x12(\n" +
-	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\"\x86\x01\n" +
+	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\x86\x01\n" +
 	"\vStatFSReply\x12\x1f\n" +
 	"\vtotal_bytes\x18\x01 \x01(\x04R\n" +
 	"totalBytes\x12\x1d\n" +
@@ -8244,7 +8296,8 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\xda\t\n" +
+	"\rStatusRequest\"\x8e\n" +
+	"\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -8283,7 +8336,8 @@ const file_master_proto_rawDesc = "" +
 	"\x06backup\x18\x1f \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x121\n" +
 	"\arestore\x18  \x01(\v2\x17.distrifs.RestoreStatusR\arestore\x120\n" +
 	"\amasters\x18! \x03(\v2\x16.distrifs.MasterStatusR\amasters\x124\n" +
-	"\bsecurity\x18\" \x01(\v2\x18.distrifs.SecurityStatusR\bsecurity\"\x91\x01\n" +
+	"\bsecurity\x18\" \x01(\v2\x18.distrifs.SecurityStatusR\bsecurity\x122\n" +
+	"\bpolicies\x18# \x01(\v2\x16.distrifs.PolicyStatusR\bpolicies\"\x91\x01\n" +
 	"\x0eSecurityStatus\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x1e\n" +
 	"\n" +
@@ -8327,7 +8381,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05limit\x18\x06 \x01(\x04R\x05limit\x12\x18\n" +
 	"\astreams\x18\a \x01(\x04R\astreams\x12\x1a\n" +
 	"\brepaired\x18\b \x01(\x04R\brepaired\x12\x16\n" +
-	"\x06moving\x18\t \x01(\x04R\x06moving\"\xd5\x03\n" +
+	"\x06moving\x18\t \x01(\x04R\x06moving\"\x81\x04\n" +
 	"\n" +
 	"NodeStatus\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
@@ -8347,7 +8401,9 @@ const file_master_proto_rawDesc = "" +
 	"\vmaintenance\x18\f \x01(\x03R\vmaintenance\x12\x1c\n" +
 	"\treporting\x18\r \x01(\bR\treporting\x12,\n" +
 	"\x06levels\x18\x0e \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x12\n" +
-	"\x04rack\x18\x0f \x01(\tR\x04rack\"%\n" +
+	"\x04rack\x18\x0f \x01(\tR\x04rack\x12\x12\n" +
+	"\x04host\x18\x10 \x01(\tR\x04host\x12\x16\n" +
+	"\x06labels\x18\x11 \x03(\tR\x06labels\"%\n" +
 	"\vFsckRequest\x12\x16\n" +
 	"\x06repair\x18\x01 \x01(\bR\x06repair\"\xec\x01\n" +
 	"\vFsckFinding\x12\x12\n" +
@@ -8635,6 +8691,7 @@ var file_master_proto_goTypes = []any{
 	(*Attr)(nil),                      // 100: distrifs.Attr
 	(*ChunkLocation)(nil),             // 101: distrifs.ChunkLocation
 	(*Replica)(nil),                   // 102: distrifs.Replica
+	(*PolicyStatus)(nil),              // 103: distrifs.PolicyStatus
 }
 var file_master_proto_depIdxs = []int32{
 	6,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -8732,101 +8789,102 @@ var file_master_proto_depIdxs = []int32{
 	81,  // 92: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
 	79,  // 93: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
 	78,  // 94: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	7,   // 95: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	92,  // 96: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	7,   // 97: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	2,   // 98: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	87,  // 99: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	3,   // 100: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	7,   // 101: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	99,  // 102: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	100, // 103: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	100, // 104: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	16,  // 105: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	99,  // 106: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	5,   // 107: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	26,  // 108: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	27,  // 109: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	29,  // 110: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	31,  // 111: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	35,  // 112: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	37,  // 113: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	38,  // 114: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	40,  // 115: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	41,  // 116: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	42,  // 117: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	43,  // 118: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	44,  // 119: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	44,  // 120: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	46,  // 121: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	49,  // 122: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	27,  // 123: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	52,  // 124: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	53,  // 125: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	54,  // 126: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	56,  // 127: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	58,  // 128: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	62,  // 129: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	66,  // 130: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	64,  // 131: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	19,  // 132: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	21,  // 133: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	23,  // 134: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	68,  // 135: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	70,  // 136: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	71,  // 137: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	72,  // 138: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	73,  // 139: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	74,  // 140: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	76,  // 141: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	88,  // 142: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	85,  // 143: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	93,  // 144: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	95,  // 145: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	11,  // 146: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	28,  // 147: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	28,  // 148: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	28,  // 149: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	32,  // 150: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	36,  // 151: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	39,  // 152: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	39,  // 153: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	28,  // 154: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	28,  // 155: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	28,  // 156: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	28,  // 157: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	45,  // 158: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	45,  // 159: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	48,  // 160: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	50,  // 161: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	51,  // 162: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	28,  // 163: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	28,  // 164: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	55,  // 165: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	57,  // 166: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	60,  // 167: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	63,  // 168: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	67,  // 169: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	65,  // 170: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	20,  // 171: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	22,  // 172: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	25,  // 173: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	69,  // 174: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	69,  // 175: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	28,  // 176: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	28,  // 177: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	101, // 178: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	75,  // 179: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	77,  // 180: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	89,  // 181: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	86,  // 182: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	94,  // 183: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	96,  // 184: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	146, // [146:185] is the sub-list for method output_type
-	107, // [107:146] is the sub-list for method input_type
-	107, // [107:107] is the sub-list for extension type_name
-	107, // [107:107] is the sub-list for extension extendee
-	0,   // [0:107] is the sub-list for field type_name
+	103, // 95: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	7,   // 96: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	92,  // 97: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	7,   // 98: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	2,   // 99: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	87,  // 100: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	3,   // 101: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	7,   // 102: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	99,  // 103: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	100, // 104: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	100, // 105: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	16,  // 106: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	99,  // 107: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	5,   // 108: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	26,  // 109: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	27,  // 110: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	29,  // 111: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	31,  // 112: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	35,  // 113: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	37,  // 114: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	38,  // 115: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	40,  // 116: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	41,  // 117: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	42,  // 118: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	43,  // 119: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	44,  // 120: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	44,  // 121: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	46,  // 122: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	49,  // 123: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	27,  // 124: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	52,  // 125: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	53,  // 126: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	54,  // 127: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	56,  // 128: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	58,  // 129: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	62,  // 130: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	66,  // 131: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	64,  // 132: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	19,  // 133: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	21,  // 134: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	23,  // 135: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	68,  // 136: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	70,  // 137: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	71,  // 138: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	72,  // 139: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	73,  // 140: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	74,  // 141: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	76,  // 142: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	88,  // 143: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	85,  // 144: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	93,  // 145: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	95,  // 146: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	11,  // 147: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	28,  // 148: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	28,  // 149: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	28,  // 150: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	32,  // 151: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	36,  // 152: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	39,  // 153: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	39,  // 154: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	28,  // 155: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	28,  // 156: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	28,  // 157: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	28,  // 158: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	45,  // 159: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	45,  // 160: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	48,  // 161: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	50,  // 162: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	51,  // 163: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	28,  // 164: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	28,  // 165: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	55,  // 166: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	57,  // 167: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	60,  // 168: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	63,  // 169: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	67,  // 170: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	65,  // 171: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	20,  // 172: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	22,  // 173: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	25,  // 174: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	69,  // 175: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	69,  // 176: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	28,  // 177: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	28,  // 178: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	101, // 179: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	75,  // 180: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	77,  // 181: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	89,  // 182: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	86,  // 183: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	94,  // 184: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	96,  // 185: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	147, // [147:186] is the sub-list for method output_type
+	108, // [108:147] is the sub-list for method input_type
+	108, // [108:108] is the sub-list for extension type_name
+	108, // [108:108] is the sub-list for extension extendee
+	0,   // [0:108] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -8835,6 +8893,7 @@ func file_master_proto_init() {
 		return
 	}
 	file_common_proto_init()
+	file_policy_proto_init()
 	file_master_proto_msgTypes[0].OneofWrappers = []any{
 		(*SessionRequest_Hello)(nil),
 		(*SessionRequest_KeepAlive)(nil),
@@ -8849,6 +8908,7 @@ func file_master_proto_init() {
 		(*SessionEvent_Position)(nil),
 		(*SessionEvent_Full)(nil),
 	}
+	file_master_proto_msgTypes[16].OneofWrappers = []any{}
 	file_master_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

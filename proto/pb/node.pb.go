@@ -89,6 +89,9 @@ type RegisterDataNodeRequest struct {
 	Starts        []uint64               `protobuf:"varint,14,rep,packed,name=starts,proto3" json:"starts,omitempty"`                                 // its incarnations since it last registered: the first, then the latest
 	Restored      *RestoreMark           `protobuf:"bytes,15,opt,name=restored,proto3" json:"restored,omitempty"`                                     // the oldest epoch and the highest generation in its data directories
 	Inventory     *Inventory             `protobuf:"bytes,16,opt,name=inventory,proto3" json:"inventory,omitempty"`                                   // see Reconciliation
+	Host          string                 `protobuf:"bytes,17,opt,name=host,proto3" json:"host,omitempty"`                                             // this and the next two are a proto.Site
+	Rack          string                 `protobuf:"bytes,18,opt,name=rack,proto3" json:"rack,omitempty"`
+	Labels        []string               `protobuf:"bytes,19,rep,name=labels,proto3" json:"labels,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -224,6 +227,27 @@ func (x *RegisterDataNodeRequest) GetRestored() *RestoreMark {
 func (x *RegisterDataNodeRequest) GetInventory() *Inventory {
 	if x != nil {
 		return x.Inventory
+	}
+	return nil
+}
+
+func (x *RegisterDataNodeRequest) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *RegisterDataNodeRequest) GetRack() string {
+	if x != nil {
+		return x.Rack
+	}
+	return ""
+}
+
+func (x *RegisterDataNodeRequest) GetLabels() []string {
+	if x != nil {
+		return x.Labels
 	}
 	return nil
 }
@@ -2111,7 +2135,7 @@ var File_node_proto protoreflect.FileDescriptor
 const file_node_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\x9d\x04\n" +
+	"node.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmaster.proto\"\xdd\x04\n" +
 	"\x17RegisterDataNodeRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12 \n" +
@@ -2128,7 +2152,10 @@ const file_node_proto_rawDesc = "" +
 	"\rnewest_chunks\x18\f \x03(\x04R\fnewestChunks\x12\x16\n" +
 	"\x06starts\x18\x0e \x03(\x04R\x06starts\x121\n" +
 	"\brestored\x18\x0f \x01(\v2\x15.distrifs.RestoreMarkR\brestored\x121\n" +
-	"\tinventory\x18\x10 \x01(\v2\x13.distrifs.InventoryR\tinventoryJ\x04\b\r\x10\x0e\"\xde\x03\n" +
+	"\tinventory\x18\x10 \x01(\v2\x13.distrifs.InventoryR\tinventory\x12\x12\n" +
+	"\x04host\x18\x11 \x01(\tR\x04host\x12\x12\n" +
+	"\x04rack\x18\x12 \x01(\tR\x04rack\x12\x16\n" +
+	"\x06labels\x18\x13 \x03(\tR\x06labelsJ\x04\b\r\x10\x0e\"\xde\x03\n" +
 	"\x15RegisterDataNodeReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x14\n" +
