@@ -19,7 +19,7 @@ func randomEntry(rnd *rand.Rand, i int, attrs bool) Entry {
 	if attrs && rnd.IntN(8) > 0 {
 		u32 := func() uint32 { return uint32(some(rnd)) }
 		e.Attr = &pb.Attr{
-			Inode: e.Inode, Mode: u32(), Nlink: u32(), Uid: u32(), Gid: u32(), Rdev: u32(), Size: some(rnd), Blocks: some(rnd),
+			Inode: e.Inode, Mode: u32(), Nlink: u32(), Uid: u32(), Gid: u32(), Rdev: u32(), Size: some(rnd), Blocks: some(rnd), UsedBlocks: some(rnd),
 			AtimeSec: int64(some(rnd)), AtimeNsec: u32(), MtimeSec: int64(some(rnd)), MtimeNsec: u32(),
 			CtimeSec: int64(some(rnd)), CtimeNsec: u32(), BtimeSec: int64(some(rnd)), BtimeNsec: u32(),
 			Change: some(rnd), Plain: rnd.IntN(2) > 0,

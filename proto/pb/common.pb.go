@@ -255,27 +255,31 @@ func (x *Caller) GetPrivileges() uint32 {
 
 // Attr is what stat(2) tells. Times are split as in struct timespec.
 type Attr struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Mode          uint32                 `protobuf:"varint,2,opt,name=mode,proto3" json:"mode,omitempty"` // type and permission bits, as st_mode
-	Nlink         uint32                 `protobuf:"varint,3,opt,name=nlink,proto3" json:"nlink,omitempty"`
-	Uid           uint32                 `protobuf:"varint,4,opt,name=uid,proto3" json:"uid,omitempty"`
-	Gid           uint32                 `protobuf:"varint,5,opt,name=gid,proto3" json:"gid,omitempty"`
-	Rdev          uint32                 `protobuf:"varint,6,opt,name=rdev,proto3" json:"rdev,omitempty"`
-	Size          uint64                 `protobuf:"varint,7,opt,name=size,proto3" json:"size,omitempty"`
-	Blocks        uint64                 `protobuf:"varint,8,opt,name=blocks,proto3" json:"blocks,omitempty"` // 512-byte units
-	AtimeSec      int64                  `protobuf:"varint,9,opt,name=atime_sec,json=atimeSec,proto3" json:"atime_sec,omitempty"`
-	AtimeNsec     uint32                 `protobuf:"varint,10,opt,name=atime_nsec,json=atimeNsec,proto3" json:"atime_nsec,omitempty"`
-	MtimeSec      int64                  `protobuf:"varint,11,opt,name=mtime_sec,json=mtimeSec,proto3" json:"mtime_sec,omitempty"`
-	MtimeNsec     uint32                 `protobuf:"varint,12,opt,name=mtime_nsec,json=mtimeNsec,proto3" json:"mtime_nsec,omitempty"`
-	CtimeSec      int64                  `protobuf:"varint,13,opt,name=ctime_sec,json=ctimeSec,proto3" json:"ctime_sec,omitempty"`
-	CtimeNsec     uint32                 `protobuf:"varint,14,opt,name=ctime_nsec,json=ctimeNsec,proto3" json:"ctime_nsec,omitempty"`
-	BtimeSec      int64                  `protobuf:"varint,15,opt,name=btime_sec,json=btimeSec,proto3" json:"btime_sec,omitempty"`
-	BtimeNsec     uint32                 `protobuf:"varint,16,opt,name=btime_nsec,json=btimeNsec,proto3" json:"btime_nsec,omitempty"`
-	Change        uint64                 `protobuf:"varint,17,opt,name=change,proto3" json:"change,omitempty"` // raised by every change of the inode (statx STATX_CHANGE_COOKIE)
-	Plain         bool                   `protobuf:"varint,18,opt,name=plain,proto3" json:"plain,omitempty"`   // it has no extended attributes; false: it may have some
-	Volume        uint32                 `protobuf:"varint,19,opt,name=volume,proto3" json:"volume,omitempty"` // links and renames cannot cross volumes
-	Policy        uint32                 `protobuf:"varint,20,opt,name=policy,proto3" json:"policy,omitempty"` // of a directory: the number of the storage policy that new files get
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Inode     uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Mode      uint32                 `protobuf:"varint,2,opt,name=mode,proto3" json:"mode,omitempty"` // type and permission bits, as st_mode
+	Nlink     uint32                 `protobuf:"varint,3,opt,name=nlink,proto3" json:"nlink,omitempty"`
+	Uid       uint32                 `protobuf:"varint,4,opt,name=uid,proto3" json:"uid,omitempty"`
+	Gid       uint32                 `protobuf:"varint,5,opt,name=gid,proto3" json:"gid,omitempty"`
+	Rdev      uint32                 `protobuf:"varint,6,opt,name=rdev,proto3" json:"rdev,omitempty"`
+	Size      uint64                 `protobuf:"varint,7,opt,name=size,proto3" json:"size,omitempty"`
+	Blocks    uint64                 `protobuf:"varint,8,opt,name=blocks,proto3" json:"blocks,omitempty"` // 512-byte units, with every chunk counted whole; see used_blocks
+	AtimeSec  int64                  `protobuf:"varint,9,opt,name=atime_sec,json=atimeSec,proto3" json:"atime_sec,omitempty"`
+	AtimeNsec uint32                 `protobuf:"varint,10,opt,name=atime_nsec,json=atimeNsec,proto3" json:"atime_nsec,omitempty"`
+	MtimeSec  int64                  `protobuf:"varint,11,opt,name=mtime_sec,json=mtimeSec,proto3" json:"mtime_sec,omitempty"`
+	MtimeNsec uint32                 `protobuf:"varint,12,opt,name=mtime_nsec,json=mtimeNsec,proto3" json:"mtime_nsec,omitempty"`
+	CtimeSec  int64                  `protobuf:"varint,13,opt,name=ctime_sec,json=ctimeSec,proto3" json:"ctime_sec,omitempty"`
+	CtimeNsec uint32                 `protobuf:"varint,14,opt,name=ctime_nsec,json=ctimeNsec,proto3" json:"ctime_nsec,omitempty"`
+	BtimeSec  int64                  `protobuf:"varint,15,opt,name=btime_sec,json=btimeSec,proto3" json:"btime_sec,omitempty"`
+	BtimeNsec uint32                 `protobuf:"varint,16,opt,name=btime_nsec,json=btimeNsec,proto3" json:"btime_nsec,omitempty"`
+	Change    uint64                 `protobuf:"varint,17,opt,name=change,proto3" json:"change,omitempty"` // raised by every change of the inode (statx STATX_CHANGE_COOKIE)
+	Plain     bool                   `protobuf:"varint,18,opt,name=plain,proto3" json:"plain,omitempty"`   // it has no extended attributes; false: it may have some
+	Volume    uint32                 `protobuf:"varint,19,opt,name=volume,proto3" json:"volume,omitempty"` // links and renames cannot cross volumes
+	Policy    uint32                 `protobuf:"varint,20,opt,name=policy,proto3" json:"policy,omitempty"` // of a directory: the number of the storage policy that new files get
+	// st_blocks of a file with a block map; 0: it has none, and `blocks` applies. That field keeps its
+	// meaning because clients derive from it how many chunks an fsync must find.
+	UsedBlocks    uint64 `protobuf:"varint,21,opt,name=used_blocks,json=usedBlocks,proto3" json:"used_blocks,omitempty"`
+	BlockMap      []byte `protobuf:"bytes,22,opt,name=block_map,json=blockMap,proto3" json:"block_map,omitempty"` // see internal/blockset; only with an exclusive lease, and not always
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -448,6 +452,20 @@ func (x *Attr) GetPolicy() uint32 {
 		return x.Policy
 	}
 	return 0
+}
+
+func (x *Attr) GetUsedBlocks() uint64 {
+	if x != nil {
+		return x.UsedBlocks
+	}
+	return 0
+}
+
+func (x *Attr) GetBlockMap() []byte {
+	if x != nil {
+		return x.BlockMap
+	}
+	return nil
 }
 
 // Replica is one chunkserver of a chain.
@@ -933,7 +951,7 @@ const file_common_proto_rawDesc = "" +
 	"\x05umask\x18\a \x01(\rR\x05umask\x12\x1e\n" +
 	"\n" +
 	"privileges\x18\b \x01(\rR\n" +
-	"privileges\"\xf8\x03\n" +
+	"privileges\"\xb6\x04\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -959,7 +977,10 @@ const file_common_proto_rawDesc = "" +
 	"\x06change\x18\x11 \x01(\x04R\x06change\x12\x14\n" +
 	"\x05plain\x18\x12 \x01(\bR\x05plain\x12\x16\n" +
 	"\x06volume\x18\x13 \x01(\rR\x06volume\x12\x16\n" +
-	"\x06policy\x18\x14 \x01(\rR\x06policy\"7\n" +
+	"\x06policy\x18\x14 \x01(\rR\x06policy\x12\x1f\n" +
+	"\vused_blocks\x18\x15 \x01(\x04R\n" +
+	"usedBlocks\x12\x1b\n" +
+	"\tblock_map\x18\x16 \x01(\fR\bblockMap\"7\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xb4\x02\n" +

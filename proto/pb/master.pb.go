@@ -243,7 +243,7 @@ const (
 	ChangeBehind_RMDIR        ChangeBehind_Kind = 3 // likewise
 	ChangeBehind_RENAME       ChangeBehind_Kind = 4 // inode, parent, name, new_parent, new_name, replaced
 	ChangeBehind_SET_ATTR     ChangeBehind_Kind = 5 // inode, set, mode, uid, gid, atime, mtime
-	ChangeBehind_COMMIT       ChangeBehind_Kind = 6 // inode, size, chunks, mtime, growing
+	ChangeBehind_COMMIT       ChangeBehind_Kind = 6 // inode, size, chunks, mtime, growing, written
 	ChangeBehind_LINK         ChangeBehind_Kind = 7 // inode, parent, name
 	ChangeBehind_SET_XATTR    ChangeBehind_Kind = 8 // inode, name, value
 	ChangeBehind_REMOVE_XATTR ChangeBehind_Kind = 9 // inode, name
@@ -1822,6 +1822,7 @@ type ChangeBehind struct {
 	Chunks        []uint64               `protobuf:"varint,23,rep,packed,name=chunks,proto3" json:"chunks,omitempty"`
 	Growing       bool                   `protobuf:"varint,24,opt,name=growing,proto3" json:"growing,omitempty"` // until the next commit the file ends where the replicas of its last chunk do
 	Value         []byte                 `protobuf:"bytes,25,opt,name=value,proto3" json:"value,omitempty"`
+	Written       []byte                 `protobuf:"bytes,40,opt,name=written,proto3" json:"written,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2027,6 +2028,13 @@ func (x *ChangeBehind) GetGrowing() bool {
 func (x *ChangeBehind) GetValue() []byte {
 	if x != nil {
 		return x.Value
+	}
+	return nil
+}
+
+func (x *ChangeBehind) GetWritten() []byte {
+	if x != nil {
+		return x.Written
 	}
 	return nil
 }
@@ -2761,6 +2769,7 @@ type Entries struct {
 	Changes    []uint64 `protobuf:"varint,27,rep,packed,name=changes,proto3" json:"changes,omitempty"`
 	Plains     []bool   `protobuf:"varint,28,rep,packed,name=plains,proto3" json:"plains,omitempty"`
 	Volumes    []uint32 `protobuf:"varint,29,rep,packed,name=volumes,proto3" json:"volumes,omitempty"`
+	UsedBlocks []uint64 `protobuf:"varint,31,rep,packed,name=used_blocks,json=usedBlocks,proto3" json:"used_blocks,omitempty"`
 	// Where the chunk of index 0 is, of files that were told.
 	Chunks        []uint64 `protobuf:"varint,40,rep,packed,name=chunks,proto3" json:"chunks,omitempty"` // 0: there is none, it cannot be read at present, or it was not asked for
 	Versions      []uint64 `protobuf:"varint,41,rep,packed,name=versions,proto3" json:"versions,omitempty"`
@@ -2980,6 +2989,13 @@ func (x *Entries) GetPlains() []bool {
 func (x *Entries) GetVolumes() []uint32 {
 	if x != nil {
 		return x.Volumes
+	}
+	return nil
+}
+
+func (x *Entries) GetUsedBlocks() []uint64 {
+	if x != nil {
+		return x.UsedBlocks
 	}
 	return nil
 }
@@ -5397,6 +5413,7 @@ type CommitRequest struct {
 	Size          uint64                 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`            // 0: unchanged. A commit never shrinks a file.
 	Chunks        []uint64               `protobuf:"varint,4,rep,packed,name=chunks,proto3" json:"chunks,omitempty"` // written to, acknowledged by their whole chains
 	Mtime         *TimeChange            `protobuf:"bytes,5,opt,name=mtime,proto3" json:"mtime,omitempty"`
+	Written       []byte                 `protobuf:"bytes,6,opt,name=written,proto3" json:"written,omitempty"` // the blocks (internal/blockset); absent: the chunks count whole
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5466,6 +5483,13 @@ func (x *CommitRequest) GetMtime() *TimeChange {
 	return nil
 }
 
+func (x *CommitRequest) GetWritten() []byte {
+	if x != nil {
+		return x.Written
+	}
+	return nil
+}
+
 // FallocateRequest changes what space a file has. As a hole the range reads zero
 // afterwards: the caller has made the parts of chunks at both its ends zero, and the
 // chunks wholly within it are taken from the file. Otherwise the range is to be
@@ -5478,7 +5502,8 @@ type FallocateRequest struct {
 	Offset        uint64                 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
 	Length        uint64                 `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
 	Hole          bool                   `protobuf:"varint,5,opt,name=hole,proto3" json:"hole,omitempty"`
-	Size          uint64                 `protobuf:"varint,6,opt,name=size,proto3" json:"size,omitempty"` // the size grows to at least this; 0: unchanged
+	Size          uint64                 `protobuf:"varint,6,opt,name=size,proto3" json:"size,omitempty"`       // the size grows to at least this; 0: unchanged
+	Counted       bool                   `protobuf:"varint,7,opt,name=counted,proto3" json:"counted,omitempty"` // the hole counts in st_blocks, as after FALLOC_FL_ZERO_RANGE
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5553,6 +5578,13 @@ func (x *FallocateRequest) GetSize() uint64 {
 		return x.Size
 	}
 	return 0
+}
+
+func (x *FallocateRequest) GetCounted() bool {
+	if x != nil {
+		return x.Counted
+	}
+	return false
 }
 
 // ReportChainFailureRequest asks for a chain that works in place of one that
@@ -7940,7 +7972,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x120\n" +
 	"\achanges\x18\x03 \x03(\v2\x16.distrifs.ChangeBehindR\achanges\x12#\n" +
 	"\rtell_received\x18\x04 \x01(\bR\ftellReceived\x12!\n" +
-	"\ftell_durable\x18\x05 \x01(\bR\vtellDurable\"\xa5\x06\n" +
+	"\ftell_durable\x18\x05 \x01(\bR\vtellDurable\"\xbf\x06\n" +
 	"\fChangeBehind\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.distrifs.ChangeBehind.KindR\x04kind\x12\x1d\n" +
 	"\n" +
@@ -7970,7 +8002,8 @@ const file_master_proto_rawDesc = "" +
 	"\x04size\x18\x16 \x01(\x04R\x04size\x12\x16\n" +
 	"\x06chunks\x18\x17 \x03(\x04R\x06chunks\x12\x18\n" +
 	"\agrowing\x18\x18 \x01(\bR\agrowing\x12\x14\n" +
-	"\x05value\x18\x19 \x01(\fR\x05value\"\x82\x01\n" +
+	"\x05value\x18\x19 \x01(\fR\x05value\x12\x18\n" +
+	"\awritten\x18( \x01(\fR\awritten\"\x82\x01\n" +
 	"\x04Kind\x12\b\n" +
 	"\x04NONE\x10\x00\x12\b\n" +
 	"\x04MAKE\x10\x01\x12\n" +
@@ -8052,7 +8085,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06change\x18\x05 \x01(\x04R\x06change\x12'\n" +
 	"\x06chains\x18\x06 \x03(\v2\x0f.distrifs.ChainR\x06chains\x12\x14\n" +
 	"\x05inode\x18\a \x01(\x04R\x05inode\x12*\n" +
-	"\x04also\x18\b \x03(\v2\x16.distrifs.ReadDirReplyR\x04also\"\xd1\x06\n" +
+	"\x04also\x18\b \x03(\v2\x16.distrifs.ReadDirReplyR\x04also\"\xf2\x06\n" +
 	"\aEntries\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x14\n" +
 	"\x05names\x18\x02 \x01(\fR\x05names\x12\x1d\n" +
@@ -8089,7 +8122,9 @@ const file_master_proto_rawDesc = "" +
 	"btimeNsecs\x12\x18\n" +
 	"\achanges\x18\x1b \x03(\x04R\achanges\x12\x16\n" +
 	"\x06plains\x18\x1c \x03(\bR\x06plains\x12\x18\n" +
-	"\avolumes\x18\x1d \x03(\rR\avolumes\x12\x16\n" +
+	"\avolumes\x18\x1d \x03(\rR\avolumes\x12\x1f\n" +
+	"\vused_blocks\x18\x1f \x03(\x04R\n" +
+	"usedBlocks\x12\x16\n" +
 	"\x06chunks\x18( \x03(\x04R\x06chunks\x12\x1a\n" +
 	"\bversions\x18) \x03(\x04R\bversions\x12\x16\n" +
 	"\x06shared\x18* \x03(\bR\x06shared\x12\x16\n" +
@@ -8266,20 +8301,22 @@ const file_master_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\x04R\x05first\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\rR\x05count\"\xa7\x01\n" +
+	"\x05count\x18\x04 \x01(\rR\x05count\"\xc1\x01\n" +
 	"\rCommitRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x16\n" +
 	"\x06chunks\x18\x04 \x03(\x04R\x06chunks\x12*\n" +
-	"\x05mtime\x18\x05 \x01(\v2\x14.distrifs.TimeChangeR\x05mtime\"\xaa\x01\n" +
+	"\x05mtime\x18\x05 \x01(\v2\x14.distrifs.TimeChangeR\x05mtime\x12\x18\n" +
+	"\awritten\x18\x06 \x01(\fR\awritten\"\xc4\x01\n" +
 	"\x10FallocateRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x16\n" +
 	"\x06length\x18\x04 \x01(\x04R\x06length\x12\x12\n" +
 	"\x04hole\x18\x05 \x01(\bR\x04hole\x12\x12\n" +
-	"\x04size\x18\x06 \x01(\x04R\x04size\"\xed\x01\n" +
+	"\x04size\x18\x06 \x01(\x04R\x04size\x12\x18\n" +
+	"\acounted\x18\a \x01(\bR\acounted\"\xed\x01\n" +
 	"\x19ReportChainFailureRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
