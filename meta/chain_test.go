@@ -237,6 +237,26 @@ func TestChainFailure(t *testing.T) {
 			master -> 2: copy version 4 from [1] = ok
 
 			client <- version 4: 1 2`},
+		{"but stays when both successors have just found their replicas corrupt", 0, func(one *client, f *pb.CreateReply, chain []*fakeNode) {
+			id := proto.ChunkID(f.Chunk.Chunk)
+			blamesBoth(func(_ *pb.CreateReply, last *fakeNode) {
+				last.replicas[id].Corrupt = true
+				chain[1].set(func() { chain[1].replicas[id].Corrupt = true })
+			})(one, f, chain)
+			one.fail(f, 3, chain[2].id)
+		}, `
+			master -> 2: set version 3 = ok
+			master -> 3: set version 3 = ok
+
+			client <- too few replicas
+
+			master -> 1: set version 3 if all is sound = ok
+
+			master -> 1: set version 4 = ok
+
+			master -> 2: copy version 4 from [1] = ok
+
+			client <- version 4: 1 2`},
 		{"too few with room: the writer is told, and nothing changes", 0, func(one *client, f *pb.CreateReply, chain []*fakeNode) {
 			one.failFull(f, 1, chain[1].id, chain[2].id)
 		}, `client <- no space left`},

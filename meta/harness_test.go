@@ -515,7 +515,7 @@ func (n *fakeNode) setVersion(s *pb.SetVersion) proto.Kind {
 		return proto.WrongVersion
 	case r.GetUnclean() && !s.Stands && !s.Unclean:
 		return proto.Unavailable
-	case r.GetFailing() && r.Version == s.Version:
+	case (r.GetFailing() || r.GetCorrupt()) && r.Version == s.Version && !s.Verify:
 		return proto.OK
 	case r.GetFailing():
 		return proto.IO

@@ -248,8 +248,12 @@ func (m *Manager) unconfirmed(ctx context.Context, h health.Chain, survivors, su
 			defer cancel()
 		}
 		replica, err := m.cfg.Commands.SetVersion(ctx, node, h.Chunk, command.VersionOptions{})
-		if err == nil && replica.GetFailing() {
+		switch {
+		case err != nil:
+		case replica.GetFailing():
 			err = proto.E(proto.IO, "write to", command.Subject(h.Chunk), fmt.Sprintf("the disk of chunkserver %d has failed", node))
+		case replica.GetCorrupt():
+			err = proto.E(proto.DataCorrupt, "write to", command.Subject(h.Chunk), fmt.Sprintf("the replica on chunkserver %d is corrupt", node))
 		}
 		return err
 	})
