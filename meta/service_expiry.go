@@ -20,7 +20,8 @@ type endReason struct {
 	unrenewed time.Duration // without an answered keepalive
 }
 
-// goodbye is the only end that is not an expiry: the client has flushed and closed its session.
+// goodbye is the only end that is not an expiry: the client has flushed and closed its session, or
+// has never learned of it.
 var goodbye = endReason{text: "goodbye"}
 
 // expireSessions ends the sessions that have timed out, or whose leases have run out while others

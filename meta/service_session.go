@@ -172,9 +172,17 @@ func (s *sessionService) establish(who *access.Caller, hello *pb.Hello) (*sessio
 	if hello.Resume != 0 {
 		return s.resume(who, hello)
 	}
-	client, err := s.sessions.OpenFor(who, hello.Client)
+	client, err := s.sessions.OpenFor(who, hello)
 	if err != nil {
 		return nil, err
+	}
+	for _, abandoned := range s.sessions.Abandoned(client) {
+		if !s.endSession(abandoned, goodbye) {
+			return nil, proto.E(proto.Unavailable, "end session", wire.SessionName(abandoned.ID), "its end could not be logged")
+		}
+	}
+	if client.Ended() {
+		return nil, errExpired
 	}
 	s.cfg.Logger.Info("session opened", "session", client.ID, "client", client.Client)
 	if hello.Leases {

@@ -208,3 +208,28 @@ func TestRepeatedRequest(t *testing.T) {
 		synctest.Wait()
 	})
 }
+
+// A session whose Welcome was lost must neither delay the next term nor count as a possible writer.
+func TestRetriedHelloEndsTheSessionOfALostWelcome(t *testing.T) {
+	hello := func(nonce, attempt uint64) *pb.Hello {
+		return &pb.Hello{Client: "test", Opening: &pb.Opening{Nonce: nonce, Attempt: attempt}}
+	}
+	inCluster(t, 0, Config{}, func(c *cluster) {
+		other := c.connect(hello(8, 1))
+		other.vanish()
+		c.connect(hello(7, 1)).vanish()
+		c.crash(1)
+		c.connect(hello(7, 2)).vanish()
+		last := c.connect(hello(7, 4))
+		defer last.vanish()
+		late := c.dial(hello(7, 3))
+		defer late.vanish()
+		if event := <-late.events; event.GetExpired() == nil {
+			t.Errorf("reply to a late Hello: %v", event)
+		}
+		s := c.status().Sessions
+		if len(s) != 2 || s[0].Session != other.welcome.Session || s[1].Session != last.welcome.Session || s[0].Client != "test" || s[1].Client != "test" {
+			t.Errorf("sessions %v", s)
+		}
+	})
+}

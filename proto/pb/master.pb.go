@@ -301,7 +301,7 @@ func (x ChangeBehind_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeBehind_Kind.Descriptor instead.
 func (ChangeBehind_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{19, 0}
+	return file_master_proto_rawDescGZIP(), []int{20, 0}
 }
 
 type SessionRequest struct {
@@ -416,6 +416,7 @@ type Hello struct {
 	Epoch         uint64                 `protobuf:"varint,10,opt,name=epoch,proto3" json:"epoch,omitempty"`                                   // of the last Welcome: refused by a master that does not know of it
 	LogIndex      uint64                 `protobuf:"varint,11,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`             // highest that the master of that epoch announced
 	Levels        *LevelRange            `protobuf:"bytes,12,opt,name=levels,proto3" json:"levels,omitempty"`
+	Opening       *Opening               `protobuf:"bytes,13,opt,name=opening,proto3" json:"opening,omitempty"` // without resume
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -534,6 +535,66 @@ func (x *Hello) GetLevels() *LevelRange {
 	return nil
 }
 
+func (x *Hello) GetOpening() *Opening {
+	if x != nil {
+		return x.Opening
+	}
+	return nil
+}
+
+// Opening lets the master end the sessions of earlier Hellos whose Welcome was lost.
+type Opening struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Nonce         uint64                 `protobuf:"fixed64,1,opt,name=nonce,proto3" json:"nonce,omitempty"`    // random; the same until a Welcome arrives
+	Attempt       uint64                 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"` // higher in each Hello
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Opening) Reset() {
+	*x = Opening{}
+	mi := &file_master_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Opening) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Opening) ProtoMessage() {}
+
+func (x *Opening) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Opening.ProtoReflect.Descriptor instead.
+func (*Opening) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Opening) GetNonce() uint64 {
+	if x != nil {
+		return x.Nonce
+	}
+	return 0
+}
+
+func (x *Opening) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
 // LevelRange is the feature levels that a program supports. Absent means level 1 only.
 type LevelRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -545,7 +606,7 @@ type LevelRange struct {
 
 func (x *LevelRange) Reset() {
 	*x = LevelRange{}
-	mi := &file_master_proto_msgTypes[2]
+	mi := &file_master_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -557,7 +618,7 @@ func (x *LevelRange) String() string {
 func (*LevelRange) ProtoMessage() {}
 
 func (x *LevelRange) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[2]
+	mi := &file_master_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -570,7 +631,7 @@ func (x *LevelRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LevelRange.ProtoReflect.Descriptor instead.
 func (*LevelRange) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{2}
+	return file_master_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *LevelRange) GetMin() uint32 {
@@ -599,7 +660,7 @@ type LogPosition struct {
 
 func (x *LogPosition) Reset() {
 	*x = LogPosition{}
-	mi := &file_master_proto_msgTypes[3]
+	mi := &file_master_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -611,7 +672,7 @@ func (x *LogPosition) String() string {
 func (*LogPosition) ProtoMessage() {}
 
 func (x *LogPosition) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[3]
+	mi := &file_master_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -624,7 +685,7 @@ func (x *LogPosition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogPosition.ProtoReflect.Descriptor instead.
 func (*LogPosition) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{3}
+	return file_master_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *LogPosition) GetEpoch() uint64 {
@@ -651,7 +712,7 @@ type OpenCount struct {
 
 func (x *OpenCount) Reset() {
 	*x = OpenCount{}
-	mi := &file_master_proto_msgTypes[4]
+	mi := &file_master_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -663,7 +724,7 @@ func (x *OpenCount) String() string {
 func (*OpenCount) ProtoMessage() {}
 
 func (x *OpenCount) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[4]
+	mi := &file_master_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -676,7 +737,7 @@ func (x *OpenCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenCount.ProtoReflect.Descriptor instead.
 func (*OpenCount) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{4}
+	return file_master_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *OpenCount) GetInode() uint64 {
@@ -704,7 +765,7 @@ type KeepAlive struct {
 
 func (x *KeepAlive) Reset() {
 	*x = KeepAlive{}
-	mi := &file_master_proto_msgTypes[5]
+	mi := &file_master_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -716,7 +777,7 @@ func (x *KeepAlive) String() string {
 func (*KeepAlive) ProtoMessage() {}
 
 func (x *KeepAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[5]
+	mi := &file_master_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -729,7 +790,7 @@ func (x *KeepAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAlive.ProtoReflect.Descriptor instead.
 func (*KeepAlive) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{5}
+	return file_master_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *KeepAlive) GetGoodbye() bool {
@@ -771,7 +832,7 @@ type SessionEvent struct {
 
 func (x *SessionEvent) Reset() {
 	*x = SessionEvent{}
-	mi := &file_master_proto_msgTypes[6]
+	mi := &file_master_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -783,7 +844,7 @@ func (x *SessionEvent) String() string {
 func (*SessionEvent) ProtoMessage() {}
 
 func (x *SessionEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[6]
+	mi := &file_master_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -796,7 +857,7 @@ func (x *SessionEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionEvent.ProtoReflect.Descriptor instead.
 func (*SessionEvent) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{6}
+	return file_master_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SessionEvent) GetEvent() isSessionEvent_Event {
@@ -938,7 +999,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_master_proto_msgTypes[7]
+	mi := &file_master_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -950,7 +1011,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[7]
+	mi := &file_master_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -963,7 +1024,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{7}
+	return file_master_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Welcome) GetSession() uint64 {
@@ -1081,7 +1142,7 @@ type Alive struct {
 
 func (x *Alive) Reset() {
 	*x = Alive{}
-	mi := &file_master_proto_msgTypes[8]
+	mi := &file_master_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1093,7 +1154,7 @@ func (x *Alive) String() string {
 func (*Alive) ProtoMessage() {}
 
 func (x *Alive) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[8]
+	mi := &file_master_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1106,7 +1167,7 @@ func (x *Alive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alive.ProtoReflect.Descriptor instead.
 func (*Alive) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{8}
+	return file_master_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Alive) GetUnixNanos() int64 {
@@ -1131,7 +1192,7 @@ type Expired struct {
 
 func (x *Expired) Reset() {
 	*x = Expired{}
-	mi := &file_master_proto_msgTypes[9]
+	mi := &file_master_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1143,7 +1204,7 @@ func (x *Expired) String() string {
 func (*Expired) ProtoMessage() {}
 
 func (x *Expired) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[9]
+	mi := &file_master_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1156,7 +1217,7 @@ func (x *Expired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expired.ProtoReflect.Descriptor instead.
 func (*Expired) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{9}
+	return file_master_proto_rawDescGZIP(), []int{10}
 }
 
 type LockTurn struct {
@@ -1168,7 +1229,7 @@ type LockTurn struct {
 
 func (x *LockTurn) Reset() {
 	*x = LockTurn{}
-	mi := &file_master_proto_msgTypes[10]
+	mi := &file_master_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1180,7 +1241,7 @@ func (x *LockTurn) String() string {
 func (*LockTurn) ProtoMessage() {}
 
 func (x *LockTurn) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[10]
+	mi := &file_master_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1193,7 +1254,7 @@ func (x *LockTurn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockTurn.ProtoReflect.Descriptor instead.
 func (*LockTurn) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{10}
+	return file_master_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LockTurn) GetTicket() uint64 {
@@ -1227,7 +1288,7 @@ type Grants struct {
 
 func (x *Grants) Reset() {
 	*x = Grants{}
-	mi := &file_master_proto_msgTypes[11]
+	mi := &file_master_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1239,7 +1300,7 @@ func (x *Grants) String() string {
 func (*Grants) ProtoMessage() {}
 
 func (x *Grants) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[11]
+	mi := &file_master_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1252,7 +1313,7 @@ func (x *Grants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grants.ProtoReflect.Descriptor instead.
 func (*Grants) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{11}
+	return file_master_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Grants) GetRecalls() uint64 {
@@ -1297,7 +1358,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_master_proto_msgTypes[12]
+	mi := &file_master_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1309,7 +1370,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[12]
+	mi := &file_master_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1322,7 +1383,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{12}
+	return file_master_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Recall) GetNumber() uint64 {
@@ -1372,7 +1433,7 @@ type Returned struct {
 
 func (x *Returned) Reset() {
 	*x = Returned{}
-	mi := &file_master_proto_msgTypes[13]
+	mi := &file_master_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1445,7 @@ func (x *Returned) String() string {
 func (*Returned) ProtoMessage() {}
 
 func (x *Returned) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[13]
+	mi := &file_master_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1458,7 @@ func (x *Returned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Returned.ProtoReflect.Descriptor instead.
 func (*Returned) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{13}
+	return file_master_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Returned) GetNumber() uint64 {
@@ -1448,7 +1509,7 @@ type AcquireRequest struct {
 
 func (x *AcquireRequest) Reset() {
 	*x = AcquireRequest{}
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1460,7 +1521,7 @@ func (x *AcquireRequest) String() string {
 func (*AcquireRequest) ProtoMessage() {}
 
 func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1473,7 +1534,7 @@ func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireRequest.ProtoReflect.Descriptor instead.
 func (*AcquireRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{14}
+	return file_master_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AcquireRequest) GetCaller() *Caller {
@@ -1514,7 +1575,7 @@ type AcquireReply struct {
 
 func (x *AcquireReply) Reset() {
 	*x = AcquireReply{}
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1526,7 +1587,7 @@ func (x *AcquireReply) String() string {
 func (*AcquireReply) ProtoMessage() {}
 
 func (x *AcquireReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1539,7 +1600,7 @@ func (x *AcquireReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireReply.ProtoReflect.Descriptor instead.
 func (*AcquireReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{15}
+	return file_master_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AcquireReply) GetAttr() *Attr {
@@ -1571,7 +1632,7 @@ type ReserveRequest struct {
 
 func (x *ReserveRequest) Reset() {
 	*x = ReserveRequest{}
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1583,7 +1644,7 @@ func (x *ReserveRequest) String() string {
 func (*ReserveRequest) ProtoMessage() {}
 
 func (x *ReserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1596,7 +1657,7 @@ func (x *ReserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveRequest.ProtoReflect.Descriptor instead.
 func (*ReserveRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{16}
+	return file_master_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReserveRequest) GetCaller() *Caller {
@@ -1641,7 +1702,7 @@ type ReserveReply struct {
 
 func (x *ReserveReply) Reset() {
 	*x = ReserveReply{}
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1653,7 +1714,7 @@ func (x *ReserveReply) String() string {
 func (*ReserveReply) ProtoMessage() {}
 
 func (x *ReserveReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1666,7 +1727,7 @@ func (x *ReserveReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveReply.ProtoReflect.Descriptor instead.
 func (*ReserveReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{17}
+	return file_master_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReserveReply) GetFiles() []uint64 {
@@ -1730,7 +1791,7 @@ type ChangesBehind struct {
 
 func (x *ChangesBehind) Reset() {
 	*x = ChangesBehind{}
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1742,7 +1803,7 @@ func (x *ChangesBehind) String() string {
 func (*ChangesBehind) ProtoMessage() {}
 
 func (x *ChangesBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1755,7 +1816,7 @@ func (x *ChangesBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesBehind.ProtoReflect.Descriptor instead.
 func (*ChangesBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{18}
+	return file_master_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ChangesBehind) GetSession() uint64 {
@@ -1829,7 +1890,7 @@ type ChangeBehind struct {
 
 func (x *ChangeBehind) Reset() {
 	*x = ChangeBehind{}
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1841,7 +1902,7 @@ func (x *ChangeBehind) String() string {
 func (*ChangeBehind) ProtoMessage() {}
 
 func (x *ChangeBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1854,7 +1915,7 @@ func (x *ChangeBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeBehind.ProtoReflect.Descriptor instead.
 func (*ChangeBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{19}
+	return file_master_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ChangeBehind) GetKind() ChangeBehind_Kind {
@@ -2056,7 +2117,7 @@ type DurableBehind struct {
 
 func (x *DurableBehind) Reset() {
 	*x = DurableBehind{}
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2068,7 +2129,7 @@ func (x *DurableBehind) String() string {
 func (*DurableBehind) ProtoMessage() {}
 
 func (x *DurableBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2081,7 +2142,7 @@ func (x *DurableBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DurableBehind.ProtoReflect.Descriptor instead.
 func (*DurableBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{20}
+	return file_master_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DurableBehind) GetReceived() uint64 {
@@ -2146,7 +2207,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2158,7 +2219,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2171,7 +2232,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{21}
+	return file_master_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LookupRequest) GetCaller() *Caller {
@@ -2219,7 +2280,7 @@ type GetAttrRequest struct {
 
 func (x *GetAttrRequest) Reset() {
 	*x = GetAttrRequest{}
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2231,7 +2292,7 @@ func (x *GetAttrRequest) String() string {
 func (*GetAttrRequest) ProtoMessage() {}
 
 func (x *GetAttrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2244,7 +2305,7 @@ func (x *GetAttrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAttrRequest.ProtoReflect.Descriptor instead.
 func (*GetAttrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{22}
+	return file_master_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetAttrRequest) GetCaller() *Caller {
@@ -2274,7 +2335,7 @@ type AttrReply struct {
 
 func (x *AttrReply) Reset() {
 	*x = AttrReply{}
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2286,7 +2347,7 @@ func (x *AttrReply) String() string {
 func (*AttrReply) ProtoMessage() {}
 
 func (x *AttrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2299,7 +2360,7 @@ func (x *AttrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttrReply.ProtoReflect.Descriptor instead.
 func (*AttrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{23}
+	return file_master_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AttrReply) GetAttr() *Attr {
@@ -2355,7 +2416,7 @@ type SetAttrRequest struct {
 
 func (x *SetAttrRequest) Reset() {
 	*x = SetAttrRequest{}
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2367,7 +2428,7 @@ func (x *SetAttrRequest) String() string {
 func (*SetAttrRequest) ProtoMessage() {}
 
 func (x *SetAttrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2380,7 +2441,7 @@ func (x *SetAttrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttrRequest.ProtoReflect.Descriptor instead.
 func (*SetAttrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{24}
+	return file_master_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SetAttrRequest) GetCaller() *Caller {
@@ -2464,7 +2525,7 @@ type TimeChange struct {
 
 func (x *TimeChange) Reset() {
 	*x = TimeChange{}
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2476,7 +2537,7 @@ func (x *TimeChange) String() string {
 func (*TimeChange) ProtoMessage() {}
 
 func (x *TimeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2489,7 +2550,7 @@ func (x *TimeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeChange.ProtoReflect.Descriptor instead.
 func (*TimeChange) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{25}
+	return file_master_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TimeChange) GetNow() bool {
@@ -2532,7 +2593,7 @@ type ReadDirRequest struct {
 
 func (x *ReadDirRequest) Reset() {
 	*x = ReadDirRequest{}
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2544,7 +2605,7 @@ func (x *ReadDirRequest) String() string {
 func (*ReadDirRequest) ProtoMessage() {}
 
 func (x *ReadDirRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2557,7 +2618,7 @@ func (x *ReadDirRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDirRequest.ProtoReflect.Descriptor instead.
 func (*ReadDirRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{26}
+	return file_master_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReadDirRequest) GetCaller() *Caller {
@@ -2653,7 +2714,7 @@ type ReadDirReply struct {
 
 func (x *ReadDirReply) Reset() {
 	*x = ReadDirReply{}
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2665,7 +2726,7 @@ func (x *ReadDirReply) String() string {
 func (*ReadDirReply) ProtoMessage() {}
 
 func (x *ReadDirReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2678,7 +2739,7 @@ func (x *ReadDirReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDirReply.ProtoReflect.Descriptor instead.
 func (*ReadDirReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{27}
+	return file_master_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReadDirReply) GetEntries() *Entries {
@@ -2783,7 +2844,7 @@ type Entries struct {
 
 func (x *Entries) Reset() {
 	*x = Entries{}
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2795,7 +2856,7 @@ func (x *Entries) String() string {
 func (*Entries) ProtoMessage() {}
 
 func (x *Entries) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2808,7 +2869,7 @@ func (x *Entries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entries.ProtoReflect.Descriptor instead.
 func (*Entries) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{28}
+	return file_master_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Entries) GetCount() uint32 {
@@ -3052,7 +3113,7 @@ type Chain struct {
 
 func (x *Chain) Reset() {
 	*x = Chain{}
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3064,7 +3125,7 @@ func (x *Chain) String() string {
 func (*Chain) ProtoMessage() {}
 
 func (x *Chain) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3077,7 +3138,7 @@ func (x *Chain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chain.ProtoReflect.Descriptor instead.
 func (*Chain) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{29}
+	return file_master_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Chain) GetReplicas() []*Replica {
@@ -3097,7 +3158,7 @@ type ReadLinkRequest struct {
 
 func (x *ReadLinkRequest) Reset() {
 	*x = ReadLinkRequest{}
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3109,7 +3170,7 @@ func (x *ReadLinkRequest) String() string {
 func (*ReadLinkRequest) ProtoMessage() {}
 
 func (x *ReadLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3122,7 +3183,7 @@ func (x *ReadLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLinkRequest.ProtoReflect.Descriptor instead.
 func (*ReadLinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{30}
+	return file_master_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReadLinkRequest) GetCaller() *Caller {
@@ -3149,7 +3210,7 @@ type ReadLinkReply struct {
 
 func (x *ReadLinkReply) Reset() {
 	*x = ReadLinkReply{}
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3222,7 @@ func (x *ReadLinkReply) String() string {
 func (*ReadLinkReply) ProtoMessage() {}
 
 func (x *ReadLinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3235,7 @@ func (x *ReadLinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLinkReply.ProtoReflect.Descriptor instead.
 func (*ReadLinkReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{31}
+	return file_master_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReadLinkReply) GetTarget() []byte {
@@ -3208,7 +3269,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3220,7 +3281,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3233,7 +3294,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{32}
+	return file_master_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CreateRequest) GetCaller() *Caller {
@@ -3313,7 +3374,7 @@ type CreateUnnamedRequest struct {
 
 func (x *CreateUnnamedRequest) Reset() {
 	*x = CreateUnnamedRequest{}
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3325,7 +3386,7 @@ func (x *CreateUnnamedRequest) String() string {
 func (*CreateUnnamedRequest) ProtoMessage() {}
 
 func (x *CreateUnnamedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3338,7 +3399,7 @@ func (x *CreateUnnamedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUnnamedRequest.ProtoReflect.Descriptor instead.
 func (*CreateUnnamedRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{33}
+	return file_master_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CreateUnnamedRequest) GetCaller() *Caller {
@@ -3382,7 +3443,7 @@ type CreateReply struct {
 
 func (x *CreateReply) Reset() {
 	*x = CreateReply{}
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3394,7 +3455,7 @@ func (x *CreateReply) String() string {
 func (*CreateReply) ProtoMessage() {}
 
 func (x *CreateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3407,7 +3468,7 @@ func (x *CreateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReply.ProtoReflect.Descriptor instead.
 func (*CreateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{34}
+	return file_master_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CreateReply) GetAttr() *Attr {
@@ -3457,7 +3518,7 @@ type MkdirRequest struct {
 
 func (x *MkdirRequest) Reset() {
 	*x = MkdirRequest{}
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3469,7 +3530,7 @@ func (x *MkdirRequest) String() string {
 func (*MkdirRequest) ProtoMessage() {}
 
 func (x *MkdirRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3482,7 +3543,7 @@ func (x *MkdirRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MkdirRequest.ProtoReflect.Descriptor instead.
 func (*MkdirRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{35}
+	return file_master_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *MkdirRequest) GetCaller() *Caller {
@@ -3526,7 +3587,7 @@ type MknodRequest struct {
 
 func (x *MknodRequest) Reset() {
 	*x = MknodRequest{}
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3538,7 +3599,7 @@ func (x *MknodRequest) String() string {
 func (*MknodRequest) ProtoMessage() {}
 
 func (x *MknodRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3551,7 +3612,7 @@ func (x *MknodRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MknodRequest.ProtoReflect.Descriptor instead.
 func (*MknodRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{36}
+	return file_master_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *MknodRequest) GetCaller() *Caller {
@@ -3601,7 +3662,7 @@ type SymlinkRequest struct {
 
 func (x *SymlinkRequest) Reset() {
 	*x = SymlinkRequest{}
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3613,7 +3674,7 @@ func (x *SymlinkRequest) String() string {
 func (*SymlinkRequest) ProtoMessage() {}
 
 func (x *SymlinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3626,7 +3687,7 @@ func (x *SymlinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymlinkRequest.ProtoReflect.Descriptor instead.
 func (*SymlinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{37}
+	return file_master_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SymlinkRequest) GetCaller() *Caller {
@@ -3669,7 +3730,7 @@ type LinkRequest struct {
 
 func (x *LinkRequest) Reset() {
 	*x = LinkRequest{}
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3681,7 +3742,7 @@ func (x *LinkRequest) String() string {
 func (*LinkRequest) ProtoMessage() {}
 
 func (x *LinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3694,7 +3755,7 @@ func (x *LinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkRequest.ProtoReflect.Descriptor instead.
 func (*LinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{38}
+	return file_master_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LinkRequest) GetCaller() *Caller {
@@ -3736,7 +3797,7 @@ type UnlinkRequest struct {
 
 func (x *UnlinkRequest) Reset() {
 	*x = UnlinkRequest{}
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3748,7 +3809,7 @@ func (x *UnlinkRequest) String() string {
 func (*UnlinkRequest) ProtoMessage() {}
 
 func (x *UnlinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3761,7 +3822,7 @@ func (x *UnlinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlinkRequest.ProtoReflect.Descriptor instead.
 func (*UnlinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{39}
+	return file_master_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *UnlinkRequest) GetCaller() *Caller {
@@ -3796,7 +3857,7 @@ type UnlinkReply struct {
 
 func (x *UnlinkReply) Reset() {
 	*x = UnlinkReply{}
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3808,7 +3869,7 @@ func (x *UnlinkReply) String() string {
 func (*UnlinkReply) ProtoMessage() {}
 
 func (x *UnlinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3821,7 +3882,7 @@ func (x *UnlinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlinkReply.ProtoReflect.Descriptor instead.
 func (*UnlinkReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{40}
+	return file_master_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *UnlinkReply) GetInode() uint64 {
@@ -3863,7 +3924,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3875,7 +3936,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3888,7 +3949,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{41}
+	return file_master_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RenameRequest) GetCaller() *Caller {
@@ -3956,7 +4017,7 @@ type RenameWhiteout struct {
 
 func (x *RenameWhiteout) Reset() {
 	*x = RenameWhiteout{}
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3968,7 +4029,7 @@ func (x *RenameWhiteout) String() string {
 func (*RenameWhiteout) ProtoMessage() {}
 
 func (x *RenameWhiteout) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3981,7 +4042,7 @@ func (x *RenameWhiteout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameWhiteout.ProtoReflect.Descriptor instead.
 func (*RenameWhiteout) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{42}
+	return file_master_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RenameWhiteout) GetNoReplace() bool {
@@ -4003,7 +4064,7 @@ type RenameReply struct {
 
 func (x *RenameReply) Reset() {
 	*x = RenameReply{}
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4015,7 +4076,7 @@ func (x *RenameReply) String() string {
 func (*RenameReply) ProtoMessage() {}
 
 func (x *RenameReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4028,7 +4089,7 @@ func (x *RenameReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameReply.ProtoReflect.Descriptor instead.
 func (*RenameReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{43}
+	return file_master_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RenameReply) GetInode() uint64 {
@@ -4070,7 +4131,7 @@ type GetXattrRequest struct {
 
 func (x *GetXattrRequest) Reset() {
 	*x = GetXattrRequest{}
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4082,7 +4143,7 @@ func (x *GetXattrRequest) String() string {
 func (*GetXattrRequest) ProtoMessage() {}
 
 func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4095,7 +4156,7 @@ func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrRequest.ProtoReflect.Descriptor instead.
 func (*GetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{44}
+	return file_master_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetXattrRequest) GetCaller() *Caller {
@@ -4128,7 +4189,7 @@ type GetXattrReply struct {
 
 func (x *GetXattrReply) Reset() {
 	*x = GetXattrReply{}
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4140,7 +4201,7 @@ func (x *GetXattrReply) String() string {
 func (*GetXattrReply) ProtoMessage() {}
 
 func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4153,7 +4214,7 @@ func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrReply.ProtoReflect.Descriptor instead.
 func (*GetXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{45}
+	return file_master_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetXattrReply) GetValue() []byte {
@@ -4172,7 +4233,7 @@ type ListXattrReply struct {
 
 func (x *ListXattrReply) Reset() {
 	*x = ListXattrReply{}
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4184,7 +4245,7 @@ func (x *ListXattrReply) String() string {
 func (*ListXattrReply) ProtoMessage() {}
 
 func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4197,7 +4258,7 @@ func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListXattrReply.ProtoReflect.Descriptor instead.
 func (*ListXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{46}
+	return file_master_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListXattrReply) GetNames() [][]byte {
@@ -4221,7 +4282,7 @@ type SetXattrRequest struct {
 
 func (x *SetXattrRequest) Reset() {
 	*x = SetXattrRequest{}
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4233,7 +4294,7 @@ func (x *SetXattrRequest) String() string {
 func (*SetXattrRequest) ProtoMessage() {}
 
 func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4246,7 +4307,7 @@ func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattrRequest.ProtoReflect.Descriptor instead.
 func (*SetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{47}
+	return file_master_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SetXattrRequest) GetCaller() *Caller {
@@ -4302,7 +4363,7 @@ type RemoveXattrRequest struct {
 
 func (x *RemoveXattrRequest) Reset() {
 	*x = RemoveXattrRequest{}
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4314,7 +4375,7 @@ func (x *RemoveXattrRequest) String() string {
 func (*RemoveXattrRequest) ProtoMessage() {}
 
 func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4327,7 +4388,7 @@ func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveXattrRequest.ProtoReflect.Descriptor instead.
 func (*RemoveXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{48}
+	return file_master_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RemoveXattrRequest) GetCaller() *Caller {
@@ -4361,7 +4422,7 @@ type StatFSRequest struct {
 
 func (x *StatFSRequest) Reset() {
 	*x = StatFSRequest{}
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4373,7 +4434,7 @@ func (x *StatFSRequest) String() string {
 func (*StatFSRequest) ProtoMessage() {}
 
 func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4386,7 +4447,7 @@ func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSRequest.ProtoReflect.Descriptor instead.
 func (*StatFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{49}
+	return file_master_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *StatFSRequest) GetCaller() *Caller {
@@ -4416,7 +4477,7 @@ type StatFSReply struct {
 
 func (x *StatFSReply) Reset() {
 	*x = StatFSReply{}
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4428,7 +4489,7 @@ func (x *StatFSReply) String() string {
 func (*StatFSReply) ProtoMessage() {}
 
 func (x *StatFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4441,7 +4502,7 @@ func (x *StatFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSReply.ProtoReflect.Descriptor instead.
 func (*StatFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{50}
+	return file_master_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *StatFSReply) GetTotalBytes() uint64 {
@@ -4484,7 +4545,7 @@ type OpenRequest struct {
 
 func (x *OpenRequest) Reset() {
 	*x = OpenRequest{}
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4496,7 +4557,7 @@ func (x *OpenRequest) String() string {
 func (*OpenRequest) ProtoMessage() {}
 
 func (x *OpenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4509,7 +4570,7 @@ func (x *OpenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenRequest.ProtoReflect.Descriptor instead.
 func (*OpenRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{51}
+	return file_master_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *OpenRequest) GetCaller() *Caller {
@@ -4551,7 +4612,7 @@ type OpenReply struct {
 
 func (x *OpenReply) Reset() {
 	*x = OpenReply{}
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4563,7 +4624,7 @@ func (x *OpenReply) String() string {
 func (*OpenReply) ProtoMessage() {}
 
 func (x *OpenReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4576,7 +4637,7 @@ func (x *OpenReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenReply.ProtoReflect.Descriptor instead.
 func (*OpenReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{52}
+	return file_master_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *OpenReply) GetAttr() *Attr {
@@ -4611,7 +4672,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4623,7 +4684,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4636,7 +4697,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{53}
+	return file_master_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ReleaseRequest) GetCaller() *Caller {
@@ -4674,7 +4735,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4686,7 +4747,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4699,7 +4760,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{54}
+	return file_master_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Access) GetInode() uint64 {
@@ -4738,7 +4799,7 @@ type ReleaseReply struct {
 
 func (x *ReleaseReply) Reset() {
 	*x = ReleaseReply{}
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4750,7 +4811,7 @@ func (x *ReleaseReply) String() string {
 func (*ReleaseReply) ProtoMessage() {}
 
 func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4763,7 +4824,7 @@ func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseReply.ProtoReflect.Descriptor instead.
 func (*ReleaseReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{55}
+	return file_master_proto_rawDescGZIP(), []int{56}
 }
 
 // Lock is a lock on a range of bytes. Locks of flock(2) and of fcntl(2) do not see
@@ -4783,7 +4844,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4795,7 +4856,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4808,7 +4869,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{56}
+	return file_master_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Lock) GetInode() uint64 {
@@ -4877,7 +4938,7 @@ type SetLockRequest struct {
 
 func (x *SetLockRequest) Reset() {
 	*x = SetLockRequest{}
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4889,7 +4950,7 @@ func (x *SetLockRequest) String() string {
 func (*SetLockRequest) ProtoMessage() {}
 
 func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4902,7 +4963,7 @@ func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockRequest.ProtoReflect.Descriptor instead.
 func (*SetLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{57}
+	return file_master_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetLockRequest) GetCaller() *Caller {
@@ -4953,7 +5014,7 @@ type SetLockReply struct {
 
 func (x *SetLockReply) Reset() {
 	*x = SetLockReply{}
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4965,7 +5026,7 @@ func (x *SetLockReply) String() string {
 func (*SetLockReply) ProtoMessage() {}
 
 func (x *SetLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4978,7 +5039,7 @@ func (x *SetLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockReply.ProtoReflect.Descriptor instead.
 func (*SetLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{58}
+	return file_master_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SetLockReply) GetQueued() bool {
@@ -5014,7 +5075,7 @@ type HandLocksRequest struct {
 
 func (x *HandLocksRequest) Reset() {
 	*x = HandLocksRequest{}
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5026,7 +5087,7 @@ func (x *HandLocksRequest) String() string {
 func (*HandLocksRequest) ProtoMessage() {}
 
 func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5039,7 +5100,7 @@ func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksRequest.ProtoReflect.Descriptor instead.
 func (*HandLocksRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{59}
+	return file_master_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *HandLocksRequest) GetCaller() *Caller {
@@ -5064,7 +5125,7 @@ type HandLocksReply struct {
 
 func (x *HandLocksReply) Reset() {
 	*x = HandLocksReply{}
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5076,7 +5137,7 @@ func (x *HandLocksReply) String() string {
 func (*HandLocksReply) ProtoMessage() {}
 
 func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5089,7 +5150,7 @@ func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksReply.ProtoReflect.Descriptor instead.
 func (*HandLocksReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{60}
+	return file_master_proto_rawDescGZIP(), []int{61}
 }
 
 type TestLockRequest struct {
@@ -5102,7 +5163,7 @@ type TestLockRequest struct {
 
 func (x *TestLockRequest) Reset() {
 	*x = TestLockRequest{}
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5114,7 +5175,7 @@ func (x *TestLockRequest) String() string {
 func (*TestLockRequest) ProtoMessage() {}
 
 func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5127,7 +5188,7 @@ func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockRequest.ProtoReflect.Descriptor instead.
 func (*TestLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{61}
+	return file_master_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *TestLockRequest) GetCaller() *Caller {
@@ -5155,7 +5216,7 @@ type TestLockReply struct {
 
 func (x *TestLockReply) Reset() {
 	*x = TestLockReply{}
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5167,7 +5228,7 @@ func (x *TestLockReply) String() string {
 func (*TestLockReply) ProtoMessage() {}
 
 func (x *TestLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5180,7 +5241,7 @@ func (x *TestLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockReply.ProtoReflect.Descriptor instead.
 func (*TestLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{62}
+	return file_master_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *TestLockReply) GetConflict() bool {
@@ -5217,7 +5278,7 @@ type GetChunkLocationRequest struct {
 
 func (x *GetChunkLocationRequest) Reset() {
 	*x = GetChunkLocationRequest{}
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5229,7 +5290,7 @@ func (x *GetChunkLocationRequest) String() string {
 func (*GetChunkLocationRequest) ProtoMessage() {}
 
 func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5242,7 +5303,7 @@ func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetChunkLocationRequest.ProtoReflect.Descriptor instead.
 func (*GetChunkLocationRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{63}
+	return file_master_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GetChunkLocationRequest) GetCaller() *Caller {
@@ -5291,7 +5352,7 @@ type ChunkLocations struct {
 
 func (x *ChunkLocations) Reset() {
 	*x = ChunkLocations{}
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5303,7 +5364,7 @@ func (x *ChunkLocations) String() string {
 func (*ChunkLocations) ProtoMessage() {}
 
 func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5316,7 +5377,7 @@ func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkLocations.ProtoReflect.Descriptor instead.
 func (*ChunkLocations) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{64}
+	return file_master_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ChunkLocations) GetChunks() []*ChunkLocation {
@@ -5348,7 +5409,7 @@ type AssignChunkRequest struct {
 
 func (x *AssignChunkRequest) Reset() {
 	*x = AssignChunkRequest{}
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5360,7 +5421,7 @@ func (x *AssignChunkRequest) String() string {
 func (*AssignChunkRequest) ProtoMessage() {}
 
 func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5373,7 +5434,7 @@ func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignChunkRequest.ProtoReflect.Descriptor instead.
 func (*AssignChunkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{65}
+	return file_master_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *AssignChunkRequest) GetCaller() *Caller {
@@ -5420,7 +5481,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5432,7 +5493,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5445,7 +5506,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{66}
+	return file_master_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CommitRequest) GetCaller() *Caller {
@@ -5510,7 +5571,7 @@ type FallocateRequest struct {
 
 func (x *FallocateRequest) Reset() {
 	*x = FallocateRequest{}
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5522,7 +5583,7 @@ func (x *FallocateRequest) String() string {
 func (*FallocateRequest) ProtoMessage() {}
 
 func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5535,7 +5596,7 @@ func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FallocateRequest.ProtoReflect.Descriptor instead.
 func (*FallocateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{67}
+	return file_master_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *FallocateRequest) GetCaller() *Caller {
@@ -5605,7 +5666,7 @@ type ReportChainFailureRequest struct {
 
 func (x *ReportChainFailureRequest) Reset() {
 	*x = ReportChainFailureRequest{}
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5617,7 +5678,7 @@ func (x *ReportChainFailureRequest) String() string {
 func (*ReportChainFailureRequest) ProtoMessage() {}
 
 func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5630,7 +5691,7 @@ func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportChainFailureRequest.ProtoReflect.Descriptor instead.
 func (*ReportChainFailureRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{68}
+	return file_master_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ReportChainFailureRequest) GetCaller() *Caller {
@@ -5702,7 +5763,7 @@ type ReportCorruptRequest struct {
 
 func (x *ReportCorruptRequest) Reset() {
 	*x = ReportCorruptRequest{}
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5714,7 +5775,7 @@ func (x *ReportCorruptRequest) String() string {
 func (*ReportCorruptRequest) ProtoMessage() {}
 
 func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5727,7 +5788,7 @@ func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptRequest.ProtoReflect.Descriptor instead.
 func (*ReportCorruptRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{69}
+	return file_master_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ReportCorruptRequest) GetCaller() *Caller {
@@ -5773,7 +5834,7 @@ type ReportCorruptReply struct {
 
 func (x *ReportCorruptReply) Reset() {
 	*x = ReportCorruptReply{}
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5785,7 +5846,7 @@ func (x *ReportCorruptReply) String() string {
 func (*ReportCorruptReply) ProtoMessage() {}
 
 func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5798,7 +5859,7 @@ func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptReply.ProtoReflect.Descriptor instead.
 func (*ReportCorruptReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{70}
+	return file_master_proto_rawDescGZIP(), []int{71}
 }
 
 type StatusRequest struct {
@@ -5809,7 +5870,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5821,7 +5882,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5834,7 +5895,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{71}
+	return file_master_proto_rawDescGZIP(), []int{72}
 }
 
 type StatusReply struct {
@@ -5880,7 +5941,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5892,7 +5953,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5905,7 +5966,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{72}
+	return file_master_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *StatusReply) GetCluster() string {
@@ -6166,7 +6227,7 @@ type SecurityStatus struct {
 
 func (x *SecurityStatus) Reset() {
 	*x = SecurityStatus{}
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6178,7 +6239,7 @@ func (x *SecurityStatus) String() string {
 func (*SecurityStatus) ProtoMessage() {}
 
 func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6191,7 +6252,7 @@ func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityStatus.ProtoReflect.Descriptor instead.
 func (*SecurityStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{73}
+	return file_master_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *SecurityStatus) GetMode() string {
@@ -6241,7 +6302,7 @@ type MasterStatus struct {
 
 func (x *MasterStatus) Reset() {
 	*x = MasterStatus{}
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6253,7 +6314,7 @@ func (x *MasterStatus) String() string {
 func (*MasterStatus) ProtoMessage() {}
 
 func (x *MasterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6266,7 +6327,7 @@ func (x *MasterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
 func (*MasterStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{74}
+	return file_master_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *MasterStatus) GetAddress() string {
@@ -6352,7 +6413,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6364,7 +6425,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6377,7 +6438,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{75}
+	return file_master_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -6420,7 +6481,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6432,7 +6493,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6445,7 +6506,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{76}
+	return file_master_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -6480,7 +6541,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6492,7 +6553,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6505,7 +6566,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{77}
+	return file_master_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -6540,7 +6601,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6552,7 +6613,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6565,7 +6626,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{78}
+	return file_master_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -6656,7 +6717,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6668,7 +6729,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6681,7 +6742,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{79}
+	return file_master_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -6812,7 +6873,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6824,7 +6885,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6837,7 +6898,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{80}
+	return file_master_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -6864,7 +6925,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6876,7 +6937,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6889,7 +6950,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{81}
+	return file_master_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -6965,7 +7026,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6977,7 +7038,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6990,7 +7051,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{82}
+	return file_master_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -7070,7 +7131,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7082,7 +7143,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7095,7 +7156,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{83}
+	return file_master_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -7144,7 +7205,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7156,7 +7217,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7169,7 +7230,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -7208,7 +7269,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7220,7 +7281,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7233,7 +7294,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -7299,7 +7360,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7311,7 +7372,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7324,7 +7385,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -7391,7 +7452,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7403,7 +7464,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7416,7 +7477,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -7539,7 +7600,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7551,7 +7612,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7564,7 +7625,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -7634,7 +7695,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7646,7 +7707,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7659,7 +7720,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -7704,7 +7765,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7716,7 +7777,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7729,7 +7790,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -7818,7 +7879,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7830,7 +7891,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7843,7 +7904,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -7863,7 +7924,7 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"keep_alive\x18\x02 \x01(\v2\x13.distrifs.KeepAliveH\x00R\tkeepAlive\x120\n" +
 	"\breturned\x18\x03 \x01(\v2\x12.distrifs.ReturnedH\x00R\breturnedB\t\n" +
-	"\arequest\"\xf2\x02\n" +
+	"\arequest\"\x9f\x03\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -7878,7 +7939,11 @@ const file_master_proto_rawDesc = "" +
 	"\x05epoch\x18\n" +
 	" \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\tlog_index\x18\v \x01(\x04R\blogIndex\x12,\n" +
-	"\x06levels\x18\f \x01(\v2\x14.distrifs.LevelRangeR\x06levels\"0\n" +
+	"\x06levels\x18\f \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12+\n" +
+	"\aopening\x18\r \x01(\v2\x11.distrifs.OpeningR\aopening\"9\n" +
+	"\aOpening\x12\x14\n" +
+	"\x05nonce\x18\x01 \x01(\x06R\x05nonce\x12\x18\n" +
+	"\aattempt\x18\x02 \x01(\x04R\aattempt\"0\n" +
 	"\n" +
 	"LevelRange\x12\x10\n" +
 	"\x03min\x18\x01 \x01(\rR\x03min\x12\x10\n" +
@@ -8623,7 +8688,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 92)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
 var file_master_proto_goTypes = []any{
 	(LeaseMode)(0),                    // 0: distrifs.LeaseMode
 	(LockMode)(0),                     // 1: distrifs.LockMode
@@ -8632,296 +8697,298 @@ var file_master_proto_goTypes = []any{
 	(ChangeBehind_Kind)(0),            // 4: distrifs.ChangeBehind.Kind
 	(*SessionRequest)(nil),            // 5: distrifs.SessionRequest
 	(*Hello)(nil),                     // 6: distrifs.Hello
-	(*LevelRange)(nil),                // 7: distrifs.LevelRange
-	(*LogPosition)(nil),               // 8: distrifs.LogPosition
-	(*OpenCount)(nil),                 // 9: distrifs.OpenCount
-	(*KeepAlive)(nil),                 // 10: distrifs.KeepAlive
-	(*SessionEvent)(nil),              // 11: distrifs.SessionEvent
-	(*Welcome)(nil),                   // 12: distrifs.Welcome
-	(*Alive)(nil),                     // 13: distrifs.Alive
-	(*Expired)(nil),                   // 14: distrifs.Expired
-	(*LockTurn)(nil),                  // 15: distrifs.LockTurn
-	(*Grants)(nil),                    // 16: distrifs.Grants
-	(*Recall)(nil),                    // 17: distrifs.Recall
-	(*Returned)(nil),                  // 18: distrifs.Returned
-	(*AcquireRequest)(nil),            // 19: distrifs.AcquireRequest
-	(*AcquireReply)(nil),              // 20: distrifs.AcquireReply
-	(*ReserveRequest)(nil),            // 21: distrifs.ReserveRequest
-	(*ReserveReply)(nil),              // 22: distrifs.ReserveReply
-	(*ChangesBehind)(nil),             // 23: distrifs.ChangesBehind
-	(*ChangeBehind)(nil),              // 24: distrifs.ChangeBehind
-	(*DurableBehind)(nil),             // 25: distrifs.DurableBehind
-	(*LookupRequest)(nil),             // 26: distrifs.LookupRequest
-	(*GetAttrRequest)(nil),            // 27: distrifs.GetAttrRequest
-	(*AttrReply)(nil),                 // 28: distrifs.AttrReply
-	(*SetAttrRequest)(nil),            // 29: distrifs.SetAttrRequest
-	(*TimeChange)(nil),                // 30: distrifs.TimeChange
-	(*ReadDirRequest)(nil),            // 31: distrifs.ReadDirRequest
-	(*ReadDirReply)(nil),              // 32: distrifs.ReadDirReply
-	(*Entries)(nil),                   // 33: distrifs.Entries
-	(*Chain)(nil),                     // 34: distrifs.Chain
-	(*ReadLinkRequest)(nil),           // 35: distrifs.ReadLinkRequest
-	(*ReadLinkReply)(nil),             // 36: distrifs.ReadLinkReply
-	(*CreateRequest)(nil),             // 37: distrifs.CreateRequest
-	(*CreateUnnamedRequest)(nil),      // 38: distrifs.CreateUnnamedRequest
-	(*CreateReply)(nil),               // 39: distrifs.CreateReply
-	(*MkdirRequest)(nil),              // 40: distrifs.MkdirRequest
-	(*MknodRequest)(nil),              // 41: distrifs.MknodRequest
-	(*SymlinkRequest)(nil),            // 42: distrifs.SymlinkRequest
-	(*LinkRequest)(nil),               // 43: distrifs.LinkRequest
-	(*UnlinkRequest)(nil),             // 44: distrifs.UnlinkRequest
-	(*UnlinkReply)(nil),               // 45: distrifs.UnlinkReply
-	(*RenameRequest)(nil),             // 46: distrifs.RenameRequest
-	(*RenameWhiteout)(nil),            // 47: distrifs.RenameWhiteout
-	(*RenameReply)(nil),               // 48: distrifs.RenameReply
-	(*GetXattrRequest)(nil),           // 49: distrifs.GetXattrRequest
-	(*GetXattrReply)(nil),             // 50: distrifs.GetXattrReply
-	(*ListXattrReply)(nil),            // 51: distrifs.ListXattrReply
-	(*SetXattrRequest)(nil),           // 52: distrifs.SetXattrRequest
-	(*RemoveXattrRequest)(nil),        // 53: distrifs.RemoveXattrRequest
-	(*StatFSRequest)(nil),             // 54: distrifs.StatFSRequest
-	(*StatFSReply)(nil),               // 55: distrifs.StatFSReply
-	(*OpenRequest)(nil),               // 56: distrifs.OpenRequest
-	(*OpenReply)(nil),                 // 57: distrifs.OpenReply
-	(*ReleaseRequest)(nil),            // 58: distrifs.ReleaseRequest
-	(*Access)(nil),                    // 59: distrifs.Access
-	(*ReleaseReply)(nil),              // 60: distrifs.ReleaseReply
-	(*Lock)(nil),                      // 61: distrifs.Lock
-	(*SetLockRequest)(nil),            // 62: distrifs.SetLockRequest
-	(*SetLockReply)(nil),              // 63: distrifs.SetLockReply
-	(*HandLocksRequest)(nil),          // 64: distrifs.HandLocksRequest
-	(*HandLocksReply)(nil),            // 65: distrifs.HandLocksReply
-	(*TestLockRequest)(nil),           // 66: distrifs.TestLockRequest
-	(*TestLockReply)(nil),             // 67: distrifs.TestLockReply
-	(*GetChunkLocationRequest)(nil),   // 68: distrifs.GetChunkLocationRequest
-	(*ChunkLocations)(nil),            // 69: distrifs.ChunkLocations
-	(*AssignChunkRequest)(nil),        // 70: distrifs.AssignChunkRequest
-	(*CommitRequest)(nil),             // 71: distrifs.CommitRequest
-	(*FallocateRequest)(nil),          // 72: distrifs.FallocateRequest
-	(*ReportChainFailureRequest)(nil), // 73: distrifs.ReportChainFailureRequest
-	(*ReportCorruptRequest)(nil),      // 74: distrifs.ReportCorruptRequest
-	(*ReportCorruptReply)(nil),        // 75: distrifs.ReportCorruptReply
-	(*StatusRequest)(nil),             // 76: distrifs.StatusRequest
-	(*StatusReply)(nil),               // 77: distrifs.StatusReply
-	(*SecurityStatus)(nil),            // 78: distrifs.SecurityStatus
-	(*MasterStatus)(nil),              // 79: distrifs.MasterStatus
-	(*BackupStatus)(nil),              // 80: distrifs.BackupStatus
-	(*RestoreStatus)(nil),             // 81: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 82: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 83: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 84: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 85: distrifs.FsckRequest
-	(*FsckFinding)(nil),               // 86: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 87: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 88: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 89: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 90: distrifs.ChunkStatus
-	(*SessionStatus)(nil),             // 91: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 92: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 93: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 94: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 95: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 96: distrifs.ReclaimReply
-	(*SecurityState)(nil),             // 97: distrifs.SecurityState
-	(*Export)(nil),                    // 98: distrifs.Export
-	(*Caller)(nil),                    // 99: distrifs.Caller
-	(*Attr)(nil),                      // 100: distrifs.Attr
-	(*ChunkLocation)(nil),             // 101: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 102: distrifs.Replica
-	(*PolicyStatus)(nil),              // 103: distrifs.PolicyStatus
+	(*Opening)(nil),                   // 7: distrifs.Opening
+	(*LevelRange)(nil),                // 8: distrifs.LevelRange
+	(*LogPosition)(nil),               // 9: distrifs.LogPosition
+	(*OpenCount)(nil),                 // 10: distrifs.OpenCount
+	(*KeepAlive)(nil),                 // 11: distrifs.KeepAlive
+	(*SessionEvent)(nil),              // 12: distrifs.SessionEvent
+	(*Welcome)(nil),                   // 13: distrifs.Welcome
+	(*Alive)(nil),                     // 14: distrifs.Alive
+	(*Expired)(nil),                   // 15: distrifs.Expired
+	(*LockTurn)(nil),                  // 16: distrifs.LockTurn
+	(*Grants)(nil),                    // 17: distrifs.Grants
+	(*Recall)(nil),                    // 18: distrifs.Recall
+	(*Returned)(nil),                  // 19: distrifs.Returned
+	(*AcquireRequest)(nil),            // 20: distrifs.AcquireRequest
+	(*AcquireReply)(nil),              // 21: distrifs.AcquireReply
+	(*ReserveRequest)(nil),            // 22: distrifs.ReserveRequest
+	(*ReserveReply)(nil),              // 23: distrifs.ReserveReply
+	(*ChangesBehind)(nil),             // 24: distrifs.ChangesBehind
+	(*ChangeBehind)(nil),              // 25: distrifs.ChangeBehind
+	(*DurableBehind)(nil),             // 26: distrifs.DurableBehind
+	(*LookupRequest)(nil),             // 27: distrifs.LookupRequest
+	(*GetAttrRequest)(nil),            // 28: distrifs.GetAttrRequest
+	(*AttrReply)(nil),                 // 29: distrifs.AttrReply
+	(*SetAttrRequest)(nil),            // 30: distrifs.SetAttrRequest
+	(*TimeChange)(nil),                // 31: distrifs.TimeChange
+	(*ReadDirRequest)(nil),            // 32: distrifs.ReadDirRequest
+	(*ReadDirReply)(nil),              // 33: distrifs.ReadDirReply
+	(*Entries)(nil),                   // 34: distrifs.Entries
+	(*Chain)(nil),                     // 35: distrifs.Chain
+	(*ReadLinkRequest)(nil),           // 36: distrifs.ReadLinkRequest
+	(*ReadLinkReply)(nil),             // 37: distrifs.ReadLinkReply
+	(*CreateRequest)(nil),             // 38: distrifs.CreateRequest
+	(*CreateUnnamedRequest)(nil),      // 39: distrifs.CreateUnnamedRequest
+	(*CreateReply)(nil),               // 40: distrifs.CreateReply
+	(*MkdirRequest)(nil),              // 41: distrifs.MkdirRequest
+	(*MknodRequest)(nil),              // 42: distrifs.MknodRequest
+	(*SymlinkRequest)(nil),            // 43: distrifs.SymlinkRequest
+	(*LinkRequest)(nil),               // 44: distrifs.LinkRequest
+	(*UnlinkRequest)(nil),             // 45: distrifs.UnlinkRequest
+	(*UnlinkReply)(nil),               // 46: distrifs.UnlinkReply
+	(*RenameRequest)(nil),             // 47: distrifs.RenameRequest
+	(*RenameWhiteout)(nil),            // 48: distrifs.RenameWhiteout
+	(*RenameReply)(nil),               // 49: distrifs.RenameReply
+	(*GetXattrRequest)(nil),           // 50: distrifs.GetXattrRequest
+	(*GetXattrReply)(nil),             // 51: distrifs.GetXattrReply
+	(*ListXattrReply)(nil),            // 52: distrifs.ListXattrReply
+	(*SetXattrRequest)(nil),           // 53: distrifs.SetXattrRequest
+	(*RemoveXattrRequest)(nil),        // 54: distrifs.RemoveXattrRequest
+	(*StatFSRequest)(nil),             // 55: distrifs.StatFSRequest
+	(*StatFSReply)(nil),               // 56: distrifs.StatFSReply
+	(*OpenRequest)(nil),               // 57: distrifs.OpenRequest
+	(*OpenReply)(nil),                 // 58: distrifs.OpenReply
+	(*ReleaseRequest)(nil),            // 59: distrifs.ReleaseRequest
+	(*Access)(nil),                    // 60: distrifs.Access
+	(*ReleaseReply)(nil),              // 61: distrifs.ReleaseReply
+	(*Lock)(nil),                      // 62: distrifs.Lock
+	(*SetLockRequest)(nil),            // 63: distrifs.SetLockRequest
+	(*SetLockReply)(nil),              // 64: distrifs.SetLockReply
+	(*HandLocksRequest)(nil),          // 65: distrifs.HandLocksRequest
+	(*HandLocksReply)(nil),            // 66: distrifs.HandLocksReply
+	(*TestLockRequest)(nil),           // 67: distrifs.TestLockRequest
+	(*TestLockReply)(nil),             // 68: distrifs.TestLockReply
+	(*GetChunkLocationRequest)(nil),   // 69: distrifs.GetChunkLocationRequest
+	(*ChunkLocations)(nil),            // 70: distrifs.ChunkLocations
+	(*AssignChunkRequest)(nil),        // 71: distrifs.AssignChunkRequest
+	(*CommitRequest)(nil),             // 72: distrifs.CommitRequest
+	(*FallocateRequest)(nil),          // 73: distrifs.FallocateRequest
+	(*ReportChainFailureRequest)(nil), // 74: distrifs.ReportChainFailureRequest
+	(*ReportCorruptRequest)(nil),      // 75: distrifs.ReportCorruptRequest
+	(*ReportCorruptReply)(nil),        // 76: distrifs.ReportCorruptReply
+	(*StatusRequest)(nil),             // 77: distrifs.StatusRequest
+	(*StatusReply)(nil),               // 78: distrifs.StatusReply
+	(*SecurityStatus)(nil),            // 79: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 80: distrifs.MasterStatus
+	(*BackupStatus)(nil),              // 81: distrifs.BackupStatus
+	(*RestoreStatus)(nil),             // 82: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 83: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 84: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 85: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 86: distrifs.FsckRequest
+	(*FsckFinding)(nil),               // 87: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 88: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 89: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 90: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 91: distrifs.ChunkStatus
+	(*SessionStatus)(nil),             // 92: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 93: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 94: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 95: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 96: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 97: distrifs.ReclaimReply
+	(*SecurityState)(nil),             // 98: distrifs.SecurityState
+	(*Export)(nil),                    // 99: distrifs.Export
+	(*Caller)(nil),                    // 100: distrifs.Caller
+	(*Attr)(nil),                      // 101: distrifs.Attr
+	(*ChunkLocation)(nil),             // 102: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 103: distrifs.Replica
+	(*PolicyStatus)(nil),              // 104: distrifs.PolicyStatus
 }
 var file_master_proto_depIdxs = []int32{
 	6,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
-	10,  // 1: distrifs.SessionRequest.keep_alive:type_name -> distrifs.KeepAlive
-	18,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
-	9,   // 3: distrifs.Hello.open:type_name -> distrifs.OpenCount
-	61,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
-	7,   // 5: distrifs.Hello.levels:type_name -> distrifs.LevelRange
-	12,  // 6: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
-	13,  // 7: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
-	14,  // 8: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
-	15,  // 9: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
-	17,  // 10: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
-	8,   // 11: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	97,  // 12: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	98,  // 13: distrifs.Welcome.export:type_name -> distrifs.Export
-	97,  // 14: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	0,   // 15: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
-	0,   // 16: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	99,  // 17: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
-	0,   // 18: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	100, // 19: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
-	16,  // 20: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	99,  // 21: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	101, // 22: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
-	16,  // 23: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
-	24,  // 24: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
-	4,   // 25: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
-	30,  // 26: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
-	30,  // 27: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	99,  // 28: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	99,  // 29: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	100, // 30: distrifs.AttrReply.attr:type_name -> distrifs.Attr
-	16,  // 31: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	101, // 32: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	99,  // 33: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	30,  // 34: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	30,  // 35: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	99,  // 36: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	33,  // 37: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	16,  // 38: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	34,  // 39: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	32,  // 40: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	102, // 41: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	99,  // 42: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	16,  // 43: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	99,  // 44: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	99,  // 45: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	100, // 46: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	101, // 47: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	16,  // 48: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	99,  // 49: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	99,  // 50: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	99,  // 51: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	99,  // 52: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	99,  // 53: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	99,  // 54: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	47,  // 55: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	99,  // 56: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	99,  // 57: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	99,  // 58: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	99,  // 59: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	99,  // 60: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	100, // 61: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	101, // 62: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	16,  // 63: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	99,  // 64: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	9,   // 65: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	59,  // 66: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	1,   // 67: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	99,  // 68: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	61,  // 69: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	100, // 70: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	99,  // 71: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	61,  // 72: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	99,  // 73: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	61,  // 74: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	61,  // 75: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	99,  // 76: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	101, // 77: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	16,  // 78: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	99,  // 79: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	99,  // 80: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	30,  // 81: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	99,  // 82: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	99,  // 83: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	99,  // 84: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	84,  // 85: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	90,  // 86: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	91,  // 87: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	83,  // 88: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	82,  // 89: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	7,   // 90: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	80,  // 91: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	81,  // 92: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	79,  // 93: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	78,  // 94: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	103, // 95: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	7,   // 96: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	92,  // 97: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	7,   // 98: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	2,   // 99: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	87,  // 100: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	3,   // 101: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	7,   // 102: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	99,  // 103: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	100, // 104: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	100, // 105: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	16,  // 106: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	99,  // 107: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	5,   // 108: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	26,  // 109: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	27,  // 110: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	29,  // 111: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	31,  // 112: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	35,  // 113: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	37,  // 114: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	38,  // 115: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	40,  // 116: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	41,  // 117: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	42,  // 118: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	43,  // 119: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	44,  // 120: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	44,  // 121: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	46,  // 122: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	49,  // 123: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	27,  // 124: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	52,  // 125: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	53,  // 126: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	54,  // 127: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	56,  // 128: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	58,  // 129: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	62,  // 130: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	66,  // 131: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	64,  // 132: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	19,  // 133: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	21,  // 134: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	23,  // 135: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	68,  // 136: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	70,  // 137: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	71,  // 138: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	72,  // 139: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	73,  // 140: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	74,  // 141: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	76,  // 142: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	88,  // 143: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	85,  // 144: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	93,  // 145: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	95,  // 146: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	11,  // 147: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	28,  // 148: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	28,  // 149: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	28,  // 150: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	32,  // 151: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	36,  // 152: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	39,  // 153: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	39,  // 154: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	28,  // 155: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	28,  // 156: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	28,  // 157: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	28,  // 158: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	45,  // 159: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	45,  // 160: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	48,  // 161: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	50,  // 162: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	51,  // 163: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	28,  // 164: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	28,  // 165: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	55,  // 166: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	57,  // 167: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	60,  // 168: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	63,  // 169: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	67,  // 170: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	65,  // 171: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	20,  // 172: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	22,  // 173: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	25,  // 174: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	69,  // 175: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	69,  // 176: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	28,  // 177: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	28,  // 178: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	101, // 179: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	75,  // 180: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	77,  // 181: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	89,  // 182: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	86,  // 183: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	94,  // 184: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	96,  // 185: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	147, // [147:186] is the sub-list for method output_type
-	108, // [108:147] is the sub-list for method input_type
-	108, // [108:108] is the sub-list for extension type_name
-	108, // [108:108] is the sub-list for extension extendee
-	0,   // [0:108] is the sub-list for field type_name
+	11,  // 1: distrifs.SessionRequest.keep_alive:type_name -> distrifs.KeepAlive
+	19,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
+	10,  // 3: distrifs.Hello.open:type_name -> distrifs.OpenCount
+	62,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
+	8,   // 5: distrifs.Hello.levels:type_name -> distrifs.LevelRange
+	7,   // 6: distrifs.Hello.opening:type_name -> distrifs.Opening
+	13,  // 7: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
+	14,  // 8: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
+	15,  // 9: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
+	16,  // 10: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
+	18,  // 11: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
+	9,   // 12: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
+	98,  // 13: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	99,  // 14: distrifs.Welcome.export:type_name -> distrifs.Export
+	98,  // 15: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	0,   // 16: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
+	0,   // 17: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
+	100, // 18: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	0,   // 19: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
+	101, // 20: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	17,  // 21: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
+	100, // 22: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	102, // 23: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	17,  // 24: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
+	25,  // 25: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
+	4,   // 26: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
+	31,  // 27: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
+	31,  // 28: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
+	100, // 29: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	100, // 30: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	101, // 31: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	17,  // 32: distrifs.AttrReply.grants:type_name -> distrifs.Grants
+	102, // 33: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	100, // 34: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	31,  // 35: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	31,  // 36: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	100, // 37: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	34,  // 38: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	17,  // 39: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	35,  // 40: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	33,  // 41: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	103, // 42: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	100, // 43: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	17,  // 44: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	100, // 45: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	100, // 46: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	101, // 47: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	102, // 48: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	17,  // 49: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	100, // 50: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	100, // 51: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	100, // 52: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	100, // 53: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	100, // 54: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	100, // 55: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	48,  // 56: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
+	100, // 57: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	100, // 58: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	100, // 59: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	100, // 60: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	100, // 61: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	101, // 62: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	102, // 63: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	17,  // 64: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	100, // 65: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	10,  // 66: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	60,  // 67: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	1,   // 68: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	100, // 69: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	62,  // 70: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	101, // 71: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	100, // 72: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	62,  // 73: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	100, // 74: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	62,  // 75: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	62,  // 76: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	100, // 77: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	102, // 78: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	17,  // 79: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	100, // 80: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	100, // 81: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	31,  // 82: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	100, // 83: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	100, // 84: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	100, // 85: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	85,  // 86: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	91,  // 87: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	92,  // 88: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	84,  // 89: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	83,  // 90: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	8,   // 91: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	81,  // 92: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	82,  // 93: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	80,  // 94: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	79,  // 95: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	104, // 96: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	8,   // 97: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	93,  // 98: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	8,   // 99: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	2,   // 100: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	88,  // 101: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	3,   // 102: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	8,   // 103: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	100, // 104: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	101, // 105: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	101, // 106: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	17,  // 107: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	100, // 108: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	5,   // 109: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	27,  // 110: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	28,  // 111: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	30,  // 112: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	32,  // 113: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	36,  // 114: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	38,  // 115: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	39,  // 116: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	41,  // 117: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	42,  // 118: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	43,  // 119: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	44,  // 120: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	45,  // 121: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	45,  // 122: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	47,  // 123: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	50,  // 124: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	28,  // 125: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	53,  // 126: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	54,  // 127: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	55,  // 128: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	57,  // 129: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	59,  // 130: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	63,  // 131: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	67,  // 132: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	65,  // 133: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	20,  // 134: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	22,  // 135: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	24,  // 136: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	69,  // 137: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	71,  // 138: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	72,  // 139: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	73,  // 140: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	74,  // 141: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	75,  // 142: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	77,  // 143: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	89,  // 144: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	86,  // 145: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	94,  // 146: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	96,  // 147: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	12,  // 148: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	29,  // 149: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	29,  // 150: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	29,  // 151: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	33,  // 152: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	37,  // 153: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	40,  // 154: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	40,  // 155: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	29,  // 156: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	29,  // 157: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	29,  // 158: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	29,  // 159: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	46,  // 160: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	46,  // 161: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	49,  // 162: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	51,  // 163: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	52,  // 164: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	29,  // 165: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	29,  // 166: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	56,  // 167: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	58,  // 168: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	61,  // 169: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	64,  // 170: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	68,  // 171: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	66,  // 172: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	21,  // 173: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	23,  // 174: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	26,  // 175: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	70,  // 176: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	70,  // 177: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	29,  // 178: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	29,  // 179: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	102, // 180: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	76,  // 181: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	78,  // 182: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	90,  // 183: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	87,  // 184: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	95,  // 185: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	97,  // 186: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	148, // [148:187] is the sub-list for method output_type
+	109, // [109:148] is the sub-list for method input_type
+	109, // [109:109] is the sub-list for extension type_name
+	109, // [109:109] is the sub-list for extension extendee
+	0,   // [0:109] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -8936,7 +9003,7 @@ func file_master_proto_init() {
 		(*SessionRequest_KeepAlive)(nil),
 		(*SessionRequest_Returned)(nil),
 	}
-	file_master_proto_msgTypes[6].OneofWrappers = []any{
+	file_master_proto_msgTypes[7].OneofWrappers = []any{
 		(*SessionEvent_Welcome)(nil),
 		(*SessionEvent_Alive)(nil),
 		(*SessionEvent_Expired)(nil),
@@ -8945,15 +9012,15 @@ func file_master_proto_init() {
 		(*SessionEvent_Position)(nil),
 		(*SessionEvent_Full)(nil),
 	}
-	file_master_proto_msgTypes[16].OneofWrappers = []any{}
-	file_master_proto_msgTypes[24].OneofWrappers = []any{}
+	file_master_proto_msgTypes[17].OneofWrappers = []any{}
+	file_master_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   92,
+			NumMessages:   93,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -94,6 +94,7 @@ type Manager struct {
 	epoch     uint64        // from the last Welcome
 	logIndex  uint64        // the highest that the master announced in that epoch
 	hellos    Ticket        // Hellos built
+	nonce     uint64        // of the Hellos that open the next session; 0 before the first
 	welcomes  uint64        // Hellos answered
 	ended     uint64        // sessions that have expired
 

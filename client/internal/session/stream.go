@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"io"
+	"math/rand/v2"
 	"runtime/debug"
 	"sync/atomic"
 	"time"
@@ -355,7 +356,12 @@ func (s *stream) hello() *pb.Hello {
 		hello.Exclusive = append(s.Leases.Suspend(), m.current.reclaimed.resume()...)
 		hello.Locks = s.Locks.All()
 		hello.OpenedHere = m.delegated.reportAll()
+		return hello
 	}
+	for m.nonce == 0 {
+		m.nonce = rand.Uint64()
+	}
+	hello.Opening = &pb.Opening{Nonce: m.nonce, Attempt: uint64(m.hellos)}
 	return hello
 }
 
@@ -396,6 +402,7 @@ func (s *stream) adopt(w *pb.Welcome) error {
 		m.current = &Session{welcome: w, slots: newSlotTable(w.Slots), gone: make(chan struct{})}
 	}
 	m.welcomes++
+	m.nonce = 0
 	m.lastErr = nil
 	m.broadcast()
 	return nil

@@ -56,7 +56,7 @@ type peer struct {
 }
 
 func (f *fixture) connect() *peer {
-	s, err := f.sessions.Open("test")
+	s, err := f.sessions.Open(&pb.Hello{Client: "test"})
 	if err != nil {
 		f.t.Fatal(err)
 	}

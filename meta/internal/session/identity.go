@@ -7,6 +7,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // MaxPerIdentity is how many sessions an identity may have, so that one cannot fill the table.
@@ -27,11 +28,11 @@ func (t *Table) FindFor(who *access.Caller, id proto.SessionID) *Session {
 }
 
 // OpenFor is Open for a caller.
-func (t *Table) OpenFor(who *access.Caller, client string) (*Session, error) {
+func (t *Table) OpenFor(who *access.Caller, hello *pb.Hello) (*Session, error) {
 	if who.Identity != 0 && t.countOf(who.Identity) >= MaxPerIdentity {
-		return nil, proto.E(proto.NoSpace, "open session", client, fmt.Sprintf("these credentials have %d sessions already", MaxPerIdentity))
+		return nil, proto.E(proto.NoSpace, "open session", hello.Client, fmt.Sprintf("these credentials have %d sessions already", MaxPerIdentity))
 	}
-	s, err := t.Open(client)
+	s, err := t.Open(hello)
 	if err != nil {
 		return nil, err
 	}

@@ -33,6 +33,7 @@ type Session struct {
 	ID     proto.SessionID
 	Client string
 
+	opening  opening
 	ended    chan struct{}
 	leased   atomic.Bool
 	identity atomic.Uint64
@@ -95,22 +96,19 @@ func logged(s *store.Store) (sessions []state.SessionInfo) {
 func (t *Table) Now() time.Time { return t.clock.Now() }
 
 // Open logs a new session.
-func (t *Table) Open(client string) (*Session, error) {
-	client = clientName(client)
-	client = client[:min(len(client), state.MaxAddress)]
-	result, err := t.store.Propose(&state.OpenSession{Client: client, Now: store.Time(t.clock.Wall())})
+func (t *Table) Open(hello *pb.Hello) (*Session, error) {
+	name := loggedName(hello)
+	result, err := t.store.Propose(&state.OpenSession{Client: name, Now: store.Time(t.clock.Wall())})
 	if err != nil {
-		return nil, &proto.Error{Kind: proto.KindOf(err), Op: "open session", Subject: client, Err: err}
+		return nil, &proto.Error{Kind: proto.KindOf(err), Op: "open session", Subject: hello.Client, Err: err}
 	}
-	return t.add(result.Session, client), nil
+	return t.add(result.Session, name), nil
 }
 
-func (t *Table) add(id proto.SessionID, client string) *Session {
+func (t *Table) add(id proto.SessionID, logged string) *Session {
 	now := t.Now()
-	s := &Session{
-		ID: id, Client: client, heard: now, renewed: now,
-		opens: map[proto.InodeID]open{}, ended: make(chan struct{}),
-	}
+	s := &Session{ID: id, heard: now, renewed: now, opens: map[proto.InodeID]open{}, ended: make(chan struct{})}
+	s.Client, s.opening = splitName(logged)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.byID[id] = s

@@ -44,7 +44,7 @@ func TestReplacedStreamCannotReportDelegatedOpens(t *testing.T) {
 
 func mustOpen(t *testing.T, table *Table) *Session {
 	t.Helper()
-	s, err := table.Open("test")
+	s, err := table.Open(&pb.Hello{Client: "test"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,10 +153,10 @@ func TestAnIdentityCannotFillTheTable(t *testing.T) {
 	for id := range proto.SessionID(MaxPerIdentity) {
 		table.add(1000+id, "test").identity.Store(1)
 	}
-	if _, err := table.OpenFor(&access.Caller{Identity: 1}, "test"); proto.KindOf(err) != proto.NoSpace {
+	if _, err := table.OpenFor(&access.Caller{Identity: 1}, &pb.Hello{}); proto.KindOf(err) != proto.NoSpace {
 		t.Errorf("one session too many: %v", err)
 	}
-	if s, err := table.OpenFor(&access.Caller{Identity: 2}, "test"); err != nil || s.Identity() != 2 {
+	if s, err := table.OpenFor(&access.Caller{Identity: 2}, &pb.Hello{}); err != nil || s.Identity() != 2 {
 		t.Errorf("another identity: %v", err)
 	}
 }

@@ -67,7 +67,7 @@ func withFixture(t *testing.T, test func(f *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		st, stop := storetest.New(t), make(chan struct{})
 		table := session.NewTable(st, session.NewClock(time.Now))
-		s, err := table.Open("test")
+		s, err := table.Open(&pb.Hello{Client: "test"})
 		if err != nil {
 			t.Fatal(err)
 		}

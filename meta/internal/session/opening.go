@@ -1,0 +1,71 @@
+package session
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// A session may be logged although its Welcome never arrives. Nobody resumes it, so the next term
+// would wait for it, and then assume that it has written to any file. To recognize such a session
+// when its client tries again, the logged client name ends with the Hello's Opening:
+//
+//	<name> opening=<nonce, 16 hex digits>.<attempt, decimal>
+//
+// An older master takes all of it for the name.
+const (
+	openingPrefix = " opening="
+	openingFormat = openingPrefix + "%016x.%d"
+)
+
+// opening is pb.Opening. A zero nonce means that the client stated none.
+type opening struct{ nonce, attempt uint64 }
+
+func (o opening) suffix() string {
+	if o.nonce == 0 {
+		return ""
+	}
+	return fmt.Sprintf(openingFormat, o.nonce, o.attempt)
+}
+
+// loggedName returns the client name to log for a Hello.
+func loggedName(hello *pb.Hello) string {
+	name := clientName(hello.Client)
+	suffix := opening{hello.Opening.GetNonce(), hello.Opening.GetAttempt()}.suffix()
+	return name[:min(len(name), state.MaxAddress-len(suffix))] + suffix
+}
+
+// splitName reverses loggedName.
+func splitName(logged string) (string, opening) {
+	var o opening
+	if i := strings.LastIndex(logged, openingPrefix); i >= 0 {
+		if _, err := fmt.Sscanf(logged[i:], openingFormat, &o.nonce, &o.attempt); err == nil && o.suffix() == logged[i:] {
+			return logged[:i], o
+		}
+	}
+	return logged, opening{}
+}
+
+// Abandoned lists the sessions that were opened with the nonce of s, except the latest attempt.
+// Their client has never heard of them, so they hold nothing. s is among them if its Hello was late.
+func (t *Table) Abandoned(s *Session) (list []*Session) {
+	if s.opening.nonce == 0 {
+		return nil
+	}
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	var latest uint64
+	for _, other := range t.byID {
+		if other.opening.nonce == s.opening.nonce {
+			latest = max(latest, other.opening.attempt)
+		}
+	}
+	for _, other := range t.byID {
+		if other.opening.nonce == s.opening.nonce && other.opening.attempt < latest {
+			list = append(list, other)
+		}
+	}
+	return list
+}
