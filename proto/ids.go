@@ -73,6 +73,13 @@ const ageShift = 20
 // Age counts the losses of acknowledged, unsynced bytes that are possible.
 func (v Version) Age() uint64 { return uint64(v) >> ageShift }
 
+// FirstShardVersion is the version of a new shard. No other chunk reaches its age, so the version
+// alone tells a shard from file data that looks like one.
+const FirstShardVersion Version = 0xFFF<<ageShift | 1
+
+// OfShard reports whether this is the version of a shard.
+func (v Version) OfShard() bool { return v >= FirstShardVersion }
+
 // Next is the version after a change that loses nothing.
 func (v Version) Next() Version { return v + 1 }
 

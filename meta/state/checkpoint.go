@@ -61,7 +61,7 @@ import (
 //	20 sites       in order of ids, of the nodes that have one: as the payload of SetSite
 //	21 policies    in order of numbers from 1: policy, see policies.go
 //	22 policy jobs oldest first, see policyjobs.go
-//	23 coding      see coding.go
+//	23 coding      see codingload.go, which also describes form 5 of chunks
 //	24 space       see space.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
@@ -132,6 +132,7 @@ const (
 	formCommitted
 	formShared
 	formReference
+	formShard
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -290,7 +291,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.begin(sectionPolicies)
 	w.begin(sectionPolicyJobs)
 
-	w.begin(sectionCoding)
+	w.coding(t)
 
 	w.begin(sectionSpace)
 }
@@ -512,6 +513,8 @@ func (w *checkpointWriter) chunks(t *tables) {
 		case c.reference():
 			w.reference(c)
 			continue
+		case c.shard():
+			w.u8(formShard)
 		case c.shared():
 			w.u8(formShared)
 		case c.committed():

@@ -58,7 +58,7 @@ func (t *tables) freeChunk(slot uint32, freed []Chunk) []Chunk {
 	if t.chunks.get(slot).reference() {
 		return t.freeReference(slot, freed)
 	}
-	freed = append(freed, t.chunkInfo(slot))
+	freed = t.freeShards(slot, append(freed, t.chunkInfo(slot)))
 	t.setChain(slot, nil)
 	if !t.chunks.get(slot).committed() {
 		t.counts.assigned--
@@ -146,6 +146,13 @@ func (t *tables) describe(slot uint32, info *Chunk) {
 		ID:      proto.ChunkID(proto.MakeID(slot, c.generation)),
 		Version: proto.Version(c.version), Committed: c.committed(), References: c.references(),
 		Chain: t.appendChain(info.Chain[:0], c),
+	}
+	if c.shard() {
+		info.References, info.ShardOf = 0, t.chunkID(c.indexLow)
+		return
+	}
+	if c.shared() {
+		info.Coding = t.coding(slot)
 	}
 	if !place.shared() {
 		info.Index, info.Inode = place.index(), t.inodeID(place.inode)
@@ -264,10 +271,8 @@ func (s *State) commit(c *Commit) Result {
 	case !s.mayHaveOpened(slot, &c.Cred):
 		return Result{Kind: proto.Access}
 	}
-	for _, id := range c.Chunks {
-		if chunk, ok := s.chunk(id); !ok || !s.holds(slot, chunk) {
-			return Result{Kind: proto.NotFound}
-		}
+	if !s.Contains(c.Inode, c.Chunks) {
+		return Result{Kind: proto.NotFound}
 	}
 	for _, id := range c.Chunks {
 		if !s.chunks.get(id.Slot()).committed() {
@@ -294,13 +299,20 @@ func (s *State) applySetChain(c *SetChain) Result {
 	if c.To <= c.From || c.To > math.MaxUint32 { // L3: versions only grow
 		return Result{Kind: proto.Invalid}
 	}
+	if s.chunks.get(slot).shard() {
+		return s.moveShard(slot, c)
+	}
 	if kind := s.checkChain(c.Chain); kind != proto.OK {
 		return Result{Kind: kind}
+	}
+	var freed []Chunk
+	if s.chunks.get(slot).chainless() {
+		freed = s.freeShards(slot, nil)
 	}
 	s.chunks.mut(slot).version = uint32(c.To)
 	s.setChain(slot, c.Chain)
 	info := s.chunkInfo(slot)
-	return Result{Inode: info.Inode, Chunks: []Chunk{info}}
+	return Result{Inode: info.Inode, Chunks: []Chunk{info}, Freed: freed}
 }
 
 func (s *State) reap(c *Reap) Result {

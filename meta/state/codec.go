@@ -60,6 +60,7 @@ import (
 //	36 MakeVolume    u64 directory, flag if-empty
 //	37 ReserveIn     like Reserve, then u32 volume (not 0)
 //	40 RenameWhiteout like Rename
+//	50 to 54         see codingops.go
 //
 // An answer that a session's slot keeps:
 //
@@ -554,6 +555,8 @@ func decode(op Op, t *take) Command {
 		return &RestoreNode{Node: proto.NodeID(t.u32()), Instance: t.uuid(), Address: string(t.bytes())}
 	case OpOperate:
 		return &Operate{Node: proto.NodeID(t.u32()), Move: Move(t.u8()), On: t.flag(), Until: t.time()}
+	case OpSeal, OpAssignShards, OpCommitShards, OpDropShards, OpAdoptShards:
+		return decodeCoding(op, t)
 	case OpTakeClone:
 		return &TakeClone{Clone: proto.ChunkID(t.u64())}
 	}

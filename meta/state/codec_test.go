@@ -63,6 +63,14 @@ func samples() []Command {
 		&BindSession{Session: 5, Identity: 1<<40 | 7},
 		&MakeVolume{Directory: 1<<32 | 3, IfEmpty: true},
 		&Reserve{Header: h, Chains: [][]proto.NodeID{{1, 2, 3}}, Volume: 9},
+		&Seal{Chunk: 2<<32 | 3, Version: 4},
+		&AssignShards{Chunk: 2<<32 | 3, Version: 4, Layout: Layout{Data: 2, Parity: 1, Matrix: 1, Cell: 1 << 16}, Nodes: []proto.NodeID{3, 1, 2}},
+		&CommitShards{First: 1<<32 | 5, Length: 1 << 26, Checksums: []uint64{1 << 63, 2, 3}},
+		&DropShards{Chunk: 2<<32 | 3},
+		&AdoptShards{
+			AssignShards: AssignShards{Chunk: 3, Version: 7, Layout: Layout{Data: 2, Parity: 1, Matrix: 1, Cell: 1 << 12}, Nodes: []proto.NodeID{1, 2, 3}},
+			Length:       77, Checksums: []uint64{4, 5, 1 << 62},
+		},
 	}
 }
 

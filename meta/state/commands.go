@@ -242,7 +242,8 @@ type AssignChunks struct {
 
 // Commit makes written data part of the file: its chunks become committed and its
 // size grows to at least Size. It fails with NotFound, and changes nothing, when one of
-// the chunks is not (any more) the file's: a truncation came between.
+// the chunks is not (any more) the file's: a truncation came between. From feature level 6, a chunk
+// that has become shared since it was written still counts as the file's.
 type Commit struct {
 	Header
 	Inode   proto.InodeID

@@ -50,6 +50,8 @@ func Load(r io.Reader) (*State, error) {
 	l.each(sectionBindings, l.loadBinding)
 	l.each(sectionVolumes, l.loadVolume)
 	l.after(l.afterVolumes)
+	l.each(sectionCoding, l.loadGroup)
+	l.after(l.afterCoding)
 	l.end()
 	if l.err != nil {
 		return nil, l.err
@@ -83,6 +85,8 @@ type loader struct {
 	silent     proto.SessionID // of the record before, in the section of silences
 	bound      proto.SessionID // likewise, of bindings
 	lastVolume uint32          // the highest that an inode is in
+
+	shardsRead, codedRead uint64 // in the section of chunks
 }
 
 // xattrTail is the end of the list of attributes of the inode read last.

@@ -14,7 +14,8 @@ type chunkRecord struct {
 
 func (l *loader) decodeChunk(r *chunkRecord) {
 	r.form, r.generation = l.u8(), l.u32()
-	l.check(r.form <= formCommitted || r.form <= formReference && l.format > 1, "unknown chunk record type")
+	l.check(r.form <= formCommitted || r.form <= formReference && l.format > 1 || r.form == formShard && l.format > checkpointFormatLevel5,
+		"unknown chunk record type")
 	l.countSlot("too many chunks")
 	if r.form == formFree {
 		return
@@ -24,7 +25,7 @@ func (l *loader) decodeChunk(r *chunkRecord) {
 		r.version = l.u32()
 		l.check(r.version > 0, "version of a chunk out of range")
 	}
-	if r.form != formShared {
+	if r.form != formShared && r.form != formShard {
 		r.file, r.index = l.u32(), l.u64()
 		l.checkPlace(r.file, r.index)
 	}
@@ -35,7 +36,7 @@ func (l *loader) decodeChunk(r *chunkRecord) {
 		for range l.count(4) {
 			r.chain = append(r.chain, proto.NodeID(l.u32()))
 		}
-		l.check(l.checkChain(r.chain) == proto.OK, "chain of a chunk out of range")
+		l.check(l.checkStoredChain(r), "chain of a chunk out of range")
 	}
 }
 
@@ -57,7 +58,15 @@ func (l *loader) putChunk(r *chunkRecord) string {
 	}
 	l.chunks.live++
 	switch r.form {
+	case formShard:
+		c.inode, c.version, c.word = chunkShard, r.version, chunkLive
+		l.setChain(slot, r.chain)
+		l.shardsRead++
+		return ""
 	case formShared:
+		if len(r.chain) == 0 {
+			l.codedRead++
+		}
 		c.inode, c.version, c.word = chunkShared, r.version, chunkLive|chunkCommitted
 		l.setChain(slot, r.chain)
 		return ""
@@ -126,7 +135,8 @@ func (l *loader) countReferences() {
 			continue
 		}
 		target := c.target()
-		l.check(target != 0 && target < l.chunks.length && l.chunks.get(target).shared(), "a reference to a chunk that is not shared")
+		l.check(target != 0 && target < l.chunks.length && l.chunks.get(target).shared() && !l.chunks.get(target).shard(),
+			"a reference to a chunk that is not shared")
 		if l.err == nil {
 			l.chunks.mut(target).inode++
 		}

@@ -53,6 +53,9 @@ type Chunk struct {
 	// bytes of a chunk that has ever been shared do not change any more. Not kept for a
 	// repeated request.
 	References uint32
+
+	Coding  *Coding       // the shards of a chunk that is coded or being encoded; see coding.go
+	ShardOf proto.ChunkID // the chunk that this one is a shard of; 0: it is not a shard
 }
 
 // Shared tells whether the chunk may not be written to.
@@ -120,6 +123,8 @@ type Stats struct {
 	Chunks      uint64
 	Assigned    uint64 // of the chunks: not committed
 	References  uint64 // places where shared chunks stand
+	Coded       uint64 // of the chunks: stored as shards
+	Shards      uint64 // of the coded chunks; not counted as chunks
 	Sessions    uint64
 	Nodes       uint64
 	Memory      Memory

@@ -96,6 +96,10 @@ func (s *State) execute(c Command) Result {
 		return s.fallocate(c)
 	case *TakeClone:
 		return s.takeClone(c)
+	case *CommitShards:
+		return s.applyCommitShards(c)
+	case *DropShards:
+		return s.dropShards(c)
 	case *Operate:
 		return s.operate(c)
 	case *MakeReserved: // there was room when it was reserved
@@ -142,6 +146,12 @@ func (s *State) executeGrowing(c Command) Result {
 		return s.reserve(c)
 	case *MakeVolume:
 		return s.makeVolume(c)
+	case *Seal:
+		return s.seal(c)
+	case *AssignShards:
+		return s.assignShards(c)
+	case *AdoptShards:
+		return s.adoptShards(c)
 	case *CopyChunks:
 		return s.copyChunks(c)
 	}
@@ -181,9 +191,9 @@ func (s *State) Config() Config { return s.config }
 func (s *State) Stats() Stats {
 	return Stats{
 		Files: s.counts.files, Directories: s.counts.dirs, Others: s.counts.others, Orphans: s.counts.orphans,
-		Bytes: s.counts.bytes, Chunks: uint64(s.chunks.live) - s.counts.references, Assigned: s.counts.assigned,
-		References: s.counts.references,
-		Sessions:   uint64(s.sessions.live), Nodes: uint64(s.nodes.live),
+		Bytes: s.counts.bytes, Chunks: uint64(s.chunks.live) - s.counts.references - s.counts.shards, Assigned: s.counts.assigned,
+		References: s.counts.references, Coded: s.counts.coded, Shards: s.counts.committedShards,
+		Sessions: uint64(s.sessions.live), Nodes: uint64(s.nodes.live),
 		Memory: Memory{
 			Inodes:      s.inodes.memory() + s.colds.memory() + s.owners.memory(),
 			Directories: s.dirs.memory(),

@@ -31,6 +31,7 @@ type tables struct {
 	sessionRoot uint32 // trie of sessions by id
 	orphans     uint32 // trie of orphans by slot
 	growing     uint32 // likewise, of growing files
+	groups      uint32 // trie of the groups of shards, by the slot of their chunk
 
 	hash   func(seed uint64, name []byte) uint64 // hashName; weaker in tests
 	limits limits
@@ -117,6 +118,8 @@ func (t *tables) room(spare int) bool {
 // counts are kept by Apply, so that Stats need not count.
 type counts struct {
 	files, dirs, others, orphans, bytes, assigned, references uint64
+
+	coded, shards, committedShards uint64
 }
 
 // add counts an inode of a type; n is 1 or -1.

@@ -1,0 +1,257 @@
+package state
+
+import (
+	"math"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// The commands of erasure coding need feature level 6. Their payloads, written as in codec.go:
+//
+//	50 Seal          u64 chunk, u64 version
+//	51 AssignShards  u64 chunk, u64 version, layout, list of u32 (nodes)
+//	52 CommitShards  u64 first shard, u64 length, list of u64 (checksums)
+//	53 DropShards    u64 chunk
+//	54 AdoptShards   like AssignShards, then u64 length, list of u64 (checksums)
+//	layout           u8 data, u8 parity, u8 matrix, u32 cell
+//
+// SetChain moves a shard. It also converts a coded chunk back: it frees the shards.
+const (
+	OpSeal Op = 50 + iota
+	OpAssignShards
+	OpCommitShards
+	OpDropShards
+	OpAdoptShards
+)
+
+// Seal makes a committed chunk shared, with its file as the only reference. It changes no attribute
+// of the file. WrongVersion: the chunk is not at Version. Busy: it is the end of a file under
+// construction. To seal a shared chunk does nothing.
+type Seal struct {
+	Chunk   proto.ChunkID
+	Version proto.Version
+}
+
+// AssignShards begins to encode a shared chunk at Version. It frees the shards of an earlier
+// attempt. Result.Chunks is the chunk with its new shards.
+type AssignShards struct {
+	Chunk   proto.ChunkID
+	Version proto.Version
+	Layout
+	Nodes []proto.NodeID // one for each shard
+}
+
+// CommitShards replaces a chunk's chain by its shards and raises its version. NotFound: the shards
+// have been freed. WrongVersion: the chunk's version has changed since they were assigned.
+type CommitShards struct {
+	First     proto.ChunkID // shard 0, which identifies the attempt
+	Length    uint64
+	Checksums []uint64
+}
+
+// DropShards frees the uncommitted shards of a chunk, if it has any.
+type DropShards struct{ Chunk proto.ChunkID }
+
+// AdoptShards repeats, during a restore, an encoding that took place after the backup. It seals the
+// chunk and replaces its chain or shards by new shards. Version is the one that was encoded, and is
+// not below the chunk's.
+type AdoptShards struct {
+	AssignShards
+	Length    uint64
+	Checksums []uint64
+}
+
+// Op returns the operation code.
+func (*Seal) Op() Op { return OpSeal }
+
+// Op returns the operation code.
+func (*AssignShards) Op() Op { return OpAssignShards }
+
+// Op returns the operation code.
+func (*CommitShards) Op() Op { return OpCommitShards }
+
+// Op returns the operation code.
+func (*DropShards) Op() Op { return OpDropShards }
+
+// Op returns the operation code.
+func (*AdoptShards) Op() Op { return OpAdoptShards }
+
+// Encode appends the payload to dst.
+func (c *Seal) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.u64(uint64(c.Chunk))
+	p.u64(uint64(c.Version))
+	return dst
+}
+
+// Encode appends the payload to dst.
+func (c *AssignShards) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.u64(uint64(c.Chunk))
+	p.u64(uint64(c.Version))
+	p.layout(c.Layout)
+	put32s(p, c.Nodes)
+	return dst
+}
+
+// Encode appends the payload to dst.
+func (c *CommitShards) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.u64(uint64(c.First))
+	p.u64(c.Length)
+	put64s(p, c.Checksums)
+	return dst
+}
+
+// Encode appends the payload to dst.
+func (c *DropShards) Encode(dst []byte) []byte {
+	(*put)(&dst).u64(uint64(c.Chunk))
+	return dst
+}
+
+// Encode appends the payload to dst.
+func (c *AdoptShards) Encode(dst []byte) []byte {
+	dst = c.AssignShards.Encode(dst)
+	p := (*put)(&dst)
+	p.u64(c.Length)
+	put64s(p, c.Checksums)
+	return dst
+}
+
+func (p *put) layout(l Layout) {
+	p.u8(l.Data)
+	p.u8(l.Parity)
+	p.u8(l.Matrix)
+	p.u32(l.Cell)
+}
+
+func (t *take) layout() Layout {
+	return Layout{Data: t.u8(), Parity: t.u8(), Matrix: t.u8(), Cell: t.u32()}
+}
+
+func (t *take) assignShards() *AssignShards {
+	return &AssignShards{Chunk: proto.ChunkID(t.u64()), Version: proto.Version(t.u64()), Layout: t.layout(), Nodes: take32s[proto.NodeID](t)}
+}
+
+func decodeCoding(op Op, t *take) Command {
+	switch op {
+	case OpSeal:
+		return &Seal{Chunk: proto.ChunkID(t.u64()), Version: proto.Version(t.u64())}
+	case OpAssignShards:
+		return t.assignShards()
+	case OpCommitShards:
+		return &CommitShards{First: proto.ChunkID(t.u64()), Length: t.u64(), Checksums: take64s[uint64](t)}
+	case OpDropShards:
+		return &DropShards{Chunk: proto.ChunkID(t.u64())}
+	case OpAdoptShards:
+		return &AdoptShards{AssignShards: *t.assignShards(), Length: t.u64(), Checksums: take64s[uint64](t)}
+	}
+	return nil
+}
+
+// codable finds a committed chunk that is not a shard.
+func (t *tables) codable(id proto.ChunkID) (uint32, proto.Kind) {
+	slot, live := t.chunk(id)
+	switch {
+	case t.level < proto.FeatureLevel6:
+		return 0, proto.Invalid
+	case !live:
+		return 0, proto.NotFound
+	case !t.chunks.get(slot).committed() || t.chunks.get(slot).shard():
+		return 0, proto.Invalid
+	}
+	return slot, proto.OK
+}
+
+// endsGrowingFile reports whether the replicas of an unshared chunk say where its file ends.
+func (t *tables) endsGrowingFile(c *chunk) bool {
+	return t.isGrowing(c.inode) && t.lastIndex(t.inodes.get(c.inode)) == c.index()
+}
+
+func (s *State) seal(c *Seal) Result {
+	slot, kind := s.codable(c.Chunk)
+	if kind != proto.OK {
+		return Result{Kind: kind}
+	}
+	switch record := s.chunks.get(slot); {
+	case proto.Version(record.version) != c.Version:
+		return Result{Kind: proto.WrongVersion}
+	case record.shared():
+	case s.endsGrowingFile(record):
+		return Result{Kind: proto.Busy}
+	default:
+		s.share(record.inode, slot)
+	}
+	return Result{Chunks: []Chunk{s.chunkInfo(slot)}}
+}
+
+func (t *tables) checkShards(c *AssignShards) (uint32, proto.Kind) {
+	if !c.Layout.valid() || len(c.Nodes) != c.Shards() || !t.knownNodes(c.Nodes...) || c.Version >= math.MaxUint32 {
+		return 0, proto.Invalid
+	}
+	return t.codable(c.Chunk)
+}
+
+func (s *State) assignShards(c *AssignShards) Result {
+	slot, kind := s.checkShards(c)
+	if kind != proto.OK {
+		return Result{Kind: kind}
+	}
+	switch record := s.chunks.get(slot); {
+	case proto.Version(record.version) != c.Version:
+		return Result{Kind: proto.WrongVersion}
+	case !record.shared() || record.chainless():
+		return Result{Kind: proto.Invalid}
+	}
+	freed := s.freeShards(slot, nil)
+	s.newShards(slot, c.Layout, c.Nodes)
+	return Result{Chunks: []Chunk{s.chunkInfo(slot)}, Freed: freed}
+}
+
+func (s *State) applyCommitShards(c *CommitShards) Result {
+	first, live := s.chunk(c.First)
+	if !live || !s.chunks.get(first).shard() {
+		return Result{Kind: proto.NotFound}
+	}
+	slot := s.chunks.get(first).indexLow
+	coding := s.coding(slot)
+	switch {
+	case coding.Version != proto.Version(s.chunks.get(slot).version):
+		return Result{Kind: proto.WrongVersion}
+	case coding.Shards[0].ID != c.First || len(c.Checksums) != len(coding.Shards) || c.Length > s.config.ChunkSize:
+		return Result{Kind: proto.Invalid}
+	}
+	s.commitShards(slot, coding, c.Length, c.Checksums)
+	return Result{Chunks: []Chunk{s.chunkInfo(slot)}}
+}
+
+func (s *State) dropShards(c *DropShards) Result {
+	slot, kind := s.codable(c.Chunk)
+	if kind != proto.OK || s.chunks.get(slot).chainless() {
+		return Result{Kind: kind}
+	}
+	return Result{Freed: s.freeShards(slot, nil)}
+}
+
+func (s *State) adoptShards(c *AdoptShards) Result {
+	slot, kind := s.checkShards(&c.AssignShards)
+	switch {
+	case kind != proto.OK:
+		return Result{Kind: kind}
+	case !s.restore.Pending || len(c.Checksums) != c.Shards() || c.Length > s.config.ChunkSize:
+		return Result{Kind: proto.Invalid}
+	case c.Version < proto.Version(s.chunks.get(slot).version):
+		return Result{Kind: proto.WrongVersion}
+	}
+	if record := s.chunks.get(slot); !record.shared() {
+		file := record.inode
+		if s.endsGrowingFile(record) {
+			s.setGrowing(file, false)
+		}
+		s.share(file, slot)
+	}
+	freed := s.freeShards(slot, nil)
+	s.chunks.mut(slot).version = uint32(c.Version)
+	s.commitShards(slot, s.newShards(slot, c.Layout, c.Nodes), c.Length, c.Checksums)
+	return Result{Chunks: []Chunk{s.chunkInfo(slot)}, Freed: freed}
+}
