@@ -1701,6 +1701,7 @@ func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
 type Acknowledge struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	TypicalLatencyUs uint64                 `protobuf:"varint,1,opt,name=typical_latency_us,json=typicalLatencyUs,proto3" json:"typical_latency_us,omitempty"` // what DiskStatus.latency_us is like in this cluster; 0: not known
+	FeatureLevel     uint32                 `protobuf:"varint,2,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`               // of the cluster; 0: not stated
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1738,6 +1739,13 @@ func (*Acknowledge) Descriptor() ([]byte, []int) {
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
 	if x != nil {
 		return x.TypicalLatencyUs
+	}
+	return 0
+}
+
+func (x *Acknowledge) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
 	}
 	return 0
 }
@@ -2289,9 +2297,10 @@ const file_node_proto_rawDesc = "" +
 	"\x06chunks\x18\x01 \x03(\x04R\x06chunks\x12\x1a\n" +
 	"\bversions\x18\x02 \x03(\x04R\bversions\x12\x18\n" +
 	"\areclaim\x18\x03 \x01(\bR\areclaim\"\x13\n" +
-	"\x11DeleteQuarantined\";\n" +
+	"\x11DeleteQuarantined\"`\n" +
 	"\vAcknowledge\x12,\n" +
-	"\x12typical_latency_us\x18\x01 \x01(\x04R\x10typicalLatencyUs\"\x0f\n" +
+	"\x12typical_latency_us\x18\x01 \x01(\x04R\x10typicalLatencyUs\x12#\n" +
+	"\rfeature_level\x18\x02 \x01(\rR\ffeatureLevel\"\x0f\n" +
 	"\rRegisterAgain\"\xc9\x01\n" +
 	"\rCommandResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
