@@ -7263,6 +7263,7 @@ type ChunkStatus struct {
 	Assigned        uint64                 `protobuf:"varint,5,opt,name=assigned,proto3" json:"assigned,omitempty"`                                      // given to a writer, not committed
 	ToDelete        uint64                 `protobuf:"varint,6,opt,name=to_delete,json=toDelete,proto3" json:"to_delete,omitempty"`                      // waiting for chunkservers to remove them
 	Misplaced       uint64                 `protobuf:"varint,7,opt,name=misplaced,proto3" json:"misplaced,omitempty"`                                    // enough good replicas, but some share a host while another host has none
+	Coding          *CodingStatus          `protobuf:"bytes,8,opt,name=coding,proto3" json:"coding,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -7346,6 +7347,90 @@ func (x *ChunkStatus) GetMisplaced() uint64 {
 	return 0
 }
 
+func (x *ChunkStatus) GetCoding() *CodingStatus {
+	if x != nil {
+		return x.Coding
+	}
+	return nil
+}
+
+// CodingStatus counts erasure-coded chunks. Shards are not counted as chunks of their own.
+type CodingStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Coded         uint64                 `protobuf:"varint,1,opt,name=coded,proto3" json:"coded,omitempty"`
+	Degraded      uint64                 `protobuf:"varint,2,opt,name=degraded,proto3" json:"degraded,omitempty"` // of those: they lack shards but can be read; also in under_replicated
+	Lost          uint64                 `protobuf:"varint,3,opt,name=lost,proto3" json:"lost,omitempty"`         // of those: too few shards remain; also in missing
+	Encoded       uint64                 `protobuf:"varint,4,opt,name=encoded,proto3" json:"encoded,omitempty"`   // under this leader
+	Decoded       uint64                 `protobuf:"varint,5,opt,name=decoded,proto3" json:"decoded,omitempty"`   // under this leader, for a write or a change of policy
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CodingStatus) Reset() {
+	*x = CodingStatus{}
+	mi := &file_master_proto_msgTypes[87]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CodingStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CodingStatus) ProtoMessage() {}
+
+func (x *CodingStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[87]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
+func (*CodingStatus) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{87}
+}
+
+func (x *CodingStatus) GetCoded() uint64 {
+	if x != nil {
+		return x.Coded
+	}
+	return 0
+}
+
+func (x *CodingStatus) GetDegraded() uint64 {
+	if x != nil {
+		return x.Degraded
+	}
+	return 0
+}
+
+func (x *CodingStatus) GetLost() uint64 {
+	if x != nil {
+		return x.Lost
+	}
+	return 0
+}
+
+func (x *CodingStatus) GetEncoded() uint64 {
+	if x != nil {
+		return x.Encoded
+	}
+	return 0
+}
+
+func (x *CodingStatus) GetDecoded() uint64 {
+	if x != nil {
+		return x.Decoded
+	}
+	return 0
+}
+
 type SessionStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -7360,7 +7445,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7372,7 +7457,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7385,7 +7470,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -7452,7 +7537,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7464,7 +7549,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7477,7 +7562,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -7600,7 +7685,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7612,7 +7697,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7625,7 +7710,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -7695,7 +7780,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7707,7 +7792,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7720,7 +7805,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -7765,7 +7850,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7777,7 +7862,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7790,7 +7875,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -7879,7 +7964,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7891,7 +7976,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7904,7 +7989,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -8537,7 +8622,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06chunks\x18\x01 \x01(\x04R\x06chunks\x12\x1d\n" +
 	"\n" +
 	"only_there\x18\x02 \x01(\x04R\tonlyThere\x12\x1a\n" +
-	"\bassigned\x18\x03 \x01(\x04R\bassigned\"\xea\x01\n" +
+	"\bassigned\x18\x03 \x01(\x04R\bassigned\"\x9a\x02\n" +
 	"\vChunkStatus\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12)\n" +
 	"\x10under_replicated\x18\x02 \x01(\x04R\x0funderReplicated\x12\x18\n" +
@@ -8545,7 +8630,14 @@ const file_master_proto_rawDesc = "" +
 	"\x10corrupt_replicas\x18\x04 \x01(\x04R\x0fcorruptReplicas\x12\x1a\n" +
 	"\bassigned\x18\x05 \x01(\x04R\bassigned\x12\x1b\n" +
 	"\tto_delete\x18\x06 \x01(\x04R\btoDelete\x12\x1c\n" +
-	"\tmisplaced\x18\a \x01(\x04R\tmisplaced\"\xce\x01\n" +
+	"\tmisplaced\x18\a \x01(\x04R\tmisplaced\x12.\n" +
+	"\x06coding\x18\b \x01(\v2\x16.distrifs.CodingStatusR\x06coding\"\x88\x01\n" +
+	"\fCodingStatus\x12\x14\n" +
+	"\x05coded\x18\x01 \x01(\x04R\x05coded\x12\x1a\n" +
+	"\bdegraded\x18\x02 \x01(\x04R\bdegraded\x12\x12\n" +
+	"\x04lost\x18\x03 \x01(\x04R\x04lost\x12\x18\n" +
+	"\aencoded\x18\x04 \x01(\x04R\aencoded\x12\x18\n" +
+	"\adecoded\x18\x05 \x01(\x04R\adecoded\"\xce\x01\n" +
 	"\rSessionStatus\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\tR\x06client\x12\"\n" +
@@ -8688,7 +8780,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
 var file_master_proto_goTypes = []any{
 	(LeaseMode)(0),                    // 0: distrifs.LeaseMode
 	(LockMode)(0),                     // 1: distrifs.LockMode
@@ -8782,19 +8874,20 @@ var file_master_proto_goTypes = []any{
 	(*OperateRequest)(nil),            // 89: distrifs.OperateRequest
 	(*OperateReply)(nil),              // 90: distrifs.OperateReply
 	(*ChunkStatus)(nil),               // 91: distrifs.ChunkStatus
-	(*SessionStatus)(nil),             // 92: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 93: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 94: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 95: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 96: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 97: distrifs.ReclaimReply
-	(*SecurityState)(nil),             // 98: distrifs.SecurityState
-	(*Export)(nil),                    // 99: distrifs.Export
-	(*Caller)(nil),                    // 100: distrifs.Caller
-	(*Attr)(nil),                      // 101: distrifs.Attr
-	(*ChunkLocation)(nil),             // 102: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 103: distrifs.Replica
-	(*PolicyStatus)(nil),              // 104: distrifs.PolicyStatus
+	(*CodingStatus)(nil),              // 92: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 93: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 94: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 95: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 96: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 97: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 98: distrifs.ReclaimReply
+	(*SecurityState)(nil),             // 99: distrifs.SecurityState
+	(*Export)(nil),                    // 100: distrifs.Export
+	(*Caller)(nil),                    // 101: distrifs.Caller
+	(*Attr)(nil),                      // 102: distrifs.Attr
+	(*ChunkLocation)(nil),             // 103: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 104: distrifs.Replica
+	(*PolicyStatus)(nil),              // 105: distrifs.PolicyStatus
 }
 var file_master_proto_depIdxs = []int32{
 	6,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -8810,82 +8903,82 @@ var file_master_proto_depIdxs = []int32{
 	16,  // 10: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
 	18,  // 11: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	9,   // 12: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	98,  // 13: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	99,  // 14: distrifs.Welcome.export:type_name -> distrifs.Export
-	98,  // 15: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	99,  // 13: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	100, // 14: distrifs.Welcome.export:type_name -> distrifs.Export
+	99,  // 15: distrifs.Alive.security:type_name -> distrifs.SecurityState
 	0,   // 16: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	0,   // 17: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	100, // 18: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	101, // 18: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	0,   // 19: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	101, // 20: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	102, // 20: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	17,  // 21: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	100, // 22: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	102, // 23: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	101, // 22: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	103, // 23: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	17,  // 24: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	25,  // 25: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	4,   // 26: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
 	31,  // 27: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
 	31,  // 28: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	100, // 29: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	100, // 30: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	101, // 31: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	101, // 29: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	101, // 30: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	102, // 31: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	17,  // 32: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	102, // 33: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	100, // 34: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	103, // 33: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	101, // 34: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
 	31,  // 35: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
 	31,  // 36: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	100, // 37: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	101, // 37: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
 	34,  // 38: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
 	17,  // 39: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
 	35,  // 40: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
 	33,  // 41: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	103, // 42: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	100, // 43: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	104, // 42: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	101, // 43: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
 	17,  // 44: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	100, // 45: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	100, // 46: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	101, // 47: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	102, // 48: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	101, // 45: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	101, // 46: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	102, // 47: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	103, // 48: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
 	17,  // 49: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	100, // 50: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	100, // 51: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	100, // 52: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	100, // 53: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	100, // 54: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	100, // 55: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	101, // 50: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	101, // 51: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	101, // 52: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	101, // 53: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	101, // 54: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	101, // 55: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
 	48,  // 56: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	100, // 57: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	100, // 58: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	100, // 59: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	100, // 60: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	100, // 61: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	101, // 62: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	102, // 63: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	101, // 57: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	101, // 58: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	101, // 59: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	101, // 60: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	101, // 61: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	102, // 62: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	103, // 63: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
 	17,  // 64: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	100, // 65: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	101, // 65: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
 	10,  // 66: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
 	60,  // 67: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
 	1,   // 68: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	100, // 69: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	101, // 69: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
 	62,  // 70: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	101, // 71: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	100, // 72: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	102, // 71: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	101, // 72: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
 	62,  // 73: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	100, // 74: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	101, // 74: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
 	62,  // 75: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
 	62,  // 76: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	100, // 77: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	102, // 78: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	101, // 77: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	103, // 78: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
 	17,  // 79: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	100, // 80: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	100, // 81: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	101, // 80: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	101, // 81: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
 	31,  // 82: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	100, // 83: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	100, // 84: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	100, // 85: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	101, // 83: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	101, // 84: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	101, // 85: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
 	85,  // 86: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
 	91,  // 87: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	92,  // 88: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	93,  // 88: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
 	84,  // 89: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
 	83,  // 90: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
 	8,   // 91: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
@@ -8893,102 +8986,103 @@ var file_master_proto_depIdxs = []int32{
 	82,  // 93: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
 	80,  // 94: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
 	79,  // 95: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	104, // 96: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	105, // 96: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
 	8,   // 97: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	93,  // 98: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	94,  // 98: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
 	8,   // 99: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
 	2,   // 100: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
 	88,  // 101: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
 	3,   // 102: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	8,   // 103: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	100, // 104: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	101, // 105: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	101, // 106: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	17,  // 107: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	100, // 108: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	5,   // 109: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	27,  // 110: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	28,  // 111: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	30,  // 112: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	32,  // 113: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	36,  // 114: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	38,  // 115: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	39,  // 116: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	41,  // 117: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	42,  // 118: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	43,  // 119: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	44,  // 120: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	45,  // 121: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	45,  // 122: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	47,  // 123: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	50,  // 124: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	28,  // 125: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	53,  // 126: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	54,  // 127: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	55,  // 128: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	57,  // 129: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	59,  // 130: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	63,  // 131: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	67,  // 132: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	65,  // 133: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	20,  // 134: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	22,  // 135: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	24,  // 136: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	69,  // 137: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	71,  // 138: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	72,  // 139: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	73,  // 140: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	74,  // 141: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	75,  // 142: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	77,  // 143: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	89,  // 144: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	86,  // 145: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	94,  // 146: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	96,  // 147: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	12,  // 148: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	29,  // 149: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	29,  // 150: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	29,  // 151: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	33,  // 152: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	37,  // 153: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	40,  // 154: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	40,  // 155: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	29,  // 156: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	29,  // 157: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	29,  // 158: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	29,  // 159: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	46,  // 160: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	46,  // 161: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	49,  // 162: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	51,  // 163: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	52,  // 164: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	29,  // 165: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	29,  // 166: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	56,  // 167: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	58,  // 168: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	61,  // 169: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	64,  // 170: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	68,  // 171: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	66,  // 172: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	21,  // 173: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	23,  // 174: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	26,  // 175: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	70,  // 176: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	70,  // 177: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	29,  // 178: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	29,  // 179: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	102, // 180: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	76,  // 181: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	78,  // 182: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	90,  // 183: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	87,  // 184: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	95,  // 185: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	97,  // 186: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	148, // [148:187] is the sub-list for method output_type
-	109, // [109:148] is the sub-list for method input_type
-	109, // [109:109] is the sub-list for extension type_name
-	109, // [109:109] is the sub-list for extension extendee
-	0,   // [0:109] is the sub-list for field type_name
+	92,  // 103: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	8,   // 104: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	101, // 105: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	102, // 106: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	102, // 107: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	17,  // 108: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	101, // 109: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	5,   // 110: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	27,  // 111: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	28,  // 112: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	30,  // 113: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	32,  // 114: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	36,  // 115: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	38,  // 116: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	39,  // 117: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	41,  // 118: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	42,  // 119: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	43,  // 120: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	44,  // 121: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	45,  // 122: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	45,  // 123: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	47,  // 124: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	50,  // 125: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	28,  // 126: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	53,  // 127: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	54,  // 128: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	55,  // 129: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	57,  // 130: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	59,  // 131: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	63,  // 132: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	67,  // 133: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	65,  // 134: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	20,  // 135: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	22,  // 136: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	24,  // 137: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	69,  // 138: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	71,  // 139: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	72,  // 140: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	73,  // 141: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	74,  // 142: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	75,  // 143: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	77,  // 144: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	89,  // 145: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	86,  // 146: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	95,  // 147: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	97,  // 148: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	12,  // 149: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	29,  // 150: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	29,  // 151: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	29,  // 152: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	33,  // 153: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	37,  // 154: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	40,  // 155: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	40,  // 156: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	29,  // 157: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	29,  // 158: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	29,  // 159: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	29,  // 160: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	46,  // 161: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	46,  // 162: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	49,  // 163: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	51,  // 164: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	52,  // 165: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	29,  // 166: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	29,  // 167: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	56,  // 168: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	58,  // 169: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	61,  // 170: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	64,  // 171: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	68,  // 172: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	66,  // 173: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	21,  // 174: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	23,  // 175: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	26,  // 176: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	70,  // 177: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	70,  // 178: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	29,  // 179: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	29,  // 180: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	103, // 181: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	76,  // 182: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	78,  // 183: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	90,  // 184: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	87,  // 185: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	96,  // 186: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	98,  // 187: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	149, // [149:188] is the sub-list for method output_type
+	110, // [110:149] is the sub-list for method input_type
+	110, // [110:110] is the sub-list for extension type_name
+	110, // [110:110] is the sub-list for extension extendee
+	0,   // [0:110] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -9020,7 +9114,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   93,
+			NumMessages:   94,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
