@@ -287,9 +287,9 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.records(t)
 	w.bindings(t)
 	w.volumes(t)
-	w.begin(sectionSites)
-	w.begin(sectionPolicies)
-	w.begin(sectionPolicyJobs)
+	w.sites(t)
+	w.policies(t)
+	w.policyJobs(t)
 
 	w.coding(t)
 
@@ -401,6 +401,9 @@ func (w *checkpointWriter) inode(t *tables, slot uint32, n *inode) {
 	w.u64(t.size(n))
 	if t.level >= proto.FeatureLevel5 {
 		w.u32(owner.volume)
+	}
+	if t.level >= proto.FeatureLevel6 {
+		w.u16(uint16(owner.policy))
 	}
 	if form == formInodeFar {
 		w.u64(0)

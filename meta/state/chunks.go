@@ -145,7 +145,7 @@ func (t *tables) describe(slot uint32, info *Chunk) {
 	*info = Chunk{
 		ID:      proto.ChunkID(proto.MakeID(slot, c.generation)),
 		Version: proto.Version(c.version), Committed: c.committed(), References: c.references(),
-		Chain: t.appendChain(info.Chain[:0], c),
+		Chain: t.appendChain(info.Chain[:0], c), Policy: t.chunkPolicy(c),
 	}
 	if c.shard() {
 		info.References, info.ShardOf = 0, t.chunkID(c.indexLow)
@@ -159,8 +159,8 @@ func (t *tables) describe(slot uint32, info *Chunk) {
 	}
 }
 
-// checkChain says whether chunks may be kept on these nodes: known, distinct, and
-// at least min-replicas of them.
+// checkChain says whether chunks may be kept on these nodes: known, distinct, and enough under
+// some policy.
 func (t *tables) checkChain(chain []proto.NodeID) proto.Kind {
 	if len(chain) > MaxChain {
 		return proto.Invalid
@@ -175,7 +175,7 @@ func (t *tables) checkChain(chain []proto.NodeID) proto.Kind {
 			}
 		}
 	}
-	if len(chain) < int(t.config.MinReplicas) {
+	if len(chain) == 0 || len(chain) < int(t.config.MinReplicas) && t.level < proto.FeatureLevel6 {
 		return proto.TooFewReplicas
 	}
 	return proto.OK
@@ -240,9 +240,13 @@ func (s *State) assignChunks(c *AssignChunks) Result {
 	if last := s.config.LastChunk(); c.First > last || uint64(n)-1 > last-c.First {
 		return Result{Kind: proto.FileTooBig}
 	}
-	for _, chain := range c.Chains {
+	for i, chain := range c.Chains {
 		if kind := s.checkChain(chain); kind != proto.OK {
 			return Result{Kind: kind}
+		}
+		found := s.chunkAt(s.inodes.get(slot).content, c.First+uint64(i))
+		if isNew := found == 0 || s.chunks.get(found).reference(); isNew && !s.suits(chain, s.policyNumber(slot)) {
+			return Result{Kind: proto.TooFewReplicas}
 		}
 	}
 	r := Result{Inode: c.Inode, Chunks: make([]Chunk, 0, n)}
@@ -304,6 +308,10 @@ func (s *State) applySetChain(c *SetChain) Result {
 	}
 	if kind := s.checkChain(c.Chain); kind != proto.OK {
 		return Result{Kind: kind}
+	}
+	// A chain may be short already, because its policy has changed.
+	if old := s.chunkInfo(slot); len(c.Chain) < min(int(old.Policy.MinReplicas), len(old.Chain)) {
+		return Result{Kind: proto.TooFewReplicas}
 	}
 	var freed []Chunk
 	if s.chunks.get(slot).chainless() {

@@ -60,6 +60,10 @@ import (
 //	36 MakeVolume    u64 directory, flag if-empty
 //	37 ReserveIn     like Reserve, then u32 volume (not 0)
 //	40 RenameWhiteout like Rename
+//	42 SetSite       u32 node, bytes host, bytes rack, list of bytes (labels)
+//	43 SetPolicy     header, u64 inode, u64 parent, policy (policies.go), flag recursive, bytes path
+//	44 Restamp       u64 job, list of u64 (inodes), flag done
+//	45 ReserveFor    like Reserve, then u32 volume, u32 policy number (not 0)
 //	50 to 54         see codingops.go
 //
 // An answer that a session's slot keeps:
@@ -395,8 +399,11 @@ func (c *Reserve) Encode(dst []byte) []byte {
 	p := (*put)(&dst)
 	p.header(&c.Header)
 	p.chains(c.Chains)
-	if c.Volume != 0 {
+	if c.Volume != 0 || c.Policy != 0 {
 		p.u32(c.Volume)
+	}
+	if c.Policy != 0 {
+		p.u32(c.Policy)
 	}
 	return dst
 }
@@ -551,6 +558,8 @@ func decode(op Op, t *take) Command {
 		return t.binding()
 	case OpMakeVolume:
 		return &MakeVolume{Directory: t.inode(), IfEmpty: t.flag()}
+	case OpSetSite, OpSetPolicy, OpRestamp, OpReserveFor:
+		return decodePolicyCommand(op, t)
 	case OpRestoreNode:
 		return &RestoreNode{Node: proto.NodeID(t.u32()), Instance: t.uuid(), Address: string(t.bytes())}
 	case OpOperate:

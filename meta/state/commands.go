@@ -258,7 +258,7 @@ type Commit struct {
 type SetChain struct {
 	Chunk    proto.ChunkID
 	From, To proto.Version  // From < To < 2^32
-	Chain    []proto.NodeID // at least MinReplicas (L4)
+	Chain    []proto.NodeID // at least the policy's min-replicas (L4), or no shorter than before
 }
 
 // Reap frees orphans and their chunks. Inodes that are no orphans are passed over.
@@ -357,6 +357,7 @@ type Reserve struct {
 	Header
 	Chains [][]proto.NodeID // one for each inode, 1 to MaxAssign; not empty: assign chunk 0
 	Volume uint32           // they can become files in this volume and those nested in it
+	Policy uint32           // the number that the chains were placed for
 }
 
 // MakeReserved is a Make of an inode that was reserved, and is as it was then: otherwise
@@ -390,8 +391,11 @@ func (*CopyChunks) Op() Op   { return OpCopyChunks }
 func (*Operate) Op() Op      { return OpOperate }
 func (*TakeClone) Op() Op    { return OpTakeClone }
 
-// Op is OpReserve, or OpReserveIn.
+// Op is OpReserve, OpReserveIn or OpReserveFor.
 func (c *Reserve) Op() Op {
+	if c.Policy != 0 {
+		return OpReserveFor
+	}
 	if c.Volume != 0 {
 		return OpReserveIn
 	}

@@ -37,6 +37,8 @@
 //     reference for each of its places, and goes with the last of them. What is shared
 //     is committed, and never becomes a chunk that may be written to.
 //   - All names of an inode are in one volume (volumes.go).
+//   - A new chunk is assigned only to a chain that has its policy's min-replicas and label, and no
+//     chain shrinks below min-replicas. A shared chunk has the strongest policy among its files.
 //   - Only Apply changes anything.
 //
 // # Memory

@@ -188,7 +188,7 @@ func (t *tables) attr(slot uint32) Attr {
 	case typeFile:
 		a.Blocks = t.fileBlocks(n)
 	case typeDir:
-		a.Size = uint64(t.directory(slot).entries)
+		a.Size, a.Policy = uint64(t.directory(slot).entries), t.orDefault(owner.policy)
 	case typeChar, typeBlock:
 		a.Rdev = n.content
 	}

@@ -50,6 +50,10 @@ func Load(r io.Reader) (*State, error) {
 	l.each(sectionBindings, l.loadBinding)
 	l.each(sectionVolumes, l.loadVolume)
 	l.after(l.afterVolumes)
+	l.each(sectionSites, l.loadSite)
+	l.each(sectionPolicies, l.loadPolicy)
+	l.after(l.afterPolicies)
+	l.each(sectionPolicyJobs, l.loadPolicyJob)
 	l.each(sectionCoding, l.loadGroup)
 	l.after(l.afterCoding)
 	l.end()
@@ -85,6 +89,7 @@ type loader struct {
 	silent     proto.SessionID // of the record before, in the section of silences
 	bound      proto.SessionID // likewise, of bindings
 	lastVolume uint32          // the highest that an inode is in
+	lastPolicy uint32          // the highest number that an inode carries
 
 	shardsRead, codedRead uint64 // in the section of chunks
 }

@@ -9,7 +9,7 @@ type inodeRecord struct {
 	generation     uint32
 	nlink          uint32
 	uid, gid, rdev uint32
-	volume         uint32
+	volume, policy uint32
 	size, change   uint64
 	times          times
 }
@@ -25,6 +25,10 @@ func (l *loader) decodeInode(r *inodeRecord) {
 	if r.volume = 0; l.format > checkpointFormatLevel4 {
 		r.volume = l.u32()
 		l.lastVolume = max(l.lastVolume, r.volume)
+	}
+	if r.policy = 0; l.format > checkpointFormatLevel5 {
+		r.policy = uint32(l.u16())
+		l.lastPolicy = max(l.lastPolicy, r.policy)
 	}
 	mtime, btime := l.stamp(), l.stamp()
 	r.change = l.u64()
@@ -80,7 +84,7 @@ func (l *loader) putInode(r *inodeRecord) string {
 	l.inodes.live++
 	*n = inode{generation: r.generation, mode: r.mode}
 	l.putTimes(slot, r.times)
-	l.putOwner(slot, ownerKey{r.uid, r.gid, r.volume})
+	l.putOwner(slot, ownerKey{r.uid, r.gid, r.volume, r.policy})
 	l.putSize(slot, r.size)
 	l.putChange(slot, r.change)
 	switch n.kind() {

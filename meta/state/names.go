@@ -111,7 +111,7 @@ func (s *State) makeOf(c *Make, reserved uint32) Result {
 
 	now := c.Now
 	inherited := s.inherit(l.dir, &c.Cred, mode, c.Umask)
-	slot, owner := reserved, ownerKey{c.Cred.UID, inherited.gid, s.volume(l.dir)}
+	slot, owner := reserved, ownerKey{c.Cred.UID, inherited.gid, s.volume(l.dir), s.inheritedPolicy(l.dir, mode)}
 	if slot == 0 {
 		slot = s.newInode(inherited.mode, owner, now)
 	} else {
@@ -135,7 +135,7 @@ func (s *State) makeOf(c *Make, reserved uint32) Result {
 	s.modified(l.dir, now)
 	r := Result{Inode: s.inodeID(slot)}
 	if len(c.Chain) > 0 {
-		r.Chunks = []Chunk{s.chunkInfo(s.newChunk(slot, 0, c.Chain))}
+		r.Chunks = s.assignFirst(slot, c.Chain)
 	}
 	r.Attr = s.attr(slot)
 	return r

@@ -1,6 +1,6 @@
 package state
 
-// ownerRecord is a user, a group and a volume that inodes belong to. There are few of them, so the
+// ownerRecord is a user, group, volume and policy that inodes have. There are few of them, so the
 // record of an inode has a number of 32 bits in their place. Numbers are nothing that a
 // checkpoint or an answer tells of.
 type ownerRecord struct {
@@ -8,7 +8,7 @@ type ownerRecord struct {
 	uses uint32 // by inodes; of a free slot the next one
 }
 
-type ownerKey struct{ uid, gid, volume uint32 }
+type ownerKey struct{ uid, gid, volume, policy uint32 }
 
 func (o *ownerRecord) freeLink() *uint32 { return &o.uses }
 
@@ -58,7 +58,7 @@ func (t *tables) ownerNumber(n *inode) uint32 {
 	return number
 }
 
-// putOwner sets user, group and volume of an inode.
+// putOwner sets user, group, volume and policy of an inode.
 func (t *tables) putOwner(slot uint32, key ownerKey) {
 	before := t.ownerNumber(t.inodes.get(slot))
 	number := t.owners.use(key)

@@ -10,18 +10,19 @@ import (
 // they are.
 
 func (s *State) reserve(c *Reserve) Result {
-	if len(c.Chains) == 0 || len(c.Chains) > MaxAssign || uint64(c.Volume) > uint64(len(s.volumes)) {
+	if len(c.Chains) == 0 || len(c.Chains) > MaxAssign || uint64(c.Volume) > uint64(len(s.volumes)) ||
+		uint64(c.Policy) > uint64(len(s.policies)) {
 		return Result{Kind: proto.Invalid}
 	}
 	for _, chain := range c.Chains {
 		if len(chain) == 0 {
 			continue
 		}
-		if kind := s.checkChain(chain); kind != proto.OK {
+		if kind := s.checkNewChain(chain, c.Policy); kind != proto.OK {
 			return Result{Kind: kind}
 		}
 	}
-	owner := ownerKey{volume: c.Volume}
+	owner := ownerKey{volume: c.Volume, policy: c.Policy}
 	if c.Cred.IsSquashed() { // it can write to them, and could link one as it is
 		owner.uid, owner.gid = posix.Nobody, posix.Nobody
 	}
@@ -73,6 +74,7 @@ func (t *tables) isReserved(slot uint32) bool {
 // becomes makes what newInode makes of an inode that is reserved.
 func (t *tables) becomes(slot, mode uint32, owner ownerKey, now Time) {
 	t.adopt(slot)
+	t.stampPolicy(slot, owner.policy) // a client may have reflinked into it
 	n := t.inodes.mut(slot)
 	t.counts.add(n.kind(), -1)
 	*n = inode{generation: n.generation, mode: uint16(mode), owner: n.owner, cold: n.cold, change: 1, content: n.content}

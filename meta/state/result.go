@@ -38,6 +38,7 @@ type Attr struct {
 	Change                     uint64 // raised by every change of the inode
 	Plain                      bool   // no extended attributes; false, as a slot recalls it: perhaps some
 	Volume                     uint32 // see volumes.go
+	Policy                     uint32 // of a directory: the number that its new files get
 }
 
 // Chunk is a chunk as the log knows it: who may be trusted at which version.
@@ -53,6 +54,10 @@ type Chunk struct {
 	// bytes of a chunk that has ever been shared do not change any more. Not kept for a
 	// repeated request.
 	References uint32
+
+	// Policy is that of its file, or the strongest among those that share it. It is zero in the
+	// Result of a command that a slot keeps.
+	Policy proto.Policy
 
 	Coding  *Coding       // the shards of a chunk that is coded or being encoded; see coding.go
 	ShardOf proto.ChunkID // the chunk that this one is a shard of; 0: it is not a shard

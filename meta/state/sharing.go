@@ -3,7 +3,7 @@ package state
 import "github.com/distrifs/distrifs/proto"
 
 // A chunk that stands in several places is shared. Its record then belongs to no file
-// (inode: chunkShared and the number of its references, index 0), and in each place
+// (inode: chunkShared and the number of its references; index: its policy), and in each place
 // hangs a reference, which is a record of the same table:
 //
 //	generation  of the slot; no chunk id is made of it
@@ -51,6 +51,7 @@ func (t *tables) newReference(inode uint32, index uint64, shared uint32) {
 		generation: c.generation, inode: inode, version: shared,
 		indexLow: uint32(index), word: uint16(index>>32) | chunkLive | chunkCommitted | chunkReference,
 	}
+	t.addClaim(shared, t.policyNumber(inode))
 	t.chunks.mut(shared).inode++
 	t.counts.references++
 	t.attach(inode, slot, index)
@@ -60,6 +61,7 @@ func (t *tables) newReference(inode uint32, index uint64, shared uint32) {
 // with the chunk if it was the last one.
 func (t *tables) freeReference(slot uint32, freed []Chunk) []Chunk {
 	shared, clone := t.chunks.get(slot).target(), t.chunks.get(slot).clone()
+	t.dropClaim(shared, t.policyNumber(t.chunks.get(slot).inode))
 	t.releaseChunk(slot)
 	t.counts.references--
 	if clone != 0 {

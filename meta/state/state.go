@@ -35,6 +35,9 @@ func (s *State) Apply(index uint64, c Command) Result {
 		return r
 	}
 	r := s.execute(c)
+	for i := range r.Chunks {
+		r.Chunks[i].Policy = proto.Policy{} // the slot does not keep it
+	}
 	s.scratch = encodeResult(s.scratch[:0], &r)
 	s.setSlot(s.session(origin.Session), origin.Slot, origin.Sequence, s.scratch)
 	return r
@@ -74,6 +77,12 @@ func (s *State) execute(c Command) Result {
 		return s.setSilence(c)
 	case *PutRecords:
 		return s.putRecords(c)
+	case *SetSite:
+		return s.applySetSite(c)
+	case *SetPolicy:
+		return s.setPolicy(c)
+	case *Restamp:
+		return s.restamp(c)
 	case *BindSession:
 		return s.bindSession(c)
 	case *EndSession:

@@ -17,6 +17,12 @@ type tables struct {
 	records     *Records
 	volumes     []uint32 // by id from 1: the volume that it is nested in; see volumes.go
 
+	// A change replaces the first three, so a frozen copy can share them. It does not read claims.
+	sites      map[proto.NodeID]proto.Site
+	policies   []proto.Policy // by number from 1
+	policyJobs []PolicyJob
+	claims     map[uint32][]claim // by slot of a shared chunk; see policyclaims.go
+
 	inodes   slab[inode, *inode]
 	owners   owners
 	colds    slab[cold, *cold]
@@ -50,6 +56,8 @@ type limits struct {
 func newTables() tables {
 	return tables{
 		level:    proto.FeatureLevel1,
+		sites:    map[proto.NodeID]proto.Site{},
+		claims:   map[uint32][]claim{},
 		records:  &Records{},
 		inodes:   newSlab[inode](11), // 40 B: 80 KiB
 		owners:   newOwners(),

@@ -26,13 +26,13 @@ func (s *State) makeUnnamed(c *MakeUnnamed) Result {
 		}
 	}
 	inherited := s.inherit(dir, &c.Cred, typeFile|c.Mode&posix.PermMask, c.Umask)
-	slot := s.newInode(inherited.mode, ownerKey{c.Cred.UID, inherited.gid, s.volume(dir)}, c.Now)
+	slot := s.newInode(inherited.mode, ownerKey{c.Cred.UID, inherited.gid, s.volume(dir), s.inheritedPolicy(dir, typeFile)}, c.Now)
 	s.inodes.mut(slot).nlink = unnamed
 	s.addOrphan(slot)
 	s.receive(slot, inherited)
 	r := Result{Inode: s.inodeID(slot)}
 	if len(c.Chain) > 0 {
-		r.Chunks = []Chunk{s.chunkInfo(s.newChunk(slot, 0, c.Chain))}
+		r.Chunks = s.assignFirst(slot, c.Chain)
 	}
 	r.Attr = s.attr(slot)
 	return r

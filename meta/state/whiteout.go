@@ -23,7 +23,7 @@ func (t *tables) isFreeWhiteout(mode, rdev uint32) bool {
 // rename has checked the permissions and freed the cookie.
 func (s *State) leaveWhiteout(at *location, cred *Cred, now Time) {
 	inherited := s.inherit(at.dir, cred, typeChar, 0)
-	slot := s.newInode(inherited.mode, ownerKey{cred.UID, inherited.gid, s.volume(at.dir)}, now)
+	slot := s.newInode(inherited.mode, ownerKey{cred.UID, inherited.gid, s.volume(at.dir), 0}, now)
 	s.inodes.mut(slot).nlink = 1
 	s.receive(slot, inherited)
 	s.addEntry(at.dir, at.name, at.cookie, slot)

@@ -1,0 +1,330 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Storage policies are interned in a table, and files and directories carry a number (owners.go).
+// On a file, and on the root, 0 is the policy that the cluster was created with. On any other
+// directory it means the cluster's default, which is the root's policy. So a file's policy changes
+// only when the file itself is stamped again.
+//
+// A policy is encoded as u8 replicas, u8 min-replicas, u8 spread, u8 data shards, u8 parity shards,
+// i64 idle time in ns, bytes label. All commands here need feature level 6.
+
+// The operation codes of storage policies.
+const (
+	OpSetSite Op = 42 + iota
+	OpSetPolicy
+	OpRestamp
+	OpReserveFor // a Reserve for a policy other than 0
+)
+
+// MaxPolicies is how many different policies can be in use at a time.
+const MaxPolicies = 1 << 10
+
+// SetPolicy sets the policy of a file or directory, with the rights of chmod. It changes no time and
+// no change counter. NoSpace: MaxPolicies are in use. Busy: a job covers the inode and could undo
+// the change, or there are MaxPolicyJobs.
+type SetPolicy struct {
+	Header
+	Inode  proto.InodeID
+	Parent proto.InodeID // the directory in which the caller found it
+	Policy proto.Policy  // zero: the cluster's default; for the root, the one it was created with
+	// Recursive starts a job for a directory. It replaces the caller's job on the same one.
+	Recursive bool
+	Path      string // names the job; at most MaxAddress bytes
+}
+
+// Op returns the operation code.
+func (*SetPolicy) Op() Op { return OpSetPolicy }
+
+// Encode appends the payload to dst.
+func (c *SetPolicy) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.header(&c.Header)
+	p.u64(uint64(c.Inode))
+	p.u64(uint64(c.Parent))
+	p.policy(c.Policy)
+	p.flag(c.Recursive)
+	p.bytes([]byte(c.Path))
+	return dst
+}
+
+// decodePolicyCommand returns nil for the operation code of another command.
+func decodePolicyCommand(op Op, t *take) Command {
+	switch op {
+	case OpSetSite:
+		return t.setSite()
+	case OpSetPolicy:
+		return &SetPolicy{
+			Header: t.header(), Inode: t.inode(), Parent: t.inode(), Policy: t.policy(), Recursive: t.flag(), Path: string(t.bytes()),
+		}
+	case OpRestamp:
+		return &Restamp{Job: t.u64(), Inodes: take64s[proto.InodeID](t), Done: t.flag()}
+	case OpReserveFor:
+		c := &Reserve{Header: t.header(), Chains: t.chains(), Volume: t.u32(), Policy: t.u32()}
+		t.bad = t.bad || c.Policy == 0
+		return c
+	}
+	return nil
+}
+
+func (p *put) policy(v proto.Policy) {
+	*p = append(*p, v.Replicas, v.MinReplicas, uint8(v.Spread), v.Data, v.Parity)
+	p.u64(uint64(v.After))
+	p.bytes([]byte(v.Label))
+}
+
+func (t *take) policy() proto.Policy {
+	return proto.Policy{
+		Replicas: t.u8(), MinReplicas: t.u8(), Spread: proto.Spread(t.u8()), Data: t.u8(), Parity: t.u8(),
+		After: time.Duration(t.u64()), Label: string(t.bytes()),
+	}
+}
+
+// Policy returns the policy that the cluster was created with.
+func (c *Config) Policy() proto.Policy {
+	return proto.Policy{Replicas: uint8(c.Replicas), MinReplicas: uint8(c.MinReplicas)}
+}
+
+func (t *tables) policy(number uint32) proto.Policy {
+	if number == 0 {
+		return t.config.Policy()
+	}
+	return t.policies[number-1]
+}
+
+// policyNumber is the number that an inode carries.
+func (t *tables) policyNumber(slot uint32) uint32 {
+	if len(t.policies) == 0 { // spares scans of the chunk table a visit to each inode
+		return 0
+	}
+	return t.owner(t.inodes.get(slot)).policy
+}
+
+// orDefault resolves the number of a directory to the one that its files get.
+func (t *tables) orDefault(number uint32) uint32 {
+	return cmp.Or(number, t.policyNumber(proto.RootInode.Slot()))
+}
+
+// numberFor is what an inode of a type carries below a directory with this number.
+func (t *tables) numberFor(kind, number uint32) uint32 {
+	switch kind {
+	case typeDir:
+		return number
+	case typeFile:
+		return t.orDefault(number)
+	}
+	return 0
+}
+
+// inheritedPolicy is the number of a new inode in a directory.
+func (t *tables) inheritedPolicy(dir, mode uint32) uint32 {
+	if dir == proto.RootInode.Slot() {
+		return t.numberFor(mode&typeMask, 0)
+	}
+	return t.numberFor(mode&typeMask, t.policyNumber(dir))
+}
+
+// PolicyByNumber resolves an Attr.Policy.
+func (s *State) PolicyByNumber(number uint32) (p proto.Policy, ok bool) {
+	if uint64(number) > uint64(len(s.policies)) {
+		return p, false
+	}
+	return s.policy(number), true
+}
+
+// PolicyOf returns the policy of a file, or the one that new files in a directory get. For any other
+// inode, existing or not, it returns the cluster's default. own is false if the default applies.
+func (s *State) PolicyOf(ino proto.InodeID) (p proto.Policy, own bool) {
+	slot, ok := s.inode(ino)
+	if !ok || ino == proto.RootInode {
+		return s.DefaultPolicy(), false
+	}
+	number := s.policyNumber(slot)
+	if s.inodes.get(slot).kind() == typeFile {
+		return s.policy(number), true
+	}
+	return s.policy(s.orDefault(number)), number != 0
+}
+
+// DefaultPolicy returns the cluster's default.
+func (s *State) DefaultPolicy() proto.Policy {
+	if len(s.policies) == 0 {
+		return s.config.Policy()
+	}
+	return s.policy(s.orDefault(0))
+}
+
+// HasPolicies reports whether any policy has ever been set.
+func (s *State) HasPolicies() bool { return len(s.policies) > 0 }
+
+// PoliciesInUse lists the default and the policies that inodes carry, possibly more than once. The
+// one that the cluster was created with is listed only as the default.
+func (s *State) PoliciesInUse() []proto.Policy {
+	list := []proto.Policy{s.DefaultPolicy()}
+	for i, used := range s.usedPolicies()[1:] {
+		if used {
+			list = append(list, s.policies[i])
+		}
+	}
+	return list
+}
+
+// usedPolicies is indexed by number.
+func (t *tables) usedPolicies() []bool {
+	used := make([]bool, len(t.policies)+1)
+	for key := range t.owners.numbers {
+		used[key.policy] = true
+	}
+	for _, job := range t.policyJobs {
+		used[job.number] = true
+	}
+	return used
+}
+
+// intern returns the number of a policy, or 0 if the table is full. It reuses numbers only then.
+func (t *tables) intern(p proto.Policy) uint32 {
+	if i := slices.Index(t.policies, p); i >= 0 {
+		return uint32(i + 1)
+	}
+	if len(t.policies) < MaxPolicies {
+		t.policies = append(slices.Clip(t.policies), p) // a copy: snapshots share the slice
+		return uint32(len(t.policies))
+	}
+	free := slices.Index(t.usedPolicies()[1:], false)
+	if free >= 0 {
+		t.policies = slices.Clone(t.policies)
+		t.policies[free] = p
+	}
+	return uint32(free + 1)
+}
+
+// CheckSetPolicy returns what SetPolicy would fail with, unless that is a full table.
+func (s *State) CheckSetPolicy(c *SetPolicy) proto.Kind {
+	slot, ok := s.inode(c.Inode)
+	if !ok {
+		return proto.Stale
+	}
+	n := s.inodes.get(slot)
+	switch {
+	case s.level < proto.FeatureLevel6:
+		return proto.NotSupported
+	case !n.isDir() && n.kind() != typeFile, len(c.Path) > MaxAddress, c.Policy != proto.Policy{} && c.Policy.Validate() != nil:
+		return proto.Invalid
+	case !c.Cred.Owns(s.perms(slot)):
+		return proto.NotPermitted
+	}
+	dir := c.Parent
+	if n.isDir() {
+		dir = c.Inode
+	}
+	others := slices.DeleteFunc(slices.Clone(s.policyJobs), c.replaces)
+	if s.covering(others, dir) >= 0 || c.Recursive && n.isDir() && len(others) >= MaxPolicyJobs {
+		return proto.Busy
+	}
+	return proto.OK
+}
+
+func (s *State) setPolicy(c *SetPolicy) Result {
+	if kind := s.CheckSetPolicy(c); kind != proto.OK {
+		return Result{Kind: kind}
+	}
+	var number uint32
+	if c.Policy != (proto.Policy{}) {
+		if number = s.intern(c.Policy); number == 0 {
+			return Result{Kind: proto.NoSpace}
+		}
+	}
+	slot := c.Inode.Slot()
+	kind := s.inodes.get(slot).kind()
+	s.stampPolicy(slot, s.numberFor(kind, number))
+	if c.Inode == proto.RootInode {
+		number = 0 // the directories below follow the default
+	}
+	if c.Recursive && kind == typeDir {
+		s.addPolicyJob(c, number)
+	}
+	return Result{Inode: c.Inode}
+}
+
+// stampPolicy changes the number of an inode, and with it the claims of a file on shared chunks.
+func (t *tables) stampPolicy(slot, number uint32) {
+	n := t.inodes.get(slot)
+	key := t.owner(n)
+	if key.policy == number {
+		return
+	}
+	if n.kind() == typeFile && t.counts.references > 0 {
+		for at := t.chunkFrom(n.content, 0); at != 0; at = t.chunkFrom(n.content, t.chunks.get(at).index()+1) {
+			if c := t.chunks.get(at); c.reference() {
+				t.moveClaim(c.target(), key.policy, number)
+			}
+		}
+	}
+	key.policy = number
+	t.putOwner(slot, key)
+}
+
+// chunkPolicy returns the policy of a chunk that is not a reference. A shard has one replica.
+func (t *tables) chunkPolicy(c *chunk) proto.Policy {
+	switch {
+	case c.shard():
+		return proto.Policy{Replicas: 1, MinReplicas: 1}
+	case c.shared():
+		return t.policy(c.indexLow)
+	}
+	return t.policy(t.policyNumber(c.inode))
+}
+
+// suits reports whether a new chunk under a policy may be written to a valid chain.
+func (t *tables) suits(chain []proto.NodeID, number uint32) bool {
+	p := t.policy(number)
+	return len(chain) >= int(p.MinReplicas) &&
+		!slices.ContainsFunc(chain, func(node proto.NodeID) bool { return !t.sites[node].Offers(p.Label) })
+}
+
+// checkNewChain is checkChain for a new chunk under a policy.
+func (t *tables) checkNewChain(chain []proto.NodeID, number uint32) proto.Kind {
+	kind := t.checkChain(chain)
+	if kind == proto.OK && !t.suits(chain, number) {
+		return proto.TooFewReplicas
+	}
+	return kind
+}
+
+// assignFirst gives a new file its first chunk. It assigns none if the chain was placed before the
+// directory's policy changed; the first write then asks for one.
+func (t *tables) assignFirst(slot uint32, chain []proto.NodeID) []Chunk {
+	if !t.suits(chain, t.policyNumber(slot)) {
+		return nil
+	}
+	return []Chunk{t.chunkInfo(t.newChunk(slot, 0, chain))}
+}
+
+func (w *checkpointWriter) policies(t *tables) {
+	w.begin(sectionPolicies)
+	for _, p := range t.policies {
+		w.policy(p)
+		w.next()
+	}
+}
+
+func (l *loader) loadPolicy() {
+	p := l.take.policy()
+	ok := l.level >= proto.FeatureLevel6 && len(l.policies) < MaxPolicies && p.Validate() == nil
+	l.check(ok && !slices.Contains(l.policies, p), "a policy out of range")
+	l.policies = append(l.policies, p)
+}
+
+func (l *loader) afterPolicies() {
+	l.check(l.lastPolicy <= uint32(len(l.policies)), "a reference to a policy that does not exist")
+	if l.err == nil && l.lastPolicy > 0 && l.counts.references > 0 {
+		l.deriveClaims()
+	}
+}
