@@ -39,6 +39,7 @@ type agentOptions struct {
 	version string // of the software
 	dial    func(ctx context.Context, address string) (net.Conn, error)
 	peers   peers
+	writer  shardWriter
 	borrow  borrower              // of those on this host; nil: there are none
 	lease   *lease                // nil: of nobody's concern
 	forget  func(chunk uuid.UUID) // told after a replica was removed or replaced
@@ -56,6 +57,7 @@ type agent struct {
 	joined   bool           // a master has taken us in since the start
 	cloned   bool           // refused as a clone, and its replicas are doubted
 	under    sync.WaitGroup // orders under way: a session does not wait for those that hang
+	encoders *semaphore.Weighted
 }
 
 func newAgent(store *Store, o agentOptions) *agent {
@@ -66,7 +68,7 @@ func newAgent(store *Store, o agentOptions) *agent {
 		o.source, _ = auth.Open(auth.Options{Dir: auth.None}) // it reads nothing that could fail
 		o.guard = dataauth.NewGuard(o.source, o.lease.valid, o.log)
 	}
-	return &agent{agentOptions: o, store: store}
+	return &agent{agentOptions: o, store: store, encoders: semaphore.NewWeighted(maxEncoders)}
 }
 
 // run keeps a session with the master until ctx ends. It fails only when the first
@@ -328,7 +330,7 @@ func (s *session) receive(ctx context.Context) error {
 			s.store.position.advance(c.Position.GetEpoch(), c.Position.GetIndex())
 		case *pb.NodeCommand_Register:
 			return proto.E(proto.Unavailable, "heartbeat to", s.master, "the master requested a new registration")
-		case *pb.NodeCommand_Copy:
+		case *pb.NodeCommand_Copy, *pb.NodeCommand_Encode:
 			s.begin(ctx, s.copies, command)
 		default:
 			s.begin(ctx, s.orders, command)

@@ -45,20 +45,22 @@ func (s *session) answer(result *pb.CommandResult) {
 }
 
 func (s *session) carryOut(ctx context.Context, command *pb.NodeCommand) *pb.CommandResult {
-	chunk, err := s.do(ctx, command)
+	result := &pb.CommandResult{Id: command.Id}
+	chunk, err := s.do(ctx, command, result)
 	if err != nil && ctx.Err() == nil {
 		s.log.Warn("command from the master failed", "order", fmt.Sprintf("%T", command.Command), "chunk", chunk, "error", err)
 	}
-	return &pb.CommandResult{Id: command.Id, Failure: proto.ToFailure(err), State: s.store.replicaState(chunk)}
+	result.Failure, result.State = proto.ToFailure(err), s.store.replicaState(chunk)
+	return result
 }
 
 // do carries out one order, unless a later master has given orders already.
-func (s *session) do(ctx context.Context, command *pb.NodeCommand) (id proto.ChunkID, err error) {
+func (s *session) do(ctx context.Context, command *pb.NodeCommand, result *pb.CommandResult) (id proto.ChunkID, err error) {
 	if query := command.GetQuery(); query != nil { // needs no disk, and is safe under any epoch
 		return proto.ChunkID(query.Chunk), nil
 	}
 	id = subjectOf(command)
-	if command.GetCopy() == nil { // a copy takes a slot once it has chosen a directory
+	if command.GetCopy() == nil && command.GetEncode() == nil { // these have slots of their own
 		done, err := s.store.acquireSlot(ctx, id)
 		if err != nil {
 			return id, err
@@ -71,19 +73,7 @@ func (s *session) do(ctx context.Context, command *pb.NodeCommand) (id proto.Chu
 	}
 	switch c := command.Command.(type) {
 	case *pb.NodeCommand_SetVersion:
-		switch v := proto.Version(c.SetVersion.Version); {
-		case c.SetVersion.Stands:
-			return id, s.store.LetStand(id, v)
-		case c.SetVersion.Unclean:
-			return id, s.store.TakeOn(id, v)
-		case c.SetVersion.Verify:
-			if err := s.store.Verify(ctx, id); err != nil {
-				return id, err
-			}
-			return id, s.store.SetVersion(id, v, false)
-		default:
-			return id, s.store.SetVersion(id, v, c.SetVersion.Create)
-		}
+		return id, s.setVersion(ctx, id, c.SetVersion)
 	case *pb.NodeCommand_Delete:
 		return id, s.remove(id, proto.Version(c.Delete.Version), epoch, c.Delete.Reason)
 	case *pb.NodeCommand_DeleteFreed:
@@ -95,6 +85,10 @@ func (s *session) do(ctx context.Context, command *pb.NodeCommand) (id proto.Chu
 		return id, s.store.deleteQuarantined(ctx)
 	case *pb.NodeCommand_Copy:
 		return id, s.copy(ctx, id, c.Copy)
+	case *pb.NodeCommand_Encode:
+		result.Encoded, err = s.encode(ctx, c.Encode)
+		result.FailedShard = uint64(failedShard(err))
+		return id, err
 	case *pb.NodeCommand_Mend:
 		return id, s.mend(ctx, id, c.Mend)
 	default:
@@ -102,9 +96,30 @@ func (s *session) do(ctx context.Context, command *pb.NodeCommand) (id proto.Chu
 	}
 }
 
+func (s *session) setVersion(ctx context.Context, id proto.ChunkID, order *pb.SetVersion) (err error) {
+	v := proto.Version(order.Version)
+	switch {
+	case order.Stands:
+		err = s.store.LetStand(id, v)
+	case order.Unclean:
+		return s.store.TakeOn(id, v) // which syncs
+	case order.Verify:
+		if err = s.store.Verify(ctx, id); err == nil {
+			err = s.store.SetVersion(id, v, false)
+		}
+	default:
+		err = s.store.SetVersion(id, v, order.Create)
+	}
+	if err != nil || !order.Sync {
+		return err
+	}
+	return s.store.Sync(s.store.membership.Load().cluster.ChunkUUID(id), v)
+}
+
 // subjectOf is the chunk that an order is about; 0: many, or it is of an unknown kind.
 func subjectOf(command *pb.NodeCommand) proto.ChunkID {
-	return proto.ChunkID(max(command.GetSetVersion().GetChunk(), command.GetDelete().GetChunk(), command.GetCopy().GetChunk(), command.GetMend().GetChunk()))
+	return proto.ChunkID(max(command.GetSetVersion().GetChunk(), command.GetDelete().GetChunk(), command.GetCopy().GetChunk(),
+		command.GetMend().GetChunk(), command.GetEncode().GetChunk()))
 }
 
 func (s *session) remove(id proto.ChunkID, v proto.Version, epoch proto.Epoch, reason string) error {

@@ -25,6 +25,9 @@ import (
 
 // copy tries the sources in order, the own replica first.
 func (s *session) copy(ctx context.Context, id proto.ChunkID, order *pb.CopyChunk) error {
+	if order.Coded != nil {
+		return s.copyCoded(ctx, id, order)
+	}
 	m := s.store.membership.Load()
 	version := proto.Version(order.Version)
 	sources := slices.Clone(order.Sources)
@@ -159,20 +162,28 @@ func (r *remote) Close() {
 
 // throttle limits reads from a source, each at most copyPiece long. A rate of 0 is unlimited.
 func throttle(from Source, bytesPerSecond uint64) Source {
-	if bytesPerSecond == 0 {
-		return throttled{from, rate.NewLimiter(rate.Inf, 0)}
-	}
-	return throttled{from, rate.NewLimiter(rate.Limit(bytesPerSecond), copyPiece)}
+	return throttled{from, pieceReader(from.Read).limited(bytesPerSecond)}
 }
 
 type throttled struct {
 	Source
-	limiter *rate.Limiter
+	read pieceReader
 }
 
 func (t throttled) Read(ctx context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
-	if err := t.limiter.WaitN(ctx, len(dst)); err != nil {
-		return 0, &proto.Error{Kind: proto.Unavailable, Op: "copy", Err: err}
+	return t.read(ctx, off, dst, sums)
+}
+
+// limited is throttle for a pieceReader.
+func (read pieceReader) limited(bytesPerSecond uint64) pieceReader {
+	limiter := rate.NewLimiter(rate.Inf, 0) // it still fails once ctx has ended
+	if bytesPerSecond > 0 {
+		limiter = rate.NewLimiter(rate.Limit(bytesPerSecond), copyPiece)
 	}
-	return t.Source.Read(ctx, off, dst, sums)
+	return func(ctx context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
+		if err := limiter.WaitN(ctx, len(dst)); err != nil {
+			return 0, &proto.Error{Kind: proto.Unavailable, Op: "copy", Err: err}
+		}
+		return read(ctx, off, dst, sums)
+	}
 }

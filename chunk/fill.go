@@ -3,6 +3,7 @@ package chunk
 import (
 	"context"
 	"fmt"
+	"iter"
 	"sync"
 )
 
@@ -79,18 +80,40 @@ func skip(int64, int64) error { return nil }
 // the last may be cut off by the length. Runs of blocks of zeros go to zero instead. Needs
 // what put does.
 func (r *replica) putBlocks(off int64, data []byte, sums []uint32, zero func(off, n int64) error) (err error) {
-	for err == nil && len(data) > 0 {
-		run := 1 // blocks alike: all zero, or all not
-		for run < int(blocksOf(int64(len(data)))) && (sums[run] == zeroSum) == (sums[0] == zeroSum) {
-			run++
-		}
-		n := min(run*blockSize, len(data))
-		if sums[0] == zeroSum && isZero(data[:n]) {
-			err = zero(off, int64(n))
+	for run := range blockRuns(off, data, sums) {
+		if run.zero {
+			err = zero(run.offset, int64(len(run.data)))
 		} else {
-			err = r.put(off, data[:n], sums[:run])
+			err = r.put(run.offset, run.data, run.sums)
 		}
-		off, data, sums = off+int64(n), data[n:], sums[run:]
+		if err != nil {
+			break
+		}
 	}
 	return err
+}
+
+// blockRun is consecutive blocks that are all zeros, or are to be written.
+type blockRun struct {
+	offset int64
+	data   []byte
+	sums   []uint32
+	zero   bool
+}
+
+// blockRuns cuts data, which starts at a block boundary, into runs.
+func blockRuns(off int64, data []byte, sums []uint32) iter.Seq[blockRun] {
+	return func(yield func(blockRun) bool) {
+		for len(data) > 0 {
+			count := 1
+			for count < int(blocksOf(int64(len(data)))) && (sums[count] == zeroSum) == (sums[0] == zeroSum) {
+				count++
+			}
+			n := min(count*blockSize, len(data))
+			if !yield(blockRun{off, data[:n], sums[:count], sums[0] == zeroSum && isZero(data[:n])}) {
+				return
+			}
+			off, data, sums = off+int64(n), data[n:], sums[count:]
+		}
+	}
 }

@@ -123,7 +123,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	a := newAgent(s.store, agentOptions{
 		lease: s.lease, source: s.source, guard: s.guard,
 		master: s.config.Master, address: address, version: s.config.Version, dial: s.config.Dial,
-		peers: s.client, borrow: s.borrow, forget: s.plane.Forget, log: s.config.Logger,
+		peers: s.client, writer: s.client, borrow: s.borrow, forget: s.plane.Forget, log: s.config.Logger,
 	})
 	run := slices.Concat(
 		s.scrubs(),

@@ -18,7 +18,8 @@
 //
 // The checksum of a shard is the XXH64, with seed 0, of the CRC-32Cs of its 4 KiB blocks as
 // little-endian 32-bit words. A short last block is not padded. The data plane verifies these CRCs
-// anyway, so the checksum costs no further pass over the data.
+// anyway, so the checksum costs no further pass over the data. A stored shard ends with a trailer,
+// which trailer.go specifies.
 //
 // # Invariants
 //

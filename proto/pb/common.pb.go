@@ -642,12 +642,14 @@ func (x *ChunkLocation) GetCoding() *Coding {
 // specifies the format.
 type Coding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Data          uint32                 `protobuf:"varint,1,opt,name=data,proto3" json:"data,omitempty"`     // shards, 2 to 16
-	Parity        uint32                 `protobuf:"varint,2,opt,name=parity,proto3" json:"parity,omitempty"` // shards, 1 to 4
-	Cell          uint32                 `protobuf:"varint,3,opt,name=cell,proto3" json:"cell,omitempty"`     // bytes; a power of two from 4 KiB to 64 KiB
-	Length        uint64                 `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"` // of the chunk
-	Matrix        uint32                 `protobuf:"varint,5,opt,name=matrix,proto3" json:"matrix,omitempty"` // erasure.Matrix
-	Shards        []*Shard               `protobuf:"bytes,6,rep,name=shards,proto3" json:"shards,omitempty"`  // all of them, data shards first
+	Data          uint32                 `protobuf:"varint,1,opt,name=data,proto3" json:"data,omitempty"`       // shards, 2 to 16
+	Parity        uint32                 `protobuf:"varint,2,opt,name=parity,proto3" json:"parity,omitempty"`   // shards, 1 to 4
+	Cell          uint32                 `protobuf:"varint,3,opt,name=cell,proto3" json:"cell,omitempty"`       // bytes; a power of two from 4 KiB to 64 KiB
+	Length        uint64                 `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`   // of the chunk
+	Matrix        uint32                 `protobuf:"varint,5,opt,name=matrix,proto3" json:"matrix,omitempty"`   // erasure.Matrix
+	Shards        []*Shard               `protobuf:"bytes,6,rep,name=shards,proto3" json:"shards,omitempty"`    // all of them, data shards first
+	Chunk         uint64                 `protobuf:"varint,7,opt,name=chunk,proto3" json:"chunk,omitempty"`     // the coded chunk, for the shards' trailers; only chunkservers need it
+	Version       uint64                 `protobuf:"varint,8,opt,name=version,proto3" json:"version,omitempty"` // likewise: its version when it was encoded
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -722,6 +724,20 @@ func (x *Coding) GetShards() []*Shard {
 		return x.Shards
 	}
 	return nil
+}
+
+func (x *Coding) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *Coding) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
 }
 
 // Shard is an ordinary chunk with one replica that never changes.
@@ -997,14 +1013,16 @@ const file_common_proto_rawDesc = "" +
 	"\vchain_token\x18\t \x01(\fR\n" +
 	"chainToken\x12(\n" +
 	"\x06coding\x18\n" +
-	" \x01(\v2\x10.distrifs.CodingR\x06coding\"\xa1\x01\n" +
+	" \x01(\v2\x10.distrifs.CodingR\x06coding\"\xd1\x01\n" +
 	"\x06Coding\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\rR\x04data\x12\x16\n" +
 	"\x06parity\x18\x02 \x01(\rR\x06parity\x12\x12\n" +
 	"\x04cell\x18\x03 \x01(\rR\x04cell\x12\x16\n" +
 	"\x06length\x18\x04 \x01(\x04R\x06length\x12\x16\n" +
 	"\x06matrix\x18\x05 \x01(\rR\x06matrix\x12'\n" +
-	"\x06shards\x18\x06 \x03(\v2\x0f.distrifs.ShardR\x06shards\"\x9f\x01\n" +
+	"\x06shards\x18\x06 \x03(\v2\x0f.distrifs.ShardR\x06shards\x12\x14\n" +
+	"\x05chunk\x18\a \x01(\x04R\x05chunk\x12\x18\n" +
+	"\aversion\x18\b \x01(\x04R\aversion\"\x9f\x01\n" +
 	"\x05Shard\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12+\n" +

@@ -1403,7 +1403,7 @@ func (x *CopyChunk) GetRebuild() bool {
 }
 
 // EncodeChunk goes to a holder of a sealed replica, which writes the shards to their chunkservers.
-// It succeeds only when all are synced, read back, and verified by decoding against the replica.
+// It succeeds only when all are read back, verified by decoding against the replica, and synced.
 // It may be repeated, on any holder. A shard that a crash left unclean fails it: delete that first,
 // or assign new shards.
 type EncodeChunk struct {
