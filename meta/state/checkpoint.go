@@ -61,7 +61,7 @@ import (
 //	20 sites       in order of ids, of the nodes that have one: as the payload of SetSite
 //	21 policies    in order of numbers from 1: policy, see policies.go
 //	22 policy jobs oldest first, see policyjobs.go
-//	23 coding      see codingload.go, which also describes form 5 of chunks
+//	23 coding      see codingload.go, which also describes forms 5 and 6 of chunks
 //	24 space       see space.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
@@ -133,6 +133,7 @@ const (
 	formShared
 	formReference
 	formShard
+	formSmallShared
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -518,6 +519,8 @@ func (w *checkpointWriter) chunks(t *tables) {
 			continue
 		case c.shard():
 			w.u8(formShard)
+		case c.shared() && t.isSmall(c):
+			w.u8(formSmallShared)
 		case c.shared():
 			w.u8(formShared)
 		case c.committed():

@@ -21,6 +21,7 @@ import (
 //	then for each shard: u32 slot, u64 checksum
 const (
 	chunkShard = math.MaxUint32 // no shared chunk has this many references
+	chunkSmall = 1              // in the word of a shared chunk, from feature level 6; see isSmall
 	groupHead  = 16
 	groupEntry = 12
 )
@@ -71,10 +72,36 @@ func (c *Chunk) Coded() bool { return c.Coding != nil && len(c.Chain) == 0 }
 // IsShard reports whether the chunk is a shard of another.
 func (c *Chunk) IsShard() bool { return c.ShardOf != 0 }
 
+// shardPolicy is the policy of a shard as a chunk of its own.
+var shardPolicy = proto.Policy{Replicas: 1, MinReplicas: 1}
+
 // Shard returns one of the chunk's shards as State.Chunk would.
 func (c *Chunk) Shard(i int) Chunk {
 	s := c.Coding.Shards[i]
-	return Chunk{ID: s.ID, Version: s.Version, Committed: c.Coded(), Chain: []proto.NodeID{s.Node}, ShardOf: c.ID}
+	return Chunk{ID: s.ID, Version: s.Version, Committed: c.Coded(), Chain: []proto.NodeID{s.Node}, ShardOf: c.ID, Policy: shardPolicy}
+}
+
+// HasPolicyShards reports whether the chunk is coded with the shard counts of its policy.
+func (c *Chunk) HasPolicyShards() bool {
+	return c.Coded() && c.Coding.Data == c.Policy.Data && c.Coding.Parity == c.Policy.Parity
+}
+
+// WantsShards reports whether a chunk is to be coded once it is idle. A small one is not.
+func (s *State) WantsShards(c Chunk) bool {
+	if !c.Policy.Coded() || !c.Committed {
+		return false
+	}
+	slot, live := s.chunk(c.ID)
+	return live && (c.Coded() || !s.isSmall(s.chunks.get(slot)))
+}
+
+// isSmall reports whether a file has less than proto.MinCodedBytes in a chunk. A shared chunk has no
+// one file to ask, and never grows, so it is marked when it becomes shared.
+func (t *tables) isSmall(c *chunk) bool {
+	if c.shared() {
+		return c.word&chunkSmall != 0
+	}
+	return t.size(t.inodes.get(c.inode)) < c.index()*t.config.ChunkSize+proto.MinCodedBytes
 }
 
 func (c *chunk) shard() bool { return c.live() && c.inode == chunkShard }

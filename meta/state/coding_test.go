@@ -263,3 +263,20 @@ func BenchmarkCodedChunkMemory(b *testing.B) {
 		})
 	}
 }
+
+func TestSmallChunksWantNoShards(t *testing.T) {
+	f := newCodingFixture(t)
+	f.ok(&SetPolicy{Inode: top, Policy: proto.Policy{Data: 2, Parity: 1}.WithDefaults()})
+	const size = testChunk + proto.MinCodedBytes - 1
+	ino, _ := f.written("a", size)
+	check := func(when string) {
+		if chunks := f.chunksOf(ino); !f.WantsShards(chunks[0]) || f.WantsShards(chunks[1]) {
+			t.Errorf("%s: not only the whole chunk wants shards", when)
+		}
+	}
+	check("in one file")
+	f.copies(ino, f.make(root, top, "b", typeFile|0o644), 2, size)
+	check("reflinked")
+	f.State = reload(t, f.State)
+	check("after a checkpoint")
+}

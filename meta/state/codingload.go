@@ -3,7 +3,8 @@ package state
 import "github.com/distrifs/distrifs/proto"
 
 // In a checkpoint, a shard is form 5 in the section of chunks: u32 version, list of one u32 (chain).
-// A coded chunk is form 3 with an empty chain. The section "coding" has, in order of slots:
+// Form 6 is like form 3, for a shared chunk that is too small to be coded. A coded chunk has an
+// empty chain. The section "coding" has, in order of slots:
 //
 //	u32 slot of a shared chunk, layout (codingops.go), u32 version encoded, u32 length,
 //	then for each shard: u32 slot, u64 checksum

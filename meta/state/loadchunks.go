@@ -5,6 +5,7 @@ import "github.com/distrifs/distrifs/proto"
 // chunkRecord is what a checkpoint says of a slot for chunks.
 type chunkRecord struct {
 	form                uint8
+	small               bool // of a shared chunk
 	generation, version uint32
 	file                uint32 // slot; of a chunk that is shared none
 	target              uint32 // of a reference
@@ -14,9 +15,12 @@ type chunkRecord struct {
 
 func (l *loader) decodeChunk(r *chunkRecord) {
 	r.form, r.generation = l.u8(), l.u32()
-	l.check(r.form <= formCommitted || r.form <= formReference && l.format > 1 || r.form == formShard && l.format > checkpointFormatLevel5,
+	l.check(r.form <= formCommitted || r.form <= formReference && l.format > 1 || r.form <= formSmallShared && l.level >= proto.FeatureLevel6,
 		"unknown chunk record type")
 	l.countSlot("too many chunks")
+	if r.small = r.form == formSmallShared; r.small {
+		r.form = formShared
+	}
 	if r.form == formFree {
 		return
 	}
@@ -68,6 +72,9 @@ func (l *loader) putChunk(r *chunkRecord) string {
 			l.codedRead++
 		}
 		c.inode, c.version, c.word = chunkShared, r.version, chunkLive|chunkCommitted
+		if r.small {
+			c.word |= chunkSmall
+		}
 		l.setChain(slot, r.chain)
 		return ""
 	case formReference:

@@ -275,7 +275,7 @@ func (t *tables) stampPolicy(slot, number uint32) {
 func (t *tables) chunkPolicy(c *chunk) proto.Policy {
 	switch {
 	case c.shard():
-		return proto.Policy{Replicas: 1, MinReplicas: 1}
+		return shardPolicy
 	case c.shared():
 		return t.policy(c.indexLow)
 	}

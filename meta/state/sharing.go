@@ -81,10 +81,13 @@ func (t *tables) share(inode, chunk uint32) (shared uint32, fresh bool) {
 		return c.target(), false
 	}
 	index := t.chunks.get(chunk).index()
+	small := t.level >= proto.FeatureLevel6 && t.isSmall(t.chunks.get(chunk))
 	t.detach(inode, index)
 	c := t.chunks.mut(chunk)
 	c.inode, c.indexLow = chunkShared, 0
-	c.word &^= chunkIndexHigh
+	if c.word &^= chunkIndexHigh; small {
+		c.word |= chunkSmall
+	}
 	t.newReference(inode, index, chunk)
 	return chunk, true
 }
