@@ -36,7 +36,7 @@ func (s *Store) quarantine(id proto.ChunkID, epoch uint64, doubt bool) error {
 		return nil
 	}
 	if f := r.folder; f.writable() == nil {
-		to := filepath.Join(f.path, quarantineDir, fmt.Sprintf("%s.%d", filepath.Base(r.path()), epoch))
+		to := r.quarantinePath(epoch)
 		if err := f.fs.Rename(r.path(), to); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return f.failed("quarantine", r.path(), err)
 		}
@@ -44,6 +44,11 @@ func (s *Store) quarantine(id proto.ChunkID, epoch uint64, doubt bool) error {
 	}
 	s.drop(r)
 	return nil
+}
+
+// quarantinePath needs mu.
+func (r *replica) quarantinePath(epoch uint64) string {
+	return filepath.Join(r.folder.path, quarantineDir, fmt.Sprintf("%s.%d", filepath.Base(r.path()), epoch))
 }
 
 // quarantined is a replica that an earlier restore has quarantined.

@@ -129,16 +129,24 @@ func (a *agent) reconcile(ctx context.Context, nodes pb.DataNodesClient, request
 			rest = append(rest, r.id)
 		}
 	}
+	var describe []uint64
+	var renamings []*pb.ShardRenaming
 	for last := false; !last; {
-		n := min(len(rest), maxReported)
-		last = n == len(rest)
-		request.Inventory = &pb.Inventory{Step: order.Step, Epoch: order.Epoch, Last: last}
+		page := &pb.Inventory{Step: order.Step, Epoch: order.Epoch}
+		n := min(len(describe), maxDescribed)
+		for _, id := range describe[:n] {
+			page.Shards = append(page.Shards, a.store.describeShard(proto.ChunkID(id), aside))
+		}
+		describe, n = describe[n:], min(len(rest), maxReported)
 		for _, id := range rest[:n] {
 			if state := cmp.Or(aside[id].state, a.store.replicaState(id)); state != nil {
-				request.Inventory.Replicas = append(request.Inventory.Replicas, state)
+				page.Replicas = append(page.Replicas, state)
 			}
 		}
 		rest = rest[n:]
+		mayAsk := slices.ContainsFunc(page.Replicas, func(r *pb.ReplicaState) bool { return proto.Version(r.Version).OfShard() })
+		last = len(rest)+len(describe) == 0 && !mayAsk
+		request.Inventory, page.Last = page, last
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		reply, err := nodes.RegisterDataNode(call, request)
 		cancel()
@@ -148,6 +156,7 @@ func (a *agent) reconcile(ctx context.Context, nodes pb.DataNodesClient, request
 		if answer := reply.Reconciliation; answer.GetEpoch() != order.Epoch || answer.GetStep() != order.Step {
 			return retry("reconciliation starts over")
 		}
+		describe, renamings = append(describe, reply.Reconciliation.Describe...), append(renamings, reply.Reconciliation.Rename...)
 		for _, number := range reply.Reconciliation.Quarantine {
 			id := proto.ChunkID(number)
 			delete(aside, id)
@@ -164,6 +173,12 @@ func (a *agent) reconcile(ctx context.Context, nodes pb.DataNodesClient, request
 		if err := a.store.reinstate(id, q); err != nil {
 			return err
 		}
+	}
+	for _, renaming := range renamings {
+		if err := a.store.renameShard(ctx, renaming, order.Mark.GetEpoch()); err != nil {
+			return err
+		}
+		a.forget(m.cluster.ChunkUUID(proto.ChunkID(renaming.From)))
 	}
 	for _, f := range folders {
 		err := f.syncQuarantine()

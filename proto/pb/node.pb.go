@@ -510,12 +510,15 @@ func (x *RestoreMark) GetGeneration() uint32 {
 // Reconciliation is required after the master was restored from a backup. In each step except
 // WAIT, the chunkserver lists its replicas in further registration requests. Then it starts over.
 type Reconciliation struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Quarantine    []uint64               `protobuf:"varint,1,rep,packed,name=quarantine,proto3" json:"quarantine,omitempty"`
-	Step          Reconciliation_Step    `protobuf:"varint,3,opt,name=step,proto3,enum=distrifs.Reconciliation_Step" json:"step,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"` // of the master
-	Mark          *RestoreMark           `protobuf:"bytes,5,opt,name=mark,proto3" json:"mark,omitempty"`
-	Doubt         bool                   `protobuf:"varint,6,opt,name=doubt,proto3" json:"doubt,omitempty"` // before storing the mark, flag the remaining replicas as unclean
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Quarantine []uint64               `protobuf:"varint,1,rep,packed,name=quarantine,proto3" json:"quarantine,omitempty"`
+	Step       Reconciliation_Step    `protobuf:"varint,3,opt,name=step,proto3,enum=distrifs.Reconciliation_Step" json:"step,omitempty"`
+	Epoch      uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"` // of the master
+	Mark       *RestoreMark           `protobuf:"bytes,5,opt,name=mark,proto3" json:"mark,omitempty"`
+	Doubt      bool                   `protobuf:"varint,6,opt,name=doubt,proto3" json:"doubt,omitempty"` // before storing the mark, flag the remaining replicas as unclean
+	// Only for a chunkserver that supports feature level 6.
+	Describe      []uint64         `protobuf:"varint,7,rep,packed,name=describe,proto3" json:"describe,omitempty"` // shards of the page, to be listed in Inventory.shards later
+	Rename        []*ShardRenaming `protobuf:"bytes,8,rep,name=rename,proto3" json:"rename,omitempty"`             // in step QUARANTINE, to be done before the mark is stored
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -585,20 +588,157 @@ func (x *Reconciliation) GetDoubt() bool {
 	return false
 }
 
+func (x *Reconciliation) GetDescribe() []uint64 {
+	if x != nil {
+		return x.Describe
+	}
+	return nil
+}
+
+func (x *Reconciliation) GetRename() []*ShardRenaming {
+	if x != nil {
+		return x.Rename
+	}
+	return nil
+}
+
+// FoundShard is what the trailer of a shard says.
+type FoundShard struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`  // its own id
+	Coding        *Coding                `protobuf:"bytes,2,opt,name=coding,proto3" json:"coding,omitempty"` // the shards have only checksums; absent: there is no readable trailer
+	Index         uint32                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FoundShard) Reset() {
+	*x = FoundShard{}
+	mi := &file_node_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FoundShard) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FoundShard) ProtoMessage() {}
+
+func (x *FoundShard) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FoundShard.ProtoReflect.Descriptor instead.
+func (*FoundShard) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *FoundShard) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *FoundShard) GetCoding() *Coding {
+	if x != nil {
+		return x.Coding
+	}
+	return nil
+}
+
+func (x *FoundShard) GetIndex() uint32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+// ShardRenaming gives a shard that was written after the backup the id that the log has for it.
+type ShardRenaming struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          uint64                 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            uint64                 `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
+	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShardRenaming) Reset() {
+	*x = ShardRenaming{}
+	mi := &file_node_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardRenaming) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardRenaming) ProtoMessage() {}
+
+func (x *ShardRenaming) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardRenaming.ProtoReflect.Descriptor instead.
+func (*ShardRenaming) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ShardRenaming) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *ShardRenaming) GetTo() uint64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+func (x *ShardRenaming) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
 // Inventory is a page of the replicas in the data directories that lack the restore's mark.
 type Inventory struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Step          Reconciliation_Step    `protobuf:"varint,1,opt,name=step,proto3,enum=distrifs.Reconciliation_Step" json:"step,omitempty"` // that asked for it
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`                                 // likewise
 	Replicas      []*ReplicaState        `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	Last          bool                   `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
+	Last          bool                   `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"` // never set on a page that lists a shard, because the reply may ask about it
+	Shards        []*FoundShard          `protobuf:"bytes,5,rep,name=shards,proto3" json:"shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Inventory) Reset() {
 	*x = Inventory{}
-	mi := &file_node_proto_msgTypes[5]
+	mi := &file_node_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -610,7 +750,7 @@ func (x *Inventory) String() string {
 func (*Inventory) ProtoMessage() {}
 
 func (x *Inventory) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[5]
+	mi := &file_node_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -623,7 +763,7 @@ func (x *Inventory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inventory.ProtoReflect.Descriptor instead.
 func (*Inventory) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{5}
+	return file_node_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Inventory) GetStep() Reconciliation_Step {
@@ -654,6 +794,13 @@ func (x *Inventory) GetLast() bool {
 	return false
 }
 
+func (x *Inventory) GetShards() []*FoundShard {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
 type HeartbeatRequest struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Node             uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -673,7 +820,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_node_proto_msgTypes[6]
+	mi := &file_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -685,7 +832,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[6]
+	mi := &file_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -698,7 +845,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{6}
+	return file_node_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HeartbeatRequest) GetNode() uint32 {
@@ -796,7 +943,7 @@ type ReplicaState struct {
 
 func (x *ReplicaState) Reset() {
 	*x = ReplicaState{}
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -808,7 +955,7 @@ func (x *ReplicaState) String() string {
 func (*ReplicaState) ProtoMessage() {}
 
 func (x *ReplicaState) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -821,7 +968,7 @@ func (x *ReplicaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaState.ProtoReflect.Descriptor instead.
 func (*ReplicaState) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{7}
+	return file_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReplicaState) GetChunk() uint64 {
@@ -915,7 +1062,7 @@ type NodeCommand struct {
 
 func (x *NodeCommand) Reset() {
 	*x = NodeCommand{}
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -927,7 +1074,7 @@ func (x *NodeCommand) String() string {
 func (*NodeCommand) ProtoMessage() {}
 
 func (x *NodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -940,7 +1087,7 @@ func (x *NodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCommand.ProtoReflect.Descriptor instead.
 func (*NodeCommand) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{8}
+	return file_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NodeCommand) GetId() uint64 {
@@ -1157,7 +1304,7 @@ type QueryReplica struct {
 
 func (x *QueryReplica) Reset() {
 	*x = QueryReplica{}
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1169,7 +1316,7 @@ func (x *QueryReplica) String() string {
 func (*QueryReplica) ProtoMessage() {}
 
 func (x *QueryReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1182,7 +1329,7 @@ func (x *QueryReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryReplica.ProtoReflect.Descriptor instead.
 func (*QueryReplica) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{9}
+	return file_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *QueryReplica) GetChunk() uint64 {
@@ -1208,7 +1355,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1220,7 +1367,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1233,7 +1380,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{10}
+	return file_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -1311,7 +1458,7 @@ type CopyChunk struct {
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1470,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1483,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{11}
+	return file_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -1418,7 +1565,7 @@ type EncodeChunk struct {
 
 func (x *EncodeChunk) Reset() {
 	*x = EncodeChunk{}
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1430,7 +1577,7 @@ func (x *EncodeChunk) String() string {
 func (*EncodeChunk) ProtoMessage() {}
 
 func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1443,7 +1590,7 @@ func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncodeChunk.ProtoReflect.Descriptor instead.
 func (*EncodeChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{12}
+	return file_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EncodeChunk) GetChunk() uint64 {
@@ -1487,7 +1634,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1499,7 +1646,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1512,7 +1659,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{13}
+	return file_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -1548,7 +1695,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1560,7 +1707,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1573,7 +1720,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{14}
+	return file_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -1612,7 +1759,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1624,7 +1771,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1637,7 +1784,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{15}
+	return file_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -1670,7 +1817,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1682,7 +1829,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1695,7 +1842,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{16}
+	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
 type Acknowledge struct {
@@ -1708,7 +1855,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1720,7 +1867,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1733,7 +1880,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{17}
+	return file_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -1758,7 +1905,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1770,7 +1917,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1783,7 +1930,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 type CommandResult struct {
@@ -1799,7 +1946,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1811,7 +1958,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1824,7 +1971,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -1875,7 +2022,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1887,7 +2034,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1900,7 +2047,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -1948,7 +2095,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1960,7 +2107,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1973,7 +2120,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{21}
+	return file_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -1999,7 +2146,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2011,7 +2158,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2024,7 +2171,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{22}
+	return file_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -2044,7 +2191,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2056,7 +2203,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2096,7 +2243,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2108,7 +2255,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2121,7 +2268,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{13, 0}
+	return file_node_proto_rawDescGZIP(), []int{15, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -2194,7 +2341,7 @@ const file_node_proto_rawDesc = "" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\rR\n" +
-	"generation\"\xee\x01\n" +
+	"generation\"\xbb\x02\n" +
 	"\x0eReconciliation\x12\x1e\n" +
 	"\n" +
 	"quarantine\x18\x01 \x03(\x04R\n" +
@@ -2202,18 +2349,30 @@ const file_node_proto_rawDesc = "" +
 	"\x04step\x18\x03 \x01(\x0e2\x1d.distrifs.Reconciliation.StepR\x04step\x12\x14\n" +
 	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12)\n" +
 	"\x04mark\x18\x05 \x01(\v2\x15.distrifs.RestoreMarkR\x04mark\x12\x14\n" +
-	"\x05doubt\x18\x06 \x01(\bR\x05doubt\",\n" +
+	"\x05doubt\x18\x06 \x01(\bR\x05doubt\x12\x1a\n" +
+	"\bdescribe\x18\a \x03(\x04R\bdescribe\x12/\n" +
+	"\x06rename\x18\b \x03(\v2\x17.distrifs.ShardRenamingR\x06rename\",\n" +
 	"\x04Step\x12\b\n" +
 	"\x04WAIT\x10\x00\x12\n" +
 	"\n" +
 	"\x06REPORT\x10\x01\x12\x0e\n" +
 	"\n" +
-	"QUARANTINE\x10\x02J\x04\b\x02\x10\x03\"\x9c\x01\n" +
+	"QUARANTINE\x10\x02J\x04\b\x02\x10\x03\"b\n" +
+	"\n" +
+	"FoundShard\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12(\n" +
+	"\x06coding\x18\x02 \x01(\v2\x10.distrifs.CodingR\x06coding\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\rR\x05index\"M\n" +
+	"\rShardRenaming\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\x04R\x02to\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\xca\x01\n" +
 	"\tInventory\x121\n" +
 	"\x04step\x18\x01 \x01(\x0e2\x1d.distrifs.Reconciliation.StepR\x04step\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x122\n" +
 	"\breplicas\x18\x03 \x03(\v2\x16.distrifs.ReplicaStateR\breplicas\x12\x12\n" +
-	"\x04last\x18\x04 \x01(\bR\x04last\"\x81\x03\n" +
+	"\x04last\x18\x04 \x01(\bR\x04last\x12,\n" +
+	"\x06shards\x18\x05 \x03(\v2\x14.distrifs.FoundShardR\x06shards\"\x81\x03\n" +
 	"\x10HeartbeatRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -2337,7 +2496,7 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_node_proto_goTypes = []any{
 	(Reconciliation_Step)(0),        // 0: distrifs.Reconciliation.Step
 	(*RegisterDataNodeRequest)(nil), // 1: distrifs.RegisterDataNodeRequest
@@ -2345,87 +2504,92 @@ var file_node_proto_goTypes = []any{
 	(*NodeSecurity)(nil),            // 3: distrifs.NodeSecurity
 	(*RestoreMark)(nil),             // 4: distrifs.RestoreMark
 	(*Reconciliation)(nil),          // 5: distrifs.Reconciliation
-	(*Inventory)(nil),               // 6: distrifs.Inventory
-	(*HeartbeatRequest)(nil),        // 7: distrifs.HeartbeatRequest
-	(*ReplicaState)(nil),            // 8: distrifs.ReplicaState
-	(*NodeCommand)(nil),             // 9: distrifs.NodeCommand
-	(*QueryReplica)(nil),            // 10: distrifs.QueryReplica
-	(*SetVersion)(nil),              // 11: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 12: distrifs.CopyChunk
-	(*EncodeChunk)(nil),             // 13: distrifs.EncodeChunk
-	(*MendChunk)(nil),               // 14: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 15: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 16: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 17: distrifs.DeleteQuarantined
-	(*Acknowledge)(nil),             // 18: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 19: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 20: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 21: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 22: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 23: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 24: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 25: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 26: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 27: distrifs.LevelRange
-	(*LogPosition)(nil),             // 28: distrifs.LogPosition
-	(*SecurityState)(nil),           // 29: distrifs.SecurityState
-	(SecurityPhase)(0),              // 30: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 31: distrifs.Replica
+	(*FoundShard)(nil),              // 6: distrifs.FoundShard
+	(*ShardRenaming)(nil),           // 7: distrifs.ShardRenaming
+	(*Inventory)(nil),               // 8: distrifs.Inventory
+	(*HeartbeatRequest)(nil),        // 9: distrifs.HeartbeatRequest
+	(*ReplicaState)(nil),            // 10: distrifs.ReplicaState
+	(*NodeCommand)(nil),             // 11: distrifs.NodeCommand
+	(*QueryReplica)(nil),            // 12: distrifs.QueryReplica
+	(*SetVersion)(nil),              // 13: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 14: distrifs.CopyChunk
+	(*EncodeChunk)(nil),             // 15: distrifs.EncodeChunk
+	(*MendChunk)(nil),               // 16: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 17: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 18: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 19: distrifs.DeleteQuarantined
+	(*Acknowledge)(nil),             // 20: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 21: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 22: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 23: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 24: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 25: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 26: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 27: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 28: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 29: distrifs.LevelRange
+	(*LogPosition)(nil),             // 30: distrifs.LogPosition
+	(*SecurityState)(nil),           // 31: distrifs.SecurityState
 	(*Coding)(nil),                  // 32: distrifs.Coding
-	(*Failure)(nil),                 // 33: distrifs.Failure
+	(SecurityPhase)(0),              // 33: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 34: distrifs.Replica
+	(*Failure)(nil),                 // 35: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	26, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	27, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	28, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	28, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	29, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	30, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
 	4,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
-	6,  // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
+	8,  // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
 	5,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
 	4,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
 	3,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
-	29, // 8: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	24, // 9: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	31, // 8: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	26, // 9: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
 	0,  // 10: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
 	4,  // 11: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
-	0,  // 12: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
-	8,  // 13: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
-	26, // 14: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
-	8,  // 15: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	20, // 16: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	11, // 17: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	12, // 18: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	15, // 19: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	18, // 20: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	19, // 21: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	14, // 22: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	16, // 23: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	28, // 24: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	17, // 25: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
-	10, // 26: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	13, // 27: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	3,  // 28: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	30, // 29: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	31, // 30: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	32, // 31: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	32, // 32: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	25, // 33: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	33, // 34: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	8,  // 35: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	32, // 36: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	22, // 37: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	8,  // 38: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	31, // 39: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	1,  // 40: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	7,  // 41: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	21, // 42: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	2,  // 43: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	9,  // 44: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	23, // 45: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	43, // [43:46] is the sub-list for method output_type
-	40, // [40:43] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	7,  // 12: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
+	32, // 13: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	0,  // 14: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
+	10, // 15: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
+	6,  // 16: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
+	28, // 17: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	10, // 18: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
+	22, // 19: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	13, // 20: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	14, // 21: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	17, // 22: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	20, // 23: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	21, // 24: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	16, // 25: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	18, // 26: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	30, // 27: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	19, // 28: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	12, // 29: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
+	15, // 30: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	3,  // 31: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	33, // 32: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	34, // 33: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	32, // 34: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	32, // 35: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	27, // 36: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	35, // 37: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	10, // 38: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	32, // 39: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	24, // 40: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	10, // 41: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	34, // 42: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	1,  // 43: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	9,  // 44: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	23, // 45: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	2,  // 46: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	11, // 47: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	25, // 48: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	46, // [46:49] is the sub-list for method output_type
+	43, // [43:46] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -2435,7 +2599,7 @@ func file_node_proto_init() {
 	}
 	file_common_proto_init()
 	file_master_proto_init()
-	file_node_proto_msgTypes[8].OneofWrappers = []any{
+	file_node_proto_msgTypes[10].OneofWrappers = []any{
 		(*NodeCommand_SetVersion)(nil),
 		(*NodeCommand_Copy)(nil),
 		(*NodeCommand_Delete)(nil),
@@ -2454,7 +2618,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   25,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

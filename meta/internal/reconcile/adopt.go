@@ -22,9 +22,10 @@ const (
 // report is what one start of a chunkserver has said in step 1.
 type report struct {
 	incarnation uint64
-	epoch       proto.Epoch // the newest that it has seen
-	generation  uint32      // the highest that it has seen
-	newer       map[proto.ChunkID]proto.Version
+	epoch       proto.Epoch                     // the newest that it has seen
+	generation  uint32                          // the highest that it has seen
+	newer       map[proto.ChunkID]proto.Version // also equal ones of chunks that were being encoded
+	shards      []foundShard
 	complete    bool
 }
 
@@ -52,11 +53,16 @@ func (r *Reconciler) report(req *pb.RegisterDataNodeRequest) pb.Reconciliation_S
 		for _, replica := range page.Replicas {
 			id := proto.ChunkID(replica.Chunk)
 			p.generation = max(p.generation, id.Generation())
-			if st.ChunkInto(id, &c) && isNewer(replica, c) {
+			if st.ChunkInto(id, &c) && (isNewer(replica, c) || isBeingEncoded(replica, c)) {
 				p.newer[id] = proto.Version(replica.Version)
 			}
 		}
 	})
+	for _, found := range page.Shards {
+		if shard, ok := parseShard(found); ok {
+			p.shards = append(p.shards, shard)
+		}
+	}
 	if p.complete = page.Last; p.complete {
 		r.cfg.Log.Info("chunkserver has reported for the restore", "node", node, "newer_replicas", len(p.newer))
 	}
@@ -65,6 +71,10 @@ func (r *Reconciler) report(req *pb.RegisterDataNodeRequest) pb.Reconciliation_S
 
 func isNewer(replica *pb.ReplicaState, c state.Chunk) bool {
 	return !replica.Corrupt && replica.Version > uint64(c.Version) && replica.Version <= math.MaxUint32
+}
+
+func isBeingEncoded(replica *pb.ReplicaState, c state.Chunk) bool {
+	return c.Coding != nil && !c.Coded() && !replica.Corrupt && replica.Version == uint64(c.Version)
 }
 
 // finish is step 2. It may be repeated after an error.
@@ -99,17 +109,21 @@ func (r *Reconciler) finish() error {
 	}
 	// The random part separates two restores of one backup that no chunkserver has both seen.
 	next := min(uint64(generation)+generationGap+uint64(r.restored.Epoch.Chance()), maxGeneration)
+	encoded, err := r.adoptGroups(uint32(next), func(id proto.ChunkID) bool { return chunks[id].version != 0 })
+	if err != nil {
+		return err
+	}
 	if _, err := r.cfg.Store.Propose(&state.Restore{Epoch: r.restored.Epoch, Generation: uint32(next)}); err != nil {
 		return err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, p := range r.reports {
-		p.newer = nil
+		p.newer, p.shards = nil, nil
 	}
 	r.finished = r.cfg.Now()
 	r.pending.Store(false)
-	r.cfg.Log.Info("the restore is complete; 'distrifs fsck' lists the files that lost data", "adopted_chunks", len(chunks))
+	r.cfg.Log.Info("the restore is complete; 'distrifs fsck' lists the files that lost data", "adopted_chunks", len(chunks), "adopted_encodings", encoded)
 	return nil
 }
 
@@ -117,6 +131,9 @@ func (r *Reconciler) finish() error {
 // the data.
 func (r *Reconciler) adoption(c state.Chunk, version proto.Version, holders []proto.NodeID) *state.SetChain {
 	size := min(max(len(holders), int(r.cfg.Store.Config().Replicas)), health.MaxReplicas)
+	if c.IsShard() {
+		size = 1
+	}
 	chain := append(holders, health.Without(c.Chain, holders...)...)
 	return &state.SetChain{Chunk: c.ID, From: c.Version, To: version, Chain: chain[:min(len(chain), size)]}
 }
@@ -150,11 +167,20 @@ func (r *Reconciler) keeps(node proto.NodeID, replica *pb.ReplicaState, absent b
 	case !absent || !isNewer(replica, c) || r.cfg.Nodes.Good(c) > 0:
 		return false, nil
 	}
-	unlock, ok := r.cfg.Locks.TryLock(id)
+	_, err := r.adoptNow(c, proto.Version(replica.Version), node)
+	return err == nil, err
+}
+
+// adoptNow logs an adoption while the master is serving.
+func (r *Reconciler) adoptNow(c state.Chunk, version proto.Version, node proto.NodeID) (state.Chunk, error) {
+	unlock, ok := r.cfg.Locks.TryLock(c.ID)
 	if !ok {
-		return false, proto.Busy
+		return c, proto.Busy
 	}
 	defer unlock()
-	_, err := r.cfg.Store.Propose(r.adoption(c, proto.Version(replica.Version), []proto.NodeID{node}))
-	return err == nil, err
+	result, err := r.cfg.Store.Propose(r.adoption(c, version, []proto.NodeID{node}))
+	if err != nil {
+		return c, err
+	}
+	return result.Chunks[0], nil
 }

@@ -12,6 +12,8 @@
 //     those that it does and that an earlier restore has quarantined, stores the restore's mark and
 //     registers. This step may come at any later time.
 //
+// Chunks that were erasure-coded after the backup are adopted in the same steps; see shards.go.
+//
 // # Invariants
 //
 //   - Nothing is placed on a chunkserver, and none of its replicas is deleted, before step 3. So that
@@ -28,6 +30,6 @@
 //
 // # What blocks
 //
-// Reconcile and Run wait for the log. Until step 2, memory grows with the replicas that are newer
-// than the backup.
+// Reconcile and Run wait for the log. Until step 2, memory grows with the replicas and shards that
+// are newer than the backup.
 package reconcile

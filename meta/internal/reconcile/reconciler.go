@@ -240,13 +240,22 @@ func (r *Reconciler) Reconcile(req *pb.RegisterDataNodeRequest, current bool) (*
 	next := &pb.Reconciliation{Epoch: uint64(r.epoch), Mark: &pb.RestoreMark{Epoch: uint64(r.restored.Epoch)}}
 	if pending {
 		next.Step = r.report(req)
+		next.Describe = r.undescribed(req, r.page(req, next.Step))
 		return next, nil
 	}
 	next.Step, next.Mark = pb.Reconciliation_QUARANTINE, r.Mark()
 	next.Doubt = !r.trusts(req)
 	// Only a chunkserver that has not registered since the restore has blocked writes all along.
 	absent := current && seenEpoch(req) < r.restored.Epoch
-	for _, replica := range r.page(req, next.Step).GetReplicas() {
+	page := r.page(req, next.Step)
+	next.Describe = r.undescribed(req, page)
+	if err := r.sortShards(proto.NodeID(req.Node), page, next); err != nil {
+		return refuse(proto.Unavailable, "cannot adopt a shard yet: %v", err)
+	}
+	for _, replica := range page.GetReplicas() {
+		if slices.Contains(next.Describe, replica.Chunk) {
+			continue
+		}
 		keep, err := r.keeps(proto.NodeID(req.Node), replica, absent)
 		if err != nil {
 			return refuse(proto.Unavailable, "cannot adopt chunk %v yet: %v", proto.ChunkID(replica.Chunk), err)
