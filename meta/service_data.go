@@ -76,6 +76,9 @@ func (s *dataService) GetChunkLocation(ctx context.Context, r *request, req *pb.
 		}
 		return kind
 	})
+	if err == nil && !s.understands(r, reply.Chunks) {
+		return nil, tooOldForShards(r)
+	}
 	if err == nil && len(reply.Chunks) > 0 {
 		if c, live := s.store.Chunk(proto.ChunkID(reply.Chunks[0].Chunk)); live {
 			s.chains.Check(c)
@@ -113,6 +116,9 @@ func (s *dataService) AssignChunk(ctx context.Context, r *request, req *pb.Assig
 		r.Cover(ino)
 		reply.Chunks, kind = s.locateRange(st, ino, req.First, count, count)
 	})
+	if len(reply.Chunks) > 0 && reply.Chunks[0].Shared {
+		return nil, r.Fail(proto.Unavailable, "the chunk was sealed or reflinked during the call; try again")
+	}
 	for _, chunk := range reply.Chunks {
 		_, old := existing[chunk.Index]
 		chunk.Fresh = !old
@@ -279,6 +285,9 @@ func (s *dataService) ReportChainFailure(ctx context.Context, r *request, req *p
 	location, err := s.chains.ReportFailure(ctx, req, r.Session.Client, func(st *state.State, ino proto.InodeID) proto.Kind {
 		return s.mayWrite(st, r, ino)
 	})
+	if err == nil && !s.understands(r, []*pb.ChunkLocation{location}) {
+		return nil, tooOldForShards(r)
+	}
 	return location, r.Wrap(err)
 }
 

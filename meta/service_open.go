@@ -161,6 +161,9 @@ func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest)
 		}
 		return kind
 	})
+	if !s.understands(r, reply.Chunks) {
+		reply.Chunks = nil // its first read asks for them
+	}
 	reply.Grants = r.Grants
 	return reply, err
 }

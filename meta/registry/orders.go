@@ -29,8 +29,8 @@ type pending struct {
 }
 
 type outcome struct {
-	state *pb.ReplicaState
-	err   error
+	result *pb.CommandResult
+	err    error
 }
 
 // Commands gives what is to be sent, in order.
@@ -88,6 +88,12 @@ const maxSilence = 4 * proto.WorkingBeat
 // in the registry when it returns. Unavailable: the chunkserver is not connected, says nothing, or
 // does not keep up.
 func (r *Registry) Order(ctx context.Context, id proto.NodeID, chunk proto.ChunkID, command *pb.NodeCommand) (*pb.ReplicaState, error) {
+	result, err := r.Execute(ctx, id, chunk, command)
+	return result.GetState(), err
+}
+
+// Execute is Order that returns the whole result, also of a command that has failed.
+func (r *Registry) Execute(ctx context.Context, id proto.NodeID, chunk proto.ChunkID, command *pb.NodeCommand) (*pb.CommandResult, error) {
 	p := &pending{chunk: chunk, result: make(chan outcome, 1), query: command.GetQuery() != nil}
 	stream, err := r.send(id, p, command)
 	if err != nil {
@@ -98,7 +104,7 @@ func (r *Registry) Order(ctx context.Context, id proto.NodeID, chunk proto.Chunk
 	for {
 		select {
 		case o := <-p.result:
-			return o.state, o.err
+			return o.result, o.err
 		case <-silence.C:
 			left, mute := r.listen(id)
 			if !mute {
@@ -170,7 +176,7 @@ func (r *Registry) finish(n *node, result *pb.CommandResult, view Chunks, sequen
 		n.noteQueried(p.chunk)
 	}
 	if p != nil {
-		p.result <- outcome{state: result.State, err: err}
+		p.result <- outcome{result: result, err: err}
 	}
 	return found
 }

@@ -76,6 +76,10 @@ func (i issuer) file(inode uint64, locations ...*pb.ChunkLocation) {
 		if read {
 			token := i.Keys.Issue(a)
 			l.ReadToken = token[:]
+			for _, shard := range l.Coding.GetShards() {
+				token := i.Keys.Issue(i.access(shard.Chunk, shard.Version))
+				shard.ReadToken = token[:]
+			}
 		}
 		if !read && !write || len(l.Chain) == 0 {
 			continue

@@ -86,7 +86,7 @@ func New(cfg Config) *Manager {
 	m := &Manager{cfg: cfg, started: cfg.Now(), chunkSize: cluster.ChunkSize, minReplicas: int(cluster.MinReplicas)}
 	m.accusers, _ = lru.New[proto.ChunkID, proto.NodeID](maxRemembered) // fails only for a size below 1
 	m.spaceRetries, _ = lru.New[proto.ChunkID, uint64](maxRemembered)
-	m.fencing = fenceQueue{wake: make(chan struct{}, 1), queued: map[proto.ChunkID]bool{}, resyncing: map[proto.ChunkID]struct{}{}}
+	m.fencing = fenceQueue{wake: make(chan struct{}, 1), queued: map[proto.ChunkID]bool{}, hidden: map[proto.ChunkID]int{}}
 	m.fenceLog.Interval = 10 * time.Second
 	m.checks = semaphore.NewWeighted(maxChecks)
 	m.writers.of = map[proto.ChunkID]assignment{}
@@ -131,7 +131,13 @@ func (m *Manager) Intact(c *state.Chunk) bool {
 
 // Locate returns a chunk's location for clients. A writer that finds an address missing reports
 // the chain as failed.
-func (m *Manager) Locate(c state.Chunk) *pb.ChunkLocation { return Location(c, m.Readers(c)) }
+func (m *Manager) Locate(c state.Chunk) *pb.ChunkLocation {
+	location := Location(c, m.Readers(c))
+	if c.Coded() {
+		location.Coding = DescribeShards(m.Shards(c))
+	}
+	return location
+}
 
 // Location is Locate for a caller that has the result of Readers.
 func Location(c state.Chunk, readers []registry.Member) *pb.ChunkLocation {
@@ -149,8 +155,9 @@ type Reason string
 
 // Changes for these reasons are logged at debug level, because the repair loop logs their number.
 const (
-	Repair Reason = "repair"
-	Move   Reason = "move"
+	Repair  Reason = "repair"
+	Move    Reason = "move"
+	Convert Reason = "conversion" // to or from shards
 )
 
 // Set logs the next version of a chunk with a new chain. The caller holds the chunk's lock, and
@@ -167,7 +174,7 @@ func (m *Manager) Set(c state.Chunk, chain []proto.NodeID, why Reason) (state.Ch
 		return c, &proto.Error{Kind: proto.KindOf(err), Op: "change chain", Subject: command.Subject(c), Err: err}
 	}
 	next, level := result.Chunks[0], slog.LevelInfo
-	if why == Repair || why == Move {
+	if why == Repair || why == Move || why == Convert {
 		level = slog.LevelDebug
 	}
 	m.cfg.Log.Log(context.Background(), level, "chain changed",

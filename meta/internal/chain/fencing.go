@@ -31,30 +31,31 @@ const (
 type fenceQueue struct {
 	wake chan struct{}
 
-	mu        sync.Mutex
-	queued    map[proto.ChunkID]bool     // true: an attempt has failed
-	resyncing map[proto.ChunkID]struct{} // between the two steps of a resync
-	fenced    map[proto.InodeID]struct{} // files queued since SuspectAllFiles; nil before that
+	mu     sync.Mutex
+	queued map[proto.ChunkID]bool     // true: an attempt has failed
+	hidden map[proto.ChunkID]int      // during a resync or a seal, which may nest
+	fenced map[proto.InodeID]struct{} // files queued since SuspectAllFiles; nil before that
 }
 
 // restrictions reports whether a chunk's location is hidden, and whether fencing it has failed.
 func (q *fenceQueue) restrictions(id proto.ChunkID) (hidden, unfenced bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	_, resyncing := q.resyncing[id]
 	failed, queued := q.queued[id]
-	return resyncing || queued && !failed, failed
+	return q.hidden[id] > 0 || queued && !failed, failed
 }
 
 // hide hides a chunk's location until show is called. The caller holds the chunk's lock.
 func (q *fenceQueue) hide(id proto.ChunkID) (show func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.resyncing[id] = struct{}{}
+	q.hidden[id]++
 	return func() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		delete(q.resyncing, id)
+		if q.hidden[id]--; q.hidden[id] == 0 {
+			delete(q.hidden, id)
+		}
 	}
 }
 
@@ -157,7 +158,7 @@ func (m *Manager) fenceQueued(ctx context.Context, id proto.ChunkID) {
 		return
 	}
 	defer unlock()
-	if c, live := m.cfg.Store.Chunk(id); live {
+	if c, live := m.cfg.Store.Chunk(id); live && !c.Coded() {
 		if err = m.Fence(ctx, c); err != nil {
 			m.fenceLog.Do(func() {
 				m.cfg.Log.Info("cannot fence the chunk of an expired session yet", "chunk", id, "error", err)

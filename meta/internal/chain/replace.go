@@ -57,6 +57,10 @@ func (m *Manager) ReportFailure(ctx context.Context, req *pb.ReportChainFailureR
 		unlock()
 		return nil, kind
 	}
+	if c.Coded() { // the chain that failed has been replaced by shards
+		defer unlock()
+		return m.Locate(c), nil
+	}
 	m.cfg.Log.Info("chain failure reported", "chunk", c.ID, "version", req.Version, "current", c.Version,
 		"suspects", req.Failed, "by", client, "reason", req.Reason)
 	f := failure{unwritten: req.Unwritten, full: req.Full}
@@ -81,7 +85,7 @@ func (m *Manager) reportedChunk(req *pb.ReportChainFailureRequest, mayWrite func
 	m.cfg.Store.Read(func(st *state.State) {
 		var ok bool
 		switch c, ok = st.Chunk(proto.ChunkID(req.Chunk)); {
-		case !ok:
+		case !ok || c.IsShard():
 			kind = proto.NotFound
 		case c.Shared(): // it has no writer, but a file that contains it is being synced
 			kind = mayWrite(st, proto.InodeID(req.Inode))

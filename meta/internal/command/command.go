@@ -139,12 +139,15 @@ func (s *Sender) copy(ctx context.Context, node proto.NodeID, sources []proto.No
 	for _, source := range sources {
 		command.Sources = append(command.Sources, s.replica(source))
 	}
-	timeout := s.CopyTimeout
-	if command.Rate > 0 {
-		timeout += time.Duration(s.Cluster.ChunkSize/command.Rate) * 2 * time.Second
-	}
-	_, err := s.send(ctx, timeout, node, proto.ChunkID(command.Chunk), &pb.NodeCommand{Command: &pb.NodeCommand_Copy{Copy: command}})
+	_, err := s.send(ctx, s.copyTimeout(command.Rate), node, proto.ChunkID(command.Chunk), &pb.NodeCommand{Command: &pb.NodeCommand_Copy{Copy: command}})
 	return err
+}
+
+func (s *Sender) copyTimeout(rate uint64) time.Duration {
+	if rate == 0 {
+		return s.CopyTimeout
+	}
+	return s.CopyTimeout + time.Duration(s.Cluster.ChunkSize/rate)*2*time.Second
 }
 
 func (s *Sender) replica(node proto.NodeID) *pb.Replica {

@@ -38,7 +38,7 @@ func (s *SafeMode) Active() bool {
 	}
 	var stats state.Stats
 	s.store.Read(func(st *state.State) { stats = st.Stats() })
-	committed, confirmed, waited := stats.Chunks-stats.Assigned, s.nodes.Held(), s.now().Sub(s.started)
+	committed, confirmed, waited := stats.Chunks-stats.Assigned-stats.Coded+stats.Shards, s.nodes.Held(), s.now().Sub(s.started)
 	if confirmed*1000 < committed*safePermille && waited < s.limit {
 		return true
 	}

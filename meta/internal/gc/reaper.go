@@ -160,7 +160,7 @@ func (r *Reaper) unusedChunks(ctx context.Context) (chunks []state.Chunk) {
 		return nil
 	}
 	r.Store.EachChunk(ctx, func(_ *state.State, c state.Chunk) bool {
-		if !c.Committed && !r.Sessions.IsOpen(c.Inode) && !r.retainsChunk(c) {
+		if !c.Committed && !c.IsShard() && !r.Sessions.IsOpen(c.Inode) && !r.retainsChunk(c) {
 			chunks = append(chunks, c)
 		}
 		return len(chunks) < maxUnused

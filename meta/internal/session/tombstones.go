@@ -229,10 +229,14 @@ func (ts *Tombstones) Conflict(st *state.State, t *Tombstone, req *pb.ReclaimReq
 	case !ts.unchanged(st, attr, cmp.Or(t.files[ino], req.Change)) && !namesFree(st, attr, req.Names):
 		return "another client has changed it"
 	}
+	var sealed []proto.ChunkID
 	for _, id := range req.Chunks {
-		if c, ok := st.Chunk(proto.ChunkID(id)); !ok || c.Inode != ino {
-			return "a chunk that was written to no longer belongs to it"
+		if c, _ := st.Chunk(proto.ChunkID(id)); c.Inode != ino {
+			sealed = append(sealed, proto.ChunkID(id))
 		}
+	}
+	if !st.Contains(ino, sealed) {
+		return "a chunk that was written to no longer belongs to it"
 	}
 	return ""
 }

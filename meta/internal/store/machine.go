@@ -44,7 +44,7 @@ func (m *machine) Apply(record wal.Record) any {
 	return result
 }
 
-// chunksOf returns the live chunks that a SetChain or Commit names.
+// chunksOf returns the live chunks that a SetChain, Commit or CommitShards changes.
 func chunksOf(st *state.State, command state.Command) (chunks []state.Chunk) {
 	var ids []proto.ChunkID
 	switch c := command.(type) {
@@ -52,6 +52,9 @@ func chunksOf(st *state.State, command state.Command) (chunks []state.Chunk) {
 		ids = []proto.ChunkID{c.Chunk}
 	case *state.Commit:
 		ids = c.Chunks
+	case *state.CommitShards:
+		first, _ := st.Chunk(c.First)
+		ids = []proto.ChunkID{first.ShardOf}
 	}
 	for _, id := range ids {
 		if c, ok := st.Chunk(id); ok {

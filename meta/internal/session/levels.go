@@ -1,0 +1,11 @@
+package session
+
+import "github.com/distrifs/distrifs/proto"
+
+// Supports reports whether a session has stated that it supports a feature level. A nil session
+// has stated nothing, and is not held to be old.
+func (t *Table) Supports(s *Session, level proto.FeatureLevel) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return s == nil || proto.LevelRangeOf(s.levels).Max >= level
+}
