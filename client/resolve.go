@@ -36,7 +36,25 @@ type resolved struct {
 	name   string        // the last component; empty for the root
 	attr   Attr          // valid if exists
 	exists bool
-	slash  bool // the path ends in a slash, so it can only name a directory
+	slash  bool   // the path ends in a slash, so it can only name a directory
+	path   string // below the client's root, without symlinks or dots; only with withPath
+}
+
+// entered is a directory on the way from the client's root.
+type entered struct {
+	inode proto.InodeID
+	name  string
+}
+
+// pathIn returns the path of a name in the last of dirs, if the mode asks for it.
+func (mode pathMode) pathIn(dirs []entered, name string) (joined string) {
+	if mode&withPath == 0 {
+		return ""
+	}
+	for _, dir := range dirs {
+		joined += dir.name + "/"
+	}
+	return clean(joined + name)
 }
 
 // slashAfterFile reports whether a slash follows something other than a directory.
@@ -49,6 +67,7 @@ const (
 	noFollow    pathMode = 0
 	followLast  pathMode = 1 // follow a symlink
 	refuseSlash pathMode = 2 // fail with IsDir if a slash follows, as O_CREAT does
+	withPath    pathMode = 4 // fill in resolved.path if the entry exists
 )
 
 // followIfSlash is the mode of lstat(2): a trailing slash asks for what a symlink points to.
@@ -62,7 +81,7 @@ func followIfSlash(name string) pathMode {
 // walkPath follows a path from the client's root as Linux does: ".." leads to the parent of the
 // directory reached, not to the previous component. The last component need not exist.
 func (c *Client) walkPath(ctx context.Context, name string, mode pathMode) (resolved, error) {
-	parts, dirs := components(name), []proto.InodeID{c.Root()}
+	parts, dirs := components(name), []entered{{inode: c.Root()}}
 	at, links := resolved{slash: strings.HasSuffix(name, "/")}, 0
 	depth := 0 // see descend
 	for len(parts) > 0 {
@@ -74,7 +93,7 @@ func (c *Client) walkPath(ctx context.Context, name string, mode pathMode) (reso
 			}
 			continue
 		}
-		dir, last := dirs[len(dirs)-1], len(parts) == 0
+		dir, last := dirs[len(dirs)-1].inode, len(parts) == 0
 		if at.name == "." || at.name == ".." {
 			if err := c.checkSearch(ctx, dir); err != nil {
 				return resolved{}, err
@@ -114,19 +133,19 @@ func (c *Client) walkPath(ctx context.Context, name string, mode pathMode) (reso
 			at = resolved{slash: at.slash || last && strings.HasSuffix(target, "/")}
 			parts = append(components(target), parts...)
 		case last:
-			at.parent, at.attr, at.exists = dir, attr, true
+			at.parent, at.attr, at.exists, at.path = dir, attr, true, mode.pathIn(dirs, at.name)
 			return at, nil
 		case !attr.IsDir():
 			return resolved{}, proto.NotDir
 		default:
-			dirs = append(dirs, attr.Inode)
+			dirs = append(dirs, entered{attr.Inode, at.name})
 		}
 	}
 	if depth < len(c.above) {
 		return resolved{}, c.outsideExport()
 	}
-	attr, err := c.GetAttr(ctx, dirs[len(dirs)-1])
-	return resolved{name: at.name, attr: attr, exists: err == nil}, err
+	attr, err := c.GetAttr(ctx, dirs[len(dirs)-1].inode)
+	return resolved{name: at.name, attr: attr, exists: err == nil, path: mode.pathIn(dirs, "")}, err
 }
 
 // checkSearch checks search permission for a component that needs no lookup. It looks up "..",

@@ -46,7 +46,7 @@ distrifs down`,
 	}
 	group("Local Cluster Commands:", upCommand(), downCommand())
 	group("Monitoring Commands:", healthCommand(master), topCommand(master), eventsCommand(master), doctorCommand(master), webCommand(master))
-	group("Administration Commands:", statusCommand(master), mastersCommand(master), dfCommand(master), fsckCommand(master),
+	group("Administration Commands:", statusCommand(master), mastersCommand(master), dfCommand(master), fsckCommand(master), policyCommand(master),
 		decommissionCommand(master), maintenanceCommand(master), rebalanceCommand(master), featureLevelCommand(master),
 		sessionsCommand(master))
 	group("Security Commands:", initCommand(master), tokenCommand(master), joinCommand(master), identitiesCommand(master),

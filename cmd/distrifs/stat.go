@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/big"
 	"os"
@@ -14,15 +15,18 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/dustin/go-humanize"
 )
 
 func statCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
-		Use:     "stat PATH...",
-		Short:   "Show file attributes",
-		Args:    cli.Args(1, -1),
-		Long:    "Show the attributes of remote files like stat(1). Symlinks are not followed.",
+		Use:   "stat PATH...",
+		Short: "Show file attributes",
+		Args:  cli.Args(1, -1),
+		Long: `Show the attributes of remote files like stat(1), and their storage policy. For a regular
+file, also show the space that its replicas and shards take. Symlinks are not followed.`,
 		Example: "distrifs stat :/docs/notes.txt",
 	}
 	names := userNames{}
@@ -35,12 +39,26 @@ func statCommand(master *string) *cobra.Command {
 				return err
 			}
 			file, err := describeFile(ctx, c, displayPath(at.path), &attr)
-			if err == nil && *asJSON {
-				files = append(files, file)
-			} else if err == nil {
-				printStat(file, attr, names)
+			if err != nil {
+				return err
 			}
-			return err
+			var storage *pb.GetPolicyReply
+			switch attr.Mode & syscall.S_IFMT {
+			case syscall.S_IFREG:
+				storage, err = ifAvailable(c.PolicyUsage(ctx, at.path))
+			case syscall.S_IFDIR:
+				storage, err = ifAvailable(c.Policy(ctx, at.path))
+			}
+			if err != nil {
+				return err
+			}
+			if *asJSON {
+				files = append(files, file.with(storage))
+			} else {
+				printStat(file, attr, names)
+				printStorage(storage)
+			}
+			return nil
 		})
 		return finishJSON(os.Stdout, *asJSON, files, err)
 	})
@@ -64,6 +82,38 @@ type fileInfo struct {
 	Mtime  json.Number `json:"mtime"`
 	Ctime  json.Number `json:"ctime"`
 	Btime  json.Number `json:"btime"`
+
+	Policy map[string]any `json:"policy,omitempty"` // only from stat
+	Usage  map[string]any `json:"usage,omitempty"`  // likewise, of a regular file
+}
+
+func (f fileInfo) with(storage *pb.GetPolicyReply) fileInfo {
+	if storage != nil {
+		f.Policy = plain(storage.Policy.ProtoReflect())
+	}
+	if storage.GetUsage() != nil {
+		f.Usage = plain(storage.Usage.ProtoReflect())
+	}
+	return f
+}
+
+// ifAvailable drops the error of an optional policy query unless the cluster has failed. An older
+// master has no policies, and df accepts any path.
+func ifAvailable(reply *pb.GetPolicyReply, err error) (*pb.GetPolicyReply, error) {
+	if kind := proto.KindOf(err); kind == proto.Unavailable || kind == proto.Timeout || errors.Is(err, context.Canceled) {
+		return nil, err
+	}
+	return reply, nil
+}
+
+func printStorage(storage *pb.GetPolicyReply) {
+	if storage != nil {
+		fmt.Printf("Policy: %s\n", policyText(storage))
+	}
+	if u := storage.GetUsage(); u.GetTotal().GetChunks() > 0 {
+		fmt.Printf("Stored: %s in %s, %s erasure-coded, %s degraded; %s meets the policy\n", humanize.IBytes(u.StoredBytes),
+			chunksText(u.Total.Chunks), count(u.Coded.GetChunks()), count(u.Degraded.GetChunks()), shareMet(u))
+	}
 }
 
 func describeFile(ctx context.Context, c *client.Client, name string, a *client.Attr) (file fileInfo, err error) {
@@ -118,9 +168,11 @@ func dfCommand(master *string) *cobra.Command {
 		Long: `Show space in terms of file data, after replication. The available space is what can be
 placed on at least the minimum number of replicas. 'distrifs status' shows raw capacity.
 
-Each PATH selects a cluster; the default is the one at --master.`,
+Each PATH selects a cluster and a storage policy: the figures say how much would fit if all
+data were stored like that of PATH. The default is the root of the cluster at --master.`,
 		Example: `distrifs df
-distrifs df localhost:9420:/`,
+distrifs df localhost:9420:/
+distrifs df :/scratch :/archive`,
 	}
 	asJSON := jsonFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
@@ -135,12 +187,23 @@ distrifs df localhost:9420:/`,
 			if err != nil {
 				return err
 			}
+			name := displayPath(at.path)
+			label := "" // the root has none: scripts match its row
+			if name != "/" {
+				label = "  " + printable(name)
+				storage, err := ifAvailable(c.Policy(ctx, at.path))
+				if err != nil {
+					return err
+				} else if storage != nil {
+					s.TotalBytes, s.FreeBytes = storage.TotalBytes, storage.FreeBytes
+				}
+			}
 			used := s.TotalBytes - min(s.FreeBytes, s.TotalBytes)
 			rows = append(rows, map[string]any{
-				"master": at.master, "total_bytes": s.TotalBytes, "used_bytes": used, "free_bytes": s.FreeBytes, "files": s.Inodes,
+				"master": at.master, "path": name, "total_bytes": s.TotalBytes, "used_bytes": used, "free_bytes": s.FreeBytes, "files": s.Inodes,
 			})
-			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t\n", at.master, humanize.IBytes(s.TotalBytes), humanize.IBytes(used),
-				humanize.IBytes(s.FreeBytes), percent(used, s.TotalBytes), count(s.Inodes))
+			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", at.master, humanize.IBytes(s.TotalBytes), humanize.IBytes(used),
+				humanize.IBytes(s.FreeBytes), percent(used, s.TotalBytes), count(s.Inodes), label)
 			return nil
 		})
 		if err != nil || *asJSON {

@@ -86,8 +86,13 @@ func plain(m protoreflect.Message) map[string]any {
 }
 
 func plainValue(field protoreflect.FieldDescriptor, value protoreflect.Value) any {
-	if field.Kind() == protoreflect.MessageKind {
+	switch {
+	case field.Kind() == protoreflect.MessageKind:
 		return plain(value.Message())
+	case field.FullName() == "distrifs.Policy.spread":
+		return proto.Spread(value.Uint()).String()
+	case field.FullName() == "distrifs.PolicyJob.path":
+		return string(value.Bytes())
 	}
 	return value.Interface()
 }
@@ -142,11 +147,22 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 		chunks = &pb.ChunkStatus{}
 	}
 	row("chunks", "%s (chunk size %s, replicas %d, minimum %d)", count(chunks.Total), humanize.IBytes(s.ChunkSize), s.Replicas, s.MinReplicas)
-	row("  under-replicated", "%s", flag(int(chunks.UnderReplicated), "with too few replicas"))
-	row("  missing", "%s", flag(int(chunks.Missing), "with no valid replica"))
-	row("  misplaced", "%s", flag(int(chunks.Misplaced), "on too few hosts"))
+	if p := proto.PolicyOf(s.Policies.GetDefaultPolicy()); p.Coded() || p.Label != "" || p.Spread != proto.SpreadAuto {
+		row("  default policy", "%v", p)
+	}
+	few, none := "with too few replicas", "with no valid replica"
+	if c := chunks.Coding; c.GetCoded() > 0 {
+		row("  erasure-coded", "%s, %s, %s", count(c.Coded), flag(int(c.Degraded), "degraded"), flag(int(c.Lost), "lost"))
+		few, none = few+" or shards", none+" or too few shards to decode"
+	}
+	row("  under-replicated", "%s", flag(int(chunks.UnderReplicated), few))
+	row("  missing", "%s", flag(int(chunks.Missing), none))
+	row("  misplaced", "%s", flag(int(chunks.Misplaced), "on too few "+verdict.FailureDomains(s)))
 	row("  corrupt replicas", "%s", flag(int(chunks.CorruptReplicas), "awaiting replacement"))
 	row("  repair", "%s", verdict.RepairText(s))
+	for _, line := range verdict.Conversions(s) {
+		row("  converting", "%s", line)
+	}
 	if s.Rebalancing {
 		row("  rebalancing", "in progress; stop it with 'distrifs rebalance --cancel'")
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -17,11 +18,12 @@ import (
 
 func printNodes(w io.Writer, nodes []*pb.NodeStatus) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprint(table, "\nchunkserver\taddress\tstate\tlast seen\tspace\tused\tfree\tchunks\tversion\n")
+	fmt.Fprint(table, "\nchunkserver\taddress\tstate\tlast seen\tspace\tused\tfree\tchunks\tversion\thost\track\tlabels\n")
 	for _, n := range nodes {
 		used := n.TotalBytes - min(n.FreeBytes, n.TotalBytes)
-		fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", n.Node, n.Address, nodeState(n), ago(n.LastHeardMs),
-			humanize.IBytes(n.TotalBytes), percent(used, n.TotalBytes), humanize.IBytes(n.FreeBytes), count(n.Chunks), n.Version)
+		fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", n.Node, n.Address, nodeState(n), ago(n.LastHeardMs),
+			humanize.IBytes(n.TotalBytes), percent(used, n.TotalBytes), humanize.IBytes(n.FreeBytes), count(n.Chunks), n.Version,
+			printable(verdict.Host(n)), printable(cmp.Or(n.Rack, "-")), printable(cmp.Or(strings.Join(n.Labels, ","), "-")))
 	}
 	if err := table.Flush(); err != nil {
 		return err

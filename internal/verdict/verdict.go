@@ -62,6 +62,7 @@ func Of(s *pb.StatusReply, now time.Time) Verdict {
 	j.masters()
 	j.security(now)
 	j.moves()
+	j.conversions()
 	slices.SortStableFunc(j.problems, func(a, b Problem) int { return cmp.Compare(b.Severity, a.Severity) })
 	v := Verdict{Problems: j.problems}
 	if len(v.Problems) > 0 {
@@ -93,6 +94,9 @@ func (j *judge) headline(worst Severity) string {
 	case j.has("log_fault", "writes_blocked", "cluster_full"):
 		return "Your data can be read, but writes are failing."
 	case j.has("under_replicated"):
+		if j.Chunks.GetCoding().GetDegraded() > 0 {
+			return "Your data is available, but some of it has too few replicas or shards."
+		}
 		return "Your data is available, but some of it has too few replicas."
 	case j.has("safe_mode"):
 		return "The master is still finding out which replicas exist."
@@ -126,19 +130,27 @@ func (j *judge) service() {
 }
 
 func (j *judge) chunks() {
-	if n := j.Chunks.GetMissing(); n > 0 {
-		j.add(Critical, "missing_chunks", counted(n, "chunk has", "chunks have")+" no usable replica.",
-			"Start the chunkservers that are down, and do not erase their disks. 'distrifs fsck' names the files.")
+	coding := j.Chunks.GetCoding()
+	const bringBack = "Start the chunkservers that are down, and do not erase their disks. 'distrifs fsck' names the files."
+	missing, few := j.Chunks.GetMissing(), j.Chunks.GetUnderReplicated()
+	if n := missing - min(missing, coding.GetLost()); n > 0 {
+		j.add(Critical, "missing_chunks", counted(n, "chunk has", "chunks have")+" no usable replica.", bringBack)
 	}
-	if n := j.Chunks.GetUnderReplicated(); n > 0 {
-		j.add(Warning, "under_replicated", fmt.Sprintf("%s fewer than %d replicas.", counted(n, "chunk has", "chunks have"), j.Replicas), j.repairRemedy())
+	if n := coding.GetLost(); n > 0 {
+		j.add(Critical, "missing_chunks", counted(n, "erasure-coded chunk has", "erasure-coded chunks have")+" too few shards to be read.", bringBack)
+	}
+	if n := few - min(few, coding.GetDegraded()); n > 0 {
+		j.add(Warning, "under_replicated", counted(n, "chunk has", "chunks have")+" too few replicas.", j.repairRemedy())
+	}
+	if n := coding.GetDegraded(); n > 0 {
+		j.add(Warning, "under_replicated", counted(n, "erasure-coded chunk lacks", "erasure-coded chunks lack")+" shards, but can be read.", j.repairRemedy())
 	}
 	if n := j.Chunks.GetCorruptReplicas(); n > 0 {
 		j.add(Warning, "corrupt_replicas", counted(n, "replica is", "replicas are")+" corrupt.",
 			"Repair replaces them from intact ones. If this recurs, check the disk that the master's log names.")
 	}
 	if n := j.Chunks.GetMisplaced(); n > 0 {
-		j.add(Warning, "misplaced", counted(n, "chunk has", "chunks have")+" replicas that share a host.", j.repairRemedy())
+		j.add(Warning, "misplaced", counted(n, "chunk has", "chunks have")+" replicas or shards on too few "+FailureDomains(j.StatusReply)+".", j.repairRemedy())
 	}
 }
 
@@ -152,6 +164,8 @@ func (j *judge) repairRemedy() string {
 		return "Start the chunkservers in maintenance, or end it with 'distrifs maintenance NODE off' to have their chunks copied."
 	case Writable(j.StatusReply) < j.Replicas:
 		return fmt.Sprintf("Start or add chunkservers, or free space: repair needs %d that take new chunks.", j.Replicas)
+	case j.Chunks.GetCoding().GetCoded() > 0 && slices.ContainsFunc(j.Nodes, Dead):
+		return "Start the chunkservers that are down, or add hosts: each shard of a chunk needs a host of its own."
 	}
 	return "Repair begins when the chunks are idle. If it does not, 'distrifs fsck' says why."
 }
@@ -266,6 +280,13 @@ func (j *judge) moves() {
 	note("decommissioned", "decommissioned and empty", "Each one can be stopped and removed.", func(n *pb.NodeStatus) bool { return n.Alive && Emptied(n) })
 	if j.Rebalancing {
 		j.add(OK, "rebalancing", "Chunks are being rebalanced.", "It ends by itself, or with 'distrifs rebalance --cancel'.")
+	}
+}
+
+func (j *judge) conversions() {
+	if lines := Conversions(j.StatusReply); len(lines) > 0 {
+		j.add(OK, "policy_conversion", "Converting: "+strings.Join(lines, "; ")+".",
+			"This proceeds in the background. 'distrifs policy get PATH' shows the progress of a tree, and what its policy lacks.")
 	}
 }
 

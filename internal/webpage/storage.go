@@ -3,7 +3,6 @@ package webpage
 import (
 	"cmp"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -70,7 +69,8 @@ func storage(nodes []*pb.NodeStatus, filter string) storageView {
 	slices.SortStableFunc(hosts, func(a, b *host) int { return cmp.Compare(b.Severity, a.Severity) })
 	filter = strings.TrimSpace(filter)
 	matches := func(h *host, n *pb.NodeStatus) bool {
-		return strings.Contains(strings.ToLower(n.Address+"\n"+h.Rack+"\n"+stateOf(n)), strings.ToLower(filter)) || fmt.Sprint(n.Node) == filter
+		text := strings.Join(append([]string{n.Address, h.Name, h.Rack, stateOf(n)}, n.Labels...), "\n")
+		return strings.Contains(strings.ToLower(text), strings.ToLower(filter)) || fmt.Sprint(n.Node) == filter
 	}
 	if slices.ContainsFunc(hosts, func(h *host) bool { return h.Name == filter }) { // 10.0.0.1, not 10.0.0.12
 		matches = func(h *host, _ *pb.NodeStatus) bool { return h.Name == filter }
@@ -108,10 +108,7 @@ func hostsOf(nodes []*pb.NodeStatus) (hosts []*host) {
 		if !n.Alive && verdict.Emptied(n) {
 			continue
 		}
-		name, _, err := net.SplitHostPort(n.Address)
-		if err != nil {
-			name = n.Address
-		}
+		name := verdict.Host(n)
 		key := [2]string{n.Rack, name}
 		if byName[key] == nil {
 			byName[key] = &host{hostView: hostView{Name: name, Rack: n.Rack}}
@@ -177,6 +174,9 @@ func server(n *pb.NodeStatus) serverView {
 	v := serverView{
 		Name: fmt.Sprintf("#%d %s", n.Node, n.Address), State: stateOf(n), Severity: severityOf(n),
 		Note: "chunks: " + count(n.Chunks), Disks: []diskView{},
+	}
+	if len(n.Labels) > 0 {
+		v.Note += ", labels: " + strings.Join(n.Labels, " ")
 	}
 	if n.ToMove > 0 {
 		v.Note += ", to move: " + count(n.ToMove)

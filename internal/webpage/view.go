@@ -48,6 +48,8 @@ type repairView struct {
 	Left     uint64 `json:"left"` // chunks
 	Text     string `json:"text"`
 	Repaired string `json:"repaired"`
+
+	Conversions []string `json:"conversions"`
 }
 
 type eventView struct {
@@ -82,18 +84,22 @@ func facts(s *pb.StatusReply) []fact {
 			expected++
 		}
 	}
+	chunks := "replicas by default: " + count(s.Replicas)
+	if c := s.Chunks.GetCoding(); c.GetCoded() > 0 {
+		chunks = fmt.Sprintf("erasure-coded: %s, degraded: %s, lost: %s", count(c.Coded), count(c.Degraded), count(c.Lost))
+	}
 	return []fact{
 		{"Free space", humanize.IBytes(s.FreeBytes), "of " + humanize.IBytes(s.TotalBytes) + " raw"},
 		{"Chunkservers up", count(up) + " of " + count(expected), count(verdict.Writable(s)) + " taking new chunks"},
 		{"Files", count(s.Files), "directories: " + count(s.Directories)},
-		{"Chunks", count(s.Chunks.GetTotal() - min(s.Chunks.GetAssigned(), s.Chunks.GetTotal())), "replicas of each: " + count(s.Replicas)},
+		{"Chunks", count(s.Chunks.GetTotal() - min(s.Chunks.GetAssigned(), s.Chunks.GetTotal())), chunks},
 		{"Clients", count(len(s.Sessions)), "leases: " + count(s.Leases)},
 	}
 }
 
 func repair(s *pb.StatusReply) repairView {
 	r := s.Repair
-	v := repairView{Left: verdict.ChunksToCopy(s), Text: verdict.RepairText(s)}
+	v := repairView{Left: verdict.ChunksToCopy(s), Text: verdict.RepairText(s), Conversions: append([]string{}, verdict.Conversions(s)...)}
 	if v.Left = max(v.Left, r.GetWaiting()+r.GetActive()); r.GetRepaired() > 0 {
 		v.Repaired = "Chunks copied under this leader: " + count(r.Repaired)
 	}

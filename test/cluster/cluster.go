@@ -30,6 +30,7 @@ type Options struct {
 	DiskBytes    int64    // if not 0, each chunkserver has a file system of its own, of that size; needs root
 	Network      *Network // if not nil, each server and mount is on a host of its own
 	SharedHosts  bool     // with a Network, each master is on the host of the chunkserver with its number
+	Racks        int      // if not 0, chunkserver i has its name as --host and is in rack i % Racks
 	Secure       bool     // every process has an identity with its name; see also SecureEvery
 	Open         bool     // never secure, whatever SecureEvery and the environment say
 	MasterArgs   []string
@@ -142,6 +143,9 @@ func (c *Cluster) AddChunkserver() *Process {
 		host, port = c.Masters[i].Name, 9421
 	}
 	p := c.server(name, "distrifs-chunkd", host, port, append([]string{"--master", c.MasterList()}, c.o.ChunkdArgs...)...)
+	if c.o.Racks != 0 {
+		p.Args = append(p.Args, "--host", name, "--rack", fmt.Sprintf("rack-%d", len(c.Chunkservers)%c.o.Racks))
+	}
 	if c.o.DiskBytes != 0 {
 		c.OwnDisk(p.Dir, c.o.DiskBytes)
 	}

@@ -5,7 +5,7 @@
 /** @typedef {{severity: Severity, headline: string, problems: Problem[]}} Verdict */
 /** @typedef {{name: string, value: string, note: string}} Fact */
 /** @typedef {{title: string, legend: string[], svg: string}} Chart */
-/** @typedef {{left: number, text: string, repaired: string}} Repair */
+/** @typedef {{left: number, text: string, repaired: string, conversions: string[]}} Repair */
 /** @typedef {{severity: Severity, cells: string[], link?: string}} Row */
 /** @typedef {{columns: string[], rows: Row[], note: string}} Table */
 /** @typedef {{path: string, severity: Severity, used: number, note: string}} Disk */

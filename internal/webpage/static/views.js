@@ -55,7 +55,7 @@ export function verdict({ verdict: { severity, headline, problems }, leaderURL }
   const rows = problems.map((p) => div(`problem ${p.severity}`,
     span(p.severity === 'ok' ? 'note' : p.severity, 'mark'), span(p.summary), div('note', ...withCommands(p.remedy))));
   if (rows.length === 0) {
-    rows.push(note('Every chunk has all its replicas. There is nothing to do.'));
+    rows.push(note('Every chunk has all its replicas or shards. There is nothing to do.'));
   }
   if (leaderURL) {
     rows.push(element('p', '', link(leaderURL, `Open ${leaderURL}`)));
@@ -83,12 +83,13 @@ export function charts(list) {
 }
 
 /** @param {Repair & {most: number}} state `most` is the largest `left` of this repair. */
-export function repair({ left, most, text, repaired }) {
+export function repair({ left, most, text, repaired, conversions }) {
+  const converting = conversions.map((line) => element('p', '', span(`Converting: ${line}.`)));
   if (left === 0) {
-    return [element('p', '', 'Nothing needs to be copied.'), note(repaired)];
+    return [element('p', '', 'Nothing needs to be copied.'), note(repaired), ...converting];
   }
   const progress = `${(most - left).toLocaleString()} of ${most.toLocaleString()} chunks copied`;
-  return [element('p', '', progress), bar(100 * (1 - left / most), 'Repair progress'), note(text)];
+  return [element('p', '', progress), bar(100 * (1 - left / most), 'Repair progress'), note(text), ...converting];
 }
 
 /** @param {Table} t */

@@ -1,0 +1,201 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+func policyCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "policy set|get PATH...",
+		Short: "Set or show how the files of a directory are stored",
+		Long: `Set or show a storage policy: the number of replicas, the chunkservers that may hold them,
+and erasure coding. New files inherit the policy of their directory. That of :/ is the
+cluster's default.
+
+'set' replaces the whole policy, so an omitted flag takes its default. Existing files keep
+their policy unless you name them or give -r. Their data is converted in the background, at
+the rate of repair. A policy that the cluster cannot place is refused.
+
+With --erasure K+M, data is written as replicas. An idle chunk of 1 MiB or more then becomes
+K+M shards on as many hosts, of which any M may be lost. The files stay writable.
+
+'get' shows the policy, and how much of the data at or below PATH meets it.`,
+		Example: `distrifs policy set :/scratch --replicas 2 --min-replicas 1 --label ssd
+distrifs policy set -r :/archive --erasure 4+2 --after 7d
+distrifs policy set -r :/ --replicas 3 --spread rack
+distrifs policy set -r :/scratch --default
+distrifs policy get :/archive`,
+	}
+	flags := newPolicyFlags(c.Flags())
+	asJSON := jsonFlag(c)
+	// This runs before flags are taken from the environment, where 'up' may have its own.
+	c.Args = func(c *cobra.Command, args []string) error {
+		switch given := flags.given(append([]string{"recursive", "default"}, settingFlags...)...); {
+		case len(args) > 0 && args[0] != "set" && args[0] != "get":
+			return cli.Usagef("unknown action %q: expected set or get", args[0])
+		case len(args) == 1:
+			return cli.Usagef("missing argument after %q: expected a remote path, such as :/archive", args[0])
+		case len(args) > 0 && args[0] == "get" && given != "" && given != "recursive":
+			return cli.Usagef("--%s applies only to 'policy set'", given)
+		}
+		return cli.Args(2, -1)(c, args)
+	}
+	c.RunE = cli.Run(func(ctx context.Context, args []string) (err error) {
+		r := &policyRun{out: stdout(ctx), asJSON: *asJSON, recursive: flags.recursive}
+		each := r.get
+		if args[0] == "set" {
+			if r.policy, err = flags.policy(); err != nil {
+				return err
+			}
+			each = r.set
+		}
+		err = withRemotes(ctx, "policy", args[1:], *master, func(c *client.Client, at location) error {
+			err := each(ctx, c, at)
+			if predates(err) {
+				return fmt.Errorf("the master at %s predates storage policies; upgrade it first", at.master)
+			}
+			return err
+		})
+		return finishJSON(r.out, r.asJSON, r.rows, err)
+	})
+	return c
+}
+
+// policyRun is one run of 'policy set' or 'policy get'.
+type policyRun struct {
+	out               io.Writer
+	asJSON, recursive bool
+	policy            *proto.Policy    // to set; nil: the default
+	rows              []map[string]any // for JSON
+	printed           bool
+}
+
+func (r *policyRun) addRow(at location, row map[string]any, job *pb.PolicyJob) {
+	row["path"] = displayPath(at.path)
+	if job == nil {
+		row["job"] = nil
+	}
+	r.rows = append(r.rows, row)
+}
+
+func (r *policyRun) set(ctx context.Context, c *client.Client, at location) error {
+	attr, err := c.Stat(ctx, at.path)
+	if err != nil {
+		return err
+	}
+	reply, err := c.SetPolicy(ctx, at.path, r.policy, r.recursive)
+	if err != nil {
+		return err
+	}
+	name, note := printable(displayPath(at.path)), "applies to new files; add -r to convert existing ones"
+	if r.recursive || !attr.IsDir() {
+		note = fmt.Sprintf("existing data is converted in the background; see 'distrifs policy get %s'", shellWord(at.text))
+	}
+	if r.asJSON {
+		r.addRow(at, plain(reply.ProtoReflect()), reply.Job)
+	} else if _, err := fmt.Fprintf(r.out, "%s: %v\n%s\n", name, proto.PolicyOf(reply.Policy), note); err != nil {
+		return err
+	}
+	if reply.Denied > 0 {
+		return fmt.Errorf("%s: permission denied for %s of the files and directories below it, which keep their policy", name, count(reply.Denied))
+	}
+	return nil
+}
+
+func (r *policyRun) get(ctx context.Context, c *client.Client, at location) error {
+	reply, err := c.PolicyUsage(ctx, at.path)
+	if err != nil {
+		return err
+	}
+	if r.asJSON {
+		row := plain(reply.ProtoReflect())
+		row["met"] = isMet(reply)
+		r.addRow(at, row, reply.Job)
+		return nil
+	}
+	if r.printed {
+		fmt.Fprintln(r.out)
+	}
+	r.printed = true
+	return printPolicy(r.out, displayPath(at.path), reply)
+}
+
+// isMet reports whether all data is known to meet the policy.
+func isMet(reply *pb.GetPolicyReply) bool {
+	u := reply.Usage
+	return reply.Job == nil && !u.GetPartial() && u.GetDenied() == 0 && u.GetMeeting().GetChunks() == u.GetTotal().GetChunks()
+}
+
+func policyText(reply *pb.GetPolicyReply) string {
+	if reply.IsDefault {
+		return proto.PolicyOf(reply.Policy).String() + " (the cluster's default)"
+	}
+	return proto.PolicyOf(reply.Policy).String()
+}
+
+// shareMet rounds down, so that 100% means every chunk.
+func shareMet(u *pb.PolicyUsage) string {
+	if u.GetMeeting().GetChunks() == u.GetTotal().GetChunks() {
+		return "100%"
+	}
+	return fmt.Sprintf("%d%%", min(99, int(100*float64(u.GetMeeting().GetBytes())/float64(max(u.GetTotal().GetBytes(), 1)))))
+}
+
+func amountText(a *pb.PolicyAmount) string {
+	return humanize.IBytes(a.GetBytes()) + " in " + chunksText(a.GetChunks())
+}
+
+func printPolicy(w io.Writer, name string, reply *pb.GetPolicyReply) error {
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	row := func(title string, text ...string) { fmt.Fprintf(table, "%s\t%s\n", title, strings.Join(text, "")) }
+	u := reply.Usage
+	row("path", printable(name))
+	row("policy", policyText(reply))
+	if reply.Unplaceable != "" {
+		row("CANNOT BE PLACED", printable(reply.Unplaceable), "  <---")
+	}
+	if reply.Job != nil {
+		row("in progress", verdict.JobText(reply.Job))
+	}
+	row("data", amountText(u.GetTotal()), " of ", counted(u.GetFiles(), "file"))
+	row("  meets the policy", shareMet(u), ", ", amountText(u.GetMeeting()))
+	for _, part := range []struct {
+		title  string
+		amount *pb.PolicyAmount
+		note   string
+	}{
+		{"  to convert", u.GetConverting(), ""},
+		{"  misplaced", u.GetMisplaced(), ", on too few hosts or racks  <---"},
+		{"  degraded", u.GetDegraded(), "; see 'distrifs fsck'  <---"},
+		{"  other policy", u.GetOtherPolicy(), "; 'distrifs policy set -r' converts them"},
+		{"erasure-coded", u.GetCoded(), ""},
+	} {
+		if part.amount.GetChunks() > 0 {
+			row(part.title, amountText(part.amount), part.note)
+		}
+	}
+	if data := u.GetTotal().GetBytes(); data > 0 {
+		row("stored", fmt.Sprintf("%s, %.2f times the data", humanize.IBytes(u.StoredBytes), float64(u.StoredBytes)/float64(data)))
+	}
+	row("available", humanize.IBytes(reply.FreeBytes), " under this policy")
+	if u.GetDenied() > 0 {
+		row("not counted", counted(u.Denied, "directory"), " that you may not list")
+	}
+	if u.GetPartial() {
+		row("not counted", "the rest of the tree, which is too large for one request; ask for its subdirectories")
+	}
+	return table.Flush()
+}

@@ -1,0 +1,51 @@
+package verdict
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"slices"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Host returns the host of a chunkserver. An older master reports only the address.
+func Host(n *pb.NodeStatus) string {
+	ofAddress, _, _ := net.SplitHostPort(n.Address)
+	return cmp.Or(n.Host, ofAddress, n.Address)
+}
+
+// FailureDomains names what the copies of a misplaced chunk may share in this cluster.
+func FailureDomains(s *pb.StatusReply) string {
+	if slices.ContainsFunc(s.Nodes, func(n *pb.NodeStatus) bool { return n.Rack != "" }) {
+		return "hosts or racks"
+	}
+	return "hosts"
+}
+
+// Conversions describes the work that policies have left: the running job, the number of queued
+// ones, and the data to convert. The lines are safe to print.
+func Conversions(s *pb.StatusReply) (lines []string) {
+	if jobs := s.Policies.GetJobs(); len(jobs) > 0 {
+		lines = append(lines, JobText(jobs[0]))
+		if len(jobs) > 1 {
+			lines = append(lines, counted(uint64(len(jobs)-1), "more tree is", "more trees are")+" queued")
+		}
+	}
+	if left := s.Policies.GetConverting(); left.GetChunks() > 0 {
+		lines = append(lines, fmt.Sprintf("%s (%s) left", counted(left.Chunks, "chunk", "chunks"), humanize.IBytes(left.Bytes)))
+	}
+	return lines
+}
+
+// JobText describes a job that applies a policy to a tree.
+func JobText(job *pb.PolicyJob) string {
+	policy := "the default policy"
+	if job.Policy != nil {
+		policy = proto.PolicyOf(job.Policy).String()
+	}
+	return fmt.Sprintf("%.300q is getting %s (%s so far)", job.Path, policy, counted(job.Changed, "file", "files"))
+}
