@@ -15,7 +15,7 @@ BENCHFLAGS ?= -benchtime 1s
 # Only the race detector needs cgo. Without it, all targets share one build cache.
 export CGO_ENABLED = 0
 
-.PHONY: build up down test test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-secure bench-restart bench-peers lint proto install install-helpers dist clean
+.PHONY: build up down test test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-secure bench-restart bench-peers lint lint-source proto install install-helpers dist clean
 
 build:
 	$(GO) build -o bin/ ./cmd/...
@@ -59,7 +59,7 @@ test-upgrade:
 
 # Every fuzz target, for 30 s or as T=5m says; what failed is in its package's testdata/fuzz then.
 fuzz:
-	GO=$(GO) test/fuzz $(or $(T),30s)
+	GO=$(GO) test/fuzz $(or $(T),30s) $(PACKAGES)
 
 # Faults of all kinds happen to a cluster with programs working on it, for 10 m or as T=1h says,
 # and a timeline is printed. SEED=1 repeats the plan of faults of a run. MASTERS=1 runs a single master.
@@ -100,12 +100,14 @@ bench-peers: build
 	test/deps peers
 	$(GO) run ./test/peers $(PEERS)
 
-lint:
+lint: lint-source
+	$(GO) test -count=1 ./test/lint
+
+lint-source:
 	@files=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$files" ]; then echo "gofmt -w needed: $$files" >&2; exit 1; fi
 	$(GO) vet ./...
 	$(GO) vet -tags release,failover ./test/upgrade ./test/programs
 	$(GO) tool staticcheck ./...
-	$(GO) test -count=1 ./test/lint
 	test/lint/js/run
 
 proto:
