@@ -19,22 +19,27 @@ type chunk struct {
 	version   proto.Version
 	committed bool
 	shared    bool   // with other places, each of which has a chunk of the same id
+	sealed    bool   // shared by Seal
 	fresh     bool   // nobody was told of it yet
 	size      uint64 // bytes, at most
 	chain     []*Node
+	coding    *coding // nil: replicated
 }
 
 func (c *Cluster) location(ch *chunk) *pb.ChunkLocation {
 	l := &pb.ChunkLocation{Index: ch.index, Chunk: ch.id, Version: uint64(ch.version), Committed: ch.committed, Shared: ch.shared, Fresh: ch.fresh}
-	ch.fresh = false
+	ch.fresh, l.Coding = false, c.codingOf(ch)
 	for _, n := range ch.chain {
-		replica := &pb.Replica{Node: uint32(n.ID), Address: n.Address}
-		if c.silent[n] {
-			replica.Address = ""
-		}
-		l.Chain = append(l.Chain, replica)
+		l.Chain = append(l.Chain, c.replica(n))
 	}
 	return l
+}
+
+func (c *Cluster) replica(n *Node) *pb.Replica {
+	if c.silent[n] {
+		return &pb.Replica{Node: uint32(n.ID)}
+	}
+	return &pb.Replica{Node: uint32(n.ID), Address: n.Address}
 }
 
 func (c *Cluster) span(i *inode, first, count uint64) []*pb.ChunkLocation {
@@ -219,7 +224,7 @@ func (c *Cluster) Commit(_ context.Context, r *pb.CommitRequest) (*pb.AttrReply,
 		return nil, err
 	}
 	for _, id := range r.Chunks {
-		if ch := c.chunks[id]; ch == nil || ch.inode != r.Inode || ch.shared {
+		if ch := c.chunks[id]; ch == nil || ch.inode != r.Inode || ch.shared && !ch.sealed {
 			return nil, proto.NotFound
 		}
 	}

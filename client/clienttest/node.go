@@ -302,6 +302,12 @@ func (n *Node) setVersion(chunk uuid.UUID, v proto.Version) {
 	r.version = v
 }
 
+func (n *Node) remove(chunk uuid.UUID) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.replicas, chunk)
+}
+
 // setContent makes a replica equal to another one.
 func (n *Node) setContent(chunk uuid.UUID, content []byte) {
 	n.mu.Lock()

@@ -70,6 +70,13 @@ func (c *Cluster) unshare(i *inode, index uint64) {
 	clone := *old
 	clone.id, clone.version, clone.shared = c.nextID, 1, false
 	i.chunks[index], c.chunks[clone.id] = &clone, &clone
+	if clone.sealed = false; old.sealed {
+		delete(c.chunks, old.id)
+	}
+	if clone.coding != nil {
+		c.decode(&clone)
+		return
+	}
 	name := c.id.ChunkUUID(proto.ChunkID(clone.id))
 	for _, n := range clone.chain {
 		content, _, _ := n.Content(c.id.ChunkUUID(proto.ChunkID(old.id)))

@@ -24,6 +24,9 @@ const End = math.MaxUint64
 // Stamp orders a request to the master against invalidations. Take it before sending the request.
 type Stamp uint64
 
+// current is the stamp of a location that is not from a reply in flight.
+const current Stamp = math.MaxUint64
+
 // Map caches chunk locations. It is safe for concurrent use.
 type Map struct {
 	master Master
@@ -49,6 +52,7 @@ type file struct {
 type entry struct {
 	Location
 	expires time.Time // unless committed
+	since   Stamp     // replies requested up to this stamp may name the chunk that this one replaced
 }
 
 // New returns an empty Map.
@@ -102,7 +106,7 @@ func (m *Map) Take(ino proto.InodeID, index uint64) (Location, bool) {
 
 // Put caches a location that is known to be current.
 func (m *Map) Put(ino proto.InodeID, index uint64, loc Location) {
-	m.Fill(math.MaxUint64, ino, index, loc)
+	m.Fill(current, ino, index, loc)
 }
 
 // Fill caches a location from a reply, unless the file was invalidated after the request's stamp.
@@ -197,6 +201,9 @@ func (m *Map) fill(stamp Stamp, f *file, index uint64, loc Location) {
 		return
 	}
 	old, had := f.get(index)
+	if stamp <= old.since && old.Chunk != loc.Chunk {
+		return
+	}
 	if had && loc.Chunk != 0 && old.Chunk == loc.Chunk {
 		if old.Version > loc.Version {
 			return
@@ -205,7 +212,10 @@ func (m *Map) fill(stamp Stamp, f *file, index uint64, loc Location) {
 		loc.Shared = loc.Shared || old.Shared
 		loc.Fresh = !loc.Committed && (loc.Fresh || old.Fresh)
 	}
-	e := entry{Location: loc}
+	e := entry{Location: loc, since: old.since}
+	if stamp == current {
+		e.since = m.clock
+	}
 	if !loc.Committed {
 		e.expires = time.Now().Add(uncommittedTTL)
 	}

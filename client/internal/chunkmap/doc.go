@@ -9,6 +9,8 @@
 //   - The cached version of a chunk never decreases, and a chunk known to be shared stays so.
 //   - A reply is cached only if it was requested after the file's last invalidation (see Stamp).
 //     Otherwise a slow reply could direct a write to a chunk that has been freed or shared since.
+//   - Nor does a reply replace a chunk that was committed after the request. It may name the
+//     shared chunk of which that is the copy.
 //   - Holes and uncommitted chunks are cached for a second only, because another client may commit
 //     a chunk in their place.
 //   - A fresh chunk is handed to one writer only.

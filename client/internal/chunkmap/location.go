@@ -14,9 +14,10 @@ type Location struct {
 	Chunk     proto.ChunkID
 	Version   proto.Version
 	Committed bool // part of the file; otherwise readers see zeros in its place
-	Shared    bool // reflinked, so a writer must ask for a copy
+	Shared    bool // reflinked, sealed or coded, so a writer must ask for a copy
 	Fresh     bool // assigned to this client, which has not written to it yet
 	Chain     []pipeline.Hop
+	Coding    *Coding // nil: replicated; otherwise the chunk is shared and durable, and has no chain
 
 	// Only a client with credentials gets tokens. A listing has no ChainToken.
 	ReadToken  proto.ChunkToken
@@ -27,8 +28,8 @@ type Location struct {
 func FromWire(l *pb.ChunkLocation) Location {
 	return Location{
 		Chunk: proto.ChunkID(l.GetChunk()), Version: proto.Version(l.GetVersion()),
-		Committed: l.GetCommitted(), Shared: l.GetShared(), Fresh: l.GetFresh(),
-		Chain:     hops(l.GetChain()),
+		Committed: l.GetCommitted(), Shared: l.GetShared() || l.GetCoding() != nil, Fresh: l.GetFresh(),
+		Chain: hops(l.GetChain()), Coding: codingFromWire(l.GetCoding()),
 		ReadToken: proto.ChunkTokenOf(l.GetReadToken()), ChainToken: proto.ChunkTokenOf(l.GetChainToken()),
 	}
 }

@@ -188,7 +188,7 @@ func (st *stream) isPast(seq uint64) bool { return len(st.queue) == 0 || st.queu
 func (i *Inode) locate(ctx context.Context, index uint64) (chunkmap.Location, error) {
 	var own chunkmap.Location
 	i.mu.Lock()
-	if st := i.streams[index]; st != nil && !st.stale && (st.created || st.loc.Committed) {
+	if st := i.streams[index]; st != nil && !st.stale && !st.loc.Shared && (st.created || st.loc.Committed) {
 		own = st.loc
 	}
 	i.mu.Unlock()
@@ -212,10 +212,14 @@ func (i *Inode) readFrame(ctx context.Context, p []byte, off int64) error {
 	budget := retry.Start(ctx, i.IOTimeout)
 	defer budget.End()
 	var last error
+	var fresh chunkmap.Location // from the master, after the last attempt
 	for corruptRounds, committing := 0, false; ; {
 		loc, err := i.locate(budget.Context(), index)
 		if err != nil {
 			return i.locateError(index, err, last)
+		}
+		if loc.Committed && fresh.Committed && loc.Chunk != fresh.Chunk {
+			loc = fresh // the stream's chunk was sealed, and another client's write has replaced it
 		}
 		if loc.Chunk == 0 {
 			clear(p)
@@ -226,6 +230,9 @@ func (i *Inode) readFrame(ctx context.Context, p []byte, off int64) error {
 		if err == nil {
 			if result.Short {
 				i.holes.Add(1)
+			}
+			if result.Recheck {
+				i.Go(func() { i.recheck(index) })
 			}
 			if half := i.chunkSize / 2; result.Local && at < half && half <= at+int64(len(p)) {
 				i.prepareLocal(index + 1)
@@ -250,11 +257,18 @@ func (i *Inode) readFrame(ctx context.Context, p []byte, off int64) error {
 		if i.pauseRead(budget) != nil {
 			return budget.Exhausted("read", subject, last)
 		}
-		if loc, err = i.Chunks.Refresh(budget.Context(), i.id, index); err != nil {
+		if fresh, err = i.Chunks.Refresh(budget.Context(), i.id, index); err != nil {
 			return i.locateError(index, err, last)
 		}
-		i.renewReadToken(index, loc)
+		i.renewReadToken(index, fresh)
 	}
+}
+
+// recheck looks for rebuilt shards. No read waits for it, because the master may be down.
+func (i *Inode) recheck(index uint64) {
+	ctx, cancel := context.WithTimeout(i.Background, chunkmap.RecheckInterval)
+	defer cancel()
+	_, _ = i.Chunks.Refresh(ctx, i.id, index) // a later read tries again
 }
 
 // renewReadToken passes a token on to the chunk's stream, whose location locate prefers.

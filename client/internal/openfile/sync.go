@@ -158,6 +158,9 @@ func (t *Table) syncReleased(ctx context.Context, c unsynced.Chunk) error {
 
 // syncOrReplace syncs a chain once. If that fails, it returns the location that replaces it.
 func (t *Table) syncOrReplace(ctx context.Context, budget *retry.Budget, ino proto.InodeID, index uint64, loc chunkmap.Location) (synced bool, next chunkmap.Location, err error) {
+	if loc.Coding != nil { // shards are synced before they replace the replicas
+		return true, loc, nil
+	}
 	if err = loc.Writable("sync"); err == nil {
 		err = t.cfg.Chains.SyncWithToken(budget.Context(), t.cfg.Session.ChunkUUID(loc.Chunk), loc.Version, loc.Chain, loc.ChainToken)
 	}

@@ -6,6 +6,9 @@
 // costs the hedge delay rather than a timeout. If both fail, the remaining replicas are tried. The
 // caller retries with a new location when none is left.
 //
+// An erasure-coded chunk is read from its data shards, with one request to each. Shards on servers
+// that have failed or been slow recently are decoded from the others instead (package erasure).
+//
 // # Short-circuit reads
 //
 // A chunk that is read repeatedly and has a replica on this host is read through a file descriptor

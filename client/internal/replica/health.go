@@ -95,6 +95,13 @@ func (h *health) order(chain []pipeline.Hop) []pipeline.Hop {
 	return order
 }
 
+// penalized reports whether a chunkserver has failed recently.
+func (h *health) penalized(id proto.NodeID) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.node(id).until.After(time.Now())
+}
+
 // outcome is how a read ended.
 type outcome int
 

@@ -82,11 +82,15 @@ type Chunk struct {
 type Result struct {
 	Local   bool // it was a short-circuit read
 	Short   bool // the replica may end within the range; the rest was filled with zeros
-	Corrupt bool // it failed, and every replica of the chain reported damage
+	Corrupt bool // it failed, and every replica of the chain, or too many shards, reported damage
+	Recheck bool // it succeeded without some shards, which the master may have replaced by now
 }
 
 // Read fills p, which is not empty, from offset off of the chunk. It tries each replica once.
 func (r *Reader) Read(ctx context.Context, c Chunk, p []byte, off int64) (Result, error) {
+	if c.Coding != nil {
+		return r.readCoded(ctx, c.Coding, p, off)
+	}
 	done, suspect := r.readLocal(c, p, off)
 	if done {
 		r.localReads.Add(1)
@@ -151,6 +155,9 @@ func (r *Reader) ReadBatch(ctx context.Context, chunks []chunkmap.Location, into
 // Extent finds the first extent of data between the offsets from and to of a chunk. If no replica
 // answers, the whole range counts as data.
 func (r *Reader) Extent(ctx context.Context, loc chunkmap.Location, from, to int64) (start, end int64, err error) {
+	if loc.Coding != nil {
+		return r.codedExtent(ctx, loc.Coding, from, to)
+	}
 	block := from / proto.BlockSize * proto.BlockSize
 	for _, hop := range r.health.order(loc.Chain) {
 		attempt, cancel := context.WithTimeout(ctx, readTimeout)
