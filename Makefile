@@ -15,7 +15,7 @@ BENCHFLAGS ?= -benchtime 1s
 # Only the race detector needs cgo. Without it, all targets share one build cache.
 export CGO_ENABLED = 0
 
-.PHONY: build up down test test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-secure bench-restart bench-peers lint lint-source proto install install-helpers dist clean
+.PHONY: build up down test test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-restart bench-peers lint lint-source proto install install-helpers dist clean
 
 build:
 	$(GO) build -o bin/ ./cmd/...
@@ -77,7 +77,7 @@ chaos-databases:
 bench:
 	test/deps test
 	$(GO) test -run '^$$' -bench . -benchmem $(BENCHFLAGS) $$($(GO) list ./... | grep -v /test/)
-	$(GO) test -run '^$$' -bench . -skip 'Failover|Secure' -benchtime 1x -timeout 30m ./test/bench
+	$(GO) test -run '^$$' -bench . -skip 'Failover|Secure|Erasure' -benchtime 1x -timeout 30m ./test/bench
 
 # The longest call that a writer sees during each kind of failover: FILES=1000000 ROUNDS=20.
 bench-failover:
@@ -92,6 +92,11 @@ bench-restart: build
 bench-secure:
 	test/deps test
 	$(GO) test -run '^$$' -bench Secure -benchtime 1x -timeout 30m ./test/bench -secure.rounds $(or $(ROUNDS),3)
+
+# 4+2 beside three replicas, across network namespaces; needs root. ROUNDS=3, and a file of MIB=768.
+bench-erasure:
+	test/deps test
+	$(GO) test -run '^$$' -bench Erasure -benchtime 1x -timeout 30m ./test/bench -erasure.rounds $(or $(ROUNDS),3) -erasure.mib $(or $(MIB),768)
 
 # Beside MooseFS and GlusterFS, of Debian's packages, SeaweedFS if `weed` is installed and CubeFS if `cfs-server`
 # and `cfs-client` are, in one run: needs root.

@@ -75,7 +75,8 @@ func command() *cobra.Command {
 the same port.
 
 Starting on an empty directory creates a new cluster and fixes its --chunk-size, --replicas
-and --min-replicas. On later starts, omit these flags or repeat the same values.
+and --min-replicas. On later starts, omit these flags or repeat the same values. To
+change the replica counts of an existing cluster, use 'distrifs policy set :/'.
 
 With --join, an empty directory joins an existing cluster's masters instead. The new master
 catches up and then votes. Three masters survive the loss of one, and five the loss of two.
@@ -95,8 +96,8 @@ distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 	o.flags.StringVar(&o.credentials, "credentials", "", cli.CredentialsUsage+", after DIR/credentials")
 	o.flags.DurationVar(&o.lifetime, "certificate-lifetime", auth.DefaultLifetime, "lifetime of the certificates that this master issues; they are renewed after half of it")
 	o.chunkSize = cli.SizeFlag(o.flags, "chunk-size", proto.DefaultChunkSize, "chunk size, a power of two from 1MiB to 1GiB; fixed at the first start")
-	o.flags.Uint32Var(&o.replicas, "replicas", 3, "replicas per chunk, 1 to 8; fixed at the first start")
-	o.flags.Uint32Var(&o.least, "min-replicas", 2, "minimum replicas for a write to succeed; fixed at the first start; the default is capped at --replicas")
+	o.flags.Uint32Var(&o.replicas, "replicas", 3, "replicas per chunk, 1 to 8, at the first start; 'distrifs policy set :/' changes it later")
+	o.flags.Uint32Var(&o.least, "min-replicas", 2, "minimum replicas for a write to succeed, at the first start; the default is capped at --replicas")
 	o.flags.DurationVar(&o.session, "session-timeout", 30*time.Second, "expire a client's session after this long without contact")
 	o.flags.DurationVar(&o.lease, "lease-time", 10*time.Second, "how long a client may use its cache without contact, and so how long an unresponsive client can block others; at most --session-timeout; 0 disables leases (clients cache for 1s)")
 	o.flags.DurationVar(&o.reclaim, "reclaim-time", 24*time.Hour, "how long to keep an expired session's uncommitted writes in case its client reconnects")

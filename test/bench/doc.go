@@ -15,5 +15,8 @@
 // BenchmarkFailover (`make bench-failover`) measures the longest call while a group of masters
 // replaces its leader. Its flags are -failover.files and -failover.rounds.
 //
+// BenchmarkErasure (`make bench-erasure`) compares 4+2 with three replicas. Its flags are
+// -erasure.mib and -erasure.rounds.
+//
 // Figures depend on the machine. `make bench-peers` measures other filesystems in the same run.
 package bench
