@@ -37,6 +37,7 @@ type agentOptions struct {
 	master  string // host:port, or a comma-separated list
 	address string // of the data plane, as others reach it
 	version string // of the software
+	site    proto.Site
 	dial    func(ctx context.Context, address string) (net.Conn, error)
 	peers   peers
 	writer  shardWriter
@@ -150,6 +151,9 @@ func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) 
 		Incarnation:  a.store.incarnation,
 		Address:      a.address,
 		Version:      a.version,
+		Host:         a.site.Host,
+		Rack:         a.site.Rack,
+		Labels:       a.site.Labels,
 		Chunks:       uint64(a.store.count()),
 		Disks:        a.store.disks(),
 		Instance:     a.store.instance.String(),

@@ -22,10 +22,11 @@ import (
 
 // Config of a chunkserver.
 type Config struct {
-	Dirs      []string // data folders, at least one; made if absent
-	Master    string   // host:port
-	Advertise string   // host:port of the data plane as others reach it; empty: the listener's address
-	Version   string   // of the software
+	Dirs      []string   // data folders, at least one; made if absent
+	Master    string     // host:port
+	Advertise string     // host:port of the data plane as others reach it; empty: the listener's address
+	Version   string     // of the software
+	Site      proto.Site // its host, rack and labels, for placement
 
 	// Credentials is the directory with the chunkserver's credentials, or "none". If it is empty,
 	// those of CredentialsSearch are tried, also later while the cluster is converted.
@@ -122,7 +123,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	failed := make(chan error, 2)
 	a := newAgent(s.store, agentOptions{
 		lease: s.lease, source: s.source, guard: s.guard,
-		master: s.config.Master, address: address, version: s.config.Version, dial: s.config.Dial,
+		master: s.config.Master, address: address, version: s.config.Version, site: s.config.Site, dial: s.config.Dial,
 		peers: s.client, writer: s.client, borrow: s.borrow, forget: s.plane.Forget, log: s.config.Logger,
 	})
 	run := slices.Concat(

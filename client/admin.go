@@ -75,10 +75,13 @@ func (c *Client) PurgeQuarantine(ctx context.Context, node uint32) error {
 	return proto.FromStatus(err)
 }
 
-// StatFS returns the capacity and free space of the cluster.
-func (c *Client) StatFS(ctx context.Context) (FSStat, error) {
+// StatFS returns the capacity and free space of the cluster under the root's storage policy.
+func (c *Client) StatFS(ctx context.Context) (FSStat, error) { return c.StatFSAt(ctx, 0) }
+
+// StatFSAt is StatFS under the storage policy of a file or directory.
+func (c *Client) StatFSAt(ctx context.Context, ino proto.InodeID) (FSStat, error) {
 	reply, err := session.Call(ctx, c.sessions, c.cred, "statfs", "", func(ctx context.Context, who *pb.Caller) (*pb.StatFSReply, error) {
-		return c.master.StatFS(ctx, &pb.StatFSRequest{Caller: who})
+		return c.master.StatFS(ctx, &pb.StatFSRequest{Caller: who, Inode: uint64(ino)})
 	})
 	if err != nil {
 		return FSStat{}, err

@@ -165,7 +165,7 @@ const statfsBlock = 4096
 func (s *fileSystem) StatFs(cancel <-chan struct{}, in *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
-	stat, err := s.backend.StatFS(ctx)
+	stat, err := s.backend.StatFSAt(ctx, s.inode(in.NodeId))
 	if err != nil {
 		return status(err)
 	}

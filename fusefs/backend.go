@@ -48,7 +48,7 @@ type backend interface {
 	SyncDir(ctx context.Context, dir proto.InodeID) error
 	SetAtime(mode client.Atime)
 	SetDirAtime(on bool)
-	StatFS(ctx context.Context) (client.FSStat, error)
+	StatFSAt(ctx context.Context, ino proto.InodeID) (client.FSStat, error)
 
 	OpenInode(ctx context.Context, cred client.Cred, ino proto.InodeID, flags uint32) (file, error)
 	CreateInode(ctx context.Context, cred client.Cred, parent proto.InodeID, name string, mode, flags uint32) (file, error)

@@ -464,7 +464,7 @@ func (m *memory) RemoveXattr(ctx context.Context, cred client.Cred, ino proto.In
 	return nil
 }
 
-func (m *memory) StatFS(ctx context.Context) (client.FSStat, error) {
+func (m *memory) StatFSAt(ctx context.Context, _ proto.InodeID) (client.FSStat, error) {
 	return client.FSStat{TotalBytes: 1 << 40, FreeBytes: 1 << 39, Inodes: 10, FreeInodes: 90}, nil
 }
 

@@ -22,14 +22,14 @@ type locator struct {
 }
 
 // place chooses the chain of a new chunk.
-func (l *locator) place() ([]proto.NodeID, error) {
-	return l.nodes.Place(int(l.cluster.Replicas), int(l.cluster.MinReplicas))
+func (l *locator) place(p proto.Policy) ([]proto.NodeID, error) {
+	return l.nodes.Extend(registry.ReplicaRule(p), nil, int(p.Replicas), int(p.MinReplicas))
 }
 
 // tryPlace is place for chunk 0 of a file that is being created. It returns nil on failure: the
 // file is created anyway, and its first write reports the error.
-func (l *locator) tryPlace() []proto.NodeID {
-	members, err := l.place()
+func (l *locator) tryPlace(p proto.Policy) []proto.NodeID {
+	members, err := l.place(p)
 	if err != nil {
 		return nil
 	}

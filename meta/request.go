@@ -60,6 +60,12 @@ func (r *request) end() {
 
 func (s *requests) header(r *request) state.Header { return s.sessions.Header(&r.Call) }
 
+// policyOf returns the policy of a file, or the one that new files in a directory get.
+func (s *requests) policyOf(ino proto.InodeID) (p proto.Policy) {
+	s.store.Read(func(st *state.State) { p, _ = st.PolicyOf(ino) })
+	return p
+}
+
 // mutate logs a client's command once no other session has a lease on what check covers. A
 // retransmission gets the logged reply, and a command that fails check costs no log record.
 func (s *requests) mutate(ctx context.Context, r *request, c state.Command, check coherence.Check) (state.Result, error) {

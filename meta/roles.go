@@ -78,6 +78,10 @@ var rules = map[string]rule{
 	pb.Master_CopyRange_FullMethodName:          forFiles,
 	pb.Recovery_Reclaim_FullMethodName:          forFiles,
 
+	// The rights of chmod apply, within the caller's export.
+	pb.Policies_SetPolicy_FullMethodName: {fileRoles, untilSecure, true},
+	pb.Policies_GetPolicy_FullMethodName: forFiles,
+
 	pb.Master_Status_FullMethodName:           forReports,
 	pb.Monitor_Activity_FullMethodName:        forReports,
 	pb.Master_Operate_FullMethodName:          forOperators,

@@ -38,6 +38,7 @@ func newServer(m *Master, d door, peers pb.PeersServer) *grpc.Server {
 	pb.RegisterMasterServer(server, m)
 	pb.RegisterRecoveryServer(server, recoveryServer{master: m})
 	pb.RegisterBackupsServer(server, backupServer{master: m})
+	pb.RegisterPoliciesServer(server, policyServer{master: m})
 	pb.RegisterDataNodesServer(server, m)
 	pb.RegisterMastersServer(server, mastersServer{master: m})
 	pb.RegisterMonitorServer(server, monitorServer{master: m})

@@ -8,6 +8,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/datanode"
 	"github.com/distrifs/distrifs/meta/internal/feature"
 	"github.com/distrifs/distrifs/meta/internal/freshness"
+	"github.com/distrifs/distrifs/meta/internal/policy"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
 	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/internal/timeouts"
@@ -27,6 +28,7 @@ type adminService struct {
 	datanodes  *datanode.Service
 	reconciler *reconcile.Reconciler
 	schedule   *backup.Schedule
+	policies   *policy.Service
 }
 
 func (s *adminService) Status() (*pb.StatusReply, error) {
@@ -37,6 +39,7 @@ func (s *adminService) Status() (*pb.StatusReply, error) {
 	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), s.freshness.StaleReason()
 	s.store.Read(func(st *state.State) { reply.Sessions = s.sessions.Status(st) })
 	s.levels.AddStatus(reply)
+	reply.Policies.Jobs = s.policies.Jobs()
 	s.reconciler.AddStatus(reply.Nodes)
 	reply.Backup, reply.Restore = s.schedule.Status(), s.reconciler.Status()
 	stats := s.leases.Stats()
@@ -47,6 +50,9 @@ func (s *adminService) Status() (*pb.StatusReply, error) {
 func (s *adminService) Operate(_ context.Context, req *pb.OperateRequest) (*pb.OperateReply, error) {
 	if req.FeatureLevel != 0 {
 		if err := s.levels.Raise(req); err != nil {
+			return nil, err
+		}
+		if err := s.datanodes.LogSites(); err != nil {
 			return nil, err
 		}
 		return &pb.OperateReply{}, s.timeouts.Sync()

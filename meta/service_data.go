@@ -198,12 +198,12 @@ func (s *dataService) joinExisting(r *request, ino proto.InodeID, first uint64, 
 
 // assignMissing places and logs the chunks that a range lacks.
 func (s *dataService) assignMissing(ctx context.Context, r *request, ino proto.InodeID, first uint64, count int, existing map[uint64][]proto.NodeID) error {
-	chains := make([][]proto.NodeID, count)
+	chains, policy := make([][]proto.NodeID, count), s.policyOf(ino)
 	err := s.collector.WithReclaim(ctx, func() (err error) {
 		for i := 0; i < count && err == nil; i++ {
 			var exists bool
 			if chains[i], exists = existing[first+uint64(i)]; !exists {
-				chains[i], err = s.place()
+				chains[i], err = s.place(policy)
 			}
 		}
 		return err

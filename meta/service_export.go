@@ -64,34 +64,42 @@ func (t *term) makeVolume(ctx context.Context, c *state.MakeVolume) (result stat
 	return t.store.Propose(c)
 }
 
-// findDirectory resolves a path, including what clients have not written back yet. It follows no
-// symbolic link: whoever owns one could point it at a directory that was not meant.
 func (t *term) findDirectory(ctx context.Context, call *session.Call, dir string) (state.Attr, error) {
-	if !path.IsAbs(dir) {
-		return state.Attr{}, call.Fail(proto.Invalid, "the path must be absolute")
+	attr, _, err := t.findPath(ctx, call, proto.RootInode, dir)
+	if err == nil && attr.Mode&posix.TypeMask != posix.TypeDir {
+		err = call.Fail(proto.NotDir, "")
+	}
+	return attr, err
+}
+
+// findPath resolves a path that cannot leave root, including what clients have not written back yet.
+// It follows no symbolic link: whoever owns one could point it at a directory that was not meant.
+func (t *term) findPath(ctx context.Context, call *session.Call, root proto.InodeID, name string) (attr state.Attr, parent proto.InodeID, err error) {
+	if !path.IsAbs(name) {
+		return attr, 0, call.Fail(proto.Invalid, "the path must be absolute")
 	}
 	claim := t.leases.NewClaim(call)
 	defer claim.Release()
-	attr := t.store.Attr(proto.RootInode)
-	for name := range strings.FieldsFuncSeq(path.Clean(dir), func(r rune) bool { return r == '/' }) {
-		parent := attr.Inode
+	if attr = t.store.Attr(root); attr.Inode == 0 {
+		return attr, 0, call.Fail(proto.Stale, "")
+	}
+	for name := range strings.FieldsFuncSeq(path.Clean(name), func(r rune) bool { return r == '/' }) {
+		parent = attr.Inode
 		err := claim.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
 			claim.Cover(parent)
-			if attr, kind = st.Lookup(parent, []byte(name), state.Cred{}); kind == proto.OK {
+			if attr, kind = st.Lookup(parent, []byte(name), call.Cred); kind == proto.OK {
 				claim.Cover(attr.Inode)
 			}
 			return kind
 		})
 		switch {
 		case err != nil:
-			return attr, err
+			return attr, 0, err
 		case attr.Mode&posix.TypeMask == posix.TypeSymlink:
-			return attr, call.Fail(proto.NotDir, fmt.Sprintf("%q is a symbolic link; name its target", name))
-		case attr.Mode&posix.TypeMask != posix.TypeDir:
-			return attr, call.Fail(proto.NotDir, "")
+			return attr, 0, call.Fail(proto.NotDir, fmt.Sprintf("%q is a symbolic link; name its target", name))
 		}
 	}
-	return attr, nil
+	return attr, parent, nil
 }
 
 func (t *term) describeLinks(dir proto.InodeID) string {

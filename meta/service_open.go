@@ -30,7 +30,7 @@ func (s *openService) Create(ctx context.Context, r *request, req *pb.CreateRequ
 		Mode: posix.TypeRegular | req.Mode&posix.PermMask, Umask: req.Caller.GetUmask(),
 	}
 	if req.Assign {
-		c.Chain = s.tryPlace()
+		c.Chain = s.tryPlace(s.policyOf(c.Parent))
 	}
 	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind { return r.checkAdd(st, c.Parent, c.Name) })
 	switch {
@@ -87,7 +87,7 @@ func (s *openService) createExisting(ctx context.Context, r *request, req *pb.Cr
 func (s *openService) CreateUnnamed(ctx context.Context, r *request, req *pb.CreateUnnamedRequest) (*pb.CreateReply, error) {
 	c := &state.MakeUnnamed{
 		Header: s.header(r), Parent: proto.InodeID(req.Parent),
-		Mode: req.Mode & posix.PermMask, Umask: req.Caller.GetUmask(), Chain: s.tryPlace(),
+		Mode: req.Mode & posix.PermMask, Umask: req.Caller.GetUmask(), Chain: s.tryPlace(s.policyOf(proto.InodeID(req.Parent))),
 	}
 	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
 		return st.Access(c.Parent, r.Cred, posix.Write|posix.Exec)
@@ -281,16 +281,20 @@ func (s *openService) Reserve(_ context.Context, r *request, req *pb.ReserveRequ
 	if req.Files > maxReserve || req.Others > maxReserve || req.Files+req.Others == 0 {
 		return nil, r.Fail(proto.Invalid, "request at least one inode and at most 512 of each kind")
 	}
-	c := &state.Reserve{Header: s.header(r), Volume: r.Peer.Export.GetVolume()}
+	c := &state.Reserve{Header: s.header(r), Volume: r.Peer.Export.GetVolume(), Policy: req.GetPolicy()}
 	c.Origin.Sequence = 0 // a retransmission reserves further inodes
-	for range req.Files {
-		members := s.tryPlace()
+	policy, known := s.reservedPolicy(req)
+	for i := uint32(0); known && i < req.Files; i++ {
+		members := s.tryPlace(policy)
 		if members == nil {
 			break
 		}
 		c.Chains = append(c.Chains, members)
 	}
 	files := len(c.Chains)
+	if files == 0 {
+		c.Policy = 0
+	}
 	c.Chains = append(c.Chains, make([][]proto.NodeID, req.Others)...)
 	if len(c.Chains) == 0 {
 		return nil, r.Fail(proto.TooFewReplicas, "")
@@ -311,5 +315,18 @@ func (s *openService) Reserve(_ context.Context, r *request, req *pb.ReserveRequ
 		reply.Chunks = append(reply.Chunks, s.locateNew(chunk))
 	}
 	reply.Grants = s.leases.GrantReserved(r.Session, result.Inodes)
+	if _, known = s.reservedPolicy(req); !known && files > 0 { // too late for the recall of the first policy
+		reply.Chunks = nil
+	}
 	return reply, nil
+}
+
+// reservedPolicy returns the policy of the files in a Reserve. An older client names none, and would
+// use them in any directory, so it gets no files once there are policies.
+func (s *openService) reservedPolicy(req *pb.ReserveRequest) (p proto.Policy, known bool) {
+	s.store.Read(func(st *state.State) {
+		p, known = st.PolicyByNumber(req.GetPolicy())
+		known = known && (req.Policy != nil || !st.HasPolicies())
+	})
+	return p, known
 }

@@ -268,7 +268,7 @@ func (s *sessionService) welcome(who *access.Caller, client *session.Session, fu
 	return &pb.SessionEvent{Event: &pb.SessionEvent_Welcome{Welcome: &pb.Welcome{
 		Session: uint64(client.ID), Cluster: s.cluster.Cluster.String(), Epoch: uint64(s.cluster.Epoch),
 		TimeoutMs: uint32(s.cfg.SessionTimeout.Milliseconds()), LeaseMs: uint32(s.cfg.LeaseTime.Milliseconds()),
-		ChunkSize: s.cluster.ChunkSize, Replicas: s.cluster.Replicas, MinReplicas: s.cluster.MinReplicas,
+		ChunkSize: s.cluster.ChunkSize, Replicas: uint32(s.capacity.Default().Replicas), MinReplicas: uint32(s.capacity.Default().MinReplicas),
 		LogIndex: s.store.Applied(), FeatureLevel: uint32(s.store.FeatureLevel()),
 		Slots: session.Slots, Root: uint64(who.Root()), Export: who.Export, Full: full,
 	}}}

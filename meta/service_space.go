@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"context"
 	"math"
 
@@ -11,14 +12,19 @@ import (
 
 func (s *dataService) StatFS(ctx context.Context, r *request, req *pb.StatFSRequest) (*pb.StatFSReply, error) {
 	var stats state.Stats
+	var policy proto.Policy
 	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		stats = st.Stats()
+		policy, _ = st.PolicyOf(cmp.Or(proto.InodeID(req.Inode), r.Peer.Root()))
 		return proto.OK
 	})
 	if err != nil {
 		return nil, err
 	}
 	capacity := s.capacity.Update()
+	if policy != s.capacity.Default() {
+		capacity = s.nodes.Capacity(policy)
+	}
 	if capacity.Starting {
 		return nil, r.Fail(proto.Unavailable, "the master has just started and has heard from too few chunkservers")
 	}
@@ -73,7 +79,9 @@ func (s *dataService) checkSpace(st *state.State, ino proto.InodeID, offset, len
 		}
 		return from < end
 	})
-	switch capacity := s.capacity.Measure(); {
+	policy, _ := st.PolicyOf(ino)
+	policy.Data, policy.Parity = 0, 0 // all of it may be written before any is encoded
+	switch capacity := s.nodes.Capacity(policy); {
 	case kind != proto.OK:
 		return kind
 	case missing <= capacity.FreeBytes && missing/size <= capacity.FreeChunks:

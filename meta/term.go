@@ -17,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/gc"
 	"github.com/distrifs/distrifs/meta/internal/membership"
+	"github.com/distrifs/distrifs/meta/internal/policy"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/internal/security"
@@ -72,6 +73,7 @@ type term struct {
 	reflinks   session.Reflinks
 	reaper     *gc.Reaper
 	repairs    *repair.Scheduler
+	policies   *policy.Service
 	members    *membership.Service
 	security   *security.Service
 
@@ -134,7 +136,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	st.Observe(t.applied)
 	for _, loop := range []func(context.Context){
 		t.expireSessions, t.datanodes.Run, t.chains.Run, t.collector.Run, t.reaper.Run, t.repairs.Run, t.sampleLoad,
-		t.reconciler.Run, t.members.Run, t.security.Run, func(ctx context.Context) { t.timeouts.Run(ctx, t.leases.Any) },
+		t.policies.Run, t.reconciler.Run, t.members.Run, t.security.Run, func(ctx context.Context) { t.timeouts.Run(ctx, t.leases.Any) },
 	} {
 		t.tasks.Go(loop)
 	}
@@ -167,6 +169,8 @@ func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r
 	switch c := c.(type) {
 	case *state.Reap:
 		t.leases.Forget(c.Inodes)
+	case *state.SetPolicy:
+		t.capacity.SetDefault(st.DefaultPolicy())
 	case *state.Operate:
 		for _, info := range st.Nodes() {
 			if info.ID == c.Node {
@@ -195,6 +199,10 @@ func (t *term) buildPeers(cfg *Config, cluster state.Config) {
 			Now: clock.Now, DeadAfter: cfg.DeadAfter, Recent: cfg.Quiet, MinRoom: min(cluster.ChunkSize, minRoom),
 			Inherited: t.timeouts.Inherited().DeadAfter,
 		}, st.Nodes())
+		for _, info := range st.Nodes() {
+			t.nodes.SetSite(info.ID, st.Site(info.ID))
+		}
+		t.capacity = datanode.NewCapacity(t.nodes, st.DefaultPolicy())
 	})
 	t.levels = feature.New(t.store, t.nodes, t.sessions, t.members, cfg.Logger)
 }
@@ -209,7 +217,6 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 		Store: t.store, Nodes: t.nodes, Locks: &t.chunkLocks, Log: cfg.Logger, Now: cfg.Now,
 		Stale: t.freshness.StaleReason, Settle: max(limit.DeadAfter, limit.Lease), SafeMode: cfg.SafeMode,
 	})
-	t.capacity = datanode.NewCapacity(t.nodes, cluster)
 	t.collector = gc.New(gc.Config{
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Sessions: t.sessions,
 		Log: cfg.Logger, Done: t.tasks.Done(), InSafeMode: t.inSafeMode, Confirmed: t.freshness.IsConfirmed,
@@ -255,6 +262,10 @@ func (t *term) buildMaintenance(cfg *Config) {
 		ScanEvery: cfg.RepairEvery, DeadAfter: cfg.DeadAfter, Delay: cfg.RepairDelay, Quiet: cfg.Quiet,
 		Heartbeat: cfg.Heartbeat, Streams: cfg.RepairStreams, Rate: cfg.RepairRate,
 	})
+	t.policies = policy.New(policy.Config{
+		Store: t.store, Nodes: t.nodes, Leases: t.leases, Repair: t.repairs, RepairWake: t.repairWake, Log: cfg.Logger,
+		CommonLevel: t.sessions.CommonLevel, LogSites: t.datanodes.LogSites,
+	})
 }
 
 func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
@@ -276,7 +287,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	}
 	t.backupService = newBackupService(t.store, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
 	t.adminService = adminService{
-		reconciler: t.reconciler, schedule: p.schedule, timeouts: t.timeouts,
+		reconciler: t.reconciler, schedule: p.schedule, timeouts: t.timeouts, policies: t.policies,
 		requests: clients, tasks: t.tasks, freshness: t.freshness, levels: t.levels, datanodes: t.datanodes,
 		admin: admin.New(admin.Config{
 			Store: t.store, Nodes: t.nodes, Locks: &t.chunkLocks, Chains: t.chains, Repair: t.repairs,

@@ -29,6 +29,7 @@ type Attr struct {
 	Change                     uint64 // incremented by every change of the inode
 	Plain                      bool   // known to have no extended attributes
 	Volume                     uint32 // links and renames cannot cross volumes
+	Policy                     uint32 // of a directory: identifies the storage policy of its new files
 
 	lease Lease
 }
@@ -59,7 +60,7 @@ type TimeSet struct {
 	Time time.Time
 }
 
-// FSStat reports usable capacity: raw space divided by the number of replicas.
+// FSStat reports usable capacity: the file data that fits under a storage policy.
 type FSStat struct {
 	TotalBytes, FreeBytes uint64
 	Inodes, FreeInodes    uint64

@@ -41,6 +41,9 @@ SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the lo
 	listen := flags.String("listen", "127.0.0.1:0", "`address` (host[:port]) to listen on; a host alone means port 9421; port 0 picks a free port; a master on another host rejects loopback addresses")
 	cli.DefaultPort(flags, "listen", cli.ChunkserverPort)
 	flags.StringVar(&config.Advertise, "advertise", "", "`address` (host[:port]) at which others reach this server, if different from --listen")
+	flags.StringVar(&config.Site.Host, "host", "", "`name` of this machine; the copies of a chunk go to different hosts (default: the host of its address)")
+	flags.StringVar(&config.Site.Rack, "rack", "", "`name` of this machine's rack, for policies with --spread rack")
+	flags.StringArrayVar(&config.Site.Labels, "label", nil, "`name` that a policy's --label can ask for, such as ssd; repeat for each")
 	flags.StringVar(&config.Credentials, "credentials", "", cli.CredentialsUsage)
 	flags.IntVar(&config.OpenChunks, "open-chunks", 16384, "maximum open chunk files; capped at 3/4 of the open file limit")
 	tables := cli.Size(256 << 20)
@@ -62,6 +65,9 @@ SIGINT and SIGTERM sync all data and stop the chunkserver. SIGHUP reopens the lo
 		}
 		if config.OpenChunks < 1 || tables < 1 {
 			return cli.Usagef("--open-chunks and --checksum-cache must be positive")
+		}
+		if err := config.Site.Validate(); err != nil {
+			return cli.Usagef("%v", err)
 		}
 		config.OpenChunks, config.CredentialsSearch = withinLimit(config.OpenChunks), auth.SearchPath("")
 		if formatting.Requested {

@@ -310,7 +310,8 @@ func (o *upOptions) children(f *clusterFile) ([]*child, error) {
 			"--replicas", strconv.Itoa(s.Replicas), "--min-replicas", strconv.Itoa(s.minReplicas()), "--chunk-size", s.ChunkSize.String())
 	}
 	for n, address := range f.chunkserverAddresses() {
-		add(roleChunkserver, n, address, "distrifs-chunkd", "--dir", chunkserverDir(o.dir, n), "--master", masters, "--listen", address)
+		add(roleChunkserver, n, address, "distrifs-chunkd", "--dir", chunkserverDir(o.dir, n), "--master", masters, "--listen", address,
+			"--host", "chunkserver"+strconv.Itoa(n))
 	}
 	if o.mount != "" {
 		add(roleMount, 0, o.mount, "distrifs-mount", "-f", masters, o.mount)

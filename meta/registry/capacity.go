@@ -1,7 +1,9 @@
 package registry
 
 import (
+	"cmp"
 	"math"
+	"math/bits"
 	"slices"
 
 	"github.com/distrifs/distrifs/proto"
@@ -19,9 +21,11 @@ type Capacity struct {
 // unlimitedInodes stands for the inodes of a disk that reports no limit.
 const unlimitedInodes = math.MaxUint32
 
-// Capacity counts the chunkservers that get new chunks. Like Place it assumes replicas copies of
-// each chunk while that many have space, and then fewer, down to least.
-func (r *Registry) Capacity(replicas, least int) (c Capacity) {
+// Capacity counts the chunkservers that get new chunks. Like Place it assumes the policy's replicas
+// of each chunk while that many have space, and then fewer, down to its min-replicas. Under erasure
+// coding it assumes that all data is encoded, unless too few hosts are left for that.
+func (r *Registry) Capacity(p proto.Policy) (c Capacity) {
+	replicas, least := int(p.Replicas), int(p.MinReplicas)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.opts.Now()
@@ -29,6 +33,9 @@ func (r *Registry) Capacity(replicas, least int) (c Capacity) {
 	sharers := map[string]uint64{} // data directories on each filesystem
 	unregistered := false
 	for _, n := range r.ordered {
+		if !n.site.Offers(p.Label) {
+			continue
+		}
 		if !n.alive || !n.stays(now) {
 			unregistered = unregistered || r.awaits(n, now)
 			continue
@@ -60,10 +67,47 @@ func (r *Registry) Capacity(replicas, least int) (c Capacity) {
 	}
 	c.Degraded = len(nodes) < least
 	c.Starting = c.Degraded && unregistered
+	var codedTotal, codedFree uint64
+	if p.Coded() {
+		codedTotal, codedFree = r.codable(p, nodes, total), r.codable(p, nodes, free)
+	}
 	c.TotalBytes = placeable(total, replicas, max(1, min(least, len(nodes))))
 	c.FreeBytes = min(placeable(free, replicas, least), c.TotalBytes)
 	c.FreeChunks = placeable(inodes, replicas, least)
+	c.TotalBytes, c.FreeBytes = max(c.TotalBytes, codedTotal), max(c.FreeBytes, codedFree)
 	return c
+}
+
+// codable is how many bytes fit as shards on nodes with that much space. It needs mu.
+func (r *Registry) codable(p proto.Policy, nodes []*node, space []uint64) uint64 {
+	r.groupDomains()
+	rule, hosts, racks := ShardRule(p, int(p.Data), int(p.Parity)), make([]uint64, len(r.hosts.list)), make([]uint64, len(r.racks.list))
+	var sum uint64
+	for i, n := range nodes {
+		if rule.admits(&n.position) {
+			hosts[n.host] += space[i]
+			sum += space[i]
+		}
+	}
+	// Each stripe puts a byte on every one of its hosts.
+	fit := func(stripes uint64) bool {
+		clear(racks)
+		for i, bytes := range hosts {
+			racks[r.hosts.list[i].nodes[0].rack] += min(bytes, stripes)
+		}
+		var usable uint64
+		for _, bytes := range racks {
+			usable += min(bytes, stripes*uint64(cmp.Or(rule.PerRack, rule.Copies)))
+		}
+		return usable >= stripes*uint64(rule.Copies)
+	}
+	var stripes uint64
+	for bit := uint64(1) << bits.Len64(sum/uint64(rule.Copies)) >> 1; bit > 0; bit >>= 1 {
+		if fit(stripes | bit) {
+			stripes |= bit
+		}
+	}
+	return stripes * uint64(p.Data)
 }
 
 // placeable is how many units fit on servers with that much space, if each unit is stored on

@@ -59,7 +59,7 @@ func TestCapacity(t *testing.T) {
 			n.disks[0] = &pb.DiskStatus{TotalBytes: 900 * mib, FreeBytes: 600 * mib, TotalInodes: 100, FreeInodes: 30}
 			test.change(r, id, n.disks[0])
 		}
-		if c := r.Capacity(3, 2); c.TotalBytes != test.total*mib || c.FreeBytes != test.free*mib || c.FreeChunks != test.chunks {
+		if c := r.Capacity(proto.Policy{Replicas: 3, MinReplicas: 2}); c.TotalBytes != test.total*mib || c.FreeBytes != test.free*mib || c.FreeChunks != test.chunks {
 			t.Errorf("%s: %+v", name, c)
 		}
 	}

@@ -28,8 +28,8 @@
 //   - A message that is not newer than what is known changes nothing (L5): it is
 //     compared by incarnation, sequence, and for reports bucket by bucket.
 //   - A chunkserver is placed upon, and given orders, only while its stream stands.
-//   - Every new replica goes to the failure domain (host) with the fewest replicas of its chunk,
-//     among those that can take it. Topology judges existing chains by the same rule.
+//   - Every new replica or shard goes where its Rule is best followed, among the chunkservers that
+//     can take it, and never to one without the rule's label. Topology judges by the same Rule.
 //
 // # Time
 //

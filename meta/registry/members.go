@@ -121,6 +121,7 @@ func (r *Registry) Status() []*pb.NodeStatus {
 		list[i] = &pb.NodeStatus{
 			Node: uint32(n.id), Address: n.address, Alive: n.alive, LastHeardMs: uint64(now.Sub(n.heard).Milliseconds()),
 			TotalBytes: total, FreeBytes: free, Chunks: n.chunks, Version: n.version, Disks: n.disks,
+			Host: n.hostName(), Rack: n.site.Rack, Labels: n.site.Labels,
 			Decommissioned: n.leaving, Reporting: n.alive && (!n.known || len(n.doubts) > 0),
 		}
 		if now.Before(n.away) {
@@ -191,11 +192,14 @@ func (r *Registry) awaits(n *node, now time.Time) bool {
 }
 
 // Others is the number of chunkservers with room, beside those in a chain.
-func (r *Registry) Others(chain []proto.NodeID) (count int) {
+func (r *Registry) Others(chain []proto.NodeID) (count int) { return r.OthersFor(Rule{}, chain) }
+
+// OthersFor is Others among the chunkservers that a rule admits.
+func (r *Registry) OthersFor(rule Rule, chain []proto.NodeID) (count int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, n := range r.ordered {
-		if r.takes(n) && !slices.Contains(chain, n.id) {
+		if r.takes(n) && rule.admits(&n.position) && !slices.Contains(chain, n.id) {
 			count++
 		}
 	}

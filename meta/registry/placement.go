@@ -28,18 +28,19 @@ const (
 // NoSpace: enough are alive, and too few have room. TooFewReplicas: too few are alive, or those
 // with room may be about to come back.
 func (r *Registry) Place(want, least int, exclude ...proto.NodeID) ([]proto.NodeID, error) {
-	return r.Extend(nil, want, least, exclude...)
+	return r.Extend(Rule{}, nil, want, least, exclude...)
 }
 
-// Extend is Place for a chain that keeps some members: it avoids their hosts if it can.
-func (r *Registry) Extend(keep []proto.NodeID, want, least int, exclude ...proto.NodeID) ([]proto.NodeID, error) {
+// Extend is Place under a rule, for a chain that may keep some members: it avoids their failure
+// domains if it can.
+func (r *Registry) Extend(rule Rule, keep []proto.NodeID, want, least int, exclude ...proto.NodeID) ([]proto.NodeID, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	candidates, connected, trusted, awaited := r.sample(slices.Concat(keep, exclude))
+	candidates, connected, trusted, awaited := r.sample(rule, slices.Concat(keep, exclude))
 	switch {
 	case connected < least:
 		return nil, proto.E(proto.TooFewReplicas, "place chunk", "",
-			fmt.Sprintf("%d chunkservers are alive and %d are needed; start more", connected, least))
+			fmt.Sprintf("%d %s are alive and %d are needed; start more", connected, rule.servers(), least))
 	case len(candidates) < least && len(candidates)+awaited >= least:
 		return nil, proto.E(proto.TooFewReplicas, "place chunk", "",
 			fmt.Sprintf("%d of %d live chunkservers have free space and %d are needed; %d more may reconnect shortly", len(candidates), connected, least, awaited))
@@ -50,23 +51,28 @@ func (r *Registry) Extend(keep []proto.NodeID, want, least int, exclude ...proto
 	if trusted >= least {
 		candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.suspect })
 	}
-	return r.pick(candidates, want, keep), nil
+	return r.pick(rule, candidates, want, keep, false), nil
 }
 
 // sample collects candidates domain by domain, so that one large host cannot fill the sample. It
 // counts the chunkservers it saw that are connected, unsuspected candidates, or expected back.
-func (r *Registry) sample(exclude []proto.NodeID) (candidates []candidate, connected, trusted, awaited int) {
-	now, domains := r.opts.Now(), r.failureDomains()
+func (r *Registry) sample(rule Rule, exclude []proto.NodeID) (candidates []candidate, connected, trusted, awaited int) {
+	r.groupDomains()
+	kind := &r.hosts
+	if rule.PerRack > 0 {
+		kind = &r.racks
+	}
+	now, domains := r.opts.Now(), kind.list
 	candidates = make([]candidate, 0, min(manyCandidates, len(r.ordered)))
 	for i := 0; i < len(domains) && trusted < manyCandidates; i++ {
-		d := &domains[r.turn%len(domains)]
-		r.turn = (r.turn + 1) % len(domains)
+		d := &domains[kind.turn%len(domains)]
+		kind.turn = (kind.turn + 1) % len(domains)
 		enough := trusted + manyCandidates/min(len(domains), manyDomains)
 		for j := 0; j < len(d.nodes) && trusted < enough; j++ {
 			n := d.nodes[d.next]
 			d.next = (d.next + 1) % len(d.nodes)
 			switch {
-			case slices.Contains(exclude, n.id):
+			case slices.Contains(exclude, n.id), !rule.admits(&n.position):
 			case r.awaits(n, now):
 				awaited++
 			case n.serves(now):
@@ -84,8 +90,9 @@ func (r *Registry) sample(exclude []proto.NodeID) (candidates []candidate, conne
 	return candidates, connected, trusted, awaited
 }
 
-// Copies describes the further replicas that a chunk needs.
+// Copies describes the further replicas or shards that a chunk needs.
 type Copies struct {
+	Rule    Rule
 	Chunk   proto.ChunkID
 	Bytes   uint64 // of the chunk
 	Want    int
@@ -104,11 +111,28 @@ type Copies struct {
 func (r *Registry) PlaceCopies(req Copies) []proto.NodeID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	return r.pick(req.Rule, r.candidates(req), req.Want, req.Keep, false)
+}
+
+// PlaceShards chooses a chunkserver for each shard, of that size, of a new group. It returns nil
+// rather than break the rule, or use a chunkserver that is busy or short of space. busy is called
+// with the registry locked.
+func (r *Registry) PlaceShards(rule Rule, bytes uint64, busy func(proto.NodeID) bool) []proto.NodeID {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	candidates := r.candidates(Copies{Rule: rule, Bytes: bytes, Busy: busy, Allowed: func(proto.NodeID) bool { return true }})
+	candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.busy || c.tight })
+	if chosen := r.pick(rule, candidates, rule.Copies, nil, true); len(chosen) == rule.Copies {
+		return chosen
+	}
+	return nil
+}
+
+func (r *Registry) candidates(req Copies) (candidates []candidate) {
 	now := r.opts.Now()
-	var candidates []candidate
 	for _, n := range r.ordered {
 		absent := req.CanWait && !n.leaving && (now.Before(n.away) || r.awaits(n, now))
-		if !absent && !r.takes(n) || slices.Contains(req.Keep, n.id) || !req.Allowed(n.id) {
+		if !absent && !r.takes(n) || slices.Contains(req.Keep, n.id) || !req.Rule.admits(&n.position) || !req.Allowed(n.id) {
 			continue
 		}
 		c, held := n.candidate(), n.strays[req.Chunk]
@@ -118,7 +142,7 @@ func (r *Registry) PlaceCopies(req Copies) []proto.NodeID {
 		c.tight = !absent && held.Version == 0 && n.room() <= req.Bytes
 		candidates = append(candidates, c)
 	}
-	return r.pick(candidates, req.Want, req.Keep)
+	return candidates
 }
 
 // PlaceBeside is PlaceCopies for a chunk of unknown size whose whole chain stays.
@@ -126,26 +150,34 @@ func (r *Registry) PlaceBeside(want int, id proto.ChunkID, chain []proto.NodeID,
 	return r.PlaceCopies(Copies{Chunk: id, Want: want, Keep: chain, Busy: busy, Allowed: func(proto.NodeID) bool { return true }})
 }
 
-// pick chooses the chunkserver of every new replica: each goes to the failure domain that has the
-// fewest so far, among those with space for it. It consumes candidates.
-func (r *Registry) pick(candidates []candidate, want int, keep []proto.NodeID) []proto.NodeID {
-	r.failureDomains()
+// pick chooses the chunkserver of every new copy: each goes to the host that has the fewest so far,
+// in a rack that is not full, among those with space for it. If strict, it stops rather than break
+// the rule. It consumes candidates.
+func (r *Registry) pick(rule Rule, candidates []candidate, want int, keep []proto.NodeID, strict bool) []proto.NodeID {
+	r.groupDomains()
 	occupy := func(n *node) {
 		for i := range candidates {
-			if candidates[i].domain == n.domain {
-				candidates[i].crowd++
+			c := &candidates[i]
+			if c.host == n.host {
+				c.crowd++
+			}
+			if c.rack == n.rack && rule.PerRack > 0 {
+				c.inRack++
+				c.rackFull = rule.rackFull(c.inRack)
 			}
 		}
+		candidates = slices.DeleteFunc(candidates, func(c candidate) bool {
+			return c.node == n || strict && (c.crowd > 0 || c.rackFull) || rule.Parity > 0 && c.crowd >= rule.Parity
+		})
 	}
 	for _, id := range keep {
-		if n := r.nodes[id]; n != nil {
+		if n := r.nodes[id]; n != nil && n.site.Offers(rule.Label) {
 			occupy(n)
 		}
 	}
 	chosen := make([]proto.NodeID, 0, want)
-	for range min(want, len(candidates)) {
+	for ; want > 0 && len(candidates) > 0; want-- {
 		best := slices.MinFunc(candidates, better)
-		candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.node == best.node })
 		occupy(best.node)
 		if !best.busy {
 			chosen = append(chosen, best.id)
@@ -165,7 +197,9 @@ type candidate struct {
 	preferred bool
 	busy      bool
 	has       bool // an older replica of the chunk
-	crowd     int  // replicas of the chunk in its domain
+	crowd     int  // copies of the chunk on its host
+	inRack    int  // and in its rack, if racks matter
+	rackFull  bool
 	load      int
 	free      uint64
 }
@@ -186,6 +220,8 @@ func better(a, b candidate) int {
 		return first(b.tight)
 	case a.crowd != b.crowd:
 		return first(a.crowd < b.crowd)
+	case a.rackFull != b.rackFull:
+		return first(b.rackFull)
 	case a.preferred != b.preferred:
 		return first(a.preferred)
 	case a.busy != b.busy:
@@ -193,7 +229,7 @@ func better(a, b candidate) int {
 	case a.has != b.has:
 		return first(a.has)
 	}
-	return cmp.Or(cmp.Compare(a.load, b.load), cmp.Compare(b.free, a.free), cmp.Compare(a.picked, b.picked), cmp.Compare(a.id, b.id))
+	return cmp.Or(cmp.Compare(a.inRack, b.inRack), cmp.Compare(a.load, b.load), cmp.Compare(b.free, a.free), cmp.Compare(a.picked, b.picked), cmp.Compare(a.id, b.id))
 }
 
 // loadClass is the power of two of what is under way there, beyond a base that

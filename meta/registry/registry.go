@@ -42,8 +42,9 @@ type Registry struct {
 
 	mu       sync.Mutex // protects all below
 	nodes    map[proto.NodeID]*node
-	ordered  []*node               // by id
-	domains  []domain              // cached by failureDomains; nil: out of date
+	ordered  []*node // by id
+	hosts    domains // cached by groupDomains; a nil list is out of date
+	racks    domains
 	presence []uint8               // by chunk slot
 	strayed  map[proto.ChunkID]int // how many nodes have a stray of the chunk
 	looked   *state.Chunk          // by live
@@ -52,7 +53,6 @@ type Registry struct {
 	orderID  uint64
 	arrivals uint64 // starts of chunkservers that have registered
 	picks    uint64 // placements so far, for round-robin
-	turn     int    // index into domains where the next sample starts
 	started  time.Time
 	latency  latency
 }
@@ -62,7 +62,7 @@ type node struct {
 	id       proto.NodeID
 	instance string
 	address  string
-	domain   int // index into Registry.failureDomains
+	position
 
 	// Since it registered with this master; zero before.
 	incarnation uint64
@@ -131,7 +131,7 @@ func (r *Registry) add(id proto.NodeID, instance, address string) *node {
 	return n
 }
 
-func (r *Registry) setAddress(n *node, address string) { n.address, r.domains = address, nil }
+func (r *Registry) setAddress(n *node, address string) { n.address, r.hosts.list = address, nil }
 
 // Identity is who a chunkserver says it is.
 type Identity struct {
@@ -140,7 +140,9 @@ type Identity struct {
 	Incarnation uint64
 	Address     string // of its data plane
 	Version     string
-	Queryable   bool // it understands QueryReplica
+	Queryable   bool        // it understands QueryReplica
+	NoShards    bool        // it does not support erasure coding
+	Site        *proto.Site // nil: unchanged
 }
 
 // Register takes a chunkserver in that has its id from the log. A stream of it that
@@ -164,7 +166,10 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 		n.queried, n.claims = nil, [2]map[proto.ChunkID]struct{}{}
 	}
 	n.close()
-	n.queryable = who.Queryable
+	n.queryable, n.noShards = who.Queryable, who.NoShards
+	if who.Site != nil {
+		r.setSite(n, *who.Site)
+	}
 	n.version, n.disks, n.chunks, n.load, n.placed = who.Version, disks, chunks, 0, 0
 	r.setAddress(n, who.Address)
 	n.hear(r.opts.Now())

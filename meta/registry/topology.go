@@ -1,6 +1,8 @@
 package registry
 
 import (
+	"cmp"
+	"math"
 	"net"
 	"net/netip"
 	"slices"
@@ -13,6 +15,12 @@ import (
 type domain struct {
 	nodes []*node
 	next  int // index into nodes where the next sample starts
+}
+
+// domains are the failure domains of one kind.
+type domains struct {
+	list []domain
+	turn int // index into list where the next sample starts
 }
 
 // hostOf returns the host of a data-plane address in a canonical spelling.
@@ -31,37 +39,80 @@ func hostOf(address string) string {
 	return host
 }
 
-// failureDomains groups the chunkservers by host and sets node.domain. This is the only function
-// that decides what a failure domain is. It needs mu.
-func (r *Registry) failureDomains() []domain {
-	if r.domains != nil {
-		return r.domains
+// position is what the rules know of a chunkserver.
+type position struct {
+	site       proto.Site
+	noShards   bool // its software is too old for them
+	host, rack int  // indexes into Registry.hosts and racks
+}
+
+// SetSite follows what the log, or below feature level 6 the chunkserver, says of its site.
+func (r *Registry) SetSite(id proto.NodeID, site proto.Site) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if n := r.nodes[id]; n != nil {
+		r.setSite(n, site)
 	}
-	byHost := map[string]int{}
-	for _, n := range r.ordered {
-		host := hostOf(n.address)
-		index, ok := byHost[host]
+}
+
+func (r *Registry) setSite(n *node, site proto.Site) { n.site, r.hosts.list = site, nil }
+
+// Site returns the site of a chunkserver.
+func (r *Registry) Site(id proto.NodeID) (site proto.Site) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if n := r.nodes[id]; n != nil {
+		site = n.site
+	}
+	return site
+}
+
+func (n *node) hostName() string { return cmp.Or(n.site.Host, hostOf(n.address)) }
+
+// groupDomains groups the chunkservers by host and by rack, and sets their positions. This is the
+// only function that decides what a failure domain is. A host is in one rack, so equal host names
+// in two racks are two hosts. It needs mu.
+func (r *Registry) groupDomains() {
+	if r.hosts.list != nil {
+		return
+	}
+	r.racks.list = nil
+	byHost, byRack := map[[2]string]int{}, map[[2]string]int{}
+	add := func(to *domains, known map[[2]string]int, rack, host string, n *node) int {
+		key := [2]string{strings.ToLower(rack), strings.ToLower(host)}
+		index, ok := known[key]
 		if !ok {
-			index = len(r.domains)
-			byHost[host] = index
-			r.domains = append(r.domains, domain{})
+			index, to.list = len(to.list), append(to.list, domain{})
+			known[key] = index
 		}
-		n.domain = index
-		r.domains[index].nodes = append(r.domains[index].nodes, n)
+		to.list[index].nodes = append(to.list[index].nodes, n)
+		return index
 	}
-	return r.domains
+	rank := map[*node]int{} // on its host
+	for _, n := range r.ordered {
+		n.host, n.rack = add(&r.hosts, byHost, n.site.Rack, n.hostName(), n), add(&r.racks, byRack, n.site.Rack, "", n)
+		rank[n] = len(r.hosts.list[n.host].nodes)
+	}
+	for _, rack := range r.racks.list { // so that neighbors in a sample are on different hosts
+		slices.SortStableFunc(rack.nodes, func(a, b *node) int { return rank[a] - rank[b] })
+	}
 }
 
-// Topology is an immutable snapshot of the failure domains. It holds the placement rule: replicas
-// of a chunk share a domain only if every domain has one. Its methods take no lock, so a scan can
-// call them for every chunk.
+// Topology is a snapshot of the failure domains that judges sets of chunkservers by a Rule. Its
+// methods do not lock the registry, so a scan can call them for every chunk.
 type Topology struct {
-	domainOf map[proto.NodeID]int
-	domains  []domainState
+	byID    map[proto.NodeID]*location
+	ordered []*location
+	hosts   [][]*location
+	uniform bool // all chunkservers share one host, or none do
 }
 
-type domainState struct {
-	inService bool   // has a chunkserver that is not decommissioned, alive or not
+// location is a chunkserver in a Topology.
+type location struct {
+	position
+	id        proto.NodeID
+	inService bool   // not decommissioned, alive or not
+	available bool   // in service, and not dead
 	free      uint64 // bytes of the largest replica it can take now
 }
 
@@ -69,86 +120,171 @@ type domainState struct {
 func (r *Registry) Topology() *Topology {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t := &Topology{make(map[proto.NodeID]int, len(r.ordered)), make([]domainState, len(r.failureDomains()))}
+	r.groupDomains()
+	hosts, now := len(r.hosts.list), r.opts.Now()
+	t := &Topology{
+		byID: make(map[proto.NodeID]*location, len(r.ordered)), hosts: make([][]*location, hosts),
+		uniform: hosts == 1 || hosts == len(r.ordered),
+	}
 	for _, n := range r.ordered {
-		t.domainOf[n.id] = n.domain
-		d := &t.domains[n.domain]
-		d.inService = d.inService || !n.leaving
+		s := &location{position: n.position, id: n.id, inService: !n.leaving}
+		s.available = s.inService && (n.alive || now.Before(n.away) || r.awaits(n, now))
 		if r.takes(n) {
-			d.free = max(d.free, n.room())
+			s.free = n.room()
 		}
+		t.byID[n.id], t.ordered, t.hosts[n.host] = s, append(t.ordered, s), append(t.hosts[n.host], s)
 	}
 	return t
 }
 
-// occupied appends the distinct domains of the nodes to buf.
-func (t *Topology) occupied(buf []int, nodes []proto.NodeID) []int {
-	for _, id := range nodes {
-		if d := t.domain(id); !slices.Contains(buf, d) {
-			buf = append(buf, d)
+// position gives a chunkserver that registered after the snapshot domains of its own.
+func (t *Topology) position(id proto.NodeID) position {
+	if s, ok := t.byID[id]; ok {
+		return s.position
+	}
+	return position{host: -int(id), rack: -int(id)}
+}
+
+// score says how well some chunkservers follow a rule. Those without its label count for nothing.
+type score struct {
+	servers int
+	hosts   int
+	fitting int // hosts, but at most Rule.PerRack of each rack
+}
+
+func (s score) capped(limit int) score {
+	return score{min(s.servers, limit), min(s.hosts, limit), min(s.fitting, limit)}
+}
+
+// above is the largest lead of s in any respect.
+func (s score) above(other score) int {
+	return max(s.servers-other.servers, s.hosts-other.hosts, s.fitting-other.fitting)
+}
+
+// tally builds a score. It remembers the hosts and racks of as many copies as a chunk can have.
+type tally struct {
+	score
+	hostList, rackList [proto.MaxDataShards + proto.MaxParityShards]int32
+}
+
+func (y *tally) add(at *position, rule Rule) {
+	y.servers++
+	if slices.Contains(y.hostList[:min(y.hosts, len(y.hostList))], int32(at.host)) {
+		return
+	}
+	y.hostList[min(y.hosts, len(y.hostList)-1)] = int32(at.host)
+	y.hosts++
+	inRack := 0
+	for _, rack := range y.rackList[:y.fitting] {
+		if rack == int32(at.rack) {
+			inRack++
 		}
 	}
-	return buf
-}
-
-// domain treats a chunkserver that registered after the snapshot as a domain of its own.
-func (t *Topology) domain(id proto.NodeID) int {
-	if d, ok := t.domainOf[id]; ok {
-		return d
+	if !rule.rackFull(inRack) && y.fitting < len(y.rackList) {
+		y.rackList[y.fitting] = int32(at.rack)
+		y.fitting++
 	}
-	return -int(id)
 }
 
-// Spread is the number of distinct domains that the nodes are in.
-func (t *Topology) Spread(nodes []proto.NodeID) int {
-	return len(t.occupied(make([]int, 0, 8), nodes))
+func (t *Topology) tally(nodes []proto.NodeID, rule Rule) (y tally) {
+	for _, id := range nodes {
+		if at := t.position(id); at.site.Offers(rule.Label) {
+			y.add(&at, rule)
+		}
+	}
+	return y
 }
 
-// Misplaced reports whether a chunk that wants so many replicas breaks the rule on these nodes.
-// A domain that is down or full counts: the chunk is exposed whether or not it can move now.
-func (t *Topology) Misplaced(nodes []proto.NodeID, replicas int) bool {
-	return t.shortfall(nodes, replicas, func(d domainState) bool { return d.inService }) > 0
+// gain adds eligible chunkservers to the tally of nodes until enough of them fit, and returns the
+// score, capped at enough.
+func (t *Topology) gain(y tally, nodes []proto.NodeID, rule Rule, enough int, eligible func(*location) bool) score {
+	for i := 0; i < len(t.hosts) && y.fitting < enough; i++ {
+		for _, s := range t.hosts[i] {
+			if eligible(s) && rule.admits(&s.position) && !slices.Contains(nodes, s.id) {
+				if y.add(&s.position, rule); y.servers >= enough {
+					break
+				}
+			}
+		}
+	}
+	return y.capped(enough)
 }
 
-// Relocatable is how many replicas of a misplaced chunk of that size can move now, each to a
-// domain that has none.
-func (t *Topology) Relocatable(nodes []proto.NodeID, replicas int, bytes uint64) int {
-	return t.shortfall(nodes, replicas, func(d domainState) bool { return d.free > bytes })
+// Spread is the number of distinct hosts that the nodes are on.
+func (t *Topology) Spread(nodes []proto.NodeID) int { return t.tally(nodes, Rule{}).hosts }
+
+// Labeled reports whether as many of the nodes have the rule's label as it wants copies, or all.
+func (t *Topology) Labeled(nodes []proto.NodeID, rule Rule) bool {
+	return rule.Label == "" || t.tally(nodes, rule).servers >= min(len(nodes), rule.Copies)
 }
 
-// shortfall is how many more of the eligible domains the replicas could be in.
-func (t *Topology) shortfall(nodes []proto.NodeID, replicas int, eligible func(domainState) bool) (count int) {
-	if len(t.domains) == 1 || len(t.domains) == len(t.domainOf) {
+// Misplaced reports whether copies on these nodes break the rule. Replicas may share a domain if
+// every other one has a replica too. A domain that is down or full counts: the chunk is exposed
+// whether or not it can move now.
+func (t *Topology) Misplaced(nodes []proto.NodeID, rule Rule) bool {
+	if rule.Parity > 0 {
+		return t.tally(nodes, rule).fitting < min(len(nodes), rule.Copies)
+	}
+	return !t.Labeled(nodes, rule) || t.shortfall(nodes, rule, func(s *location) bool { return s.inService }) > 0
+}
+
+// Relocatable is how many misplaced copies of that size can move now, each to a better place.
+func (t *Topology) Relocatable(nodes []proto.NodeID, rule Rule, bytes uint64) int {
+	return t.shortfall(nodes, rule, func(s *location) bool { return s.free > bytes })
+}
+
+// shortfall is how many of the copies would be better placed on eligible chunkservers.
+func (t *Topology) shortfall(nodes []proto.NodeID, rule Rule, eligible func(*location) bool) int {
+	if t.uniform && rule.Label == "" && rule.PerRack == 0 {
 		return 0
 	}
-	occupied := t.occupied(make([]int, 0, 8), nodes)
-	stacked := min(len(nodes), replicas) - len(occupied)
-	for d := 0; d < len(t.domains) && count < stacked; d++ {
-		if eligible(t.domains[d]) && !slices.Contains(occupied, d) {
-			count++
+	y, count := t.tally(nodes, rule), min(len(nodes), rule.Copies)
+	best := t.gain(y, nodes, rule, count, eligible)
+	if rule.Parity > 0 { // shards do not double up just to reach the label
+		best.servers = 0
+	}
+	return max(0, best.above(y.score))
+}
+
+// Preserves reports whether moving a chunk from one set of nodes to another costs it no label, host
+// or rack that it needs.
+func (t *Topology) Preserves(before, after []proto.NodeID, rule Rule) bool {
+	return t.tally(before, rule).capped(rule.Copies).above(t.tally(after, rule).score) <= 0
+}
+
+// Improves reports whether each of the targets gives a chunk a label, host or rack that it lacks.
+func (t *Topology) Improves(nodes, targets []proto.NodeID, rule Rule) bool {
+	return t.tally(slices.Concat(nodes, targets), rule).capped(rule.Copies).above(t.tally(nodes, rule).score) >= len(targets)
+}
+
+// Choose returns count of the candidates to hold copies beside keep, each the first one that suits
+// the rule best.
+func (t *Topology) Choose(keep, candidates []proto.NodeID, count int, rule Rule) (chosen []proto.NodeID) {
+	onHost, inRack := map[int]int{}, map[int]int{}
+	occupy := func(id proto.NodeID) {
+		if at := t.position(id); at.site.Offers(rule.Label) {
+			onHost[at.host]++
+			inRack[at.rack]++
 		}
 	}
-	return count
-}
-
-// Preserves reports whether moving a chunk from one set of nodes to another costs it no domain
-// that it needs.
-func (t *Topology) Preserves(before, after []proto.NodeID, replicas int) bool {
-	return t.Spread(after) >= min(t.Spread(before), replicas)
-}
-
-// Choose returns count of the candidates to hold replicas beside keep, each the first one in the
-// least crowded domain.
-func (t *Topology) Choose(keep, candidates []proto.NodeID, count int) (chosen []proto.NodeID) {
-	crowd := map[int]int{}
+	cost := func(id proto.NodeID) int {
+		switch at := t.position(id); {
+		case !at.site.Offers(rule.Label):
+			return math.MaxInt
+		case rule.rackFull(inRack[at.rack]):
+			return 2*onHost[at.host] + 1
+		default:
+			return 2 * onHost[at.host]
+		}
+	}
 	for _, id := range keep {
-		crowd[t.domain(id)]++
+		occupy(id)
 	}
 	candidates = slices.Clone(candidates)
 	for range min(count, len(candidates)) {
-		best := slices.MinFunc(candidates, func(a, b proto.NodeID) int { return crowd[t.domain(a)] - crowd[t.domain(b)] })
+		best := slices.MinFunc(candidates, func(a, b proto.NodeID) int { return cmp.Compare(cost(a), cost(b)) })
 		candidates = slices.DeleteFunc(candidates, func(id proto.NodeID) bool { return id == best })
-		crowd[t.domain(best)]++
+		occupy(best)
 		chosen = append(chosen, best)
 	}
 	return chosen

@@ -48,17 +48,17 @@ func TestTopology(t *testing.T) {
 	if got := top.Spread([]proto.NodeID{1, 2, 3, 4}); got != 2 {
 		t.Errorf("two hosts in two spellings each count as %d", got)
 	}
-	if !top.Misplaced(stacked, 3) || top.Misplaced(stacked, 2) {
+	if !top.Misplaced(stacked, Rule{Copies: 3}) || top.Misplaced(stacked, Rule{Copies: 2}) {
 		t.Error("two hosts are enough for two replicas and not for three")
 	}
-	if top.Relocatable(stacked, 3, 499*mib) != 1 || top.Relocatable(stacked, 3, 501*mib) != 0 {
+	if top.Relocatable(stacked, Rule{Copies: 3}, 499*mib) != 1 || top.Relocatable(stacked, Rule{Copies: 3}, 501*mib) != 0 {
 		t.Error("a replica must be relocatable exactly if it fits")
 	}
-	if got := top.Choose(nil, []proto.NodeID{1, 2, 3, 4, 5}, 3); !slices.Equal(got, []proto.NodeID{1, 3, 5}) {
+	if got := top.Choose(nil, []proto.NodeID{1, 2, 3, 4, 5}, 3, Rule{}); !slices.Equal(got, []proto.NodeID{1, 3, 5}) {
 		t.Errorf("trimmed to %v", got)
 	}
 	r.Operate(state.NodeInfo{ID: 5, Decommissioned: true})
-	if r.Topology().Misplaced(stacked, 3) {
+	if r.Topology().Misplaced(stacked, Rule{Copies: 3}) {
 		t.Error("a decommissioned host counts")
 	}
 }

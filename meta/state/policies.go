@@ -164,18 +164,6 @@ func (s *State) DefaultPolicy() proto.Policy {
 // HasPolicies reports whether any policy has ever been set.
 func (s *State) HasPolicies() bool { return len(s.policies) > 0 }
 
-// PoliciesInUse lists the default and the policies that inodes carry, possibly more than once. The
-// one that the cluster was created with is listed only as the default.
-func (s *State) PoliciesInUse() []proto.Policy {
-	list := []proto.Policy{s.DefaultPolicy()}
-	for i, used := range s.usedPolicies()[1:] {
-		if used {
-			list = append(list, s.policies[i])
-		}
-	}
-	return list
-}
-
 // usedPolicies is indexed by number.
 func (t *tables) usedPolicies() []bool {
 	used := make([]bool, len(t.policies)+1)
@@ -248,7 +236,7 @@ func (s *State) setPolicy(c *SetPolicy) Result {
 		number = 0 // the directories below follow the default
 	}
 	if c.Recursive && kind == typeDir {
-		s.addPolicyJob(c, number)
+		return Result{Inode: c.Inode, Job: s.addPolicyJob(c, number)}
 	}
 	return Result{Inode: c.Inode}
 }

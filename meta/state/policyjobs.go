@@ -90,12 +90,13 @@ func (c *SetPolicy) replaces(job PolicyJob) bool {
 	return c.Recursive && c.Inode == job.Root && (c.Cred.UID == job.Cred.UID || c.Cred.Has(proto.PrivilegeOwner))
 }
 
-func (t *tables) addPolicyJob(c *SetPolicy, number uint32) {
+func (t *tables) addPolicyJob(c *SetPolicy, number uint32) (id uint64) {
 	job := PolicyJob{ID: max(t.applied, 1), Root: c.Inode, Cred: c.Cred, Path: c.Path, number: number}
 	if n := len(t.policyJobs); n > 0 {
 		job.ID = max(job.ID, t.policyJobs[n-1].ID+1)
 	}
 	t.policyJobs = append(slices.DeleteFunc(slices.Clone(t.policyJobs), c.replaces), job)
+	return job.ID
 }
 
 func (s *State) restamp(c *Restamp) Result {

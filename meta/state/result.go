@@ -18,6 +18,7 @@ type Result struct {
 	Nlink    uint32          // Unlink: names left. Rename: names that Replaced has left
 	Session  proto.SessionID // OpenSession
 	Node     proto.NodeID    // RegisterNode
+	Job      uint64          // SetPolicy, if it started one. Not kept for a repeated request
 	Chunks   []Chunk         // assigned (or found assigned), or as SetChain left it
 	Inodes   []proto.InodeID // reserved. Not kept for a repeated request
 	Freed    []Chunk         // lost their file: replicas are to be deleted. Not kept for a repeated request

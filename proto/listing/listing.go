@@ -62,6 +62,7 @@ func Add(to *pb.Entries, e *Entry) {
 	put(&to.Changes, i, a.Change)
 	put(&to.Plains, i, a.Plain)
 	put(&to.Volumes, i, a.Volume)
+	put(&to.Policies, i, a.Policy)
 	put(&to.UsedBlocks, i, a.UsedBlocks)
 	put(&to.Chunks, i, e.First.Chunk)
 	put(&to.Versions, i, e.First.Version)
@@ -183,6 +184,7 @@ func (r *Reader) Next(e *Entry) bool {
 	a.CtimeSec, a.CtimeNsec = at(from.CtimeSecs, i), at(from.CtimeNsecs, i)
 	a.BtimeSec, a.BtimeNsec = at(from.BtimeSecs, i), at(from.BtimeNsecs, i)
 	a.Change, a.Plain = at(from.Changes, i), at(from.Plains, i)
+	a.Policy = at(from.Policies, i)
 	a.Volume, a.UsedBlocks = at(from.Volumes, i), at(from.UsedBlocks, i)
 	e.Attr = a
 	e.First = First{Chunk: at(from.Chunks, i), Version: at(from.Versions, i), Shared: at(from.Shared, i), Chain: at(from.Chains, i)}

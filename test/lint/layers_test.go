@@ -24,7 +24,7 @@ var layers = map[string][][]string{
 		{"access"},
 		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "nodetest"},
 		{"coherence", "writeback", "repair"},
-		{"admin"},
+		{"admin", "policy"},
 	},
 }
 

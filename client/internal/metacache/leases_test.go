@@ -271,7 +271,7 @@ func TestEvictionSparesPinnedLeasesAndIgnoresLateGrants(t *testing.T) {
 // Reserved inodes count as open, so unused ones would otherwise exist as long as the client.
 func TestReservedInodesAreGivenBack(t *testing.T) {
 	run(t, func(f *fixture) {
-		f.pool.files, f.pool.others = []reserved{{ino: 1}, {ino: 2}}, []reserved{{ino: 3}, {ino: 4}}
+		f.pool.files, f.pool.others = map[uint32][]reserved{0: {{ino: 1}, {ino: 2}}}, []reserved{{ino: 3}, {ino: 4}}
 		f.Recall(&pb.Recall{Number: 1, Inodes: []uint64{1, 4}, Unnamed: true})
 		f.wantPool([]proto.InodeID{2, 3}, []proto.InodeID{1, 4})
 	})

@@ -181,7 +181,7 @@ func (c *Cache) Create(cred fstypes.Cred, key Key, n Node) (a Applied, first chu
 	if mode&posix.TypeMask != posix.TypeDir && n.Mode&^mode&posix.SetGID != 0 {
 		return a, first, false // a privilege might keep the bit
 	}
-	r, ok := c.takeReserved(n.WithChunk)
+	r, ok := c.takeReserved(n.WithChunk, dir.attr.Policy)
 	if !ok {
 		return a, first, false
 	}
@@ -197,7 +197,7 @@ func (c *Cache) Create(cred fstypes.Cred, key Key, n Node) (a Applied, first chu
 	fstypes.SetLease(&l.attr, l)
 	switch mode & posix.TypeMask {
 	case posix.TypeDir:
-		l.attr.Nlink = 2
+		l.attr.Nlink, l.attr.Policy = 2, dir.attr.Policy
 		l.markComplete(l.attr.Change)
 	case posix.TypeSymlink:
 		target := n.Target

@@ -2,6 +2,7 @@ package metacache
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
@@ -12,13 +13,17 @@ import (
 
 var poolWindow = window.Doubling[uint32]{Min: 128, Max: 512} // inodes of each kind
 
+// maxPooledPolicies bounds the storage policies that the pool has files for.
+const maxPooledPolicies = 8
+
 // pool holds inodes reserved at the master, so that a local create cannot fail later. Each is
 // leased exclusively and counts as open. The pool is under the cache's mutex because a recall must
 // find an inode either here or in the lease table.
 type pool struct {
-	files, others []reserved
-	target        uint32 // of the last request
-	filling       bool
+	files   map[uint32][]reserved // by the storage policy that their first chunks were placed for
+	others  []reserved
+	target  uint32 // of the last request
+	filling bool
 }
 
 type reserved struct {
@@ -26,32 +31,43 @@ type reserved struct {
 	first chunkmap.Location // of a file
 }
 
-func (p *pool) take(file bool) (r reserved, ok bool) {
-	from := &p.others
-	if file {
-		from = &p.files
+func (p *pool) take(file bool, policy uint32) (r reserved, ok bool) {
+	switch files := p.files[policy]; {
+	case file && len(files) > 0:
+		r, p.files[policy] = files[0], files[1:]
+	case !file && len(p.others) > 0:
+		r, p.others = p.others[0], p.others[1:]
+	default:
+		return r, false
 	}
-	if ok = len(*from) > 0; ok {
-		r, *from = (*from)[0], (*from)[1:]
-	}
-	return r, ok
+	return r, true
 }
 
 // refill returns a request if the pool is running low and none is in flight.
-func (p *pool) refill() *pb.ReserveRequest {
-	target, files, others := poolWindow.Next(p.target), uint32(len(p.files)), uint32(len(p.others))
+func (p *pool) refill(policy uint32) *pb.ReserveRequest {
+	target, files, others := poolWindow.Next(p.target), uint32(len(p.files[policy])), uint32(len(p.others))
 	if p.filling || min(files, others) > target/2 {
 		return nil
 	}
 	p.target, p.filling = target, true
-	return &pb.ReserveRequest{Files: target - min(target, files), Others: target - min(target, others)}
+	return &pb.ReserveRequest{Files: target - min(target, files), Others: target - min(target, others), Policy: &policy}
 }
 
-// stock adds the usable inodes of a reply and returns the rest.
-func (p *pool) stock(reply *pb.ReserveReply, usable map[uint64]bool) (unused []proto.InodeID) {
+// stock adds the usable inodes of a reply. It returns the rest, and any that had to make room.
+func (p *pool) stock(policy uint32, reply *pb.ReserveReply, usable map[uint64]bool) (unused []proto.InodeID) {
+	if p.files == nil {
+		p.files = map[uint32][]reserved{}
+	}
+	if _, known := p.files[policy]; !known && len(p.files) == maxPooledPolicies {
+		oldest := slices.Min(slices.Collect(maps.Keys(p.files)))
+		for _, r := range p.files[oldest] {
+			unused = append(unused, r.ino)
+		}
+		delete(p.files, oldest)
+	}
 	for i, ino := range reply.Files {
 		if usable[ino] && i < len(reply.Chunks) {
-			p.files = append(p.files, reserved{proto.InodeID(ino), chunkmap.FromWire(reply.Chunks[i])})
+			p.files[policy] = append(p.files[policy], reserved{proto.InodeID(ino), chunkmap.FromWire(reply.Chunks[i])})
 		} else {
 			unused = append(unused, proto.InodeID(ino))
 		}
@@ -67,27 +83,34 @@ func (p *pool) stock(reply *pb.ReserveReply, usable map[uint64]bool) (unused []p
 }
 
 func (p *pool) remove(ino proto.InodeID) (found bool) {
-	for _, from := range []*[]reserved{&p.files, &p.others} {
-		if i := slices.IndexFunc(*from, func(r reserved) bool { return r.ino == ino }); i >= 0 {
-			*from = slices.Delete(*from, i, i+1)
+	matches := func(r reserved) bool { return r.ino == ino }
+	for policy, files := range p.files {
+		if i := slices.IndexFunc(files, matches); i >= 0 {
+			p.files[policy] = slices.Delete(files, i, i+1)
 			return true
 		}
 	}
-	return false
+	i := slices.IndexFunc(p.others, matches)
+	if i >= 0 {
+		p.others = slices.Delete(p.others, i, i+1)
+	}
+	return i >= 0
 }
 
 func (p *pool) each(visit func(proto.InodeID)) {
-	for _, r := range slices.Concat(p.files, p.others) {
-		visit(r.ino)
+	for _, list := range append(slices.Collect(maps.Values(p.files)), p.others) {
+		for _, r := range list {
+			visit(r.ino)
+		}
 	}
 }
 
 func (p *pool) clear() { *p = pool{filling: p.filling} }
 
 // takeReserved takes an inode from the pool, and refills the pool in the background.
-func (c *Cache) takeReserved(file bool) (reserved, bool) {
-	r, ok := c.pool.take(file)
-	if req := c.pool.refill(); req != nil {
+func (c *Cache) takeReserved(file bool, policy uint32) (reserved, bool) {
+	r, ok := c.pool.take(file, policy)
+	if req := c.pool.refill(policy); req != nil {
 		c.cfg.Go(func() { c.reserve(req) })
 	}
 	return r, ok
@@ -109,7 +132,7 @@ func (c *Cache) reserve(req *pb.ReserveRequest) {
 	for _, ino := range reply.Grants.GetExclusive() {
 		usable[ino] = current && !c.session.recalls.voids(proto.InodeID(ino), reply.Grants.Recalls)
 	}
-	c.unreserve(c.pool.stock(reply, usable))
+	c.unreserve(c.pool.stock(req.GetPolicy(), reply, usable))
 }
 
 // unreserve works in the background because the session's lock comes before c.mu.
@@ -128,7 +151,10 @@ func (c *Cache) unreserve(inodes []proto.InodeID) {
 func (c *Cache) AwaitPool(ctx context.Context, dir proto.InodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if p := &c.pool; !p.filling || len(p.files) > 0 && len(p.others) > 0 || c.mutableWithXattrs(dir) == nil {
+	if !c.pool.filling {
+		return false
+	}
+	if l := c.mutableWithXattrs(dir); l == nil || len(c.pool.files[l.attr.Policy]) > 0 && len(c.pool.others) > 0 {
 		return false
 	}
 	defer c.wakeOn(ctx)()

@@ -19,7 +19,7 @@ func Attr(a *pb.Attr) fstypes.Attr {
 		Mtime:  time.Unix(a.GetMtimeSec(), int64(a.GetMtimeNsec())),
 		Ctime:  time.Unix(a.GetCtimeSec(), int64(a.GetCtimeNsec())),
 		Btime:  time.Unix(a.GetBtimeSec(), int64(a.GetBtimeNsec())),
-		Change: a.GetChange(), Plain: a.GetPlain(), Volume: a.GetVolume(),
+		Change: a.GetChange(), Plain: a.GetPlain(), Volume: a.GetVolume(), Policy: a.GetPolicy(),
 	}
 }
 

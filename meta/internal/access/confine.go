@@ -82,6 +82,10 @@ func (c *Caller) readOnly() error {
 func (s *scope) confineRead(req any) (writes, known bool) {
 	switch req := req.(type) {
 	case *pb.StatFSRequest:
+		if s.outside(req.Inode) {
+			req.Inode = 0
+		}
+	case *pb.GetPolicyRequest: // its path starts at the export's root
 	case *pb.LookupRequest:
 		s.entry(&req.Parent, &req.Name)
 	case *pb.GetAttrRequest:
@@ -163,7 +167,7 @@ func (s *scope) confineWrite(req any) (known bool) {
 	case *pb.CopyRangeRequest:
 		s.inode(&req.From)
 		s.inode(&req.To)
-	case *pb.ReserveRequest:
+	case *pb.ReserveRequest, *pb.SetPolicyRequest:
 	case *pb.ReportChainFailureRequest:
 		if s.inode(&req.Inode); !s.holds(proto.InodeID(req.Inode), proto.ChunkID(req.Chunk)) {
 			req.Chunk = nowhere

@@ -22,7 +22,7 @@ func (f *fsck) checkChunks() (complete bool) {
 	f.tree.EachChunk(1, func(c state.Chunk) bool {
 		if now, live := f.cfg.Store.Chunk(c.ID); live && c.Committed {
 			f.summary.Chunks++
-			if f.cfg.Nodes.Good(now) < f.replicas {
+			if f.cfg.Nodes.Good(now) < int(now.Policy.Replicas) {
 				if reporting, _ := f.cfg.Nodes.Unreported(now); reporting > 0 {
 					complete = f.cfg.Nodes.Recent(c.ID) // a busy writer always has such chunks
 					return complete
@@ -44,11 +44,18 @@ func (f *fsck) addMisplaced(t *registry.Topology, c state.Chunk) {
 			addresses = append(addresses, member.Address)
 		}
 	}
-	remedy := "no other host can take it now: bring one back, add space to one, or decommission chunkservers that are gone; nothing is lost"
-	if f.cfg.Repair.Active(c.ID) || f.cfg.Repair.CanRelocate(t, f.tree, c) {
-		remedy = "it is being moved to another host; nothing is lost"
+	rule, problem, target := registry.ReplicaRule(c.Policy), "replicas share a host", "other host"
+	switch {
+	case !t.Labeled(c.Chain, rule):
+		problem, target = fmt.Sprintf("replicas are on chunkservers without the label %q", rule.Label), "chunkserver with that label"
+	case rule.PerRack > 0 && t.Spread(c.Chain) == len(c.Chain):
+		problem, target = "replicas share a rack", "other rack"
 	}
-	f.add(c, pb.FsckKind_FSCK_MISPLACED, fmt.Sprintf("replicas share a host (%s)", strings.Join(addresses, ", ")), remedy)
+	remedy := "no " + target + " can take it now: bring one back, add space to one, or decommission chunkservers that are gone; nothing is lost"
+	if f.cfg.Repair.Active(c.ID) || f.cfg.Repair.CanRelocate(t, f.tree, c) {
+		remedy = "it is being moved to another " + strings.TrimPrefix(target, "other ") + "; nothing is lost"
+	}
+	f.add(c, pb.FsckKind_FSCK_MISPLACED, fmt.Sprintf("%s (%s)", problem, strings.Join(addresses, ", ")), remedy)
 }
 
 // checkDegraded rechecks, under its lock, a chunk that seemed to lack good replicas. A recoverable
@@ -63,16 +70,16 @@ func (f *fsck) checkDegraded(id proto.ChunkID) {
 		return
 	}
 	good, h := f.cfg.Nodes.Good(c), f.cfg.Chains.Health(c)
-	recoverable := good > 0 || h.Recoverable()
+	recoverable, replicas := good > 0 || h.Recoverable(), int(c.Policy.Replicas)
 	var detail string
 	switch {
-	case good >= f.replicas || recoverable && (!locked || f.cfg.Repair.Active(id)):
+	case good >= replicas || recoverable && (!locked || f.cfg.Repair.Active(id)):
 		return
 	case f.cfg.Repair.Plan(c).Fence:
 		holders := h.Select(func(m registry.Member) bool { return m.Good(c.Version) })
-		detail = fmt.Sprintf("%d of %d replicas have every acknowledged byte, and may differ where a write failed", len(holders), f.replicas)
+		detail = fmt.Sprintf("%d of %d replicas have every acknowledged byte, and may differ where a write failed", len(holders), replicas)
 	case good > 0:
-		detail = fmt.Sprintf("%d of %d replicas are good", good, f.replicas)
+		detail = fmt.Sprintf("%d of %d replicas are good", good, replicas)
 	case recoverable:
 		detail = "no replica has confirmed the latest version yet"
 	default:
@@ -104,7 +111,7 @@ func (f *fsck) waitsForSpace(c state.Chunk, p health.RepairPlan) bool {
 	if len(p.Resync) > 0 {
 		return len(health.Without(p.Resync, short...)) == 0
 	}
-	return len(p.Sources) > 0 && len(short) > 0 && nodes.Others(slices.Concat(p.Keep, short)) == 0
+	return len(p.Sources) > 0 && len(short) > 0 && nodes.OthersFor(registry.ReplicaRule(c.Policy), slices.Concat(p.Keep, short)) == 0
 }
 
 // addLost describes what remains of a chunk without a good replica.
@@ -223,7 +230,7 @@ func (f *fsck) checkSurplus(surplus []registry.Stray) {
 // removeSurplus deletes a surplus replica if repair was requested, and returns the remedy.
 func (f *fsck) removeSurplus(c state.Chunk, s registry.Stray) string {
 	switch {
-	case f.cfg.Nodes.Good(c) < f.replicas:
+	case f.cfg.Nodes.Good(c) < int(c.Policy.Replicas):
 		return "it is kept until the chunk has all its replicas"
 	case f.repair && f.cfg.Collector.DeleteSurplus(f.ctx, s):
 		f.summary.Healed++

@@ -43,8 +43,10 @@ func (s *Service) Operate(ctx context.Context, req *pb.OperateRequest) (*pb.Oper
 		}
 		c.Until = state.Time{Sec: s.cfg.Now().Add(time.Duration(req.Seconds) * time.Second).Unix()}
 	case req.Move == pb.Move_MOVE_DECOMMISSION && req.On:
-		if left := s.cfg.Nodes.Staying(node); left < s.replicas {
-			return refuse(proto.Busy, fmt.Sprintf("only %d chunkservers would remain for %d replicas: add chunkservers first", left, s.replicas))
+		if why := s.needed(ctx, node); why != "" {
+			return refuse(proto.Busy, why)
+		} else if ctx.Err() != nil { // the scan was partial
+			return nil, wire.Stopping(operationNames[req.Move])
 		}
 	}
 	if _, err := s.cfg.Store.Propose(c); err != nil {
@@ -57,6 +59,34 @@ func (s *Service) Operate(ctx context.Context, req *pb.OperateRequest) (*pb.Oper
 		return nil, wire.Stopping(operationNames[req.Move])
 	}
 	return reply, nil
+}
+
+// needed says why the cluster cannot do without a chunkserver, or returns "": the default policy, or
+// that of a chunk there, could not be met.
+func (s *Service) needed(ctx context.Context, node proto.NodeID) string {
+	var policies []proto.Policy
+	var several bool
+	s.cfg.Store.Read(func(st *state.State) { policies, several = append(policies, st.DefaultPolicy()), st.HasPolicies() })
+	if left, p := s.cfg.Nodes.Staying(node), policies[0]; left < int(p.Replicas) {
+		return fmt.Sprintf("only %d chunkservers would remain for %d replicas: add chunkservers first", left, p.Replicas)
+	}
+	if !several {
+		return ""
+	}
+	s.cfg.Store.EachChunk(ctx, func(_ *state.State, c state.Chunk) bool {
+		here := !c.IsShard() && slices.Contains(c.Chain, node) || c.Coded() && slices.Contains(c.Coding.Nodes(), node)
+		if here && c.Committed && !slices.Contains(policies, c.Policy) {
+			policies = append(policies, c.Policy)
+		}
+		return true
+	})
+	topology, site := s.cfg.Nodes.Topology(), s.cfg.Nodes.Site(node)
+	for _, p := range policies {
+		if lacks := topology.Lacks(p, node); lacks != "" && site.Offers(p.Label) {
+			return fmt.Sprintf("the policy (%v) needs it, so add chunkservers or change the policy first. Without it, %s", p, lacks)
+		}
+	}
+	return ""
 }
 
 // chunksOn counts the chunks that have the node in their chain. For maintenance it also counts the

@@ -43,10 +43,9 @@ type Config struct {
 
 // Service answers operators.
 type Service struct {
-	cfg      Config
-	cluster  state.Config
-	replicas int
-	started  time.Time
+	cfg     Config
+	cluster state.Config
+	started time.Time
 
 	mu      sync.Mutex // held while counting, so that one scan serves all callers
 	counted time.Time
@@ -55,8 +54,7 @@ type Service struct {
 
 // New returns a Service.
 func New(cfg Config) *Service {
-	cluster := cfg.Store.Config()
-	return &Service{cfg: cfg, cluster: cluster, replicas: int(cluster.Replicas), started: cfg.Now()}
+	return &Service{cfg: cfg, cluster: cfg.Store.Config(), started: cfg.Now()}
 }
 
 // Status describes the log, the namespace, the chunks and the chunkservers. The caller adds what it
@@ -65,19 +63,23 @@ func New(cfg Config) *Service {
 func (s *Service) Status(term context.Context) *pb.StatusReply {
 	var stats state.Stats
 	var rebalancing bool
-	s.cfg.Store.Read(func(st *state.State) { stats, rebalancing = st.Stats(), st.Rebalancing() })
+	var policy proto.Policy
+	s.cfg.Store.Read(func(st *state.State) { stats, rebalancing, policy = st.Stats(), st.Rebalancing(), st.DefaultPolicy() })
 	log, counts := s.cfg.Store.Status(), s.countChunks(term, stats.Chunks)
 	total, free := s.cfg.Nodes.Space()
 	reply := &pb.StatusReply{
 		Cluster: s.cluster.Cluster.String(), Epoch: uint64(s.cluster.Epoch),
-		Replicas: s.cluster.Replicas, MinReplicas: s.cluster.MinReplicas, ChunkSize: s.cluster.ChunkSize,
+		Replicas: uint32(policy.Replicas), MinReplicas: uint32(policy.MinReplicas), ChunkSize: s.cluster.ChunkSize,
 		LogIndex: log.LastIndex, CheckpointIndex: log.CheckpointIndex,
 		UptimeSeconds: uint64(s.cfg.Now().Sub(s.started).Seconds()), MemoryBytes: liveHeap(),
 		Files: stats.Named(), Directories: stats.Directories, OtherInodes: stats.Others,
 		Nodes: s.cfg.Nodes.Status(), TotalBytes: total, FreeBytes: free,
 		SafeMode: s.cfg.InSafeMode(), Repair: s.cfg.Repair.Status(), Rebalancing: rebalancing,
+		Policies: &pb.PolicyStatus{
+			DefaultPolicy: policy.Wire(), Converting: &pb.PolicyAmount{Chunks: counts.Converting, Bytes: counts.ConvertingBytes},
+		},
 		Chunks: &pb.ChunkStatus{
-			Total: stats.Chunks, Assigned: stats.Assigned, ToDelete: s.cfg.Collector.Pending(), Misplaced: counts.misplaced,
+			Total: stats.Chunks, Assigned: stats.Assigned, ToDelete: s.cfg.Collector.Pending(), Misplaced: counts.Misplaced,
 			UnderReplicated: counts.UnderReplicated, Missing: counts.Missing, CorruptReplicas: counts.corrupt,
 		},
 	}
@@ -102,7 +104,7 @@ func liveHeap() uint64 {
 // chunkCounts counts committed chunks by condition, and corrupt replicas.
 type chunkCounts struct {
 	repair.Census
-	misplaced, corrupt uint64
+	corrupt uint64
 }
 
 // Counting scans every chunk, so a large cluster reuses the result for a while.
@@ -120,10 +122,8 @@ func (s *Service) countChunks(ctx context.Context, total uint64) chunkCounts {
 	}
 	var counts chunkCounts
 	topology := s.cfg.Nodes.Topology()
-	s.cfg.Store.EachChunk(ctx, func(_ *state.State, c state.Chunk) bool {
-		if counts.Add(s.cfg.Nodes, c, s.cfg.Nodes.Good(c), s.replicas) && s.cfg.Repair.Misplaced(topology, c) {
-			counts.misplaced++
-		}
+	s.cfg.Store.EachChunk(ctx, func(st *state.State, c state.Chunk) bool {
+		s.cfg.Repair.Count(&counts.Census, topology, st, c, s.cfg.Nodes.Good(c))
 		return true
 	})
 	counts.corrupt = s.countCorrupt()

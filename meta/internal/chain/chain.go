@@ -66,10 +66,9 @@ type Config struct {
 
 // Manager changes chains for one term of leadership.
 type Manager struct {
-	cfg         Config
-	started     time.Time
-	chunkSize   uint64
-	minReplicas int
+	cfg       Config
+	started   time.Time
+	chunkSize uint64
 
 	accusers     *lru.Cache[proto.ChunkID, proto.NodeID] // the last member to blame its successor
 	spaceRetries *lru.Cache[proto.ChunkID, uint64]       // Reclaimer.Deleted at the last retry
@@ -83,7 +82,7 @@ type Manager struct {
 // New returns a Manager. Run must be started for dead writers to be fenced.
 func New(cfg Config) *Manager {
 	cluster := cfg.Store.Config()
-	m := &Manager{cfg: cfg, started: cfg.Now(), chunkSize: cluster.ChunkSize, minReplicas: int(cluster.MinReplicas)}
+	m := &Manager{cfg: cfg, started: cfg.Now(), chunkSize: cluster.ChunkSize}
 	m.accusers, _ = lru.New[proto.ChunkID, proto.NodeID](maxRemembered) // fails only for a size below 1
 	m.spaceRetries, _ = lru.New[proto.ChunkID, uint64](maxRemembered)
 	m.fencing = fenceQueue{wake: make(chan struct{}, 1), queued: map[proto.ChunkID]bool{}, hidden: map[proto.ChunkID]int{}}

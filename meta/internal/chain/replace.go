@@ -206,6 +206,13 @@ func (m *Manager) replace(ctx context.Context, c state.Chunk, f failure) (state.
 	return c, unavailable("the chunkservers did not confirm the new chain; try again")
 }
 
+func minReplicas(c state.Chunk) int { return int(c.Policy.MinReplicas) }
+
+// labeled returns the nodes that have the rule's label.
+func (m *Manager) labeled(nodes []proto.NodeID, rule registry.Rule) []proto.NodeID {
+	return health.Filter(nodes, func(node proto.NodeID) bool { return m.cfg.Nodes.Site(node).Offers(rule.Label) })
+}
+
 // swapAccuser records the predecessor of the first suspect that has one. It returns the member
 // recorded for the chunk's previous failure, or 0.
 func (m *Manager) swapAccuser(c state.Chunk, suspects []proto.NodeID) proto.NodeID {
@@ -232,8 +239,8 @@ func (m *Manager) fallBack(ctx context.Context, c, writable state.Chunk, suspect
 	if survivors = health.Without(dropped, failed...); len(survivors) == 0 {
 		return nil, nil, cause
 	}
-	missing := max(0, m.minReplicas-len(survivors))
-	joiners, err = m.cfg.Nodes.Extend(survivors, missing, missing, suspects...)
+	missing := max(0, minReplicas(c)-len(survivors))
+	joiners, err = m.cfg.Nodes.Extend(registry.ReplicaRule(c.Policy), survivors, missing, missing, suspects...)
 	return survivors, joiners, err
 }
 
@@ -296,19 +303,19 @@ func (m *Manager) nextChain(h health.Chain, f failure, accuser proto.NodeID) (su
 			return fail(proto.Unavailable, "a chunkserver of the chain is full and another has failed; try again")
 		}
 		if m.cfg.Nodes.Awaits(chain) {
-			return fail(proto.TooFewReplicas, short+"others may reconnect shortly", len(survivors), len(chain), m.minReplicas)
+			return fail(proto.TooFewReplicas, short+"others may reconnect shortly", len(survivors), len(chain), minReplicas(h.Chunk))
 		}
-		return fail(proto.NoSpace, short+"all others are full", len(survivors), len(chain), m.minReplicas)
+		return fail(proto.NoSpace, short+"all others are full", len(survivors), len(chain), minReplicas(h.Chunk))
 	}
 	if joiners, ok := m.joiners(h, all, f); ok {
 		return all, joiners, nil
 	}
 	switch {
 	case len(all) > 0 && m.lacksOnlySpace(h, all, f) && !m.cfg.Nodes.Awaits(chain):
-		return fail(proto.NoSpace, "no chunkserver has space for another replica; at least %d are needed", m.minReplicas)
+		return fail(proto.NoSpace, "no chunkserver has space for another replica; at least %d are needed", minReplicas(h.Chunk))
 	case len(all) > 0:
 		return fail(proto.TooFewReplicas, "%d of %d replicas are left and no chunkserver can take another; at least %d are needed",
-			len(all), len(chain), m.minReplicas)
+			len(all), len(chain), minReplicas(h.Chunk))
 	case m.isLost(h):
 		return fail(proto.IO, "no member of the chain has a replica any more")
 	}
@@ -318,19 +325,19 @@ func (m *Manager) nextChain(h health.Chain, f failure, accuser proto.NodeID) (su
 // joiners chooses the chunkservers that bring the survivors up to min-replicas. It fails if there
 // are too few, or no survivor to copy from.
 func (m *Manager) joiners(h health.Chain, survivors []proto.NodeID, f failure) (joiners []proto.NodeID, ok bool) {
-	missing := m.minReplicas - len(survivors)
+	rule, missing := registry.ReplicaRule(h.Chunk.Policy), minReplicas(h.Chunk)-len(survivors)
 	if missing <= 0 || len(survivors) == 0 {
 		return nil, missing <= 0
 	}
-	refill, exclude := h.Refillable(f.unwritten, f.suspects), h.Chunk.Chain
+	refill, exclude := m.labeled(h.Refillable(f.unwritten, f.suspects), rule), h.Chunk.Chain
 	if f.full { // any heartbeat makes a full suspect look usable again
 		exclude = slices.Concat(exclude, f.suspects, f.tooSmall)
 	}
-	others, err := m.cfg.Nodes.Extend(survivors, missing, missing, exclude...)
+	others, err := m.cfg.Nodes.Extend(rule, survivors, missing, missing, exclude...)
 	if err != nil && len(refill) < missing {
 		return nil, false
 	}
 	// A member that lost its replica rejoins only if it adds a host or no other server can join.
-	joiners = m.cfg.Nodes.Topology().Choose(survivors, slices.Concat(others, refill), missing)
+	joiners = m.cfg.Nodes.Topology().Choose(survivors, slices.Concat(others, refill), missing, rule)
 	return joiners, joiners != nil
 }

@@ -27,10 +27,10 @@ func (m *Manager) replaceOrReclaim(ctx context.Context, c state.Chunk, f failure
 	}
 	err = m.cfg.Reclaimer.AfterReclaim(ctx, func() (err error) {
 		full := nodes.ShortOf(0)
-		withSpace := len(health.Without(c.Chain, full...)) + nodes.Others(c.Chain)
+		withSpace := len(health.Without(c.Chain, full...)) + nodes.OthersFor(registry.ReplicaRule(c.Policy), c.Chain)
 		deleted := m.cfg.Reclaimer.Deleted()
 		switch {
-		case f.full && withSpace < m.minReplicas && !nodes.Awaits(c.Chain): // a shorter chain would fail too
+		case f.full && withSpace < minReplicas(c) && !nodes.Awaits(c.Chain): // a shorter chain would fail too
 		case !reportsSpace && deleted == 0: // nothing new is known
 		case m.allowSpaceRetry(c.ID, deleted):
 			if f.full {
@@ -40,7 +40,7 @@ func (m *Manager) replaceOrReclaim(ctx context.Context, c state.Chunk, f failure
 			return err
 		}
 		return proto.E(proto.NoSpace, "", "",
-			fmt.Sprintf("fewer than %d chunkservers have free space and inodes; delete files or add chunkservers", m.minReplicas))
+			fmt.Sprintf("fewer than %d chunkservers have free space and inodes; delete files or add chunkservers", minReplicas(c)))
 	})
 	if err != nil {
 		m.spaceRetries.Remove(c.ID)

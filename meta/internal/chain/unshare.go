@@ -7,6 +7,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -41,7 +42,9 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Commands.CopyTimeout)
 	defer cancel()
 	var shared state.Chunk
+	var policy proto.Policy // of the file, which the chunk's may exceed
 	m.cfg.Store.Read(func(st *state.State) {
+		policy, _ = st.PolicyOf(ino)
 		st.FileChunks(ino, index, 1, func(c state.Chunk) bool {
 			shared = c
 			return false
@@ -52,11 +55,15 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 	}
 	m.query(ctx, shared, nil)
 	sources := m.Health(shared).Sources()
-	if len(sources) < m.minReplicas {
+	if len(sources) < min(int(policy.MinReplicas), len(shared.Chain)) {
 		return proto.E(proto.TooFewReplicas, "", command.Subject(shared), "too few replicas are available to copy it")
 	}
+	members, err := m.placeClone(policy, sources)
+	if err != nil {
+		return err
+	}
 	result, err := m.cfg.Store.Propose(&state.AssignChunks{
-		Header: state.Header{Cred: by, Now: store.Time(m.cfg.Now())}, Inode: ino, First: index, Chains: [][]proto.NodeID{m.placeClone(sources)},
+		Header: state.Header{Cred: by, Now: store.Time(m.cfg.Now())}, Inode: ino, First: index, Chains: [][]proto.NodeID{members},
 	})
 	if err != nil {
 		return err
@@ -80,17 +87,23 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 }
 
 // placeClone places a clone on the holders of the original, which can copy locally. Other
-// chunkservers stand in for holders that are full or leaving.
-func (m *Manager) placeClone(sources []proto.NodeID) []proto.NodeID {
-	keep := health.Filter(sources, m.cfg.Nodes.Roomy)
-	if len(keep) == len(sources) {
-		return sources
+// chunkservers stand in for holders that are full, leaving or without the policy's label.
+func (m *Manager) placeClone(p proto.Policy, sources []proto.NodeID) ([]proto.NodeID, error) {
+	rule, least, topology := registry.ReplicaRule(p), int(p.MinReplicas), m.cfg.Nodes.Topology()
+	want := max(least, min(rule.Copies, len(sources)))
+	holders := m.labeled(sources, rule)
+	best := func(nodes []proto.NodeID) []proto.NodeID { // in chain order
+		return health.Without(nodes, health.Without(nodes, topology.Choose(nil, nodes, want, rule)...)...)
 	}
-	others, err := m.cfg.Nodes.Extend(keep, len(sources)-len(keep), m.minReplicas-len(keep))
-	if err != nil {
-		return sources
+	keep := best(health.Filter(holders, m.cfg.Nodes.Roomy))
+	if len(keep) == want {
+		return keep, nil
 	}
-	return append(keep, others...)
+	others, err := m.cfg.Nodes.Extend(rule, keep, want-len(keep), least-len(keep))
+	if err != nil && len(holders) >= least {
+		return best(holders), nil
+	}
+	return append(keep, others...), err
 }
 
 // fillClone is steps 2 and 3 of Unshare.

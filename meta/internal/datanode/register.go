@@ -49,6 +49,9 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 	if err != nil || proto.Incarnation(p.incarnation).Start() == 0 || p.address == "" || len(p.address) > state.MaxAddress {
 		return nil, p.refusal(proto.Malformed, "a valid instance, incarnation and address are required")
 	}
+	if err := siteOf(req).Validate(); err != nil {
+		return nil, p.refusal(proto.Invalid, "%v", err)
+	}
 	if err := s.cfg.Freshness.CheckChunkserver(ctx, req); err != nil {
 		return nil, err
 	}
@@ -103,6 +106,11 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 func (s *Service) admit(node proto.NodeID, req *pb.RegisterDataNodeRequest) (*pb.RegisterDataNodeReply, error) {
 	who := registry.Identity{Node: node, Instance: req.Instance, Incarnation: req.Incarnation, Address: req.Address, Version: req.Version}
 	who.Queryable = proto.LevelRangeOf(req.Levels).Max >= proto.FeatureLevel4
+	site := siteOf(req)
+	who.Site, who.NoShards = &site, proto.LevelRangeOf(req.Levels).Max < proto.FeatureLevel6
+	if err := s.logSite(node, site); err != nil {
+		return nil, &proto.Error{Kind: proto.KindOf(err), Op: opRegister, Subject: req.Address, Err: err}
+	}
 	if err := s.cfg.Nodes.Register(who, req.Disks, req.Chunks); err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // safePermille is the share of committed chunks that must have a confirmed replica.
@@ -51,8 +52,8 @@ func (s *SafeMode) Active() bool {
 // Capacity measures the free space of the cluster and tells watchers when it runs out or returns.
 // That is only a hint: clients stop buffering writes, but refuse none because of it.
 type Capacity struct {
-	nodes   *registry.Registry
-	cluster state.Config
+	nodes  *registry.Registry
+	policy atomic.Pointer[proto.Policy] // the cluster's default
 
 	mu      sync.Mutex
 	full    bool
@@ -60,13 +61,21 @@ type Capacity struct {
 }
 
 // NewCapacity returns a Capacity that is not full until Update says so.
-func NewCapacity(nodes *registry.Registry, cluster state.Config) *Capacity {
-	return &Capacity{nodes: nodes, cluster: cluster, changed: make(chan struct{})}
+func NewCapacity(nodes *registry.Registry, policy proto.Policy) *Capacity {
+	c := &Capacity{nodes: nodes, changed: make(chan struct{})}
+	c.SetDefault(policy)
+	return c
 }
 
-// Measure returns how much file data the cluster can place.
+// SetDefault follows the cluster's default policy.
+func (c *Capacity) SetDefault(policy proto.Policy) { c.policy.Store(&policy) }
+
+// Default returns the cluster's default policy.
+func (c *Capacity) Default() proto.Policy { return *c.policy.Load() }
+
+// Measure returns how much file data the cluster can place under its default policy.
 func (c *Capacity) Measure() registry.Capacity {
-	return c.nodes.Capacity(int(c.cluster.Replicas), int(c.cluster.MinReplicas))
+	return c.nodes.Capacity(c.Default())
 }
 
 // Update is Measure that also notifies watchers.

@@ -53,16 +53,15 @@ type Config struct {
 
 // Collector deletes replicas.
 type Collector struct {
-	cfg      Config
-	replicas int
-	queue    *deleteQueue
-	deleted  atomic.Uint64
-	foreign  atomic.Uint64 // reports of chunks that were never issued
+	cfg     Config
+	queue   *deleteQueue
+	deleted atomic.Uint64
+	foreign atomic.Uint64 // reports of chunks that were never issued
 }
 
 // New returns a Collector that deletes nothing until Run is called.
 func New(cfg Config) *Collector {
-	return &Collector{cfg: cfg, replicas: int(cfg.Store.Config().Replicas), queue: newDeleteQueue()}
+	return &Collector{cfg: cfg, queue: newDeleteQueue()}
 }
 
 // Run deletes replicas until ctx ends.
@@ -178,7 +177,7 @@ func (g *Collector) DeleteSurplus(ctx context.Context, s registry.Stray) (delete
 	}
 	defer unlock()
 	c, live := g.cfg.Store.Chunk(s.Chunk)
-	if !live || slices.Contains(c.Chain, s.Node) || g.cfg.Nodes.Good(c) < g.replicas || g.cfg.Nodes.Recent(c.ID) {
+	if !live || slices.Contains(c.Chain, s.Node) || g.cfg.Nodes.Good(c) < int(c.Policy.Replicas) || g.cfg.Nodes.Recent(c.ID) {
 		return false
 	}
 	if err := g.cfg.Commands.Delete(ctx, s.Node, c.ID, s.Replica.Version, "not in the chain"); err != nil {

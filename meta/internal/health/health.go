@@ -13,7 +13,7 @@ const (
 	// FirstVersion is the version of a newly assigned chunk.
 	FirstVersion proto.Version = 1
 	// MaxReplicas is the longest chain: the registry has one presence bit per member.
-	MaxReplicas = 8
+	MaxReplicas = proto.MaxReplicas
 )
 
 // Status is how far a member of a chain can be trusted.

@@ -63,6 +63,7 @@ func (h Chain) PlanRepair(replicas, minReplicas int) (p RepairPlan) {
 	case len(p.Keep) > len(p.Sources) && len(p.Sources) >= minReplicas:
 		return RepairPlan{}
 	}
+	p.Refill = p.Refill[:min(len(p.Refill), max(0, replicas-len(p.Keep)))] // the policy may want fewer now
 	p.Add = max(0, replicas-len(p.Keep)-len(p.Refill))
 	return p
 }
@@ -84,12 +85,13 @@ type MovePlan struct {
 	Leaving []proto.NodeID // good members that leave
 	Refill  []proto.NodeID // connected members without a replica, left by an interrupted move
 	Add     int            // replicas to add before any leaves
+	Prune   bool           // nobody leaves, but lost members are dropped because the others suffice
 
 	slow []proto.NodeID // those of Leaving with slow disks
 }
 
 // Needed reports whether there is anything to do now.
-func (p MovePlan) Needed() bool { return len(p.Leaving) > 0 }
+func (p MovePlan) Needed() bool { return len(p.Leaving) > 0 || p.Prune }
 
 // Sources lists the good members that are not slow, or all of them if all are slow.
 func (p MovePlan) Sources() []proto.NodeID {

@@ -130,7 +130,7 @@ func (r *Reconciler) finish() error {
 // adoption moves a chunk to a newer version. Former members fill the chain, and repair gives them
 // the data.
 func (r *Reconciler) adoption(c state.Chunk, version proto.Version, holders []proto.NodeID) *state.SetChain {
-	size := min(max(len(holders), int(r.cfg.Store.Config().Replicas)), health.MaxReplicas)
+	size := min(max(len(holders), int(c.Policy.Replicas)), health.MaxReplicas)
 	if c.IsShard() {
 		size = 1
 	}

@@ -1,9 +1,9 @@
-// Package repair keeps every committed chunk at its number of good replicas, and moves replicas
+// Package repair keeps every committed chunk at its policy's number of good replicas, and moves replicas
 // that are in the wrong place. A Scheduler lives for one term of leadership; what operators have
 // requested is in the log, so the next term resumes it.
 //
 // A scan of all chunks queues those that can be helped, the ones with the fewest good replicas
-// first and moves last. A job on one chunk is one of these:
+// first, then those whose policy has been raised, and moves last. A job on one chunk is one of these:
 //
 //   - A resync of lagging members, or block-level repair if all replicas are corrupt. These run in
 //     safe mode too, because the chunk is unusable until then.
@@ -18,7 +18,7 @@
 //
 //   - A chunkserver takes part in at most Config.Streams copies, each at its share of Config.Rate.
 //   - A move never lowers the number of good replicas. Rebalancing, relocation and trimming never
-//     cost a chunk a host that it needs.
+//     cost a chunk a label, host or rack that it needs.
 //   - A sole source is verified before other members are dropped for it.
 //   - A replica newer than the log is never overwritten.
 //

@@ -104,7 +104,7 @@ func (s *Scheduler) repairJob(c state.Chunk, it item) job {
 	return job{nodes: slices.Concat(sources[:1], targets), run: func(ctx context.Context) int {
 		targets := s.withoutNewer(c, targets)
 		members := slices.Concat(p.Keep, targets)
-		if len(targets) == 0 || len(members) < s.minReplicas || !s.cfg.Chains.VerifySoleSource(ctx, c, sources) {
+		if len(targets) == 0 || len(members) < min(int(c.Policy.MinReplicas), len(c.Chain)) || !s.cfg.Chains.VerifySoleSource(ctx, c, sources) {
 			return 0
 		}
 		_, copies := s.extend(ctx, c, it, members, sources, targets, chain.Repair)
@@ -123,12 +123,12 @@ func (s *Scheduler) moveJob(c state.Chunk, it item) job {
 	if !p.Needed() || s.cfg.InSafeMode() {
 		return job{}
 	}
-	targets := s.place(c, it, p.Keep, p.Refill, p.Add)
+	targets := s.place(c, it, p.Keep, p.Refill, min(p.Add, health.MaxReplicas-len(p.Keep)-len(p.Leaving)))
 	sources := s.queue.byLoad(slices.Concat(p.Keep, p.Leaving))
 	if p.Add > 0 && (len(targets) == 0 || s.queue.isBusy(sources[0])) {
 		return job{blocked: true}
 	}
-	if !s.permitsMove(topology, it, p, targets) {
+	if !permitsMove(topology, rule(c), it, p, targets) {
 		return job{}
 	}
 	nodes := slices.Concat(sources[:1], targets)
@@ -189,8 +189,11 @@ func (s *Scheduler) move(ctx context.Context, c state.Chunk, it item, p health.M
 		}
 	}
 	stay := slices.Concat(p.Keep, targets)
-	if len(stay) < s.replicas {
+	if len(stay) < replicas(c) {
 		return copies // the old members leave once there are enough new ones
+	}
+	if len(targets) == 0 && !s.cfg.Chains.VerifySoleSource(ctx, c, stay) {
+		return 0
 	}
 	if next, ok := s.setChain(c, stay, chain.Move); ok {
 		s.cfg.Chains.Resync(ctx, next, stay)
@@ -228,7 +231,7 @@ func (s *Scheduler) copyRate(writersWait bool) uint64 {
 // place chooses the targets of a copy, preferring members without a replica.
 func (s *Scheduler) place(c state.Chunk, it item, keep, refill []proto.NodeID, want int) []proto.NodeID {
 	return s.cfg.Nodes.PlaceCopies(registry.Copies{
-		Chunk: c.ID, Bytes: it.bytes, Want: want, Keep: keep, Prefer: refill, Busy: s.queue.isBusy, CanWait: it.leaving,
+		Rule: rule(c), Chunk: c.ID, Bytes: it.bytes, Want: want, Keep: keep, Prefer: refill, Busy: s.queue.isBusy, CanWait: it.leaving,
 		Allowed: func(node proto.NodeID) bool {
 			return slices.Contains(refill, node) || !slices.Contains(c.Chain, node) && (it.from == 0 || slices.Contains(it.to, node))
 		},

@@ -9,18 +9,18 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// A chunk is misplaced when it breaks the rule of registry.Topology. Writes and repairs put a
+// A chunk is misplaced when it breaks the registry.Rule of its policy. Writes and repairs put a
 // second replica on a host while the other hosts are down or full, because that is safer than no
 // replica. An ordinary move relocates it once a host can take it, and trims the surplus members
-// that an interrupted move leaves in a chain.
+// that an interrupted move or a lowered policy leaves in a chain.
 
 // Misplaced reports whether the good replicas of a fully replicated chunk break the rule.
 func (s *Scheduler) Misplaced(t *registry.Topology, c state.Chunk) bool {
 	holders := c.Chain
-	if len(holders) > s.replicas { // the target of a move may have nothing yet
+	if len(holders) > replicas(c) { // the target of a move may have nothing yet
 		holders = s.cfg.Chains.Health(c).Sources()
 	}
-	return t.Misplaced(holders, s.replicas)
+	return t.Misplaced(holders, rule(c))
 }
 
 // CanRelocate reports whether a move could improve a chunk's placement now.
@@ -30,7 +30,7 @@ func (s *Scheduler) CanRelocate(t *registry.Topology, st *state.State, c state.C
 
 // needsRelocation reports whether a fully replicated chunk is to be relocated or trimmed now.
 func (s *Scheduler) needsRelocation(t *registry.Topology, st *state.State, c state.Chunk) bool {
-	if len(c.Chain) <= s.replicas && t.Relocatable(c.Chain, s.replicas, 0) == 0 {
+	if len(c.Chain) <= replicas(c) && t.Relocatable(c.Chain, rule(c), 0) == 0 {
 		return false
 	}
 	return s.relocations.Due(c.ID, s.cfg.Now()) && s.CanRelocate(t, st, c)
@@ -48,32 +48,36 @@ func (s *Scheduler) planRelocation(t *registry.Topology, c state.Chunk, bytes ui
 		}
 		holders = append(holders, member.Node)
 	}
-	count := len(holders) - s.replicas
+	count := len(holders) - replicas(c)
 	if count == 0 {
-		count = min(t.Relocatable(holders, s.replicas, bytes), health.MaxReplicas-s.replicas)
+		count = min(t.Relocatable(holders, rule(c), bytes), health.MaxReplicas-replicas(c))
 	}
-	keep := t.Choose(nil, holders, len(holders)-count)
-	return h.PlanMove(s.replicas, func(member registry.Member) bool {
+	if count == 0 && len(holders) < len(c.Chain) && !slices.Contains(h.Status, health.Pending) && !slices.Contains(h.Status, health.Lagging) {
+		return health.MovePlan{Keep: holders, Prune: true}
+	}
+	keep := t.Choose(nil, holders, len(holders)-count, rule(c))
+	return h.PlanMove(replicas(c), func(member registry.Member) bool {
 		return member.Good(c.Version) && !slices.Contains(keep, member.Node)
 	})
 }
 
 // planLeaving plans the move off decommissioned members and slow disks, and off from if not 0.
 func (s *Scheduler) planLeaving(c state.Chunk, from proto.NodeID) health.MovePlan {
-	return s.cfg.Chains.Health(c).PlanMove(s.replicas, func(member registry.Member) bool {
+	return s.cfg.Chains.Health(c).PlanMove(replicas(c), func(member registry.Member) bool {
 		return member.Leaving || member.Node == from
 	})
 }
 
 // permitsMove applies the rule to the outcome of a move. Replicas that have to leave take the best
-// place there is. Any other move must cost no host, and a relocation must gain one with each copy.
-func (s *Scheduler) permitsMove(t *registry.Topology, it item, p health.MovePlan, targets []proto.NodeID) bool {
+// place there is. Any other move must cost no label, host or rack, and a relocation must gain one
+// with each copy.
+func permitsMove(t *registry.Topology, rule registry.Rule, it item, p health.MovePlan, targets []proto.NodeID) bool {
 	before, after := slices.Concat(p.Keep, p.Leaving), slices.Concat(p.Keep, targets)
 	switch {
 	case it.leaving:
 		return true
 	case it.relocate && len(targets) > 0:
-		return t.Spread(after) == t.Spread(before)+len(targets)
+		return t.Improves(before, targets, rule) && (len(after) < rule.Copies || t.Preserves(before, after, rule))
 	}
-	return t.Preserves(before, after, s.replicas)
+	return t.Preserves(before, after, rule)
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -16,6 +17,7 @@ type item struct {
 	good  int    // replicas
 	bytes uint64 // in the chunk
 	hot   bool   // it is being written, so writers wait for the copy
+	short bool   // it has lost nothing, but its policy wants more replicas
 
 	leaving     bool           // some members must give it up
 	materialize bool           // it is leaving, uncommitted, and not all members have a replica
@@ -25,6 +27,20 @@ type item struct {
 }
 
 func (it item) isMove() bool { return it.leaving || it.relocate || it.from != 0 }
+
+// ranks is the number of values of item.rank.
+const ranks = 2*health.MaxReplicas + 2
+
+// rank orders the work: repairs by good replicas, then the additions that policies want, then moves.
+func (it item) rank() int {
+	switch {
+	case it.isMove():
+		return ranks - 1
+	case it.short:
+		return health.MaxReplicas + 1 + it.good
+	}
+	return it.good
+}
 
 // backlog counts all the work that a scan found, queued or not.
 type backlog struct {

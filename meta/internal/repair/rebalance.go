@@ -130,15 +130,15 @@ func (s *Scheduler) movable(ctx context.Context, b imbalance) (batch []item, mor
 		after := slices.Clone(c.Chain)
 		fits := slices.ContainsFunc(b.to, func(node proto.NodeID) bool {
 			after[at] = node
-			return !slices.Contains(c.Chain, node) && topology.Preserves(c.Chain, after, s.replicas)
+			return !slices.Contains(c.Chain, node) && topology.Labeled(after[at:at+1], rule(c)) && topology.Preserves(c.Chain, after, rule(c))
 		})
 		if !fits {
 			return true
 		}
-		it := item{chunk: c.ID, good: s.replicas, bytes: s.Length(st, c), from: b.from, to: b.to}
+		it := item{chunk: c.ID, good: replicas(c), bytes: s.Length(st, c), from: b.from, to: b.to}
 		switch {
 		case it.bytes == 0 || it.bytes > 2*b.excess: // useless, or it would reverse the imbalance
-		case s.cfg.Nodes.Recent(c.ID) || s.cfg.Nodes.Good(c) < s.replicas:
+		case s.cfg.Nodes.Recent(c.ID) || s.cfg.Nodes.Good(c) < replicas(c):
 			more = true
 		default:
 			if batch = append(batch, it); len(batch) == 2*maxBatch {

@@ -52,11 +52,10 @@ type Config struct {
 
 // Scheduler finds and runs repairs and moves.
 type Scheduler struct {
-	cfg                   Config
-	replicas, minReplicas int
-	chunkSize             uint64
-	queue                 *queue
-	relocations           chain.Backoffs
+	cfg         Config
+	chunkSize   uint64
+	queue       *queue
+	relocations chain.Backoffs
 
 	// These belong to the goroutine of Run.
 	hot       hotChunks
@@ -65,12 +64,12 @@ type Scheduler struct {
 
 // New returns a Scheduler that does nothing until Run is called.
 func New(cfg Config) *Scheduler {
-	cluster := cfg.Store.Config()
-	return &Scheduler{
-		cfg: cfg, replicas: int(cluster.Replicas), minReplicas: int(cluster.MinReplicas), chunkSize: cluster.ChunkSize,
-		queue: newQueue(cfg.Streams),
-	}
+	return &Scheduler{cfg: cfg, chunkSize: cfg.Store.Config().ChunkSize, queue: newQueue(cfg.Streams)}
 }
+
+func replicas(c state.Chunk) int { return int(c.Policy.Replicas) }
+
+func rule(c state.Chunk) registry.Rule { return registry.ReplicaRule(c.Policy) }
 
 // Run scans and starts jobs until ctx ends. It returns when its jobs have.
 func (s *Scheduler) Run(ctx context.Context) {
@@ -149,15 +148,11 @@ func (s *Scheduler) findWork(ctx context.Context) ([]item, backlog) {
 	for _, node := range s.cfg.Nodes.Decommissioned() {
 		sc.total.toMove[node] = 0 // it is reported as empty only if a whole scan finds nothing
 	}
-	var byUrgency [health.MaxReplicas + 1][]item // by good replicas, then moves
+	var byUrgency [ranks][]item
 	s.cfg.Store.EachChunk(ctx, func(st *state.State, c state.Chunk) bool {
 		if it, ok := sc.examine(st, c); ok {
 			sc.total.add(it)
-			rank := it.good
-			if it.isMove() {
-				rank = health.MaxReplicas
-			}
-			if len(byUrgency[rank]) < maxQueued {
+			if rank := it.rank(); len(byUrgency[rank]) < maxQueued {
 				byUrgency[rank] = append(byUrgency[rank], it)
 			}
 		}
@@ -183,7 +178,8 @@ func (s *Scheduler) findWork(ctx context.Context) ([]item, backlog) {
 func (sc *scan) examine(st *state.State, c state.Chunk) (it item, ok bool) {
 	nodes := sc.cfg.Nodes
 	it = item{chunk: c.ID, good: nodes.Good(c)}
-	sc.total.census.Add(nodes, c, it.good, sc.replicas)
+	verdict := sc.Count(sc.total.census, sc.topology, st, c, it.good)
+	it.short = verdict == Short
 	counted := false
 	if sc.anyLeaving {
 		var movable bool
@@ -192,7 +188,7 @@ func (sc *scan) examine(st *state.State, c state.Chunk) (it item, ok bool) {
 	}
 	if !c.Committed {
 		if st.Reserved(c.Inode) {
-			if !nodes.Stay(c.Chain) || sc.topology.Relocatable(c.Chain, sc.replicas, 0) > 0 {
+			if !nodes.Stay(c.Chain) || sc.topology.Relocatable(c.Chain, rule(c), 0) > 0 {
 				sc.reserved = append(sc.reserved, c.Inode)
 			}
 			return it, false
@@ -202,8 +198,10 @@ func (sc *scan) examine(st *state.State, c state.Chunk) (it item, ok bool) {
 		}
 		it.materialize, it.leaving = !it.leaving, true
 	}
-	if it.good >= sc.replicas && !it.leaving {
-		if it.relocate = sc.needsRelocation(sc.topology, st, c); !it.relocate {
+	if it.good >= replicas(c) && !it.leaving {
+		// A surplus member that lags is resynced first, because no move starts until then.
+		it.relocate = (verdict != Meets || len(c.Chain) > replicas(c)) && sc.needsRelocation(sc.topology, st, c)
+		if !it.relocate && it.good == len(c.Chain) {
 			return it, false
 		}
 	}
@@ -245,16 +243,18 @@ func (sc *scan) countLeaving(c state.Chunk) (counted, movable bool) {
 
 // Plan returns the repair of a chunk, limited to what the chunkservers can do now.
 func (s *Scheduler) Plan(c state.Chunk) health.RepairPlan {
-	p := s.assess(c).PlanRepair(s.replicas, s.minReplicas)
+	p := s.assess(c).PlanRepair(replicas(c), int(c.Policy.MinReplicas))
 	if len(p.Patch) > 0 && !s.cfg.Chains.PatchDue(c.ID) {
 		return health.RepairPlan{}
 	}
 	// A member that has just disconnected counts as good, but cannot be a source.
 	p.Sources = health.Filter(p.Sources, s.cfg.Nodes.Connected)
-	refill := health.Filter(p.Refill, s.cfg.Nodes.Roomy)
+	refill := health.Filter(p.Refill, func(node proto.NodeID) bool {
+		return s.cfg.Nodes.Roomy(node) && s.cfg.Nodes.Site(node).Offers(c.Policy.Label)
+	})
 	p.Refill, p.Add = refill, p.Add+len(p.Refill)-len(refill) // other servers stand in for full ones
 	if p.Add > 0 {
-		p.Add = min(p.Add, s.cfg.Nodes.Others(c.Chain))
+		p.Add = min(p.Add, s.cfg.Nodes.OthersFor(rule(c), c.Chain))
 	}
 	return p
 }

@@ -92,7 +92,7 @@ func (*machine) Essential(op uint8) bool {
 		return true // they complete writes that have already returned
 	case state.OpSetChain, state.OpEndSession:
 		return true // they fence failed chunkservers and clients
-	case state.OpBeginEpoch, state.OpRegisterNode, state.OpOpenSession, state.OpSetTimeouts, state.OpSetSilence:
+	case state.OpBeginEpoch, state.OpRegisterNode, state.OpSetSite, state.OpOpenSession, state.OpSetTimeouts, state.OpSetSilence:
 		return true // without them a restarted process cannot even read
 	case state.OpPutRecords, state.OpBindSession:
 		return true // peers must be able to connect, and operators to revoke them

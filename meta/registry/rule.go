@@ -1,0 +1,102 @@
+package registry
+
+import (
+	"fmt"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Rule says where the replicas or the shards of one chunk belong: on chunkservers with the label, on
+// distinct hosts, and with at most PerRack in a rack.
+//
+// Replicas share a host or rack when there is no other, because that is safer than no replica. So
+// does a rebuilt shard, up to Parity on a host. Nothing is ever placed without the label.
+type Rule struct {
+	Copies  int // replicas or shards
+	Parity  int // 0 for replicas
+	PerRack int // 0: racks do not matter
+	Label   string
+}
+
+// ReplicaRule returns the rule for the replicas of a chunk.
+func ReplicaRule(p proto.Policy) Rule {
+	rule := Rule{Copies: int(p.Replicas), Label: p.Label}
+	if p.Spread == proto.SpreadRack {
+		rule.PerRack = 1
+	}
+	return rule
+}
+
+// ShardRule returns the rule for so many shards, which need not be the policy's numbers.
+func ShardRule(p proto.Policy, data, parity int) Rule {
+	rule := ReplicaRule(p)
+	rule.Copies, rule.Parity, rule.PerRack = data+parity, parity, rule.PerRack*parity
+	return rule
+}
+
+// admits reports whether the rule allows a new copy on a chunkserver.
+func (rule Rule) admits(at *position) bool {
+	return at.site.Offers(rule.Label) && (rule.Parity == 0 || !at.noShards)
+}
+
+func (rule Rule) rackFull(copies int) bool { return rule.PerRack > 0 && copies >= rule.PerRack }
+
+// servers is the plural for messages.
+func (rule Rule) servers() string {
+	if rule.Label == "" {
+		return "chunkservers"
+	}
+	return fmt.Sprintf("chunkservers with the label %q", rule.Label)
+}
+
+// Lacks says what the cluster lacks to meet a policy, or returns "". It counts the chunkservers that
+// are neither dead nor decommissioned, full or not, except without.
+func (t *Topology) Lacks(p proto.Policy, without proto.NodeID) string {
+	counts := func(s *location) bool { return s.available && s.id != without }
+	if p.Coded() {
+		rule := ShardRule(p, int(p.Data), int(p.Parity))
+		what := fmt.Sprintf("erasure coding %d+%d needs", p.Data, p.Parity)
+		switch have := t.supply(rule, counts); {
+		case have.hosts < rule.Copies:
+			return fmt.Sprintf("%s %d hosts, and the %d live %s%s are on %d", what, rule.Copies, have.servers, rule.servers(), t.outdated(), have.hosts)
+		case have.fitting < rule.Copies:
+			return fmt.Sprintf("%s %d racks or more, with at most %d of its %d hosts in each, and the live %s have room for %d shards that way; name racks with --rack",
+				what, (rule.Copies+rule.Parity-1)/rule.Parity, rule.Parity, rule.Copies, rule.servers(), have.fitting)
+		}
+	}
+	rule := ReplicaRule(p)
+	what := fmt.Sprintf("%d replicas need %d", rule.Copies, rule.Copies)
+	switch have := t.supply(rule, counts); {
+	case have.servers == 0 && rule.Label != "":
+		return fmt.Sprintf("no live chunkserver has the label %q; start some with --label", rule.Label)
+	case have.servers == 0:
+		return "no chunkserver is alive"
+	case have.servers < rule.Copies:
+		return fmt.Sprintf("%s %s, and the cluster has %d alive", what, rule.servers(), have.servers)
+	case p.Spread == proto.SpreadRack && have.fitting < rule.Copies:
+		return fmt.Sprintf("%s racks, and the live %s are in %d; name racks with --rack", what, rule.servers(), have.fitting)
+	case p.Spread == proto.SpreadHost && have.hosts < rule.Copies:
+		return fmt.Sprintf("%s hosts, and the live %s are on %d", what, rule.servers(), have.hosts)
+	}
+	return ""
+}
+
+// outdated qualifies the chunkservers that count for shards, if some do not.
+func (t *Topology) outdated() string {
+	for _, s := range t.ordered {
+		if s.noShards && s.available {
+			return " that support feature level 6"
+		}
+	}
+	return ""
+}
+
+// CanPlace reports whether every copy of that size could go now where the rule wants it.
+func (t *Topology) CanPlace(rule Rule, bytes uint64) bool {
+	return t.supply(rule, func(s *location) bool { return s.free > bytes }).fitting >= rule.Copies
+}
+
+// supply scores all the eligible chunkservers that the rule admits.
+func (t *Topology) supply(rule Rule, eligible func(*location) bool) score {
+	return t.gain(tally{}, nil, rule, rule.Copies, eligible)
+}

@@ -1,0 +1,59 @@
+package meta
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/meta/internal/policy"
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// policyServer implements pb.PoliciesServer.
+type policyServer struct {
+	pb.UnimplementedPoliciesServer
+	master *Master
+}
+
+// SetPolicy sets the storage policy of a file or directory.
+func (s policyServer) SetPolicy(ctx context.Context, req *pb.SetPolicyRequest) (*pb.SetPolicyReply, error) {
+	return serve(ctx, s.master, req, anonymous, "set policy of", fmt.Sprintf("%.300q", req.Path), (*term).setPolicy)
+}
+
+// GetPolicy returns the storage policy of a file or directory, and how much of its data meets it.
+func (s policyServer) GetPolicy(ctx context.Context, req *pb.GetPolicyRequest) (*pb.GetPolicyReply, error) {
+	return serve(ctx, s.master, req, anonymous, "get policy of", fmt.Sprintf("%.300q", req.Path), (*term).getPolicy)
+}
+
+func (t *term) setPolicy(ctx context.Context, r *request, req *pb.SetPolicyRequest) (*pb.SetPolicyReply, error) {
+	target, err := t.policyTarget(ctx, r, string(req.Path))
+	if err != nil {
+		return nil, err
+	}
+	reply, err := t.policies.Set(ctx, r.Cred, target, req)
+	if e, ok := err.(*proto.Error); ok && e.Op == "" && e.Err == nil {
+		return nil, r.Fail(e.Kind, e.Detail)
+	}
+	return reply, r.Wrap(err)
+}
+
+func (t *term) getPolicy(ctx context.Context, r *request, req *pb.GetPolicyRequest) (*pb.GetPolicyReply, error) {
+	target, err := t.policyTarget(ctx, r, string(req.Path))
+	if err != nil {
+		return nil, err
+	}
+	return t.policies.Get(ctx, r.Cred, target, req), nil
+}
+
+// policyTarget looks a path up outside the caller's session, if any, so that it is granted no lease.
+func (t *term) policyTarget(ctx context.Context, r *request, path string) (target policy.Target, err error) {
+	call := &session.Call{Op: r.Op, Subject: r.Subject, Cred: r.Cred}
+	target.Path = path
+	target.Attr, target.Parent, err = t.findPath(ctx, call, r.Peer.Root(), path)
+	if err == nil && !isRegular(&target.Attr) && target.Attr.Mode&posix.TypeMask != posix.TypeDir {
+		err = r.Fail(proto.Invalid, "only files and directories have policies")
+	}
+	return target, err
+}
