@@ -206,8 +206,8 @@ func (f *File) SetAttr(ctx context.Context, cred Cred, set SetAttr) (Attr, error
 }
 
 // Allocate fails with NoSpace unless the cluster has space for n bytes at off, and extends the file
-// to off+n unless keepSize is set. Unlike fallocate(2) it reserves nothing: holes stay holes, and
-// other files may take the space first.
+// to off+n unless keepSize is set. The range counts in Attr.Blocks, but unlike fallocate(2) this
+// reserves nothing: holes stay holes, and other files may take the space first.
 func (f *File) Allocate(ctx context.Context, off, n int64, keepSize bool) error {
 	return f.h.Allocate(ctx, off, n, keepSize)
 }
@@ -215,12 +215,13 @@ func (f *File) Allocate(ctx context.Context, off, n int64, keepSize bool) error 
 // PunchHole makes n bytes at off read as zeros, and frees the whole blocks among them. The size does
 // not change.
 func (f *File) PunchHole(ctx context.Context, off, n int64) error {
-	return f.ZeroRange(ctx, off, n, true)
+	return f.h.Zero(ctx, off, n, true, false)
 }
 
-// ZeroRange is PunchHole, and extends the file to off+n unless keepSize is set.
+// ZeroRange is PunchHole, but the range counts in Attr.Blocks afterwards, and the file is extended
+// to off+n unless keepSize is set.
 func (f *File) ZeroRange(ctx context.Context, off, n int64, keepSize bool) error {
-	return f.h.Zero(ctx, off, n, keepSize)
+	return f.h.Zero(ctx, off, n, keepSize, true)
 }
 
 // CopyRange copies up to n bytes at off to dstOff of dst, as copy_file_range(2) does: it may copy

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/fileid"
 	"github.com/distrifs/distrifs/proto"
@@ -196,7 +197,7 @@ func (c *Client) Copy(ctx context.Context, from string, target *Client, to strin
 func (f *File) asSource() copySource {
 	attr := f.Attr()
 	source := copySource{size: int64(attr.Size), readAt: f.h.ReadDirect, sparse: true}
-	if attr.Blocks*512 < attr.Size {
+	if min(attr.Blocks, fstypes.ChunkBlocks(&attr))*512 < attr.Size { // allocated space may be holes
 		source.seekData = func(ctx context.Context, off int64) int64 {
 			next, err := f.SeekData(ctx, off)
 			if proto.KindOf(err) == proto.NoData {

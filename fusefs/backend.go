@@ -69,6 +69,7 @@ type file interface {
 	MergeMappedAt(ctx context.Context, off int64, merge func(client.LeaseGeneration) ([]byte, error)) error
 	Generation() client.LeaseGeneration
 	Allocate(ctx context.Context, off, n int64, keepSize bool) error
+	PunchHole(ctx context.Context, off, n int64) error
 	ZeroRange(ctx context.Context, off, n int64, keepSize bool) error
 	SetAttr(ctx context.Context, cred client.Cred, set client.SetAttr) (client.Attr, error)
 	SeekData(ctx context.Context, off int64) (int64, error)

@@ -36,7 +36,7 @@ func allocation(mode uint32) func(f file, ctx context.Context, off, n int64, kee
 		return file.ZeroRange
 	case unix.FALLOC_FL_PUNCH_HOLE:
 		if mode&unix.FALLOC_FL_KEEP_SIZE != 0 {
-			return file.ZeroRange
+			return func(f file, ctx context.Context, off, n int64, _ bool) error { return f.PunchHole(ctx, off, n) }
 		}
 	}
 	return nil

@@ -45,6 +45,10 @@ func (f *memFile) Allocate(ctx context.Context, off, n int64, keepSize bool) err
 	return nil
 }
 
+func (f *memFile) PunchHole(ctx context.Context, off, n int64) error {
+	return f.ZeroRange(ctx, off, n, true)
+}
+
 func (f *memFile) ZeroRange(ctx context.Context, off, n int64, keepSize bool) error {
 	if err := f.Allocate(ctx, off, n, keepSize); err != nil {
 		return err

@@ -90,7 +90,9 @@ func (s *requests) mutateInode(ctx context.Context, r *request, ino proto.InodeI
 	if err != nil {
 		return nil, err
 	}
-	return r.inodeReply(ino, result.Attr), nil
+	reply := r.inodeReply(ino, result.Attr)
+	s.addBlockMap(r, reply.Attr)
+	return reply, nil
 }
 
 // inodeReply returns an inode's post-operation attributes with a lease. If the inode is gone by

@@ -49,6 +49,7 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 		}
 	}
 	reply.Grants = r.Grants
+	s.addBlockMap(r, reply.Attr)
 	return reply, err
 }
 

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"math"
@@ -225,7 +226,7 @@ func (s *dataService) assignMissing(ctx context.Context, r *request, ino proto.I
 
 func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequest) (*pb.AttrReply, error) {
 	c := &state.Commit{Header: s.header(r), Inode: proto.InodeID(req.Inode), Size: req.Size}
-	if kind := wire.FillCommit(c, req.Chunks, req.Mtime); kind != proto.OK {
+	if kind := cmp.Or(wire.FillCommit(c, req.Chunks, req.Mtime), wire.FillWritten(c, req.Written, s.store.FeatureLevel)); kind != proto.OK {
 		return nil, r.Fail(kind, "")
 	}
 	r.NeedLength = true
@@ -278,7 +279,10 @@ func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRan
 			r.Cover(c.To)
 		}
 	})
-	return &pb.CopyRangeReply{From: wire.Attr(from), To: wire.Attr(to), Grants: r.Grants}, nil
+	reply := &pb.CopyRangeReply{From: wire.Attr(from), To: wire.Attr(to), Grants: r.Grants}
+	s.addBlockMap(r, reply.From)
+	s.addBlockMap(r, reply.To)
+	return reply, nil
 }
 
 func (s *dataService) ReportChainFailure(ctx context.Context, r *request, req *pb.ReportChainFailureRequest) (*pb.ChunkLocation, error) {

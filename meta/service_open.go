@@ -81,6 +81,7 @@ func (s *openService) createExisting(ctx context.Context, r *request, req *pb.Cr
 		r.WantExclusive = attr.Inode
 	}
 	entry := r.entryReply(parent, req.Name, attr)
+	s.addBlockMap(r, entry.Attr)
 	return &pb.CreateReply{Attr: entry.Attr, Grants: entry.Grants, ParentChange: entry.ParentChange}, nil
 }
 
@@ -165,6 +166,7 @@ func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest)
 		reply.Chunks = nil // its first read asks for them
 	}
 	reply.Grants = r.Grants
+	s.addBlockMap(r, reply.Attr)
 	return reply, err
 }
 

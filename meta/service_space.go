@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"math"
+	"slices"
 
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -48,6 +50,9 @@ func (s *dataService) Fallocate(ctx context.Context, r *request, req *pb.Falloca
 		// Another client with the file open may have written past its end and not committed yet.
 		c.Tail = s.sessions.IsOpenOnlyBy(r.Session, c.Inode)
 	}
+	if (!req.Hole || req.Counted) && s.store.FeatureLevel() >= proto.FeatureLevel6 {
+		c.Allocated = blockset.Covering(req.Offset, req.Offset+req.Length)
+	}
 	r.NeedLength = true
 	err = s.collector.WithReclaim(ctx, func() (err error) {
 		reply, err = s.mutateInode(ctx, r, c.Inode, c, func(st *state.State) proto.Kind {
@@ -90,4 +95,17 @@ func (s *dataService) checkSpace(st *state.State, ino proto.InodeID, offset, len
 		return proto.TooFewReplicas
 	}
 	return proto.NoSpace
+}
+
+// addBlockMap completes the attributes in a reply that grants the file's exclusive lease, so that
+// the holder can tell what its writes add to st_blocks without asking. attr may be nil.
+func (s *requests) addBlockMap(r *request, attr *pb.Attr) {
+	if attr.GetUsedBlocks() == 0 || !slices.Contains(r.Grants.GetExclusive(), attr.Inode) {
+		return
+	}
+	s.store.Read(func(st *state.State) {
+		if ino := proto.InodeID(attr.Inode); changeOf(st, ino) == attr.Change {
+			attr.BlockMap = st.BlockMap(ino)
+		}
+	})
 }

@@ -31,7 +31,8 @@ type Attr struct {
 	Volume                     uint32 // links and renames cannot cross volumes
 	Policy                     uint32 // of a directory: identifies the storage policy of its new files
 
-	lease Lease
+	lease    Lease
+	blockMap *blockMap // nil: the file has none
 }
 
 // IsRegular reports whether the inode is a regular file.

@@ -184,11 +184,14 @@ func Implied(size, chunkBlocks uint64) (r Run, ok bool) {
 	return r, r.End*Units == chunkBlocks
 }
 
-// Used returns st_blocks of a file with this block map, or 0 if the map is implied and need not be
-// stored. Otherwise it is at least one block, because tar takes a file without any for one hole.
+// Blocks returns st_blocks of a file with this block map stored. That is at least one block, because
+// the file may have data that the map lacks, and tar takes a file without blocks for one hole.
+func (s Set) Blocks() uint64 { return max(s.Count(), 1) * Units }
+
+// Used is Blocks, or 0 if the map is implied and need not be stored.
 func (s Set) Used(size, chunkBlocks uint64) uint64 {
 	if r, ok := Implied(size, chunkBlocks); ok && (len(s) == 0 && r == Run{} || len(s) == 1 && s[0] == r) {
 		return 0
 	}
-	return max(s.Count(), 1) * Units
+	return s.Blocks()
 }

@@ -190,13 +190,16 @@ func (t *tables) setSize(slot uint32, size uint64) {
 
 // truncate sets the size and frees the chunks wholly beyond it.
 func (t *tables) truncate(slot uint32, size uint64) []Chunk {
+	blocks := t.beginBlockChange(slot, size > t.size(t.inodes.get(slot)))
 	t.setGrowing(slot, false)
 	t.setSize(slot, size)
 	beyond := size / t.config.ChunkSize
 	if size%t.config.ChunkSize != 0 {
 		beyond++
 	}
-	return t.truncateChunks(slot, beyond, nil)
+	freed := t.truncateChunks(slot, beyond, nil)
+	blocks.truncated(size)
+	return freed
 }
 
 // setAttrTimes marks ctime, mtime if the size was set, and what was asked for.

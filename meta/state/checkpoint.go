@@ -62,7 +62,7 @@ import (
 //	21 policies    in order of numbers from 1: policy, see policies.go
 //	22 policy jobs oldest first, see policyjobs.go
 //	23 coding      see codingload.go, which also describes forms 5 and 6 of chunks
-//	24 space       see space.go
+//	24 space       see blockmap.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -294,7 +294,7 @@ func (w *checkpointWriter) contents(t *tables) {
 
 	w.coding(t)
 
-	w.begin(sectionSpace)
+	w.blockMaps(t)
 }
 
 func (w *checkpointWriter) growing(t *tables) {

@@ -272,12 +272,15 @@ func (s *State) commit(c *Commit) Result {
 		return Result{Kind: kind}
 	case c.Size > MaxFileSize:
 		return Result{Kind: proto.FileTooBig}
+	case c.Exact && s.level < proto.FeatureLevel6:
+		return Result{Kind: proto.Invalid}
 	case !s.mayHaveOpened(slot, &c.Cred):
 		return Result{Kind: proto.Access}
 	}
 	if !s.Contains(c.Inode, c.Chunks) {
 		return Result{Kind: proto.NotFound}
 	}
+	blocks := s.beginCommitBlocks(slot, c)
 	for _, id := range c.Chunks {
 		if !s.chunks.get(id.Slot()).committed() {
 			s.setCommitted(id.Slot())
@@ -286,6 +289,7 @@ func (s *State) commit(c *Commit) Result {
 	if c.Size > s.size(s.inodes.get(slot)) {
 		s.setSize(slot, c.Size)
 	}
+	blocks.committed(c, s.isGrowing(slot))
 	s.setGrowing(slot, c.Growing && s.mayGrow(slot))
 	s.written(slot, &c.Cred)
 	s.setTimes(slot, s.times(slot).committed(c.Mtime, c.Now))

@@ -65,6 +65,7 @@ import (
 //	44 Restamp       u64 job, list of u64 (inodes), flag done
 //	45 ReserveFor    like Reserve, then u32 volume, u32 policy number (not 0)
 //	50 to 54         see codingops.go
+//	60, 61           see blockmap.go
 //
 // An answer that a session's slot keeps:
 //
@@ -416,6 +417,10 @@ func (c *Commit) Encode(dst []byte) []byte {
 	p.u64(c.Size)
 	put64s(p, c.Chunks)
 	p.time(c.Mtime)
+	if c.Exact {
+		p.flag(c.Growing)
+		p.bytes(c.Written.Encode(nil))
+	}
 	return dst
 }
 
@@ -452,6 +457,10 @@ func (c *Fallocate) Encode(dst []byte) []byte {
 	p.u64(c.Length)
 	p.flag(c.Tail)
 	p.u64(c.Size)
+	if c.Op() == OpFallocateCounted {
+		p.u64(c.Allocated.Start)
+		p.u64(c.Allocated.End)
+	}
 	return dst
 }
 
@@ -623,6 +632,10 @@ func decodeOfClient(op Op, t *take) Command {
 		return &Fallocate{
 			Header: t.header(), Inode: t.inode(), Offset: t.u64(), Length: t.u64(), Tail: t.flag(), Size: t.u64(),
 		}
+	case OpCommitBlocks:
+		return decodeCommitBlocks(t)
+	case OpFallocateCounted:
+		return decodeFallocateCounted(t)
 	case OpCopyChunks:
 		return &CopyChunks{
 			Header: t.header(), From: t.inode(), To: t.inode(), FromIndex: t.u64(), ToIndex: t.u64(), Count: t.u64(), Size: t.u64(),

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -128,7 +129,7 @@ func golden(t *testing.T, name string, got []byte) {
 }
 
 func FuzzDecode(f *testing.F) {
-	for _, c := range append(samples(), privilegedSamples()...) {
+	for _, c := range slices.Concat(samples(), privilegedSamples(), blockMapSamples()) {
 		op, payload := Record(c)
 		f.Add(uint8(op), payload)
 	}

@@ -3,6 +3,7 @@ package state
 import (
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -251,6 +252,11 @@ type Commit struct {
 	Chunks  []proto.ChunkID
 	Mtime   Time // of the last write
 	Growing bool // from now on the file ends where the replicas of its last chunk do (growing.go)
+
+	// With Exact, which needs feature level 6, only the blocks in Written are added to st_blocks.
+	// Otherwise the chunks count whole.
+	Exact   bool
+	Written blockset.Set
 }
 
 // SetChain is a compare-and-set of a chunk's version and chain (L3). It fails with
@@ -281,6 +287,8 @@ type Fallocate struct {
 	Offset, Length uint64 // bytes of the hole; Length 0: none
 	Tail           bool   // the chunk that the file ends in may go if the hole reaches from its start to the end of the file
 	Size           uint64 // bytes; the size grows to at least this, and never shrinks
+
+	Allocated blockset.Run // counts in st_blocks afterwards; needs feature level 6 unless zero
 }
 
 // MakeUnnamed makes a regular file that has no name, as O_TMPFILE does: an orphan
@@ -384,7 +392,6 @@ func (*AssignChunks) Op() Op { return OpAssignChunks }
 func (*SetChain) Op() Op     { return OpSetChain }
 func (*Reap) Op() Op         { return OpReap }
 func (*DropAssigned) Op() Op { return OpDropAssigned }
-func (*Fallocate) Op() Op    { return OpFallocate }
 func (*MakeUnnamed) Op() Op  { return OpMakeUnnamed }
 func (*Access) Op() Op       { return OpAccess }
 func (*CopyChunks) Op() Op   { return OpCopyChunks }
@@ -404,6 +411,9 @@ func (c *Reserve) Op() Op {
 
 // Op is OpCommit, or OpCommitGrowing.
 func (c *Commit) Op() Op {
+	if c.Exact {
+		return OpCommitBlocks
+	}
 	if c.Growing {
 		return OpCommitGrowing
 	}

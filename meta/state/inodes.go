@@ -88,6 +88,7 @@ func (t *tables) freeInode(slot uint32, freed []Chunk) []Chunk {
 	switch n.kind() {
 	case typeFile:
 		t.setGrowing(slot, false)
+		t.dropBlockMap(slot)
 		freed = t.truncateChunks(slot, 0, freed)
 		t.counts.bytes -= t.size(n)
 	case typeDir:
@@ -186,7 +187,7 @@ func (t *tables) attr(slot uint32) Attr {
 	}
 	switch n.kind() {
 	case typeFile:
-		a.Blocks = t.fileBlocks(n)
+		a.Blocks, a.UsedBlocks = t.fileBlocks(n), t.usedBlocks(slot)
 	case typeDir:
 		a.Size, a.Policy = uint64(t.directory(slot).entries), t.orDefault(owner.policy)
 	case typeChar, typeBlock:

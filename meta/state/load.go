@@ -56,6 +56,7 @@ func Load(r io.Reader) (*State, error) {
 	l.each(sectionPolicyJobs, l.loadPolicyJob)
 	l.each(sectionCoding, l.loadGroup)
 	l.after(l.afterCoding)
+	l.each(sectionSpace, l.loadBlockMap)
 	l.end()
 	if l.err != nil {
 		return nil, l.err

@@ -34,7 +34,8 @@ type Attr struct {
 	UID, GID                   uint32
 	Rdev                       uint32
 	Size                       uint64 // bytes
-	Blocks                     uint64 // 512-byte units
+	Blocks                     uint64 // 512-byte units, with every chunk counted whole
+	UsedBlocks                 uint64 // st_blocks if the file has a block map, else 0; a slot does not keep it
 	Atime, Mtime, Ctime, Btime Time
 	Change                     uint64 // raised by every change of the inode
 	Plain                      bool   // no extended attributes; false, as a slot recalls it: perhaps some

@@ -140,6 +140,7 @@ func (s *State) copyChunks(c *CopyChunks) Result {
 	if kind := s.checkCopy(from, to, c); kind != proto.OK {
 		return Result{Kind: kind}
 	}
+	blocks, added := s.beginBlockChange(to, true), s.reflinkedBlocks(from, c)
 	s.setGrowing(from, false)
 	s.setGrowing(to, false)
 	r := Result{Inode: c.To}
@@ -155,6 +156,7 @@ func (s *State) copyChunks(c *CopyChunks) Result {
 	if c.Size > s.size(s.inodes.get(to)) {
 		s.setSize(to, c.Size)
 	}
+	blocks.reflinked(c, added)
 	s.dropXattr(to, capabilityName)
 	s.written(to, &c.Cred)
 	s.modified(to, c.Now)

@@ -11,14 +11,17 @@ func (s *State) fallocate(c *Fallocate) Result {
 		return Result{Kind: kind}
 	case c.Offset > MaxFileSize || c.Length > MaxFileSize-c.Offset || c.Size > MaxFileSize:
 		return Result{Kind: proto.FileTooBig}
+	case c.Op() == OpFallocateCounted && s.level < proto.FeatureLevel6:
+		return Result{Kind: proto.Invalid}
 	}
-	r := Result{Inode: c.Inode}
+	r, blocks := Result{Inode: c.Inode}, s.beginBlockChange(slot, true)
 	s.setGrowing(slot, false)
 	first, end := s.holeChunks(s.size(s.inodes.get(slot)), c)
 	r.Freed = s.punchChunks(slot, first, end)
 	if c.Size > s.size(s.inodes.get(slot)) {
 		s.setSize(slot, c.Size)
 	}
+	blocks.fallocated(c, first, end)
 	s.dropXattr(slot, capabilityName)
 	s.written(slot, &c.Cred)
 	s.modified(slot, c.Now)
@@ -58,8 +61,8 @@ func (t *tables) punchChunks(inode uint32, first, end uint64) (freed []Chunk) {
 	return freed
 }
 
-// fileBlocks is st_blocks: each committed chunk counts whole, the one that the file
-// ends in to the end of the file, in whole blocks.
+// fileBlocks is st_blocks of a file without a block map: each committed chunk counts whole, the
+// one that the file ends in to the end of the file, in whole blocks.
 func (t *tables) fileBlocks(n *inode) uint64 {
 	chunk, size := t.config.ChunkSize, t.size(n)
 	held := uint64(t.committedCount(n.content))

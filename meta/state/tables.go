@@ -37,6 +37,7 @@ type tables struct {
 	sessionRoot uint32 // trie of sessions by id
 	orphans     uint32 // trie of orphans by slot
 	growing     uint32 // likewise, of growing files
+	blockMaps   uint32 // trie of block maps by inode slot; see blockmap.go
 	groups      uint32 // trie of the groups of shards, by the slot of their chunk
 
 	hash   func(seed uint64, name []byte) uint64 // hashName; weaker in tests

@@ -101,8 +101,8 @@ func TestPunchedChunksLeaveTheDisks(t *testing.T) {
 	c.Shell(m.Path, fmt.Sprintf("cp file %s; fallocate -p -o 1000000 -l 5000000 file; fallocate -p -o 1000000 -l 5000000 %[1]s; cmp file %[1]s", want))
 	chunksOnDisk(t, c, 4) // 0 and 5 in part, 6, 7
 	for _, at := range []*cluster.Mount{m, other} {
-		if out := c.Shell(at.Path, "cmp file "+want+"; stat -c %b file"); strings.TrimSpace(out) != "8192" {
-			t.Errorf("%s: %s blocks, want 8192", at.Name, out)
+		if out := c.Shell(at.Path, "cmp file "+want+"; stat -c %b file"); strings.TrimSpace(out) != "6632" { // 8 MiB less 1,219 whole blocks
+			t.Errorf("%s: %s blocks, want 6632", at.Name, out)
 		}
 	}
 	c.Shell(m.Path, "fallocate -p -o 0 -l 8M file; test $(stat -c %s file) = 8388608; test $(stat -c %b file) = 0")

@@ -11,9 +11,10 @@
 //
 // Two rules save a sync the wait for the master's log.
 //
-// An overwrite changes only the modification time. That is committed early, so that the time and
-// the data reach stable storage in parallel. If the write fails or the client dies, the file has a
-// later time and either the old or the new data, which a failed write may always leave.
+// A write within a committed chunk changes only the modification time and st_blocks. Those are
+// committed early, so that they and the data reach stable storage in parallel. If the write fails
+// or the client dies, the file has a later time and either the old or the new data, which a failed
+// write may always leave.
 //
 // A file that is appended to and synced repeatedly, such as a log, is marked as under construction.
 // Until the next commit, the master then recovers the size from the replicas of the last chunk if

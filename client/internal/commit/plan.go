@@ -4,12 +4,14 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 )
 
 const (
-	maxChunks    = 4096 // in one request
-	growingAfter = 2    // consecutive appending syncs before a file is marked as under construction
+	maxChunks     = 4096 // in one request
+	maxQueuedRuns = 256  // of written blocks, in a request that the write-back queue carries
+	growingAfter  = 2    // consecutive appending syncs before a file is marked as under construction
 )
 
 // Reason says why a commit is considered.
@@ -26,9 +28,10 @@ const (
 // State is what a client knows about a file.
 type State struct {
 	ChunkSize int64
-	Chunks    []Chunk // that have buffered or uncommitted data
-	End       int64   // of all such data; 0: there is none
-	AckedEnd  int64   // of the part that whole chains have acknowledged
+	Chunks    []Chunk      // that have buffered or uncommitted data
+	End       int64        // of all such data; 0: there is none
+	AckedEnd  int64        // of the part that whole chains have acknowledged
+	Written   blockset.Set // blocks of all such data that may be new to the file
 
 	Writer     fstypes.Cred // of the last write; decides whether set-ID bits are cleared
 	Mtime      time.Time    // of the last write
@@ -76,7 +79,7 @@ const (
 	Clean
 	// Send the request, through the write-back queue if possible.
 	Send
-	// SendEarly: queue the request if that needs no RPC. Only the time is committed by it.
+	// SendEarly: queue the request if that needs no RPC. It commits only the time and the blocks.
 	SendEarly
 )
 
@@ -101,7 +104,7 @@ func Decide(s *State, why Reason) Plan {
 		s.endsInGrowingChunk(&p.Request, s.Lease.Size) && s.endsInGrowingChunk(&p.Request, max(s.Lease.Size, p.Size)):
 		p.Action = Recoverable
 	case len(p.Chunks) == 0 && p.Size == 0 && !s.MtimeDirty && !s.Growth.Marked:
-	case onlyMtime && !s.MtimeDirty && !s.Growth.Marked: // the time was committed early
+	case onlyMtime && !s.MtimeDirty && !s.Growth.Marked && len(p.Written) == 0: // the time was committed early
 		p.Action = Clean
 	case !syncing:
 		p.Action = Send
@@ -127,6 +130,7 @@ func (s *State) request() Request {
 		}
 		r.add(c)
 	}
+	r.Written = s.Written.Without(blockset.Beyond(uint64(s.AckedEnd)))
 	if r.Size = uint64(s.AckedEnd); s.MtimeDirty {
 		r.Mtime = s.Mtime
 	}
@@ -140,10 +144,11 @@ func (s *State) early() Plan {
 		p.Action = SendEarly
 		p.Request = Request{
 			Writer: s.Writer, Mtime: s.Mtime, Within: uint64(s.End), Final: true,
+			Written:   s.Written.Without(blockset.Beyond(uint64(s.End))),
 			chunkSize: uint64(s.ChunkSize), allCommitted: true,
 		}
 		c := s.Chunks[0]
-		c.Stale = false // the request adds no data, so it cannot change the block count
+		c.Stale = false // the request adds no data, so it cannot add a chunk
 		p.add(c)
 	}
 	return p

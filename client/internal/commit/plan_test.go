@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -139,6 +140,50 @@ func TestBlocks(t *testing.T) {
 		p := Decide(tc.state, Flush)
 		if got, ok := p.Blocks(&fstypes.Attr{Size: tc.size, Blocks: tc.blocks}); got != tc.want || ok != tc.ok {
 			t.Errorf("%s: %d, %v, want %d, %v", tc.name, got, ok, tc.want, tc.ok)
+		}
+	}
+}
+
+func TestNewBlocksAreCommitted(t *testing.T) {
+	fillsHole := func(s *State) { s.Written = blockset.Set{{Start: 0, End: 1}, {Start: 9, End: 10}} }
+	want := blockset.Set{{Start: 0, End: 1}} // the other is beyond the acknowledged data
+	if p := Decide(overwritten(fillsHole, inFlight), BeforeSync); p.Action != SendEarly || !slices.Equal(p.Written, want) {
+		t.Errorf("before a sync: %+v", p)
+	}
+	if p := Decide(overwritten(fillsHole, timeKnown), Flush); p.Action != Send || !slices.Equal(p.Written, want) {
+		t.Errorf("after the time was set: %+v", p)
+	}
+	if p := Decide(overwritten(fillsHole), DataSync); p.Action != None {
+		t.Errorf("fdatasync waits for the master: %+v", p)
+	}
+}
+
+func TestPredict(t *testing.T) {
+	file := func(size, chunkBlocks uint64, set blockset.Set, known bool) fstypes.Attr {
+		attr := fstypes.Attr{Size: size}
+		fstypes.SetBlocks(&attr, chunkBlocks, set.Count()*blockset.Units)
+		fstypes.SetBlockMap(&attr, set, known)
+		return attr
+	}
+	second := blockset.Set{{Start: 1, End: 2}}
+	for _, tc := range []struct {
+		name      string
+		attr      fstypes.Attr
+		blockMaps bool
+		want      uint64
+		sent, ok  bool
+	}{
+		{"a dense file", file(0, 0, nil, false), true, 8, false, true},
+		{"a file becomes sparse", file(chunkSize, 0, nil, false), true, 8, true, true},
+		{"a master without block maps", file(chunkSize, 0, nil, false), false, chunkSize / 512, false, true},
+		{"the level was raised since", file(chunkSize, chunkSize/512, second, true), false, 16, true, true},
+		{"a file becomes dense", file(8192, 16, second, true), true, 16, true, true},
+		{"an unknown map", file(8192, 16, second, false), true, 8, false, false},
+	} {
+		p := Decide(overwritten(newChunk, func(s *State) { s.Written = blockset.Set{{Start: 0, End: 1}} }), Flush)
+		written, ok := p.Predict(&tc.attr, tc.blockMaps)
+		if tc.attr.Blocks != tc.want || (written != nil) != tc.sent || ok != tc.ok {
+			t.Errorf("%s: %d blocks, sent %x, %v", tc.name, tc.attr.Blocks, written, ok)
 		}
 	}
 }

@@ -5,14 +5,16 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 )
 
 // Request is the content of one commit.
 type Request struct {
-	Size    uint64   // the file is at least this long afterwards
-	Chunks  []uint64 // IDs of the chunks that were written
-	Indexes []uint64 // of those chunks in the file
+	Size    uint64       // the file is at least this long afterwards
+	Chunks  []uint64     // IDs of the chunks that were written
+	Indexes []uint64     // of those chunks in the file
+	Written blockset.Set // blocks that may be new to the file
 	Mtime   time.Time
 	Writer  fstypes.Cred
 	Within  uint64 // the request is valid only if the file is this long already
@@ -32,29 +34,55 @@ func (r *Request) add(c Chunk) {
 // addsNoChunk reports whether all chunks of the request are known to be part of the file.
 func (r *Request) addsNoChunk() bool { return r.allCommitted && !r.anyStale }
 
-// Blocks predicts st_blocks of a file with these attributes after the commit. That is possible if
-// the file has a single chunk, or if it gains no chunk and ends in the same one as before.
+// Predict applies the commit to the size and the blocks in attr, unless the outcome is uncertain.
+// blockMaps says that the master is known to keep them. It returns the encoded blocks to send: none
+// if the master gets the same result without them, as for a dense file.
+func (r *Request) Predict(attr *fstypes.Attr, blockMaps bool) (written []byte, ok bool) {
+	size, mapped := max(attr.Size, r.Size), fstypes.HasBlockMap(attr)
+	chunkBlocks, ok := r.Blocks(attr)
+	if !ok {
+		return nil, false
+	}
+	var counted blockset.Set
+	var used uint64
+	if blockMaps || mapped {
+		if counted, ok = fstypes.CountedBlocks(attr); !ok || len(r.Written) > maxQueuedRuns {
+			return nil, false
+		}
+		counted = counted.Union(r.Written).Bounded()
+		if used = counted.Used(size, chunkBlocks); mapped || used != 0 {
+			written = r.Written.Encode(nil)
+		}
+	}
+	attr.Size = size
+	fstypes.SetBlocks(attr, chunkBlocks, used)
+	fstypes.SetBlockMap(attr, counted, true)
+	return written, true
+}
+
+// Blocks predicts fstypes.ChunkBlocks of a file with these attributes after the commit. That is
+// possible if the file has a single chunk, or if it gains no chunk and ends in the same one.
 func (r *Request) Blocks(attr *fstypes.Attr) (blocks uint64, ok bool) {
-	size := max(attr.Size, r.Size)
+	size, before := max(attr.Size, r.Size), fstypes.ChunkBlocks(attr)
 	switch {
 	case !r.Final:
 		return 0, false
 	case size <= r.chunkSize && (len(r.Indexes) == 0 || len(r.Indexes) == 1 && r.Indexes[0] == 0):
-		if attr.Blocks == 0 && len(r.Indexes) == 0 {
+		if before == 0 && len(r.Indexes) == 0 {
 			return 0, true
 		}
 		return Blocks(int64(size)), true
 	case !r.addsNoChunk():
 		return 0, false
 	case size == attr.Size:
-		return attr.Blocks, true
+		return before, true
 	}
 	last := (size - 1) / r.chunkSize
 	base := last * r.chunkSize
 	if attr.Size <= base || !slices.Contains(r.Indexes, last) {
 		return 0, false
 	}
-	return attr.Blocks + Blocks(int64(size-base)) - Blocks(int64(attr.Size-base)), true
+	return before + Blocks(int64(size-base)) - Blocks(int64(attr.Size-base)), true
 }
 
 // Blocks returns the 512-byte units that a chunk with so many bytes of a file counts for.

@@ -101,6 +101,7 @@ func (m *Master) Commit(ctx context.Context, ino proto.InodeID, req *commit.Requ
 		}
 		return m.Sessions.Master().Commit(ctx, &pb.CommitRequest{
 			Caller: who, Inode: uint64(ino), Size: req.Size, Chunks: req.Chunks, Mtime: wire.Time(req.Mtime),
+			Written: req.Written.Encode(nil),
 		})
 	})
 	if proto.KindOf(err) == proto.SessionExpired {

@@ -29,6 +29,9 @@ func (l *lease) putAttr(attr *fstypes.Attr) (cached bool) {
 	if l.hasAttr && l.attr.Change > attr.Change {
 		return false
 	}
+	if l.hasAttr {
+		fstypes.InheritBlockMap(attr, &l.attr)
+	}
 	fstypes.SetLease(attr, l)
 	l.attr, l.hasAttr, l.partial = *attr, true, false
 	return true

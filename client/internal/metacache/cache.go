@@ -109,6 +109,8 @@ type Cache struct {
 	wake    chan struct{}       // due is not empty
 	enabled atomic.Bool
 
+	blockMaps atomic.Bool
+
 	mu      sync.Mutex
 	changed sync.Cond // a pin, an acquisition, a recall, the pool or the validity has changed
 	session validity

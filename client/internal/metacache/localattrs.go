@@ -76,6 +76,9 @@ func storable(t time.Time) bool {
 	return first <= t.Unix() && t.Unix() < end
 }
 
+// BlockMaps reports whether the master kept block maps when the session last connected.
+func (c *Cache) BlockMaps() bool { return c.blockMaps.Load() }
+
 // Commit makes written data part of a file locally.
 func (c *Cache) Commit(ino proto.InodeID, req *commit.Request) (attr fstypes.Attr, mark writeback.Mark, ok bool) {
 	c.mu.Lock()
@@ -85,7 +88,7 @@ func (c *Cache) Commit(ino proto.InodeID, req *commit.Request) (attr fstypes.Att
 		l.attr.Mode&posix.SetIDs != 0 && !who.Has(proto.PrivilegeSetID) {
 		return attr, mark, false
 	}
-	blocks, sure := req.Blocks(&l.attr)
+	written, sure := req.Predict(&l.attr, c.BlockMaps())
 	if !sure {
 		return attr, mark, false
 	}
@@ -101,8 +104,9 @@ func (c *Cache) Commit(ino proto.InodeID, req *commit.Request) (attr fstypes.Att
 		}
 	}
 	c.touch(l, ctime)
-	l.attr.Mtime, l.attr.Size, l.attr.Blocks = mtime, max(l.attr.Size, req.Size), blocks
+	l.attr.Mtime = mtime
 	op := newOp(pb.ChangeBehind_COMMIT, req.Writer, ino, now)
 	op.Size, op.Chunks, op.Mtime, op.Growing = req.Size, req.Chunks, wire.Time(mtime), req.Growing
+	op.Written = written
 	return l.attr, c.cfg.Queue.Append(op), true
 }

@@ -3,6 +3,7 @@ package metacache
 import (
 	"slices"
 
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -132,6 +133,7 @@ func (c *Cache) process(files Files, l *lease) {
 	} else {
 		l.mode = r.keep
 		l.downgrades++
+		fstypes.SetBlockMap(&l.attr, nil, false) // only a writer needs it
 		if l.dir != nil {
 			l.dir.pending = nil
 		}

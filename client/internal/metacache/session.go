@@ -71,6 +71,7 @@ func (c *Cache) Established(w *pb.Welcome, sent time.Time, resumed bool) {
 	s := &c.session
 	s.leaseTime, s.refusal = time.Duration(w.LeaseMs)*time.Millisecond, nil
 	c.enabled.Store(c.cfg.Leases && s.leaseTime > 0)
+	c.blockMaps.Store(proto.FeatureLevel(w.FeatureLevel) >= proto.FeatureLevel6)
 	switch {
 	case !resumed:
 		c.pool.clear()

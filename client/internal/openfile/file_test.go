@@ -34,7 +34,7 @@ func TestRandomOperationsAgainstAModel(t *testing.T) {
 			extend(off)
 			model = model[:off]
 		case 1:
-			must(t, h.Zero(ctx, off, n, false))
+			must(t, h.Zero(ctx, off, n, false, false))
 			extend(off + n)
 			clear(model[off : off+n])
 		case 2:

@@ -107,7 +107,7 @@ type plan struct {
 // plan decides on the next commit. i.mu is held.
 func (i *Inode) plan(why commit.Reason) *plan {
 	s := commit.State{
-		ChunkSize: i.chunkSize, End: i.end, AckedEnd: i.ackedEnd, Growth: i.growth.Growth,
+		ChunkSize: i.chunkSize, End: i.end, AckedEnd: i.ackedEnd, Written: i.written, Growth: i.growth.Growth,
 		Writer: i.writer, Mtime: i.mtime, MtimeDirty: i.mtimeDirty, KnownMtime: i.knownMtime(),
 	}
 	s.Lease.Generation, _ = i.Cache.StableGeneration(i.id)
@@ -236,6 +236,7 @@ func (i *Inode) checkPlan(p *plan) error {
 func (i *Inode) applied(p *plan, attr fstypes.Attr, mark writeback.Mark) {
 	i.mu.Lock()
 	if p.Action == commit.SendEarly {
+		i.markBlocksCommitted(p)
 		i.markTimeCommitted(p, false)
 	} else {
 		i.markCommitted(p, nil)
@@ -259,6 +260,7 @@ func (i *Inode) markCommitted(p *plan, err error) {
 	if !p.Final {
 		return
 	}
+	i.markBlocksCommitted(p)
 	i.markTimeCommitted(p, p.Growing && err == nil)
 	if i.ackedEnd == int64(p.Size) {
 		i.ackedEnd = 0

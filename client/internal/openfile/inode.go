@@ -13,6 +13,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/readahead"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/budget"
 	"github.com/distrifs/distrifs/internal/late"
 	"github.com/distrifs/distrifs/internal/syncx"
@@ -32,6 +33,7 @@ type Inode struct {
 	// Guarded by the writing token.
 	reflinkInDoubt   bool      // a reflink of its chunks may still be in flight
 	reflinkRefusedAt time.Time // when the master last refused one
+	writesLeased     bool      // the current write is under the exclusive lease
 
 	holes    atomic.Uint64  // holes and replica ends that reads have met
 	cuts     atomic.Uint64  // changes that may have freed a tail; see freeTail
@@ -54,6 +56,7 @@ type Inode struct {
 	sealed     uint64             // sequence number of the last extent
 	end        int64              // of dirty and uncommitted data; 0: there is none
 	ackedEnd   int64              // of the part that whole chains have acknowledged
+	written    blockset.Set       // blocks of such data that may be new to the file
 	mtime      time.Time          // of the last write
 	mtimeDirty bool
 	writer     fstypes.Cred // of the last write
@@ -163,6 +166,7 @@ func (i *Inode) absorb(attr fstypes.Attr, own bool) {
 	if known && attr.Change < i.attr.Change {
 		return
 	}
+	fstypes.InheritBlockMap(&attr, &i.attr)
 	foreign := known && !own && attr.Change != i.attr.Change
 	if i.attr, i.attrAt = attr, time.Now(); !foreign {
 		return
@@ -186,7 +190,7 @@ func (i *Inode) absorbOwn(attr fstypes.Attr, mark writeback.Mark) {
 
 // overlay adds what the master does not know yet to attributes. i.mu is held.
 func (i *Inode) overlay(attr fstypes.Attr) fstypes.Attr {
-	attr.Blocks += i.dirtyBlocks(int64(attr.Size))
+	attr.Blocks = i.blocksAfterCommit(&attr)
 	attr.Size = max(attr.Size, uint64(i.end))
 	if i.mtimeDirty {
 		if attr.Mtime = i.mtime; i.mtime.After(attr.Ctime) {
@@ -194,21 +198,6 @@ func (i *Inode) overlay(attr fstypes.Attr) fstypes.Attr {
 		}
 	}
 	return attr
-}
-
-// dirtyBlocks returns what the next commit adds to st_blocks of a file with this committed size.
-// i.mu is held.
-func (i *Inode) dirtyBlocks(size int64) (blocks uint64) {
-	for _, st := range i.streams {
-		counted := uint64(0)
-		if cached, _ := i.Chunks.Get(i.id, st.index); st.loc.Committed || cached.Committed {
-			counted = commit.Blocks(min(size-st.base(), i.chunkSize))
-		} else if !st.isDirty() {
-			continue
-		}
-		blocks += commit.Blocks(min(max(size, i.end)-st.base(), i.chunkSize)) - counted
-	}
-	return blocks
 }
 
 // fail records a write error, which every open handle reports once. i.mu is held.

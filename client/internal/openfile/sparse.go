@@ -22,8 +22,9 @@ func (h *Handle) Allocate(ctx context.Context, off, n int64, keepSize bool) erro
 }
 
 // Zero makes n bytes at off a hole, and extends the file over them unless keepSize is set. Partial
-// chunks at both ends are zeroed first; the master then removes the whole ones in one step.
-func (h *Handle) Zero(ctx context.Context, off, n int64, keepSize bool) error {
+// chunks at both ends are zeroed first; the master then removes the whole ones in one step. With
+// counted, the range counts in st_blocks afterwards.
+func (h *Handle) Zero(ctx context.Context, off, n int64, keepSize, counted bool) error {
 	i := h.ino
 	return h.changeSpace(ctx, "zero range of", off, n, func(ctx context.Context) error {
 		if _, err := i.getAttr(ctx); err != nil { // another client may have written
@@ -33,7 +34,7 @@ func (h *Handle) Zero(ctx context.Context, off, n int64, keepSize bool) error {
 		if err := i.zeroEnds(ctx, off, min(off+n, size)); err != nil {
 			return err
 		}
-		return h.fallocate(ctx, &pb.FallocateRequest{Offset: uint64(off), Length: uint64(n), Hole: true}, keepSize, size)
+		return h.fallocate(ctx, &pb.FallocateRequest{Offset: uint64(off), Length: uint64(n), Hole: true, Counted: counted}, keepSize, size)
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/unsynced"
 	"github.com/distrifs/distrifs/client/internal/window"
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -391,6 +392,7 @@ const powerLoss = "all chunkservers of the chunk went down before it was synced:
 func (st *stream) giveUp(err error) {
 	i := st.ino
 	st.dropDiscarded()
+	st.forgetBlocks(st.queue)
 	lostData := false
 	for _, e := range st.queue {
 		lostData = lostData || !e.optional
@@ -435,7 +437,7 @@ func (i *Inode) discardDirty() {
 	for _, st := range i.streams {
 		st.discard()
 	}
-	i.end, i.ackedEnd, i.mtimeDirty, i.growth = 0, 0, false, growth{}
+	i.end, i.ackedEnd, i.written, i.mtimeDirty, i.growth = 0, 0, nil, false, growth{}
 	i.content++
 }
 
@@ -452,6 +454,7 @@ func (i *Inode) recountEnd() {
 			i.end = max(i.end, st.base()+st.filling.end())
 		}
 	}
+	i.written = i.written.Without(blockset.Beyond(uint64(i.end)))
 }
 
 // free releases an extent's memory. i.mu is held.

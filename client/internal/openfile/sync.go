@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/unsynced"
@@ -60,7 +61,7 @@ func (i *Inode) syncOlder(ctx context.Context) error {
 	if durable {
 		return nil
 	}
-	left := int64(attr.Blocks * 512) // bytes in chunks that were not found yet
+	left := int64(fstypes.ChunkBlocks(&attr) * 512) // bytes in chunks that were not found yet
 	for first := uint64(0); left > 0 && first < i.chunkCount(int64(attr.Size)); first += syncLookup {
 		chunks, err := i.Chunks.Scan(ctx, i.id, first, syncLookup)
 		if err != nil {

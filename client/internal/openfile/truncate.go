@@ -148,7 +148,7 @@ func (i *Inode) truncated(size int64) fstypes.Attr {
 	durable := i.durable // freed chunks need no sync
 	i.invalidateStreams(freed, chunkmap.End)
 	i.table.unsynced.Truncate(i.id, freed)
-	i.durable, i.end, i.ackedEnd, i.growth = durable, 0, 0, growth{}
+	i.durable, i.end, i.ackedEnd, i.written, i.growth = durable, 0, 0, nil, growth{}
 	i.content++
 	return i.overlay(i.attr)
 }

@@ -89,7 +89,7 @@ func (h *Handle) writeBuffered(ctx context.Context, w Write) (n int, err error) 
 
 // writePinned writes after Cache.Pin. Without the lease it commits at once.
 func (h *Handle) writePinned(ctx context.Context, w Write, held bool) (int, error) {
-	n, err := h.buffer(ctx, w)
+	n, err := h.buffer(ctx, w, held)
 	if err == nil && !held {
 		err = h.ino.flush(ctx, commit.Flush)
 	}
@@ -97,12 +97,13 @@ func (h *Handle) writePinned(ctx context.Context, w Write, held bool) (int, erro
 }
 
 // buffer puts a write into extents. It blocks while the write buffer is full.
-func (h *Handle) buffer(ctx context.Context, w Write) (n int, err error) {
+func (h *Handle) buffer(ctx context.Context, w Write, held bool) (n int, err error) {
 	i := h.ino
 	if err := i.lockWriting(ctx, "write"); err != nil {
 		return 0, err
 	}
 	defer i.writing.release()
+	i.writesLeased = held
 	off, err := h.place(ctx, w)
 	if err != nil {
 		return 0, err
@@ -190,7 +191,7 @@ func (i *Inode) copyIn(ctx context.Context, p []byte, off int64) (int, error) {
 		st.filling = newExtent(at, size)
 	}
 	st.filling.put(p, at)
-	i.wrote(st, off+int64(len(p)))
+	i.wrote(st, off, off+int64(len(p)))
 	return len(p), nil
 }
 
@@ -210,12 +211,13 @@ func (i *Inode) adopt(ctx context.Context, piece *pipeline.Buffer, n int, off in
 	st := i.stream(uint64(off / i.chunkSize))
 	st.seal()
 	st.filling = e
-	i.wrote(st, off+e.n)
+	i.wrote(st, off, off+e.n)
 	return nil
 }
 
-// wrote follows a write up to end into the extent that st is filling. i.mu is held.
-func (i *Inode) wrote(st *stream, end int64) {
+// wrote follows a write from off to end into the extent that st is filling. i.mu is held.
+func (i *Inode) wrote(st *stream, off, end int64) {
+	i.noteBlocks(off, end)
 	i.end, i.lastEnd = max(i.end, end), end
 	if i.mtime = i.Session.Now(); !i.mtime.After(i.attr.Ctime) {
 		i.mtime = i.attr.Ctime.Add(1) // the write must show even if this clock lags the master's

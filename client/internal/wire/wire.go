@@ -5,22 +5,29 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // Attr converts attributes from the master.
 func Attr(a *pb.Attr) fstypes.Attr {
-	return fstypes.Attr{
+	attr := fstypes.Attr{
 		Inode: proto.InodeID(a.GetInode()),
 		Mode:  a.GetMode(), Nlink: a.GetNlink(), UID: a.GetUid(), GID: a.GetGid(), Rdev: a.GetRdev(),
-		Size: a.GetSize(), Blocks: a.GetBlocks(),
+		Size:   a.GetSize(),
 		Atime:  time.Unix(a.GetAtimeSec(), int64(a.GetAtimeNsec())),
 		Mtime:  time.Unix(a.GetMtimeSec(), int64(a.GetMtimeNsec())),
 		Ctime:  time.Unix(a.GetCtimeSec(), int64(a.GetCtimeNsec())),
 		Btime:  time.Unix(a.GetBtimeSec(), int64(a.GetBtimeNsec())),
 		Change: a.GetChange(), Plain: a.GetPlain(), Volume: a.GetVolume(), Policy: a.GetPolicy(),
 	}
+	fstypes.SetBlocks(&attr, a.GetBlocks(), a.GetUsedBlocks())
+	if encoded := a.GetBlockMap(); len(encoded) > 0 {
+		set, ok := blockset.Decode(encoded)
+		fstypes.SetBlockMap(&attr, set, ok)
+	}
+	return attr
 }
 
 // TimeSet converts an optional change of a timestamp.

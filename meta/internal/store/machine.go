@@ -88,7 +88,7 @@ func (m *machine) Restore(r io.Reader) error {
 // caller that can take ENOSPC without losing anything.
 func (*machine) Essential(op uint8) bool {
 	switch state.Op(op) {
-	case state.OpAssignChunks, state.OpTakeClone, state.OpCommit, state.OpCommitGrowing:
+	case state.OpAssignChunks, state.OpTakeClone, state.OpCommit, state.OpCommitGrowing, state.OpCommitBlocks:
 		return true // they complete writes that have already returned
 	case state.OpSetChain, state.OpEndSession:
 		return true // they fence failed chunkservers and clients

@@ -3,6 +3,7 @@ package wire
 import (
 	"fmt"
 
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -31,6 +32,7 @@ func PutAttr(to *pb.Attr, a *state.Attr) {
 	to.Inode, to.Mode, to.Nlink, to.Uid, to.Gid, to.Rdev = uint64(a.Inode), a.Mode, a.Nlink, a.UID, a.GID, a.Rdev
 	to.Size, to.Blocks, to.Change, to.Plain = a.Size, a.Blocks, a.Change, a.Plain
 	to.Volume, to.Policy = a.Volume, a.Policy
+	to.UsedBlocks = a.UsedBlocks
 	to.AtimeSec, to.AtimeNsec, to.MtimeSec, to.MtimeNsec = a.Atime.Sec, a.Atime.Nsec, a.Mtime.Sec, a.Mtime.Nsec
 	to.CtimeSec, to.CtimeNsec, to.BtimeSec, to.BtimeNsec = a.Ctime.Sec, a.Ctime.Nsec, a.Btime.Sec, a.Btime.Nsec
 }
@@ -102,6 +104,18 @@ func FillCommit(c *state.Commit, chunks []uint64, mtime *pb.TimeChange) proto.Ki
 		c.Mtime = state.Time{Sec: mtime.Sec, Nsec: mtime.Nsec}
 	}
 	c.Chunks = IDs[proto.ChunkID](chunks)
+	return proto.OK
+}
+
+// FillWritten adds to a commit the blocks that its client names, if any. Below feature level 6 they
+// cannot be logged.
+func FillWritten(c *state.Commit, written []byte, level func() proto.FeatureLevel) proto.Kind {
+	if len(written) == 0 || level() < proto.FeatureLevel6 {
+		return proto.OK
+	}
+	if c.Written, c.Exact = blockset.Decode(written); !c.Exact {
+		return proto.Invalid
+	}
 	return proto.OK
 }
 

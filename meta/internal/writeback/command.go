@@ -1,6 +1,8 @@
 package writeback
 
 import (
+	"cmp"
+
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -10,7 +12,7 @@ import (
 )
 
 // command converts an operation to the command that is logged for it.
-func command(who *access.Caller, id proto.SessionID, sequence uint64, change *pb.ChangeBehind) (state.Command, error) {
+func command(who *access.Caller, id proto.SessionID, sequence uint64, change *pb.ChangeBehind, level func() proto.FeatureLevel) (state.Command, error) {
 	h := state.Header{
 		Origin: state.Origin{Session: id, Slot: state.StreamSlot, Sequence: sequence},
 		Cred:   who.Cred(state.Cred{UID: change.CallerUid, GID: change.CallerGid, Groups: change.CallerGroups}),
@@ -43,7 +45,7 @@ func command(who *access.Caller, id proto.SessionID, sequence uint64, change *pb
 		return &state.RemoveXattr{Header: h, Inode: ino, Name: change.Name}, nil
 	case pb.ChangeBehind_COMMIT:
 		c := &state.Commit{Header: h, Inode: ino, Size: change.Size, Growing: change.Growing}
-		return validated(c, wire.FillCommit(c, change.Chunks, change.Mtime))
+		return validated(c, cmp.Or(wire.FillCommit(c, change.Chunks, change.Mtime), wire.FillWritten(c, change.Written, level)))
 	}
 	return nil, proto.E(proto.NotSupported, op, wire.InodeName(change.Inode), "unknown operation")
 }

@@ -194,7 +194,7 @@ func (w *Service) submit(s *stream, sequence uint64, change *pb.ChangeBehind) er
 	}) {
 		return proto.E(proto.Stale, op, wire.InodeName(change.Inode), "the session lacks an exclusive lease")
 	}
-	c, err := command(s.peer, id, sequence, change)
+	c, err := command(s.peer, id, sequence, change, w.store.FeatureLevel)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,272 @@
+package state
+
+import (
+	"encoding/binary"
+
+	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// From feature level 6, a sparse or preallocated file has a block map, which determines its
+// st_blocks; see package blockset. A file without one counts its committed chunks whole, so a dense
+// file costs nothing. Maps are leaves of a trie that is ordered by inode slot:
+//
+//	u32 inode slot, u32 blob of the encoded set, u64 st_blocks
+//
+// Their checkpoint section has, in order of slots: u32 inode slot, bytes set. The commands are:
+//
+//	60 CommitBlocks      like Commit, then flag growing, bytes set (written)
+//	61 FallocateCounted  like Fallocate, then u64 first block, u64 end block (allocated; not empty)
+const (
+	OpCommitBlocks     Op = 60 // a Commit with Exact set
+	OpFallocateCounted Op = 61 // a Fallocate with Allocated set
+)
+
+// Op returns the operation code.
+func (c *Fallocate) Op() Op {
+	if c.Allocated != (blockset.Run{}) {
+		return OpFallocateCounted
+	}
+	return OpFallocate
+}
+
+const blockMapBytes = 16
+
+type blockMapKeys tables
+
+func (k *blockMapKeys) key(leaf uint32) uint64 {
+	return uint64(binary.LittleEndian.Uint32(k.arena.block(leaf)))
+}
+
+func (t *tables) blockMapTrie() trie { return trie{&t.arena, (*blockMapKeys)(t)} }
+
+// findBlockMap returns the leaf of a file's map, or 0.
+func (t *tables) findBlockMap(slot uint32) ref {
+	if t.blockMaps == 0 {
+		return 0
+	}
+	maps := t.blockMapTrie()
+	if leaf, _ := maps.ceil(t.blockMaps, uint64(slot)); leaf != 0 && maps.key(leaf) == uint64(slot) {
+		return leaf
+	}
+	return 0
+}
+
+func (t *tables) blockMapBlob(leaf ref) ref {
+	return binary.LittleEndian.Uint32(t.arena.block(leaf)[4:])
+}
+
+// usedBlocks returns st_blocks of a file with a map, and 0 for any other.
+func (t *tables) usedBlocks(slot uint32) uint64 {
+	if leaf := t.findBlockMap(slot); leaf != 0 {
+		return binary.LittleEndian.Uint64(t.arena.block(leaf)[8:])
+	}
+	return 0
+}
+
+// BlockMap returns a file's encoded block map, or nil if it has none.
+func (s *State) BlockMap(ino proto.InodeID) []byte {
+	if slot, ok := s.inode(ino); ok {
+		if leaf := s.findBlockMap(slot); leaf != 0 {
+			return s.arena.blob(nil, s.blockMapBlob(leaf))
+		}
+	}
+	return nil
+}
+
+// countedBlocks returns the blocks that count for a file, whether or not it has a map.
+func (t *tables) countedBlocks(slot uint32) blockset.Set {
+	if leaf := t.findBlockMap(slot); leaf != 0 {
+		set, _ := blockset.Decode(t.arena.blob(nil, t.blockMapBlob(leaf))) // it was validated
+		return set
+	}
+	n := t.inodes.get(slot)
+	if r, ok := blockset.Implied(t.size(n), t.fileBlocks(n)); ok {
+		return blockset.Of(r)
+	}
+	return t.blocksOfChunks(n, 0, t.config.LastChunk()+1)
+}
+
+// blocksOfChunks returns the blocks of a file's committed chunks at first <= index < end.
+func (t *tables) blocksOfChunks(n *inode, first, end uint64) (set blockset.Set) {
+	for index := first; index < end; index++ {
+		slot := t.chunkFrom(n.content, index)
+		if slot == 0 {
+			break
+		}
+		c := t.chunks.get(slot)
+		if index = c.index(); index < end && c.committed() {
+			set = set.Add(t.chunkRun(n, index, index+1))
+		}
+	}
+	return set
+}
+
+// chunkRun returns the blocks of a file at the chunk indexes first <= index < end.
+func (t *tables) chunkRun(n *inode, first, end uint64) blockset.Run {
+	return blockset.Covering(first*t.config.ChunkSize, min(end*t.config.ChunkSize, t.size(n)))
+}
+
+// setCountedBlocks records which blocks count, after a file's size and chunks have changed. Commits
+// must not fail for lack of memory, so without any the file counts whole chunks again.
+func (t *tables) setCountedBlocks(slot uint32, set blockset.Set) {
+	t.dropBlockMap(slot)
+	n, set := t.inodes.get(slot), set.Bounded()
+	if used := set.Used(t.size(n), t.fileBlocks(n)); used != 0 && t.room(sparePages/2) {
+		t.addBlockMap(slot, set.Encode(nil), used)
+	}
+}
+
+func (t *tables) addBlockMap(slot uint32, encoded []byte, used uint64) {
+	blob, leaf := t.arena.newBlob(encoded), t.arena.alloc(blockMapBytes)
+	b := t.arena.mut(leaf)
+	binary.LittleEndian.PutUint32(b, slot)
+	binary.LittleEndian.PutUint32(b[4:], blob)
+	binary.LittleEndian.PutUint64(b[8:], used)
+	t.blockMaps = t.blockMapTrie().insert(t.blockMaps, uint64(slot), leaf)
+}
+
+func (t *tables) dropBlockMap(slot uint32) {
+	if leaf := t.findBlockMap(slot); leaf != 0 {
+		t.blockMaps, _ = t.blockMapTrie().remove(t.blockMaps, uint64(slot))
+		t.arena.freeBlob(t.blockMapBlob(leaf))
+		t.arena.release(leaf)
+	}
+}
+
+// blockChange is a file's counted blocks before a command. The zero value leaves the map alone.
+type blockChange struct {
+	t    *tables
+	slot uint32
+	set  blockset.Set
+	size uint64
+}
+
+// beginBlockChange precedes a command's changes to a file. Unless the file has a map, it is counted
+// only if the command may leave blocks unused inside a chunk, or used outside one.
+func (t *tables) beginBlockChange(slot uint32, mayNeedMap bool) blockChange {
+	if t.level < proto.FeatureLevel6 || !mayNeedMap && t.findBlockMap(slot) == 0 {
+		return blockChange{}
+	}
+	return blockChange{t, slot, t.countedBlocks(slot), t.size(t.inodes.get(slot))}
+}
+
+// beginCommitBlocks is beginBlockChange for a commit. An overwrite, which adds neither blocks nor
+// chunks nor size, does not pay for decoding the map.
+func (t *tables) beginCommitBlocks(slot uint32, c *Commit) blockChange {
+	unchanged := c.Exact && len(c.Written) == 0 && c.Size <= t.size(t.inodes.get(slot))
+	for _, id := range c.Chunks {
+		unchanged = unchanged && t.chunks.get(id.Slot()).committed()
+	}
+	if unchanged {
+		return blockChange{}
+	}
+	return t.beginBlockChange(slot, c.Exact)
+}
+
+// committed follows a commit. One that names no blocks counts its chunks whole, and what a file
+// under construction has grown by.
+func (b blockChange) committed(c *Commit, wasGrowing bool) {
+	if b.t == nil {
+		return
+	}
+	n := b.t.inodes.get(b.slot)
+	if !c.Exact {
+		for _, id := range c.Chunks {
+			index := b.t.chunks.get(id.Slot()).index()
+			b.set = b.set.Add(b.t.chunkRun(n, index, index+1))
+		}
+		if wasGrowing {
+			b.set = b.set.Add(blockset.Covering(b.size, b.t.size(n)))
+		}
+	}
+	b.t.setCountedBlocks(b.slot, b.set.Union(c.Written))
+}
+
+// truncated follows a change of size. Space allocated beyond the end stays only if the file grew.
+func (b blockChange) truncated(size uint64) {
+	if b.t == nil {
+		return
+	}
+	if size <= b.size {
+		b.set = b.set.Without(blockset.Beyond(size))
+	}
+	b.t.setCountedBlocks(b.slot, b.set)
+}
+
+// fallocated follows a Fallocate that removed the chunks at first <= index < end.
+func (b blockChange) fallocated(c *Fallocate, first, end uint64) {
+	if b.t == nil {
+		return
+	}
+	chunk := b.t.config.ChunkSize
+	hole := blockset.Of(blockset.Within(c.Offset, c.Offset+c.Length)).Add(blockset.Covering(first*chunk, min(end*chunk, b.size)))
+	b.t.setCountedBlocks(b.slot, b.set.Minus(hole).Add(c.Allocated))
+}
+
+// reflinkedBlocks returns what a CopyChunks adds to the destination: the blocks that count in the
+// source's chunks, at their new positions. Space that was only allocated has no chunk to share.
+func (t *tables) reflinkedBlocks(from uint32, c *CopyChunks) blockset.Set {
+	if t.level < proto.FeatureLevel6 {
+		return nil
+	}
+	n := t.inodes.get(from)
+	inChunks := t.blocksOfChunks(n, c.FromIndex, c.FromIndex+c.Count)
+	if t.findBlockMap(from) != 0 {
+		inChunks = inChunks.Minus(inChunks.Minus(t.countedBlocks(from)))
+	}
+	return inChunks.Moved(t.chunkRun(n, c.FromIndex, c.FromIndex+c.Count), c.ToIndex*(t.config.ChunkSize/proto.BlockSize))
+}
+
+// reflinked follows a CopyChunks at its destination.
+func (b blockChange) reflinked(c *CopyChunks, added blockset.Set) {
+	if b.t == nil {
+		return
+	}
+	n := b.t.inodes.get(b.slot)
+	kept := b.set.Without(b.t.chunkRun(n, c.ToIndex, c.ToIndex+c.Count))
+	b.t.setCountedBlocks(b.slot, kept.Union(added.Without(blockset.Beyond(b.t.size(n)))))
+}
+
+func (t *take) blockSet() blockset.Set {
+	set, ok := blockset.Decode(t.next(t.count(1)))
+	t.bad = t.bad || !ok
+	return set
+}
+
+func decodeCommitBlocks(t *take) *Commit {
+	c := decodeOfClient(OpCommit, t).(*Commit)
+	c.Exact, c.Growing, c.Written = true, t.flag(), t.blockSet()
+	return c
+}
+
+func decodeFallocateCounted(t *take) *Fallocate {
+	c := decodeOfClient(OpFallocate, t).(*Fallocate)
+	c.Allocated = blockset.Run{Start: t.u64(), End: t.u64()}
+	t.bad = t.bad || c.Allocated.Start >= c.Allocated.End || c.Allocated.End > blockset.Limit
+	return c
+}
+
+func (w *checkpointWriter) blockMaps(t *tables) {
+	w.begin(sectionSpace)
+	maps := t.blockMapTrie()
+	maps.walk(t.blockMaps, 0, func(leaf uint32) bool {
+		w.u32(uint32(maps.key(leaf)))
+		w.blob(t, t.blockMapBlob(leaf))
+		w.next()
+		return true
+	})
+}
+
+func (l *loader) loadBlockMap() {
+	slot, encoded := l.u32(), l.view()
+	l.inOrder(slot, false)
+	if l.bad || !l.liveInode(slot) {
+		return
+	}
+	set, ok := blockset.Decode(encoded)
+	l.check(ok && l.inodes.get(slot).kind() == typeFile && l.level >= proto.FeatureLevel6, "a block map out of range")
+	if l.err == nil {
+		l.addBlockMap(slot, encoded, set.Blocks())
+	}
+}
