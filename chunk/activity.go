@@ -15,10 +15,13 @@ type activity struct {
 	used  atomic.Bool  // since the cache last looked
 	pins  atomic.Int32 // users of file without mu; raised and lowered with mu held
 	waits disk.Waits   // of reads
-	syncs syncGate     // every sync of the named file goes through it
+
+	syncs, compactSyncs syncGate    // every sync of the named file goes through one: see gate
+	neverSynced         atomic.Bool // created by this process, and no sync of it has begun
 
 	draft     string    // its file until it is whole; then empty
 	file      disk.File // nil: not open
+	replaced  disk.File // its compact file after an expansion, while that is pinned
 	table     table     // while open; right also when stale
 	charged   int64     // bytes of the table that the cache counts
 	verifiers int       // they rely on writes never starting again from zero

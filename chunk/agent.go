@@ -187,6 +187,9 @@ func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) 
 	if err := a.store.join(cluster, proto.NodeID(reply.Node), reply.ChunkSize, proto.Epoch(reply.Epoch)); err != nil {
 		return terms{}, err
 	}
+	if a.store.learnLevel(proto.FeatureLevel(reply.FeatureLevel)) {
+		a.store.storeLevel()
+	}
 	a.store.storeMark(reply.Restored)
 	a.joined = true
 	conn.SetCluster(reply.Cluster)
@@ -330,6 +333,9 @@ func (s *session) receive(ctx context.Context) error {
 		case *pb.NodeCommand_Acknowledge:
 			s.acknowledged()
 			s.store.compareWith(time.Duration(c.Acknowledge.TypicalLatencyUs) * time.Microsecond)
+			if s.store.learnLevel(proto.FeatureLevel(c.Acknowledge.FeatureLevel)) {
+				s.under.Go(s.store.storeLevel) // a disk may hang
+			}
 		case *pb.NodeCommand_Position:
 			s.store.position.advance(c.Position.GetEpoch(), c.Position.GetIndex())
 		case *pb.NodeCommand_Register:

@@ -27,7 +27,7 @@ func (r *replica) prepareForMore() {
 		g.often = 0
 		return
 	}
-	if g.often++; g.often < appendsOften || min(r.length+appendsLittle, int64(r.layout())) <= g.zeros {
+	if g.often++; g.often < appendsOften || r.compact || min(r.length+appendsLittle, int64(r.layout())) <= g.zeros {
 		return
 	}
 	from := blocksOf(r.length) * blockSize

@@ -7,6 +7,7 @@
 //   - folder: a data folder, one for each disk. It carries a superblock that says
 //     which chunkserver of which cluster it belongs to, and a lock.
 //   - replica: one chunk's file in a folder, described in footer.go.
+//   - compact: a small replica whose file is a single block (compact.go), until it is expanded.
 //   - table: the checksums of a replica's blocks; entry: one of them.
 //   - period: the time from the first write to a replica until it is synced while
 //     nobody writes. The footer's flag "being written" is set throughout.
@@ -53,6 +54,7 @@
 //  10. All I/O goes to the directory that was locked, whatever its path leads to later.
 //  11. The index only caches footers, and lists no files. An entry is durably revoked before
 //     its footer changes (indexfile.go), and is compared with the file before the first use.
+//  12. A file never changes its format, and its size alone tells which it has (expand.go).
 //
 // # Locks, in order
 //

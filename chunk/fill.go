@@ -50,6 +50,11 @@ func (r *replica) fill(ctx context.Context, read pieceReader) error {
 		if coming = nil; p.err != nil {
 			return fmt.Errorf("copy %s: offset %d: %w", r.subject(), length, p.err)
 		}
+		if length == 0 { // a short first piece is the whole chunk
+			if err := r.shape(int64(p.n)); err != nil {
+				return err
+			}
+		}
 		if end := length + copyPiece; p.n == copyPiece && end < int64(r.layout()) {
 			coming = next.fetch(ctx, read, end)
 		}

@@ -27,7 +27,7 @@ import (
 //
 //	superblock                       superblock.go
 //	lock                             held while a process uses the folder
-//	00/ ... ff/chunk-<uuid>          footer.go; in the folder of the chunk id's low byte
+//	00/ ... ff/chunk-<uuid>          footer.go, compact.go; in the folder of the chunk id's low byte
 //	00/ ... ff/chunk-<uuid>.<n>      draft: a replica that is not whole yet, or that was deleted (leftovers.go)
 //	index                            indexformat.go
 //	boot                             boot.go
@@ -67,6 +67,8 @@ type folder struct {
 	outdated    atomic.Bool   // it may be an old copy, and its replicas do not say so on disk yet
 	unsaved     atomic.Bool   // sb is newer than the file; see fulldisk.go
 	incarnation atomic.Uint64 // in the superblock on disk
+
+	allowsCompact atomic.Bool // the superblock on disk has format 2
 
 	lockFile   disk.File     // stands for the filesystem; open all the time, so as to be told of every failure to write there
 	intact     bool          // all that was written before the last stop is there, synced or not
@@ -160,6 +162,7 @@ func (f *folder) load() (found bool, err error) {
 		return false, f.refuse(err)
 	}
 	f.incarnation.Store(f.sb.Incarnation)
+	f.allowsCompact.Store(f.sb.compact)
 	return true, nil
 }
 
@@ -252,6 +255,7 @@ func (f *folder) saveSuperblock(sb superblock) error {
 		return fmt.Errorf("write superblock of data directory %s: %w", f.path, err)
 	}
 	f.incarnation.Store(sb.Incarnation)
+	f.allowsCompact.Store(sb.compact)
 	return nil
 }
 

@@ -44,8 +44,8 @@ func TestFoldersRefused(t *testing.T) {
 		}, []string{"/a", "/b"}, proto.InUse, "chunkserver 2"},
 		{"newer format", func(t *testing.T, mem *disk.Mem) {
 			member(t, mem, "/a", testCluster, 1)
-			put(t, mem, "/a/superblock", superblockFirst+"2\n")
-		}, []string{"/a"}, proto.NewerFormat, "format 2"},
+			put(t, mem, "/a/superblock", superblockFirst+"3\n")
+		}, []string{"/a"}, proto.NewerFormat, "format 3"},
 		{"damaged superblock", func(t *testing.T, mem *disk.Mem) {
 			member(t, mem, "/a", testCluster, 1)
 			flip(t, mem, "/a/superblock", 60)
@@ -66,7 +66,7 @@ func TestFoldersRefused(t *testing.T) {
 			must(t, write(s, testChunk(1), 1, 0, []byte("x"), true))
 			must(t, s.Close())
 			page := (&footer{chunk: testChunk(1), version: 1, capacity: testCapacity}).page()
-			page[8] = 2
+			page[8] = compactFormat + 1
 			resum(page)
 			f, err := mem.OpenFile(chunkFile(1), os.O_RDWR, 0)
 			must(t, err)

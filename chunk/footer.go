@@ -11,8 +11,8 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// The file of a chunk, format 1. Numbers are little endian. C is the capacity:
-// the chunk size of the cluster, a power of two from 1 MiB to 1 GiB.
+// The file of a chunk, format 1; format 2 is in compact.go. Numbers are little endian. C is the
+// capacity: the chunk size of the cluster, a power of two from 1 MiB to 1 GiB.
 //
 //	0           C bytes    the chunk's bytes, each at its own offset
 //	C           4096       footer page
@@ -63,6 +63,14 @@ type footer struct {
 	version  proto.Version
 	length   int64 // bytes
 	capacity int64 // bytes
+	compact  bool  // format 2
+}
+
+func formatNumber(compact bool) uint32 {
+	if compact {
+		return compactFormat
+	}
+	return footerFormat
 }
 
 // layout is the geometry of chunk files of one capacity.
@@ -84,7 +92,7 @@ func blocksOf(n int64) int64 { return (n + blockSize - 1) / blockSize }
 func (f *footer) encode(dst []byte) []byte {
 	dst = dst[:footerUsed]
 	copy(dst, footerMagic)
-	binary.LittleEndian.PutUint32(dst[8:], footerFormat)
+	binary.LittleEndian.PutUint32(dst[8:], formatNumber(f.compact))
 	binary.LittleEndian.PutUint32(dst[12:], f.flags)
 	copy(dst[16:], f.chunk[:])
 	binary.LittleEndian.PutUint64(dst[32:], uint64(f.version))
@@ -95,9 +103,9 @@ func (f *footer) encode(dst []byte) []byte {
 	return dst
 }
 
-// decodeFooter reads a whole footer page. The error is of kind Damaged, or
-// NewerFormat.
-func decodeFooter(page []byte) (footer, error) {
+// decodeFooter reads a whole footer page of a file whose size has told its format. The error is of
+// kind Damaged, or NewerFormat.
+func decodeFooter(page []byte, compact bool) (footer, error) {
 	if len(page) != footerPageSize {
 		return footer{}, damaged("footer page has %d bytes instead of %d", len(page), footerPageSize)
 	}
@@ -107,16 +115,16 @@ func decodeFooter(page []byte) (footer, error) {
 	if got, want := crc32.Checksum(page[:60], castagnoli), binary.LittleEndian.Uint32(page[60:]); got != want {
 		return footer{}, damaged("footer checksum mismatch: computed %08x, stored %08x", got, want)
 	}
-	if format := binary.LittleEndian.Uint32(page[8:]); format > footerFormat {
-		return footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file has format %d, but this version supports up to %d; upgrade the chunkserver", format, footerFormat)}
-	} else if format != footerFormat {
+	if format := binary.LittleEndian.Uint32(page[8:]); format > compactFormat {
+		return footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file has format %d, but this version supports up to %d; upgrade the chunkserver", format, compactFormat)}
+	} else if format != formatNumber(compact) {
 		return footer{}, damaged("footer has invalid format %d", format)
 	}
 	if unknown := binary.LittleEndian.Uint32(page[12:]) &^ flagsDefined; unknown != 0 {
 		return footer{}, &proto.Error{Kind: proto.NewerFormat, Detail: fmt.Sprintf("chunk file has unknown flags %#x; upgrade the chunkserver", unknown)}
 	}
 	length, capacity := binary.LittleEndian.Uint64(page[40:]), binary.LittleEndian.Uint64(page[48:])
-	if capacity > proto.MaxChunkSize || !validCapacity(int64(capacity)) || length > capacity {
+	if capacity > proto.MaxChunkSize || !validCapacity(int64(capacity)) || length > capacity || compact && length > maxCompact {
 		return footer{}, damaged("footer has invalid length %d or capacity %d", length, capacity)
 	}
 	f := footer{
@@ -125,6 +133,7 @@ func decodeFooter(page []byte) (footer, error) {
 		version:  proto.Version(binary.LittleEndian.Uint64(page[32:])),
 		length:   int64(length),
 		capacity: int64(capacity),
+		compact:  compact,
 	}
 	if f.version == 0 || !isZero(page[56:60]) || !isZero(page[footerUsed:]) {
 		return footer{}, damaged("footer has invalid version %d or non-zero padding", f.version)

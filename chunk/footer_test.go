@@ -34,7 +34,7 @@ func TestFooterGolden(t *testing.T) {
 	if got := goldenFooter.page(); !bytes.Equal(got, golden) {
 		t.Errorf("encoded % x\nwant    % x", got[:footerUsed], golden[:footerUsed])
 	}
-	if got, err := decodeFooter(golden); err != nil || got != goldenFooter {
+	if got, err := decodeFooter(golden, false); err != nil || got != goldenFooter {
 		t.Errorf("decoded %+v, %v", got, err)
 	}
 }
@@ -43,7 +43,7 @@ func TestFooterRefusesEveryFlippedBit(t *testing.T) {
 	page := goldenFooter.page()
 	for i := range len(page) * 8 {
 		page[i/8] ^= 1 << (i % 8)
-		if f, err := decodeFooter(page); !errors.Is(err, proto.Damaged) {
+		if f, err := decodeFooter(page, false); !errors.Is(err, proto.Damaged) {
 			t.Fatalf("bit %d flipped: %+v, %v", i, f, err)
 		}
 		page[i/8] ^= 1 << (i % 8)
@@ -52,9 +52,9 @@ func TestFooterRefusesEveryFlippedBit(t *testing.T) {
 
 func TestFooterOfNewerFormat(t *testing.T) {
 	page := goldenFooter.page()
-	page[8] = 2
+	page[8] = compactFormat + 1
 	resum(page)
-	if _, err := decodeFooter(page); !errors.Is(err, proto.NewerFormat) {
+	if _, err := decodeFooter(page, false); !errors.Is(err, proto.NewerFormat) {
 		t.Fatalf("got %v", err)
 	}
 }
@@ -74,7 +74,7 @@ func FuzzFooter(f *testing.F) {
 			copy(page, footerMagic)
 			resum(page)
 		}
-		got, err := decodeFooter(page)
+		got, err := decodeFooter(page, false)
 		if err != nil {
 			return
 		}
@@ -118,7 +118,7 @@ func TestUnknownFooterFlagIsNewerFormat(t *testing.T) {
 		f, page := goldenFooter, make([]byte, footerPageSize)
 		f.flags |= 1 << bit
 		f.encode(page)
-		if _, err := decodeFooter(page); proto.KindOf(err) != proto.NewerFormat {
+		if _, err := decodeFooter(page, false); proto.KindOf(err) != proto.NewerFormat {
 			t.Errorf("flag bit %d: %v", bit, err)
 		}
 	}

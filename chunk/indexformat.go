@@ -32,7 +32,7 @@ import (
 //	20  4  footer flags: only "unclean" may be set
 //
 // A chunk's last record is its entry. It says that the chunk's file, if there is one, has a
-// durable footer of format 1 with these values. It does not say that the file exists.
+// durable footer of either format with these values. It does not say that the file exists.
 //
 // The header lies within one sector and is overwritten in place. An index that breaks any rule
 // above, or has another magic, is discarded as a whole.

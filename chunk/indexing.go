@@ -215,7 +215,7 @@ func (r *replica) confirm() (changed bool, err error) {
 	if !r.unconfirmed || r.state != whole || r.lost.Load() != nil {
 		return false, nil
 	}
-	file, err := r.openFile(os.O_RDONLY)
+	file, err := r.openRaw(os.O_RDONLY)
 	if err != nil {
 		return false, err
 	}
@@ -224,7 +224,7 @@ func (r *replica) confirm() (changed bool, err error) {
 	if err != nil {
 		return false, r.loseUnlessShortage(err)
 	}
-	r.unconfirmed = false
+	r.unconfirmed, r.compact = false, f.compact
 	if f.version == r.version && f.length == r.length && f.flags == r.flags {
 		return false, nil
 	}

@@ -37,7 +37,7 @@ func (s *Store) Lend(chunk uuid.UUID, v proto.Version) (loan.File, loan.Geometry
 		return nil, g, r.fail(proto.Unavailable, "short-circuit read", "the chunk file is not in a readable state", nil)
 	}
 	r.used.Store(true)
-	file, err := r.openFile(os.O_RDONLY)
+	file, err := r.openRaw(os.O_RDONLY)
 	if err != nil {
 		return nil, g, err
 	}
@@ -47,6 +47,9 @@ func (s *Store) Lend(chunk uuid.UUID, v proto.Version) (loan.File, loan.Geometry
 	}
 	l := r.layout()
 	g = loan.Geometry{Capacity: int64(l), TableAt: l.tableAt(), SealAt: l.footerAt() + sealOffset, Length: r.length}
+	if r.compact {
+		g.TableAt, g.SealAt = compactEntryAt, compactFooterAt+sealOffset
+	}
 	page := (&footer{flags: r.flags, chunk: r.name(), version: r.version, length: r.length, capacity: int64(l)}).encode(make([]byte, footerUsed))
 	copy(g.Seal[:], page[sealOffset:])
 	return lent, g, nil

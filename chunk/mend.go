@@ -103,7 +103,6 @@ func (r *replica) takeFrom(ctx context.Context, other Source, block int64) error
 	if err != nil {
 		return err
 	}
-	clear(s.block[n:])
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := r.exists("repair"); err != nil {
@@ -112,6 +111,7 @@ func (r *replica) takeFrom(ctx context.Context, other Source, block int64) error
 	if err := r.open(); err != nil {
 		return err
 	}
+	clear(s.block[max(0, min(int64(n), r.length-block*blockSize)):])
 	if _, ok := r.table.verify(block, s.block[:]); !ok {
 		return r.fail(proto.DataCorrupt, "repair", fmt.Sprintf("block %d differs on the source replica", block), nil)
 	}

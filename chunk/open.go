@@ -259,7 +259,7 @@ func oldEpoch(epoch, highest proto.Epoch) error {
 func (s *Store) become(m *membership) error {
 	results := make(chan error, len(s.folders))
 	for _, f := range s.folders {
-		go func() { results <- f.remember(m) }()
+		go func() { results <- f.remember(m, s.wantsCompact.Load()) }()
 	}
 	var errs []error
 	var enough <-chan time.Time
@@ -286,13 +286,14 @@ func (s *Store) become(m *membership) error {
 	return nil
 }
 
-// remember writes a place in the cluster into the superblock.
-func (f *folder) remember(m *membership) error {
+// remember writes a place in the cluster into the superblock; with compact, in format 2.
+func (f *folder) remember(m *membership, compact bool) error {
 	if err := f.writable(); err != nil { // what stands there now may be an empty mountpoint
 		return err
 	}
 	err := f.updateSuperblock(func(sb *superblock) {
 		sb.Cluster, sb.Node, sb.ChunkSize, sb.Epoch = clusterText(m.cluster), m.node, int64(m.layout), max(sb.Epoch, m.epoch)
+		sb.compact = sb.compact || compact
 	})
 	if err != nil {
 		return f.failed("write superblock", f.path, err)

@@ -48,7 +48,7 @@ func (s *Store) raise(id proto.ChunkID, v proto.Version, create bool, set func(*
 		return err
 	}
 	if r.state == absent {
-		err = s.create(r, func() error { return r.finish(nil) })
+		err = s.create(r, 0, func() error { return r.finish(nil) })
 	} else {
 		err = set(r)
 	}

@@ -32,6 +32,7 @@ type replica struct {
 	gaps        bool // unclean, and something that it acknowledged may be missing; put into the footer
 	inherited   bool // clients from before a restore may know this version: see fenceInherited
 	unconfirmed bool // it was loaded from the index, and its footer has not been read yet
+	compact     bool // its file has format 2; false while unconfirmed
 	indexing    indexState
 	*activity
 }
@@ -122,9 +123,18 @@ func (r *replica) damagedBlock(block int64, cause error) {
 	}
 }
 
-// openFile opens the replica's file. One that is not there is a lost replica, and no fault of the
-// disk. Needs mu.
+// openFile opens the replica's file, with the offsets of format 1. Needs mu.
 func (r *replica) openFile(flags int) (disk.File, error) {
+	file, err := r.openRaw(flags)
+	if err != nil {
+		return nil, err
+	}
+	return r.view(file), nil
+}
+
+// openRaw opens the replica's file as it is. One that is not there is a lost replica, and no fault
+// of the disk. Needs mu.
+func (r *replica) openRaw(flags int) (disk.File, error) {
 	file, err := r.folder.openFile(r.path(), flags)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, r.lose(damaged("file %s is missing", r.path()))
@@ -172,7 +182,7 @@ func (r *replica) readTable(file disk.File) (table, error) {
 	if n, err := file.ReadAt(raw, l.footerAt()); n < len(raw) {
 		return nil, r.loseUnlessShortage(r.folder.failed("read footer of", r.subject(), err))
 	}
-	f, err := decodeFooter(raw[:footerPageSize])
+	f, err := decodeFooter(raw[:footerPageSize], r.compact)
 	if err != nil {
 		return nil, r.lose(err)
 	}
@@ -190,7 +200,9 @@ func (r *replica) pin() disk.File {
 
 // unpin ends a pin. Needs mu for writing.
 func (r *replica) unpin() {
-	if r.pins.Add(-1) == 0 && r.state == gone {
+	pins := r.pins.Add(-1)
+	r.closeReplaced()
+	if pins == 0 && r.state == gone {
 		r.close()
 	}
 }
@@ -229,7 +241,7 @@ func (r *replica) writeFooter(flags uint32) error {
 
 // footer is what the footer's page is to be.
 func (r *replica) footer(s *scratch, flags uint32) []byte {
-	f := footer{flags: flags, chunk: r.name(), version: r.version, length: r.length, capacity: int64(r.layout())}
+	f := footer{flags: flags, chunk: r.name(), version: r.version, length: r.length, capacity: int64(r.layout()), compact: r.compact}
 	return f.encode(s.footer[:])
 }
 
@@ -238,7 +250,7 @@ func (r *replica) footer(s *scratch, flags uint32) []byte {
 func (r *replica) harden() error {
 	s := getScratch()
 	defer s.release()
-	if err := r.syncs.writeSynced(r.file, r.footer(s, r.flags), r.layout().footerAt()); err != nil {
+	if err := r.gate().writeSynced(r.file, r.footer(s, r.flags), r.layout().footerAt()); err != nil {
 		return r.lose(r.folder.failed("sync", r.subject(), err)) // L9
 	}
 	return nil

@@ -207,6 +207,9 @@ func (r *replica) setLength(length int64) error {
 		if length < r.length {
 			return r.shorten(length)
 		}
+		if err := r.makeRoom(length); err != nil {
+			return err
+		}
 		return r.lengthen(length)
 	})
 }

@@ -149,19 +149,23 @@ func (r *replica) inspect() error {
 	}
 	err = r.adoptFooter(file)
 	if err == nil && r.flags&flagWriting != 0 {
-		r.file = file
+		r.file = r.view(file)
 		err = r.recover()
 		r.file, r.table, r.torn = nil, nil, err != nil
 	}
 	return errors.Join(err, file.Close())
 }
 
+// readFooter takes the raw file, and tells its format by its size.
 func (r *replica) readFooter(file disk.File) (footer, error) {
 	size, err := file.Size()
 	if err != nil {
 		return footer{}, r.folder.failed("read size of", r.path(), err)
 	}
-	if size != r.layout().fileSize() {
+	compact := size == r.layout().compactSize()
+	if compact {
+		file = compactFile{file, r.layout()}
+	} else if size != r.layout().fileSize() {
 		return footer{}, damaged("file has %d bytes instead of %d", size, r.layout().fileSize())
 	}
 	s := getScratch()
@@ -170,7 +174,7 @@ func (r *replica) readFooter(file disk.File) (footer, error) {
 	if n, err := file.ReadAt(page, r.layout().footerAt()); n < len(page) {
 		return footer{}, r.folder.failed("read footer of", r.path(), err)
 	}
-	f, err := decodeFooter(page)
+	f, err := decodeFooter(page, compact)
 	if err == nil && (f.chunk != r.name() || layout(f.capacity) != r.layout()) {
 		err = damaged("footer belongs to chunk %v with chunk size %d", f.chunk, f.capacity)
 	}
@@ -182,7 +186,7 @@ func (r *replica) adoptFooter(file disk.File) error {
 	if err != nil {
 		return err
 	}
-	r.version, r.length, r.flags = f.version, f.length, f.flags
+	r.version, r.length, r.flags, r.compact = f.version, f.length, f.flags, f.compact
 	r.gaps = r.gaps || f.flags&flagUnclean != 0 || r.folder.outdated.Load()
 	r.unclean = r.gaps
 	return nil

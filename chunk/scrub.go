@@ -262,7 +262,9 @@ func (v *verification) close() {
 
 // worth tells whether there is something to verify. Needs mu.
 func (v *verification) worth() bool {
-	return v.state == whole && !v.known() && !v.unclean && !v.stale
+	_, openedCompact := v.file.(compactFile)
+	replaced := openedCompact && !v.compact // by an expansion, which has verified it
+	return v.state == whole && !v.known() && !v.unclean && !v.stale && !replaced
 }
 
 // open leaves file nil when there is nothing to verify.

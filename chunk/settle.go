@@ -90,7 +90,7 @@ func (f *folder) settleTogether(replicas []*replica) (left []*replica) {
 		r.mu.RLock()
 		// An unclean one predates lockFile. Only a period keeps the counters from being reset.
 		if r.state == whole && !r.stale && !r.unclean && r.flags&flagWriting != 0 {
-			began[r] = r.moment()
+			began[r] = r.beginSync()
 		}
 		r.mu.RUnlock()
 	}

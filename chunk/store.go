@@ -29,6 +29,8 @@ type Store struct {
 	joining     sync.Mutex                 // serializes join and obey
 	position    positionTracker
 
+	wantsCompact atomic.Bool // the cluster's feature level allows format 2: see level.go
+
 	cache    cache
 	dirty    dirtySet
 	together int // StoreOptions.Together
@@ -181,15 +183,15 @@ func (s *Store) choose() (*folder, error) {
 	return nil, proto.E(proto.NoSpace, "place", "a new replica", "every data directory is full or out of service")
 }
 
-// create gives an absent replica its file: made as a draft, filled by write, and
+// create gives an absent replica its file: made as a draft, filled by write up to length, and
 // named when it is whole. A folder that has no room is followed by the next.
 // When it fails, r is dropped. Needs r.mu for writing.
-func (s *Store) create(r *replica, write func() error) (err error) {
+func (s *Store) create(r *replica, length int64, write func() error) (err error) {
 	for range s.folders {
 		if r.folder, err = s.choose(); err != nil {
 			break
 		}
-		if err = s.createIn(r, write); err == nil {
+		if err = s.createIn(r, length, write); err == nil {
 			s.dirty.add(r)
 			s.changes.note(r.id, false)
 			return nil
@@ -202,11 +204,14 @@ func (s *Store) create(r *replica, write func() error) (err error) {
 	return err
 }
 
-func (s *Store) createIn(r *replica, write func() error) error {
+func (s *Store) createIn(r *replica, length int64, write func() error) error {
 	if err := s.draft(r); err != nil {
 		return err
 	}
-	err := write()
+	err := r.shape(length)
+	if err == nil {
+		err = write()
+	}
 	if err == nil && r.length == 0 { // nothing made write set the footer
 		err = r.writeFooter(r.flags)
 	}
@@ -218,11 +223,12 @@ func (s *Store) createIn(r *replica, write func() error) error {
 		return err
 	}
 	r.fresh = true
+	r.neverSynced.Store(true)
 	s.cache.add(r)
 	return nil
 }
 
-// draft opens an empty file for r. Needs r.mu for writing.
+// draft opens an empty file for r, which the caller has to shape. Needs r.mu for writing.
 func (s *Store) draft(r *replica) error {
 	r.draft = r.folder.draftPath(r.id, r.name())
 	file, err := r.folder.openFile(r.draft, os.O_RDWR|os.O_CREATE|os.O_EXCL)
@@ -232,16 +238,7 @@ func (s *Store) draft(r *replica) error {
 	r.file, r.table, r.length, r.flags, r.stale = file, nil, 0, flagWriting|r.ownFlags(), false
 	r.lost.Store(nil) // of an attempt in another folder
 	r.corrupt.clear()
-	l := s.layout()
-	err = file.Truncate(l.fileSize())
-	if err == nil { // room for the footer and the table's first entries: see put
-		err = file.Allocate(l.footerAt(), min(footerPageSize+blockSize, l.fileSize()-l.footerAt()))
-	}
-	if err != nil {
-		s.discard(r)
-		return r.folder.failed("create", r.subject(), err)
-	}
-	r.folder.place(int64(l))
+	r.folder.place(int64(s.layout()))
 	return nil
 }
 

@@ -32,11 +32,13 @@ import (
 //	epoch        the highest of a master that was obeyed
 //	clean        the last stop left no replica being written
 //
+// Format 2 has the same fields. It says that the directory may hold chunk files of format 2.
+//
 // Later formats keep the first line's wording. The file is replaced whole; on a disk
 // without room for a new one it is overwritten, as one sector, which a crash leaves old or new.
 const (
 	superblockName   = "superblock"
-	superblockFormat = 1
+	superblockFormat = 2 // the newest
 	superblockFirst  = "distrifs data folder, format "
 	superblockSize   = 512  // bytes written
 	superblockLimit  = 4096 // bytes read
@@ -51,6 +53,8 @@ type superblock struct {
 	Incarnation uint64       `json:"incarnation"`
 	Epoch       proto.Epoch  `json:"epoch"`
 	Clean       bool         `json:"clean"`
+
+	compact bool // format 2
 }
 
 // clusterText writes a cluster's id as JSON text.
@@ -72,7 +76,10 @@ func (sb *superblock) encode() []byte {
 	if err != nil {
 		panic(fmt.Sprintf("superblock %+v: %v", sb, err)) // fixed fields: cannot fail
 	}
-	first := fmt.Sprintf("%s%d", superblockFirst, superblockFormat)
+	first := superblockFirst + "1"
+	if sb.compact {
+		first = superblockFirst + "2"
+	}
 	const last = len("crc32c 01234567\n")
 	text := fmt.Appendf(nil, "%s\n%-*s\n", first, superblockSize-len(first)-last-2, body)
 	return fmt.Appendf(text, "crc32c %08x\n", crc32.Checksum(text, castagnoli))
@@ -92,10 +99,10 @@ func decodeSuperblock(text []byte) (superblock, error) {
 	}
 	body, last, _ := strings.Cut(rest, "\n")
 	covered := text[:min(len(text), len(first)+len(body)+2)]
-	if want := fmt.Sprintf("crc32c %08x\n", crc32.Checksum(covered, castagnoli)); last != want || format != superblockFormat {
+	if want := fmt.Sprintf("crc32c %08x\n", crc32.Checksum(covered, castagnoli)); last != want || format == 0 {
 		return superblock{}, damaged("checksum mismatch")
 	}
-	var sb superblock
+	sb := superblock{compact: format == 2}
 	decoder := json.NewDecoder(bytes.NewReader([]byte(body)))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&sb); err != nil {

@@ -53,7 +53,7 @@ func TestSuperblockRefusesEveryFlippedBit(t *testing.T) {
 }
 
 func TestSuperblockOfNewerFormat(t *testing.T) {
-	_, err := decodeSuperblock([]byte(superblockFirst + "2\nwhatever comes\n"))
+	_, err := decodeSuperblock([]byte(superblockFirst + "3\nwhatever comes\n"))
 	if !errors.Is(err, proto.NewerFormat) {
 		t.Fatalf("got %v", err)
 	}

@@ -49,13 +49,13 @@ func (r *replica) sync(settle bool) error {
 		r.mu.Unlock()
 		return err
 	}
-	file, fresh, at := r.pin(), r.fresh, r.moment()
+	file, gate, fresh, at := r.pin(), r.gate(), r.fresh, r.beginSync()
 	if !settle {
 		r.prepareForMore()
 	}
 	r.mu.Unlock()
 
-	err = r.syncs.sync(file.Sync, nil)
+	err = gate.sync(file.Sync, nil)
 	var nameErr error
 	if fresh {
 		nameErr = r.folder.syncName(r.id)
@@ -83,7 +83,7 @@ func (r *replica) sync(settle bool) error {
 
 // syncLocked makes the bytes durable, but not the name. Needs mu for writing, and an open file.
 func (r *replica) syncLocked() error {
-	if err := r.syncs.sync(r.file.Sync, nil); err != nil {
+	if err := r.gate().sync(r.file.Sync, nil); err != nil {
 		return r.lose(r.folder.failed("sync", r.subject(), err)) // L9
 	}
 	r.synced = r.writes
@@ -94,14 +94,21 @@ func (r *replica) syncLocked() error {
 type moment struct {
 	writes  uint64
 	version proto.Version
+	compact bool
 }
 
-// moment needs mu.
-func (r *replica) moment() moment { return moment{r.writes, r.version} }
+// beginSync precedes every sync that ends in durable. Needs mu, and an active replica.
+func (r *replica) beginSync() moment {
+	r.neverSynced.Store(false)
+	return moment{r.writes, r.version, r.compact}
+}
 
 // durable notes that all is that there was at that moment, the name included. Needs mu for writing.
 func (r *replica) durable(at moment) {
-	r.synced, r.fresh, r.firm = max(r.synced, at.writes), false, max(r.firm, at.version)
+	r.synced, r.firm = max(r.synced, at.writes), max(r.firm, at.version)
+	if at.compact == r.compact { // else the name has passed to a new file since
+		r.fresh = false
+	}
 }
 
 // endPeriod takes the flag away, when everything is durable. The flag itself may

@@ -54,7 +54,7 @@ func (s *Store) change(op string, chunk uuid.UUID, v proto.Version, off, n uint6
 	}
 	defer r.mu.Unlock()
 	if r.state == absent {
-		return s.create(r, func() error { return r.finish(write(r)) })
+		return s.create(r, lengthAfter(off, n), func() error { return r.finish(write(r)) })
 	}
 	if err := r.serves(op, v); err != nil {
 		return err
@@ -76,6 +76,14 @@ func (s *Store) change(op string, chunk uuid.UUID, v proto.Version, off, n uint6
 		return err
 	}
 	return r.finish(write(r))
+}
+
+// lengthAfter is the length of an empty replica after a write of n bytes at off.
+func lengthAfter(off, n uint64) int64 {
+	if n == 0 {
+		return 0
+	}
+	return int64(off + n)
 }
 
 // finish notes the end of a write, failed or not.
@@ -104,6 +112,9 @@ func pieces(off uint64, n int) int {
 func (r *replica) put(off int64, data []byte, sums []uint32) error {
 	if len(data) == 0 {
 		return nil
+	}
+	if err := r.makeRoom(off + int64(len(data))); err != nil {
+		return err
 	}
 	if r.length == 0 {
 		if err := r.file.Allocate(off, int64(len(data))); err != nil {
@@ -239,6 +250,9 @@ func (r *replica) zero(off, n int64) error {
 		return nil
 	}
 	end := off + n
+	if err := r.makeRoom(end); err != nil {
+		return err
+	}
 	from, to := blocksOf(off)*blockSize, end/blockSize*blockSize // the whole blocks
 	if from >= to {
 		return r.putZeros(off, end)

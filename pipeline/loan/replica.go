@@ -53,6 +53,9 @@ func (r *Replica) ReadSums(p []byte, off int64, sums []uint32) error {
 	}
 	s := scratches.Get().(*scratch)
 	defer scratches.Put(s)
+	if r.compact() {
+		return r.readCompact(s, p, off, sums)
+	}
 	for len(p) > 0 {
 		n, err := r.readSome(s, p, off, sums)
 		if err != nil {
@@ -67,7 +70,33 @@ func (r *Replica) ReadSums(p []byte, off int64, sums []uint32) error {
 		return failed(err)
 	}
 	if s.seal != r.Seal {
-		return proto.E(proto.WrongVersion, "read", "local chunk file", "the replica's version changed")
+		return versionChanged()
+	}
+	return nil
+}
+
+// readCompact reads from a file whose bytes, entry and seal share one block. It checks that block
+// for any range, because the chunk may have grown in another file.
+func (r *Replica) readCompact(s *scratch, p []byte, off int64, sums []uint32) error {
+	if !r.valid() {
+		return proto.E(proto.Malformed, "read", "local chunk file", "invalid file layout")
+	}
+	if _, err := r.file.ReadAt(s.block[:], 0); err != nil {
+		return failed(err)
+	}
+	if [sealSize]byte(s.block[r.SealAt:]) != r.Seal {
+		return versionChanged()
+	}
+	entry := binary.LittleEndian.Uint32(s.block[r.TableAt:])
+	clear(s.block[r.TableAt:])
+	if want := crc32.Checksum(s.block[:], castagnoli) ^ zeroSum; entry == ^want {
+		return proto.E(proto.WrongVersion, "read", "local chunk file", "the replica moved to another file")
+	} else if entry != want {
+		return mismatch()
+	}
+	clear(p[copy(p, s.block[min(off, blockSize):]):])
+	for i := 0; sums != nil && i*blockSize < len(p); i++ {
+		sums[i] = crc32.Checksum(p[i*blockSize:min(len(p), (i+1)*blockSize)], castagnoli)
 	}
 	return nil
 }
@@ -103,13 +132,21 @@ func (r *Replica) readBlocks(s *scratch, p []byte, off int64, sums []uint32) err
 	for block := 0; len(p) > 0; block, p, entries = block+1, p[blockSize:], entries[entrySize:] {
 		sum := crc32.Checksum(p[:blockSize], castagnoli)
 		if sum^zeroSum != binary.LittleEndian.Uint32(entries) {
-			return proto.E(proto.DataCorrupt, "read", "local chunk file", "checksum mismatch or concurrent write")
+			return mismatch()
 		}
 		if sums != nil {
 			sums[block] = sum
 		}
 	}
 	return nil
+}
+
+func versionChanged() error {
+	return proto.E(proto.WrongVersion, "read", "local chunk file", "the replica's version changed")
+}
+
+func mismatch() error {
+	return proto.E(proto.DataCorrupt, "read", "local chunk file", "checksum mismatch or concurrent write")
 }
 
 func failed(err error) error {

@@ -33,6 +33,10 @@ import (
 //	24   8   offset of the seal
 //	32  24   seal: bytes that stand there as long as it is this version
 //	56   8   length: what is behind it was zero when the file was lent
+//
+// A table offset below C means a compact file: its first block holds the chunk's bytes up to that
+// offset, then the only entry, then the seal. The rest of the chunk is zero. An entry with all bits
+// inverted means that another file has replaced this one. Older readers reject such a reply.
 const (
 	requestMagic = "DFSB"
 	replyMagic   = "DFSL"
@@ -101,10 +105,16 @@ type Geometry struct {
 	Length   int64 // when the file was lent; what is behind it was zero
 }
 
+func (g *Geometry) compact() bool { return g.TableAt < g.Capacity }
+
 func (g *Geometry) valid() bool {
-	return g.Capacity >= proto.MinChunkSize && g.Capacity <= proto.MaxChunkSize && g.Capacity%blockSize == 0 &&
-		g.TableAt >= g.Capacity && g.TableAt <= 2*proto.MaxChunkSize && g.SealAt >= g.Capacity && g.SealAt <= 2*proto.MaxChunkSize &&
-		g.Length >= 0 && g.Length <= g.Capacity
+	if g.Capacity < proto.MinChunkSize || g.Capacity > proto.MaxChunkSize || g.Capacity%blockSize != 0 || g.Length < 0 {
+		return false
+	}
+	if g.compact() {
+		return g.Length <= g.TableAt && g.TableAt+entrySize <= g.SealAt && g.SealAt <= blockSize-sealSize
+	}
+	return g.TableAt <= 2*proto.MaxChunkSize && g.SealAt >= g.Capacity && g.SealAt <= 2*proto.MaxChunkSize && g.Length <= g.Capacity
 }
 
 func encodeReply(refusal proto.Kind, g *Geometry) []byte {

@@ -15,6 +15,8 @@ var (
 	someRequest  = request{chunk: someChunk, version: 0x0102030405060708}
 	tokenRequest = request{chunk: someChunk, version: 0x0102030405060708, token: proto.ChunkToken{1, 2, 15: 3}}
 	someGeometry = Geometry{Capacity: 1 << 20, TableAt: 1<<20 + 4096, SealAt: 1<<20 + 16, Seal: [sealSize]byte{1, 23: 2}, Length: 1 << 19}
+
+	compactGeometry = Geometry{Capacity: 1 << 20, TableAt: 4028, SealAt: 4048, Seal: someGeometry.Seal, Length: 100}
 )
 
 // What is sent is what it was in formats 2 and 3.
@@ -28,6 +30,8 @@ func TestWireFormat(t *testing.T) {
 			"01020000000000000000000000000003"},
 		"loan": {encodeReply(0, &someGeometry), "4446534c00000000" + "0000100000000000" + "0010100000000000" + "1000100000000000" +
 			"01000000000000000000000000000000000000000000" + "0002" + "0000080000000000"},
+		"compact loan": {encodeReply(0, &compactGeometry), "4446534c00000000" + "0000100000000000" + "bc0f000000000000" + "d00f000000000000" +
+			"01000000000000000000000000000000000000000000" + "0002" + "6400000000000000"},
 		"refusal": {encodeReply(5, &Geometry{}), "4446534c05000000" + hex.EncodeToString(make([]byte, 56))},
 	} {
 		if got := hex.EncodeToString(frame.got); got != frame.want {
@@ -54,6 +58,7 @@ func FuzzDecodeRequest(f *testing.F) {
 
 func FuzzDecodeReply(f *testing.F) {
 	f.Add(encodeReply(0, &someGeometry))
+	f.Add(encodeReply(0, &compactGeometry))
 	f.Add(encodeReply(proto.NoReplica, &Geometry{}))
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		refusal, g, err := decodeReply(raw)
@@ -63,7 +68,9 @@ func FuzzDecodeReply(f *testing.F) {
 		if !bytes.Equal(encodeReply(refusal, &g), raw) {
 			t.Errorf("%x was read as %v %v", raw, refusal, g)
 		}
-		if refusal == 0 && (g.Capacity <= 0 || g.TableAt < g.Capacity || g.SealAt < g.Capacity || g.Length > g.Capacity) {
+		afterData := g.TableAt >= g.Capacity && g.SealAt >= g.Capacity
+		inFirstBlock := 0 <= g.Length && g.Length <= g.TableAt && g.TableAt < g.SealAt && g.SealAt <= blockSize-sealSize
+		if refusal == 0 && (g.Capacity <= 0 || !afterData && !inFirstBlock || g.Length > g.Capacity) {
 			t.Errorf("impossible geometry %+v", g)
 		}
 	})

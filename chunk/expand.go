@@ -1,0 +1,106 @@
+package chunk
+
+import (
+	"errors"
+	"os"
+
+	"github.com/distrifs/distrifs/internal/disk"
+)
+
+// A compact replica that outgrows its block is copied to a draft of format 1, which is then
+// renamed over it. Converting in place would pass through states in which user data and a footer
+// cannot be told apart.
+//
+// The draft is synced before the rename, unless no sync of the replica has ever begun. The rename
+// becomes durable with the replica's next sync. A crash therefore leaves either file, each with
+// all synced bytes and the flag "being written". An error leaves the replica compact and whole.
+
+// makeRoom lets the replica grow to end. Needs mu for writing, an open file, and a period.
+func (r *replica) makeRoom(end int64) error {
+	if !r.compact || end <= maxCompact {
+		return nil
+	}
+	s := getScratch()
+	defer s.release()
+	data := s.block[:r.length]
+	if err := r.readBlocks(data, 0); err != nil {
+		return err
+	}
+	// The new file would never report a failed write-back of the old one (L9).
+	if _, ok := r.table.verify(0, data); !ok {
+		return r.mismatch(0)
+	}
+	draft := r.folder.draftPath(r.id, r.name())
+	file, err := r.folder.openFile(draft, os.O_RDWR|os.O_CREATE|os.O_EXCL)
+	if err != nil {
+		return r.folder.failed("expand", r.subject(), err)
+	}
+	if err = r.writeExpanded(s, file, data); err == nil {
+		err = r.renameExpanded(draft)
+	}
+	if err != nil {
+		if err := errors.Join(file.Close(), r.folder.remove(draft)); err != nil {
+			r.store.log.Warn("cannot remove an unfinished replica; will retry at the next start", "file", draft, "error", err)
+		}
+		return r.folder.failed("expand", r.subject(), err)
+	}
+	r.replaced, r.file, r.compact, r.fresh = r.file, file, false, true
+	r.closeReplaced()
+	return nil
+}
+
+// writeExpanded fills an empty file with the replica in format 1.
+func (r *replica) writeExpanded(s *scratch, file disk.File, data []byte) error {
+	l := r.layout()
+	if err := l.shape(file, false); err != nil {
+		return err
+	}
+	if err := file.Allocate(0, r.length); err != nil { // see put
+		return err
+	}
+	f := footer{flags: r.flags, chunk: r.name(), version: r.version, length: r.length, capacity: int64(l)}
+	s.raw = encodeEntries(s.raw, r.table)
+	for _, part := range []struct {
+		bytes []byte
+		at    int64
+	}{{data, 0}, {s.raw, l.tableAt()}, {f.encode(s.footer[:]), l.footerAt()}} {
+		if _, err := file.WriteAt(part.bytes, part.at); err != nil {
+			return err
+		}
+	}
+	if r.neverSynced.Load() {
+		return nil
+	}
+	return file.Sync()
+}
+
+// renameExpanded puts the draft in the place of the compact file. It first inverts that file's
+// table entry, which tells short-circuit readers that the file gets no more writes. If a crash
+// brings the file back, recovery computes the entry again.
+func (r *replica) renameExpanded(draft string) error {
+	r.table = r.table.grown(1) // so that rewrite restores the entry of an empty replica too
+	_, err := r.file.WriteAt(encodeEntries(nil, []uint32{^r.table[0]}), r.layout().tableAt())
+	if err == nil {
+		err = r.folder.fs.Rename(draft, r.path())
+	}
+	r.stale = err != nil
+	return err
+}
+
+// closeReplaced closes the compact file of an expanded replica once no sync uses it. Needs mu for
+// writing.
+func (r *replica) closeReplaced() {
+	if r.replaced != nil && r.pins.Load() == 0 {
+		_ = r.replaced.Close() // the new file has its content
+		r.replaced = nil
+	}
+}
+
+// gate returns the sync gate of the current file. Each file has its own, because callers that
+// queue at one gate share a sync. Needs mu.
+func (r *replica) gate() *syncGate {
+	if r.compact {
+		return &r.compactSyncs
+	}
+	return &r.syncs
+}
