@@ -52,18 +52,19 @@ func (set *shardSet) request(shard int, off int64) pipeline.ReadRequest {
 	}
 }
 
-// read fills all of p, and sums unless that is nil.
-func (set *shardSet) read(ctx context.Context, shard int, p []byte, off int64, sums []uint32) error {
+// read fills all the buffers, and sums unless that is nil.
+func (set *shardSet) read(ctx context.Context, shard int, buffers [][]byte, off int64, sums []uint32) error {
 	r := set.request(shard, off)
 	if !set.available(shard) {
 		return proto.E(proto.NoReplica, "read", "shard "+r.Chunk.String(), "it is unavailable")
 	}
-	if len(p) == 0 {
+	size := erasure.Size(buffers)
+	if size == 0 {
 		return nil
 	}
-	r.Sums = sums
-	n, err := set.peers.Read(ctx, r, p)
-	if err == nil && n < len(p) {
+	r.Sums, r.More = sums, buffers[1:]
+	n, err := set.peers.Read(ctx, r, buffers[0])
+	if err == nil && n < size {
 		return proto.E(proto.DataCorrupt, "read", "shard "+r.Chunk.String(), fmt.Sprintf("it ends at %d", off+int64(n)))
 	}
 	return err
@@ -74,8 +75,8 @@ func (set *shardSet) available(shard int) bool {
 }
 
 // Read implements erasure.Source.
-func (set *shardSet) Read(ctx context.Context, shard int, p []byte, off int64) error {
-	err := set.read(ctx, shard, p, off, nil)
+func (set *shardSet) Read(ctx context.Context, shard int, buffers [][]byte, off int64) error {
+	err := set.read(ctx, shard, buffers, off, nil)
 	if err != nil && (ctx.Err() == nil || errors.Is(context.Cause(ctx), erasure.ErrSlow)) {
 		set.failed[shard].Store(true)
 	}

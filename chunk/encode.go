@@ -183,7 +183,7 @@ func (e *encoder) verify(ctx context.Context) error {
 	var undecodable error // reported last, because a checksum also tells which shard is wrong
 	err := e.eachBatch(ctx, func(ctx context.Context, b *batch) error {
 		return e.eachShard(ctx, func(ctx context.Context, shard int) error {
-			err := e.read(ctx, shard, b.Shard(shard), b.offset, b.blocks(shard))
+			err := e.read(ctx, shard, [][]byte{b.Shard(shard)}, b.offset, b.blocks(shard))
 			sums.Add(shard, b.blocks(shard))
 			return err
 		})

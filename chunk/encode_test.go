@@ -63,10 +63,16 @@ func (r *codingRig) start(node int, mem *disk.Mem) {
 }
 
 func (r *codingRig) Read(_ context.Context, q pipeline.ReadRequest, dst []byte) (int, error) {
+	buffers := append([][]byte{dst}, q.More...)
+	all := make([]byte, erasure.Size(buffers))
 	if q.Sums == nil {
-		q.Sums = make([]uint32, pieces(q.Offset, len(dst)))
+		q.Sums = make([]uint32, pieces(q.Offset, len(all)))
 	}
-	return r.stores[q.From.Node].Read(q.Chunk, q.Version, q.Offset, dst, q.Sums)
+	n, err := r.stores[q.From.Node].Read(q.Chunk, q.Version, q.Offset, all, q.Sums)
+	for _, p := range buffers {
+		all = all[copy(p, all):]
+	}
+	return n, err
 }
 
 func (r *codingRig) Write(_ context.Context, w *pipeline.WriteRequest) (err error) {

@@ -30,6 +30,7 @@ type call struct {
 	place  samehost.Place // where data is for the other end
 	lent   bool           // it reads it there
 	dst    []byte         // of a read or extent: where the answer goes; nil when nobody waits for it any more
+	more   [][]byte       // of a read: where it goes after dst
 	sums   []uint32       // of a read: where the checksums of what is in dst go; nil: nobody asked
 	want   int            // of a read: bytes asked for
 

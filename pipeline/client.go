@@ -47,7 +47,21 @@ type ReadRequest struct {
 	From    Hop
 	Sums    []uint32 // not nil: gets the CRC-32C of each of the pieces read, and has room for them; for at most MaxPayload
 
+	// More gets the bytes that follow those for the first buffer, in order. Each buffer but the last
+	// must end at a block boundary of the chunk, and together they hold at most MaxPayload.
+	More [][]byte
+
 	Token proto.ChunkToken // to read; none in an open cluster
+}
+
+// size returns the number of bytes that r reads when dst is its first buffer.
+func (r *ReadRequest) size(dst []byte) (n int, aligned bool) {
+	n, aligned = len(dst), true
+	for _, p := range r.More {
+		aligned = aligned && n > 0 && (r.Offset+uint64(n))%proto.BlockSize == 0
+		n += len(p)
+	}
+	return n, aligned
 }
 
 // ClientOptions tune a Client; zero values mean the defaults.
@@ -331,14 +345,17 @@ func (c *Client) Read(ctx context.Context, r ReadRequest, dst []byte) (n int, er
 	if err := checkChain([]Hop{r.From}); err != nil {
 		return 0, err
 	}
-	if r.Offset > maxLength || uint64(len(dst)) > maxLength-r.Offset {
+	size, aligned := r.size(dst)
+	if r.Offset > maxLength || uint64(size) > maxLength-r.Offset {
 		return 0, proto.E(proto.Invalid, "read", fmt.Sprintf("chunk %s", r.Chunk), "offset exceeds the maximum chunk size")
 	}
 	switch {
-	case len(dst) == 0:
+	case size == 0:
 		return 0, nil
-	case r.Sums != nil && (len(dst) > MaxPayload || len(r.Sums) < Pieces(r.Offset, len(dst))):
-		return 0, proto.E(proto.Invalid, "read", fmt.Sprintf("chunk %s", r.Chunk), fmt.Sprintf("buffer for %d checksums does not fit a read of %d bytes", len(r.Sums), len(dst)))
+	case !aligned || len(r.More) > 0 && size > MaxPayload:
+		return 0, proto.E(proto.Invalid, "read", fmt.Sprintf("chunk %s", r.Chunk), "several buffers must meet at block boundaries and fit one frame")
+	case r.Sums != nil && (size > MaxPayload || len(r.Sums) < Pieces(r.Offset, size)):
+		return 0, proto.E(proto.Invalid, "read", fmt.Sprintf("chunk %s", r.Chunk), fmt.Sprintf("buffer for %d checksums does not fit a read of %d bytes", len(r.Sums), size))
 	case len(dst) > MaxPayload:
 		return c.readParts(ctx, r, dst)
 	}
@@ -348,7 +365,7 @@ func (c *Client) Read(ctx context.Context, r ReadRequest, dst []byte) (n int, er
 func (c *Client) readOne(ctx context.Context, r ReadRequest, dst []byte) (int, error) {
 	call, h := c.newRead(&r, dst)
 	lane := laneSmallRead
-	if len(dst) > smallRead {
+	if call.want > smallRead {
 		lane = laneBulkRead
 	}
 	if err := call.started(c.send(ctx, call, &h, lane)); err != nil {
@@ -358,9 +375,10 @@ func (c *Client) readOne(ctx context.Context, r ReadRequest, dst []byte) (int, e
 }
 
 func (c *Client) newRead(r *ReadRequest, dst []byte) (*call, header) {
-	h := header{kind: kindRead, chunk: r.Chunk, version: r.Version, offset: r.Offset, length: uint64(len(dst)), node: r.From.Node}
+	size, _ := r.size(dst)
+	h := header{kind: kindRead, chunk: r.Chunk, version: r.Version, offset: r.Offset, length: uint64(size), node: r.From.Node}
 	call := c.newCall(&h)
-	call.hop, call.dst, call.sums, call.want = r.From, dst, r.Sums, len(dst)
+	call.hop, call.dst, call.more, call.sums, call.want = r.From, dst, r.More, r.Sums, size
 	call.begin(&h, r.Token)
 	return call, h
 }
@@ -375,6 +393,10 @@ func (c *Client) ReadEach(ctx context.Context, list []ReadRequest, into [][]byte
 	for k := range list {
 		if err := checkChain([]Hop{list[k].From}); err != nil {
 			done(k, 0, err)
+			continue
+		}
+		if len(list[k].More) > 0 {
+			done(k, 0, proto.E(proto.Invalid, "read", fmt.Sprintf("chunk %s", list[k].Chunk), "a batch takes one buffer for each request"))
 			continue
 		}
 		call, h := c.newRead(&list[k], into[k])

@@ -179,7 +179,7 @@ func (c *clientConn) giveUp(call *call) bool {
 		c.conn.SetReadDeadline(time.Unix(1, 0))
 	case c.pending[call.id] != call: // it ends just now
 	case call.data == nil || call.state.Or(stateLeaving)&stateSent != 0:
-		call.nobody, call.dst = true, nil
+		call.nobody, call.dst, call.more = true, nil, nil
 		return true
 	}
 	return false
@@ -287,7 +287,7 @@ func (c *clientConn) receive(call *call, h *header) (result error, left int, err
 	if c.filling == nil { // a write, or nobody waits
 		return nil, n, nil
 	}
-	got, err := c.in.readFull(call.dst[:n])
+	got, intact, err := c.readData(call, n)
 	c.mu.Lock()
 	c.filling = nil
 	c.mu.Unlock()
@@ -297,7 +297,7 @@ func (c *clientConn) receive(call *call, h *header) (result error, left int, err
 	if err != nil {
 		return nil, 0, err
 	}
-	if at := badPiece(c.sums, call.offset, call.dst[:n]); at >= 0 { // G5
+	if !intact { // G5
 		return call.fault(&proto.Error{Kind: proto.DataCorrupt, Detail: "data corrupted in transit"}, call.hop.Node), 0, nil
 	}
 	if call.sums != nil {
@@ -305,6 +305,26 @@ func (c *clientConn) receive(call *call, h *header) (result error, left int, err
 	}
 	call.n = n
 	return nil, 0, nil
+}
+
+// readData fills the call's buffers with n bytes, and verifies each while it is in the CPU's cache.
+func (c *clientConn) readData(call *call, n int) (got int, intact bool, err error) {
+	intact = true
+	for k := -1; got < n; k++ {
+		dst, off := call.dst, call.offset+uint64(got)
+		if k >= 0 {
+			dst = call.more[k]
+		}
+		dst = dst[:min(len(dst), n-got)]
+		m, err := c.in.readPart(dst, n-got)
+		if err != nil {
+			return got + m, false, err
+		}
+		intact = intact && badPiece(c.sums[4*Pieces(call.offset, got):], off, dst) < 0
+		got += m
+	}
+	c.in.bulk = n > smallRead
+	return got, intact, nil
 }
 
 // flushLater remembers s for the next flush: answers that arrive together cause

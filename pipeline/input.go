@@ -20,6 +20,7 @@ type input struct {
 	conn        net.Conn
 	before      func()       // called before a read that may block
 	interrupted func() error // called when the read deadline struck: nil to go on
+	bulk        bool         // the next frame is probably large, so little of it should pass through buf
 	inFrame     bool         // the bytes to come belong to a frame that has begun
 
 	buf  []byte
@@ -54,7 +55,11 @@ func (in *input) fill() error {
 		in.w = copy(in.buf, in.buf[in.r:in.w])
 		in.r = 0
 	}
-	n, err := in.receive(in.buf[in.w:])
+	room := in.buf[in.w:]
+	if in.bulk {
+		room, in.bulk = room[:min(len(room), inputBegin)], false
+	}
+	n, err := in.receive(room)
 	if in.w += n; in.w == len(in.buf) && in.w < inputSize {
 		in.buf = append(in.buf, make([]byte, inputSize-in.w)...)
 	}
@@ -63,7 +68,10 @@ func (in *input) fill() error {
 
 // readFull fills dst; bulk goes there without a copy. n counts what was written
 // to dst, also with an error.
-func (in *input) readFull(dst []byte) (n int, err error) {
+func (in *input) readFull(dst []byte) (n int, err error) { return in.readPart(dst, len(dst)) }
+
+// readPart is readFull for the start of total bytes, of which the rest goes elsewhere.
+func (in *input) readPart(dst []byte, total int) (n int, err error) {
 	for {
 		m := copy(dst[n:], in.buf[in.r:in.w])
 		in.r += m
@@ -71,7 +79,7 @@ func (in *input) readFull(dst []byte) (n int, err error) {
 		switch {
 		case n == len(dst):
 			return n, nil
-		case len(dst)-n < inputSize/2:
+		case total-n < inputSize/2:
 			err = in.fill()
 		default:
 			m, err = in.receive(dst[n:])

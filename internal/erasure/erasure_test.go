@@ -38,12 +38,15 @@ type stored struct {
 	slow     uint
 }
 
-func (s *stored) Read(ctx context.Context, shard int, p []byte, off int64) error {
+func (s *stored) Read(ctx context.Context, shard int, buffers [][]byte, off int64) error {
 	s.mu.Lock()
 	s.requests[shard]++
-	s.bytes[shard] += len(p)
+	s.bytes[shard] += Size(buffers)
 	s.mu.Unlock()
-	copy(p, s.shards[shard][off:off+int64(len(p))])
+	for _, p := range buffers {
+		off += int64(copy(p, s.shards[shard][off:off+int64(len(p))]))
+	}
+	p := buffers[0]
 	if (s.lost|s.hung)>>shard&1 == 0 {
 		return nil
 	}

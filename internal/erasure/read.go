@@ -12,9 +12,9 @@ import (
 
 // Source is where the shards of one chunk are stored.
 type Source interface {
-	// Read fills all of p with verified bytes of a shard. It is called concurrently, and returns
-	// promptly when ctx ends.
-	Read(ctx context.Context, shard int, p []byte, off int64) error
+	// Read fills the buffers, which meet at cell boundaries, with the verified bytes of a shard from
+	// off on. It is called concurrently, and returns promptly when ctx ends.
+	Read(ctx context.Context, shard int, buffers [][]byte, off int64) error
 	// Suspect reports whether a shard should be asked only when the others do not suffice.
 	Suspect(shard int) bool
 	// HedgeDelay returns how long n bytes of a shard may take before the request counts as slow.
@@ -23,47 +23,54 @@ type Source interface {
 	AllowHedge() bool
 }
 
+// Size returns the number of bytes that the buffers of a Source's Read hold.
+func Size(buffers [][]byte) (n int) {
+	for _, p := range buffers {
+		n += len(p)
+	}
+	return n
+}
+
 // ErrSlow is the cause with which a slow request is canceled after other shards have replaced it.
 var ErrSlow = errors.New("the shard was slow, and was decoded from others")
 
 // Read fills p from offset off of the chunk, and returns how many bytes lie before its end. It asks
-// each data shard once for its share, and decodes those that are suspect, fail or are slow. It uses
-// about (k+m)/k times as much memory as p.
+// each data shard once for its share, straight into p. It decodes those that are suspect, fail or
+// are slow, which takes about (k+m)/k times as much memory as p. After an error p holds anything.
 func (l Layout) Read(ctx context.Context, source Source, p []byte, off int64) (n int, err error) {
 	end := min(off+int64(len(p)), l.Length)
 	if off >= end {
 		return 0, nil
 	}
-	var wanted [MaxShards]span
-	for shard := range l.Data {
-		wanted[shard] = span{l.ShardOffset(shard, off), l.ShardOffset(shard, end)}
+	shards := make([]shardState, l.Shards())
+	for part := range l.Parts(off, end) {
+		s := &shards[part.Shard]
+		if s.into == nil {
+			s.into, s.wanted.from = make([][]byte, 0, len(p)/(l.Cell*l.Data)+2), part.ShardOffset
+		}
+		s.into, s.wanted.to = append(s.into, p[part.Offset-off:][:part.Length]), part.ShardOffset+part.Length
 	}
-	w, err := l.fetch(ctx, source, wanted)
-	if err != nil {
+	if err := l.fetch(ctx, source, shards); err != nil {
 		return 0, err
 	}
-	defer w.Release()
-	for part := range l.Parts(off, end) {
-		n += copy(p[n:], w.Part(part))
-	}
-	return n, nil
+	return int(end - off), nil
 }
 
 // ReadShard is Read for one shard. Decoding it takes up to k+m times as much memory as p.
 func (l Layout) ReadShard(ctx context.Context, source Source, shard int, p []byte, off int64) (n int, err error) {
-	var wanted [MaxShards]span
-	if wanted[shard] = (span{off, min(off+int64(len(p)), l.ShardLength(shard))}); wanted[shard].empty() {
+	end := min(off+int64(len(p)), l.ShardLength(shard))
+	if off >= end {
 		return 0, nil
 	}
-	w, err := l.fetch(ctx, source, wanted)
-	if err != nil {
+	shards := make([]shardState, l.Shards())
+	shards[shard] = shardState{wanted: span{off, end}, into: [][]byte{p[:end-off]}}
+	if err := l.fetch(ctx, source, shards); err != nil {
 		return 0, err
 	}
-	defer w.Release()
-	return copy(p, w.Shard(shard)), nil
+	return int(end - off), nil
 }
 
-// fetcher fills a window. It is done when it has the wanted range of every shard, or the whole
+// fetcher serves one read. It is done when it has the wanted range of every shard, or the whole
 // window of any k shards. Only the goroutine that calls fetch uses it.
 type fetcher struct {
 	source  Source
@@ -75,6 +82,7 @@ type fetcher struct {
 
 type shardState struct {
 	wanted  span
+	into    [][]byte // the caller's buffers for it
 	suspect bool
 	asked   span
 	pending int
@@ -86,17 +94,18 @@ type reply struct {
 	err   error
 }
 
-// fetch returns a window that holds the wanted ranges, of which at least one is not empty.
-func (l Layout) fetch(ctx context.Context, source Source, wanted [MaxShards]span) (*Window, error) {
-	f := fetcher{source: source, shards: make([]shardState, l.Shards()), replies: make(chan reply, 3*l.Shards())}
+// fetch fills the buffers for the wanted ranges, of which at least one is not empty.
+func (l Layout) fetch(ctx context.Context, source Source, shards []shardState) error {
+	f := fetcher{source: source, shards: shards, replies: make(chan reply, 3*len(shards))}
 	hull := span{from: l.Length}
-	for shard := range f.shards {
-		f.shards[shard] = shardState{wanted: wanted[shard], suspect: source.Suspect(shard)}
-		if s := wanted[shard]; !s.empty() {
-			hull = span{min(hull.from, s.from), max(hull.to, s.to)}
+	for shard := range shards {
+		s := &shards[shard]
+		if s.suspect = source.Suspect(shard); !s.wanted.empty() {
+			hull = span{min(hull.from, s.wanted.from), max(hull.to, s.wanted.to)}
 		}
 	}
 	f.window = l.Window(hull.from, hull.to)
+	defer f.window.Release()
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	err := f.run(ctx)
@@ -104,17 +113,35 @@ func (l Layout) fetch(ctx context.Context, source Source, wanted [MaxShards]span
 	if err == nil && len(missing) > 0 {
 		cancel(ErrSlow)
 	}
-	for cancel(nil); f.pending > 0; f.pending-- { // they still write to the window
+	for cancel(nil); f.pending > 0; f.pending-- { // they still write to the buffers
 		<-f.replies
 	}
-	if err == nil && len(missing) > 0 {
-		err = f.window.decode(f.window, sources, missing)
+	if err != nil || len(missing) == 0 {
+		return err
 	}
-	if err != nil {
-		f.window.Release()
-		return nil, err
+	return f.decode(sources, missing)
+}
+
+// decode computes the wanted ranges of the missing shards.
+func (f *fetcher) decode(sources, missing []int) error {
+	for _, shard := range sources {
+		s := &f.shards[shard]
+		memory := f.window.bytes(shard, s.wanted)
+		for _, p := range s.into {
+			memory = memory[copy(memory, p):]
+		}
 	}
-	return f.window, nil
+	if err := f.window.decode(f.window, sources, missing); err != nil {
+		return err
+	}
+	for _, shard := range missing {
+		s := &f.shards[shard]
+		memory := f.window.bytes(shard, s.wanted)
+		for _, p := range s.into {
+			memory = memory[copy(p, memory):]
+		}
+	}
+	return nil
 }
 
 func (f *fetcher) run(ctx context.Context) error {
@@ -168,22 +195,33 @@ func (f *fetcher) widen(ctx context.Context, count int) {
 	}
 }
 
-// ask requests what has not been requested yet of a range, which includes any earlier one.
+// ask requests what has not been requested yet of the shard's wanted range or of the whole window.
+// The wanted range goes to the caller's buffers, and the rest to the window.
 func (f *fetcher) ask(ctx context.Context, shard int, r span) {
 	s := &f.shards[shard]
-	parts := [2]span{r}
-	if !s.asked.empty() {
-		parts = [2]span{{r.from, s.asked.from}, {s.asked.to, r.to}}
+	if s.asked == r {
+		return
 	}
-	s.asked = r
-	for _, part := range parts {
+	if s.asked.empty() && !s.wanted.empty() {
+		f.request(ctx, shard, s.into, s.wanted.from)
+	}
+	rest := [2]span{r}
+	if !s.wanted.empty() {
+		rest = [2]span{{r.from, s.wanted.from}, {s.wanted.to, r.to}}
+	}
+	for _, part := range rest {
 		if p := f.window.bytes(shard, part); len(p) > 0 {
-			s.pending++
-			f.pending++
-			source, replies := f.source, f.replies
-			go func() { replies <- reply{shard, source.Read(ctx, shard, p, part.from)} }()
+			f.request(ctx, shard, [][]byte{p}, part.from)
 		}
 	}
+	s.asked = r
+}
+
+func (f *fetcher) request(ctx context.Context, shard int, buffers [][]byte, off int64) {
+	f.shards[shard].pending++
+	f.pending++
+	source, replies := f.source, f.replies
+	go func() { replies <- reply{shard, source.Read(ctx, shard, buffers, off)} }()
 }
 
 func (s *shardState) delivered() bool { return !s.asked.empty() && s.pending == 0 && s.err == nil }

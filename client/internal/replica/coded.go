@@ -41,7 +41,7 @@ func (r *Reader) readCoded(ctx context.Context, coding *chunkmap.Coding, p []byt
 }
 
 // Read implements erasure.Source.
-func (s *shardSource) Read(ctx context.Context, shard int, p []byte, off int64) error {
+func (s *shardSource) Read(ctx context.Context, shard int, buffers [][]byte, off int64) error {
 	r, hop, loc := s.reader, s.coding.Shards[shard].Hop, s.coding.Shards[shard].Location()
 	if hop.Address == "" {
 		return proto.E(proto.NoReplica, "read", "shard "+loc.Chunk.String(), "the master knows no chunkserver that has it")
@@ -49,8 +49,10 @@ func (s *shardSource) Read(ctx context.Context, shard int, p []byte, off int64) 
 	start, limited := time.Now(), late.WithTimeout(ctx, readTimeout)
 	defer limited.End()
 	r.health.begin(hop.Node)
-	n, err := r.cfg.Transport.Read(limited, r.request(loc, hop, off), p)
-	if err == nil && n < len(p) { // unlike a replica, it has a known length
+	request := r.request(loc, hop, off)
+	request.More = buffers[1:]
+	n, err := r.cfg.Transport.Read(limited, request, buffers[0])
+	if err == nil && n < erasure.Size(buffers) { // unlike a replica, it has a known length
 		err = proto.E(proto.DataCorrupt, "read", "shard "+loc.Chunk.String(), fmt.Sprintf("it ends at %d", off+int64(n)))
 	}
 	if proto.KindOf(err) == proto.DataCorrupt {
