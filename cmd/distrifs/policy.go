@@ -139,6 +139,11 @@ func isMet(reply *pb.GetPolicyReply) bool {
 	return reply.Job == nil && !u.GetPartial() && u.GetDenied() == 0 && u.GetMeeting().GetChunks() == u.GetTotal().GetChunks()
 }
 
+// isPlain reports whether the replica counts are all there is to a policy.
+func isPlain(p proto.Policy) bool {
+	return p == proto.Policy{Replicas: p.Replicas, MinReplicas: p.MinReplicas}
+}
+
 func policyText(reply *pb.GetPolicyReply) string {
 	if reply.IsDefault {
 		return proto.PolicyOf(reply.Policy).String() + " (the cluster's default)"

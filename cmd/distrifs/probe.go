@@ -11,6 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // errMasterRefuses is a result of a probe that waiting does not change.
@@ -22,6 +23,7 @@ type probe struct {
 	cluster localCluster
 	client  *client.Client // nil until the master answered
 	mode    string         // of security, as the master reported it last
+	policy  proto.Policy   // the cluster's default, likewise
 }
 
 func (p *probe) close() {
@@ -89,7 +91,7 @@ func (p *probe) chunkserversAlive(ctx context.Context, addresses []string) error
 	if reply.StaleDirectory != "" {
 		return fmt.Errorf("%w: %s", errMasterRefuses, reply.StaleDirectory)
 	}
-	p.mode = reply.Security.GetMode()
+	p.mode, p.policy = reply.Security.GetMode(), proto.PolicyOf(reply.Policies.GetDefaultPolicy())
 	alive := map[string]bool{}
 	for _, node := range reply.Nodes {
 		alive[node.Address] = node.Alive

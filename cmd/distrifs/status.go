@@ -147,7 +147,7 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 		chunks = &pb.ChunkStatus{}
 	}
 	row("chunks", "%s (chunk size %s, replicas %d, minimum %d)", count(chunks.Total), humanize.IBytes(s.ChunkSize), s.Replicas, s.MinReplicas)
-	if p := proto.PolicyOf(s.Policies.GetDefaultPolicy()); p.Coded() || p.Label != "" || p.Spread != proto.SpreadAuto {
+	if p := proto.PolicyOf(s.Policies.GetDefaultPolicy()); !isPlain(p) {
 		row("  default policy", "%v", p)
 	}
 	few, none := "with too few replicas", "with no valid replica"
@@ -204,9 +204,13 @@ func backupText(b *pb.BackupStatus) string {
 
 func printSessions(w io.Writer, sessions []*pb.SessionStatus) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprint(table, "session\tclient\tlast seen\topen files\n")
+	fmt.Fprint(table, "session\tclient\tlast seen\topen files\tfeature level\n")
 	for _, s := range sessions {
-		fmt.Fprintf(table, "%d\t%s\t%s\t%d\n", s.Session, printable(s.Client), ago(s.LastHeardMs), s.OpenFiles)
+		level := "unknown"
+		if s.Levels != nil {
+			level = fmt.Sprint(proto.LevelRangeOf(s.Levels).Max)
+		}
+		fmt.Fprintf(table, "%d\t%s\t%s\t%d\t%s\n", s.Session, printable(s.Client), ago(s.LastHeardMs), s.OpenFiles, level)
 	}
 	return table.Flush()
 }

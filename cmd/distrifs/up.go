@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -64,7 +65,8 @@ If --dir holds an existing cluster, that cluster is restarted with its saved por
 count and chunk size; a larger --masters or --chunkservers grows it. To run several
 clusters, give each its own --dir, --mount and --port.
 'distrifs down' stops a cluster and keeps its data. SIGHUP makes all processes reopen
-their logs, which are in DIR/log.
+their logs, which are in DIR/log. Each chunkserver counts as a host of its own, so six are
+enough for 'distrifs policy set --erasure 4+2'.
 
 Without --secure the cluster is open: every user of this machine has full access to it. A
 secure cluster stays secure, and this user's commands and mounts find its credentials.`,
@@ -77,7 +79,7 @@ distrifs up --dir /srv/two --mount /mnt/two --port 9520 --chunkservers 5`,
 	o.flags.StringVar(&o.mount, "mount", "", "mount the cluster on this `directory`; by default only the servers start")
 	o.flags.IntVar(&o.masters, "masters", 1, "number of masters; 3 survive the loss of one, 5 of two")
 	o.flags.IntVar(&o.chunkservers, "chunkservers", 3, "number of chunkservers")
-	o.flags.IntVar(&o.replicas, "replicas", 3, "replicas per chunk")
+	o.flags.IntVar(&o.replicas, "replicas", 3, "replicas per chunk of a new cluster; 'distrifs policy set :/' changes it later")
 	o.chunkSize = cli.SizeFlag(o.flags, "chunk-size", proto.DefaultChunkSize, "chunk size, a power of two from 1MiB to 1GiB")
 	o.flags.IntVar(&o.port, "port", defaultPort, "master port on 127.0.0.1; chunkservers and other masters use the following ports")
 	o.flags.StringVar(&o.http, "http", "", "`address` (host:port) of the first master's web page and metrics; by default every process gets a free port on 127.0.0.1; 'none' turns them all off")
@@ -149,7 +151,13 @@ func (o *upOptions) supervise(ctx context.Context, report *reporter) error {
 	s := newSupervisor(o.dir, file, children, probe.answers, !o.noRestart, log)
 	return s.run(ctx, func() {
 		probe.close()
-		report.ready(o.summary(file.Settings, file.webURL(), file.masterAddresses()...) + "  access:  " + local.accessText(probe.mode) + "\n")
+		current := file.Settings
+		current.Replicas = cmp.Or(int(probe.policy.Replicas), current.Replicas)
+		summary := o.summary(current, file.webURL(), file.masterAddresses()...)
+		if !isPlain(probe.policy) {
+			summary += fmt.Sprintf("  policy:  %v\n", probe.policy)
+		}
+		report.ready(summary + "  access:  " + local.accessText(probe.mode) + "\n")
 	})
 }
 
@@ -311,7 +319,7 @@ func (o *upOptions) children(f *clusterFile) ([]*child, error) {
 	}
 	for n, address := range f.chunkserverAddresses() {
 		add(roleChunkserver, n, address, "distrifs-chunkd", "--dir", chunkserverDir(o.dir, n), "--master", masters, "--listen", address,
-			"--host", "chunkserver"+strconv.Itoa(n))
+			"--host", filepath.Base(chunkserverDir(o.dir, n)))
 	}
 	if o.mount != "" {
 		add(roleMount, 0, o.mount, "distrifs-mount", "-f", masters, o.mount)

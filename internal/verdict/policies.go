@@ -43,9 +43,9 @@ func Conversions(s *pb.StatusReply) (lines []string) {
 
 // JobText describes a job that applies a policy to a tree.
 func JobText(job *pb.PolicyJob) string {
-	policy := "the default policy"
-	if job.Policy != nil {
-		policy = proto.PolicyOf(job.Policy).String()
+	tree := "an enclosing tree" // whose path the master withholds
+	if len(job.Path) > 0 {
+		tree = fmt.Sprintf("%.300q", job.Path)
 	}
-	return fmt.Sprintf("%.300q is getting %s (%s so far)", job.Path, policy, counted(job.Changed, "file", "files"))
+	return fmt.Sprintf("%s is getting %v (%s so far)", tree, proto.PolicyOf(job.Policy), counted(job.Changed, "file", "files"))
 }
