@@ -182,6 +182,7 @@ type fakeNode struct {
 	cluster  string
 	epoch    uint64
 	working  atomic.Int32 // orders
+	pausing  atomic.Int32 // commands that wait for the latency
 	id       uint32
 
 	mu          sync.Mutex // protects below
@@ -198,6 +199,8 @@ type fakeNode struct {
 	deaf        bool                             // orders are not answered
 	refuses     bool                             // nobody listens at its port
 	copying     time.Duration                    // how long a copy takes
+	latency     time.Duration                    // before a command runs, and before a coding command is answered
+	dropsShards bool                             // an encoder cannot write to it
 	sick        bool                             // its disk is sick: it has no room
 	current     bool                             // it states this release's levels, and so is queried
 	withholds   bool                             // it sends no block reports
@@ -266,7 +269,7 @@ func (n *fakeNode) disks() []*pb.DiskStatus {
 		return []*pb.DiskStatus{{Path: "/disk", TotalBytes: fakeDisk, Fault: "sick", Sick: true}}
 	}
 	if n.size != 0 {
-		return []*pb.DiskStatus{{Path: "/disk", TotalBytes: n.size, FreeBytes: n.size - uint64(len(n.replicas))*proto.DefaultChunkSize}}
+		return []*pb.DiskStatus{{Path: "/disk", TotalBytes: n.size, FreeBytes: n.size - n.used()}}
 	}
 	return []*pb.DiskStatus{{Path: "/disk", TotalBytes: fakeDisk, FreeBytes: n.free}}
 }
@@ -325,7 +328,7 @@ func (n *fakeNode) live(ctx context.Context) {
 			}
 			n.working.Add(1)
 			obey := func() { defer n.working.Add(-1); n.obey(ctx, command) }
-			if command.GetCopy() != nil {
+			if command.GetCopy() != nil || command.GetEncode() != nil {
 				copiers.Go(obey)
 			} else {
 				obey()
@@ -409,6 +412,13 @@ func (n *fakeNode) report(ctx context.Context, service pb.DataNodesClient) {
 
 // obey carries an order out as a chunkserver does.
 func (n *fakeNode) obey(ctx context.Context, command *pb.NodeCommand) {
+	if command.Id != 0 && !n.pause(ctx) {
+		return
+	}
+	if command.GetEncode() != nil || command.GetCopy().GetCoded() != nil {
+		n.obeyCoded(ctx, command)
+		return
+	}
 	n.mu.Lock()
 	copying := n.copying
 	whole := n.replicas[proto.ChunkID(command.GetCopy().GetChunk())] == nil

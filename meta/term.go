@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/admin"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
+	"github.com/distrifs/distrifs/meta/internal/coding"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/datanode"
@@ -41,6 +42,9 @@ const (
 	// failoverWait replaces it in a group. A majority has vouched for the log, and chunkservers
 	// that run come at once, because they watch all masters.
 	failoverWait = 150 * time.Millisecond
+	// openIdle is how many times Config.Quiet a chunk must be idle before it is erasure-coded, if its
+	// file is open for writing. Clients commit such files every few seconds.
+	openIdle = 6
 )
 
 // term is everything that lives for one term of leadership. It is built from the store and the
@@ -72,6 +76,7 @@ type term struct {
 	writeback  *writeback.Service
 	reflinks   session.Reflinks
 	reaper     *gc.Reaper
+	coding     *coding.Manager
 	repairs    *repair.Scheduler
 	policies   *policy.Service
 	members    *membership.Service
@@ -163,6 +168,7 @@ func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r
 	t.freshness.Applied(c, r)
 	t.collector.Freed(r.Freed)
 	t.chains.Applied(c, before, r)
+	t.coding.Applied(c)
 	if r.Kind != proto.OK {
 		return
 	}
@@ -255,9 +261,14 @@ func (t *term) buildMaintenance(cfg *Config) {
 		Store: t.store, Nodes: t.nodes, Sessions: t.sessions, Leases: t.leases, Tombstones: t.tombstones,
 		HasWriter: t.chains.HasWriter, Log: cfg.Logger, Now: cfg.Now, Grace: cfg.Grace,
 	}
+	t.coding = coding.New(coding.Config{
+		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,
+		Sessions: t.sessions, Revoke: t.leases.Revoke, Log: cfg.Logger, Now: cfg.Now,
+		DeadAfter: cfg.DeadAfter, Delay: cfg.RepairDelay, OpenIdle: openIdle * cfg.Quiet,
+	})
 	t.repairs = repair.New(repair.Config{
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,
-		Log: cfg.Logger, Now: cfg.Now, Wake: t.repairWake,
+		Coding: t.coding, Log: cfg.Logger, Now: cfg.Now, Wake: t.repairWake,
 		InSafeMode: t.inSafeMode, IsOpen: t.sessions.IsOpen, Recall: t.leases.Recall,
 		ScanEvery: cfg.RepairEvery, DeadAfter: cfg.DeadAfter, Delay: cfg.RepairDelay, Quiet: cfg.Quiet,
 		Heartbeat: cfg.Heartbeat, Streams: cfg.RepairStreams, Rate: cfg.RepairRate,
@@ -292,8 +303,8 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 		admin: admin.New(admin.Config{
 			Store: t.store, Nodes: t.nodes, Locks: &t.chunkLocks, Chains: t.chains, Repair: t.repairs,
 			Collector: t.collector, Log: cfg.Logger, Now: cfg.Now, RepairWake: t.repairWake,
-			InSafeMode: t.inSafeMode,
-			IsOpen:     t.sessions.IsOpen, Recall: t.leases.Recall,
+			InSafeMode: t.inSafeMode, Coding: t.coding,
+			IsOpen: t.sessions.IsOpen, Recall: t.leases.Recall,
 		}),
 	}
 }

@@ -86,6 +86,9 @@ func (v Version) Next() Version { return v + 1 }
 // NextAge is the version after a change that may lose bytes which were not synced.
 func (v Version) NextAge() Version { return v + 1 + 1<<ageShift }
 
+// FirstOfAge is the lowest version of the same age.
+func (v Version) FirstOfAge() Version { return v>>ageShift<<ageShift | 1 }
+
 // Precedes tells whether w came right after v.
 func (v Version) Precedes(w Version) bool { return w == v.Next() || w == v.NextAge() }
 

@@ -132,7 +132,7 @@ func (r *Registry) candidates(req Copies) (candidates []candidate) {
 	now := r.opts.Now()
 	for _, n := range r.ordered {
 		absent := req.CanWait && !n.leaving && (now.Before(n.away) || r.awaits(n, now))
-		if !absent && !r.takes(n) || slices.Contains(req.Keep, n.id) || !req.Rule.admits(&n.position) || !req.Allowed(n.id) {
+		if !absent && !r.takes(n) || req.Rule.Parity == 0 && slices.Contains(req.Keep, n.id) || !req.Rule.admits(&n.position) || !req.Allowed(n.id) {
 			continue
 		}
 		c, held := n.candidate(), n.strays[req.Chunk]
@@ -167,7 +167,7 @@ func (r *Registry) pick(rule Rule, candidates []candidate, want int, keep []prot
 			}
 		}
 		candidates = slices.DeleteFunc(candidates, func(c candidate) bool {
-			return c.node == n || strict && (c.crowd > 0 || c.rackFull) || rule.Parity > 0 && c.crowd >= rule.Parity
+			return c.node == n && rule.Parity == 0 || strict && (c.crowd > 0 || c.rackFull) || rule.Parity > 0 && c.crowd >= rule.Parity
 		})
 	}
 	for _, id := range keep {

@@ -1,7 +1,10 @@
 package registry
 
 import (
+	"slices"
+
 	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // ShardMembers describes the holder of each of a chunk's shards.
@@ -24,4 +27,26 @@ func (r *Registry) IntactShards(c state.Chunk) (count int) {
 		}
 	}
 	return count
+}
+
+// FitsShard reports whether PlaceCopies could find a chunkserver for a shard of that size, beside
+// those on keep, if none were busy.
+func (t *Topology) FitsShard(keep []proto.NodeID, rule Rule, bytes uint64) bool {
+	return slices.ContainsFunc(t.ordered, func(s *location) bool {
+		onHost := 0
+		for _, id := range keep {
+			if t.position(id).host == s.host {
+				onHost++
+			}
+		}
+		return s.free > bytes && rule.admits(&s.position) && onHost < rule.Parity
+	})
+}
+
+// Complete reports whether a chunk has all the good replicas or shards that it should have.
+func (r *Registry) Complete(c state.Chunk) bool {
+	if c.Coded() {
+		return r.IntactShards(c) == len(c.Coding.Shards)
+	}
+	return r.Good(c) >= int(c.Policy.Replicas)
 }

@@ -235,7 +235,7 @@ func (t *Topology) Relocatable(nodes []proto.NodeID, rule Rule, bytes uint64) in
 
 // shortfall is how many of the copies would be better placed on eligible chunkservers.
 func (t *Topology) shortfall(nodes []proto.NodeID, rule Rule, eligible func(*location) bool) int {
-	if t.uniform && rule.Label == "" && rule.PerRack == 0 {
+	if t.uniform && rule.Parity == 0 && rule.Label == "" && rule.PerRack == 0 {
 		return 0
 	}
 	y, count := t.tally(nodes, rule), min(len(nodes), rule.Copies)

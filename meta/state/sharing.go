@@ -105,7 +105,11 @@ func (t *tables) cloneOf(reference uint32, chain []proto.NodeID) uint32 {
 	if clone := c.clone(); clone != 0 {
 		return clone
 	}
+	original := proto.Version(t.chunks.get(c.target()).version)
 	clone := t.looseChunk(c.inode, c.index(), chain)
+	if t.level >= proto.FeatureLevel6 { // a client may have yet to learn that the original lost writes
+		t.chunks.mut(clone).version = uint32(original.FirstOfAge())
+	}
 	t.chunks.mut(reference).setClone(clone)
 	return clone
 }

@@ -23,6 +23,7 @@ var layers = map[string][][]string{
 		{"activity", "task", "wire", "store", "peer", "health", "chunklock", "command"},
 		{"access"},
 		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "nodetest"},
+		{"coding"},
 		{"coherence", "writeback", "repair"},
 		{"admin", "policy"},
 	},

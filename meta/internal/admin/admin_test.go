@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/chain/chaintest"
+	"github.com/distrifs/distrifs/meta/internal/coding/codingtest"
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -28,7 +29,7 @@ func newService(c *nodetest.Cluster) *Service {
 	chains := chaintest.New(c)
 	return New(Config{
 		Store: c.Store, Nodes: c.Nodes, Locks: c.Locks, Chains: chains, Collector: collector{}, Log: c.Log, Now: time.Now,
-		Repair:     repair.New(repair.Config{Store: c.Store, Nodes: c.Nodes, Chains: chains, Now: time.Now, InSafeMode: func() bool { return true }}),
+		Repair:     repair.New(repair.Config{Store: c.Store, Nodes: c.Nodes, Chains: chains, Coding: codingtest.New(c, chains), Now: time.Now, InSafeMode: func() bool { return true }}),
 		InSafeMode: func() bool { return false }, IsOpen: func(proto.InodeID) bool { return false },
 		Recall: func(inodes []proto.InodeID) []proto.InodeID { return inodes },
 	})

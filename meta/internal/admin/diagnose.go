@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -20,8 +21,12 @@ func (f *fsck) checkChunks() (complete bool) {
 	complete = true
 	topology := f.cfg.Nodes.Topology()
 	f.tree.EachChunk(1, func(c state.Chunk) bool {
-		if now, live := f.cfg.Store.Chunk(c.ID); live && c.Committed {
+		if now, live := f.cfg.Store.Chunk(c.ID); live && c.Committed && !c.IsShard() {
 			f.summary.Chunks++
+			if now.Coded() {
+				complete = f.checkCoded(topology, now)
+				return complete && f.ctx.Err() == nil
+			}
 			if f.cfg.Nodes.Good(now) < int(now.Policy.Replicas) {
 				if reporting, _ := f.cfg.Nodes.Unreported(now); reporting > 0 {
 					complete = f.cfg.Nodes.Recent(c.ID) // a busy writer always has such chunks
@@ -66,7 +71,7 @@ func (f *fsck) checkDegraded(id proto.ChunkID) {
 		defer unlock()
 	}
 	c, live := f.cfg.Store.Chunk(id)
-	if !live {
+	if !live || c.Coded() {
 		return
 	}
 	good, h := f.cfg.Nodes.Good(c), f.cfg.Chains.Health(c)
@@ -203,7 +208,7 @@ func describe(s registry.Stray) string {
 
 // inUse reports whether the surplus replicas of a chunk may have to stay a little longer.
 func (f *fsck) inUse(c state.Chunk) bool {
-	return f.cfg.Repair.Active(c.ID) || f.cfg.Nodes.Recent(c.ID)
+	return f.cfg.Repair.Active(cmp.Or(c.ShardOf, c.ID)) || f.cfg.Nodes.Recent(c.ID)
 }
 
 // checkSurplus reports the surplus replicas on chunkservers that have deleted none of theirs since
@@ -230,7 +235,7 @@ func (f *fsck) checkSurplus(surplus []registry.Stray) {
 // removeSurplus deletes a surplus replica if repair was requested, and returns the remedy.
 func (f *fsck) removeSurplus(c state.Chunk, s registry.Stray) string {
 	switch {
-	case f.cfg.Nodes.Good(c) < int(c.Policy.Replicas):
+	case !f.cfg.Nodes.Complete(c):
 		return "it is kept until the chunk has all its replicas"
 	case f.repair && f.cfg.Collector.DeleteSurplus(f.ctx, s):
 		f.summary.Healed++

@@ -93,7 +93,7 @@ func (s *Service) needed(ctx context.Context, node proto.NodeID) string {
 // committed ones that no other available chunkserver can serve; otherwise, the uncommitted ones.
 func (s *Service) chunksOn(ctx context.Context, node proto.NodeID, maintenance bool) *pb.OperateReply {
 	reply := &pb.OperateReply{}
-	s.cfg.Store.EachChunk(ctx, func(_ *state.State, c state.Chunk) bool {
+	s.cfg.Store.EachChunk(ctx, func(st *state.State, c state.Chunk) bool {
 		if !slices.Contains(c.Chain, node) {
 			return true
 		}
@@ -102,6 +102,13 @@ func (s *Service) chunksOn(ctx context.Context, node proto.NodeID, maintenance b
 		switch {
 		case !maintenance && !c.Committed:
 			reply.Assigned++
+		case maintenance && c.Committed && c.IsShard():
+			whole, _ := st.Chunk(c.ShardOf)
+			if h := s.cfg.Chains.Shards(whole); h.Count(func(i int) bool {
+				return h.Readable(i) && h.Members[i].Node != node && !h.Members[i].Maintenance
+			}) < int(whole.Coding.Data) {
+				reply.OnlyThere++
+			}
 		case maintenance && c.Committed && !slices.ContainsFunc(s.cfg.Nodes.Members(c), serves):
 			reply.OnlyThere++
 		}

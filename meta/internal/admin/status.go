@@ -10,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
+	"github.com/distrifs/distrifs/meta/internal/coding"
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -30,6 +31,7 @@ type Config struct {
 	Nodes      *registry.Registry
 	Locks      *chunklock.Table
 	Chains     *chain.Manager
+	Coding     *coding.Manager
 	Repair     *repair.Scheduler
 	Collector  Collector
 	Log        *slog.Logger
@@ -67,6 +69,7 @@ func (s *Service) Status(term context.Context) *pb.StatusReply {
 	s.cfg.Store.Read(func(st *state.State) { stats, rebalancing, policy = st.Stats(), st.Rebalancing(), st.DefaultPolicy() })
 	log, counts := s.cfg.Store.Status(), s.countChunks(term, stats.Chunks)
 	total, free := s.cfg.Nodes.Space()
+	encoded, decoded := s.cfg.Repair.Converted()
 	reply := &pb.StatusReply{
 		Cluster: s.cluster.Cluster.String(), Epoch: uint64(s.cluster.Epoch),
 		Replicas: uint32(policy.Replicas), MinReplicas: uint32(policy.MinReplicas), ChunkSize: s.cluster.ChunkSize,
@@ -81,6 +84,9 @@ func (s *Service) Status(term context.Context) *pb.StatusReply {
 		Chunks: &pb.ChunkStatus{
 			Total: stats.Chunks, Assigned: stats.Assigned, ToDelete: s.cfg.Collector.Pending(), Misplaced: counts.Misplaced,
 			UnderReplicated: counts.UnderReplicated, Missing: counts.Missing, CorruptReplicas: counts.corrupt,
+			Coding: &pb.CodingStatus{
+				Coded: counts.Coded.Chunks, Degraded: counts.Coded.Degraded, Lost: counts.Coded.Lost, Encoded: encoded, Decoded: decoded,
+			},
 		},
 	}
 	if log.Full != nil {

@@ -12,7 +12,9 @@ import (
 // version and keeps its location hidden until the log says that it is shared, so no client ever learns the
 // new version as one to write to. The caller holds the chunk's lock. Package coding has the rest of
 // the argument.
-func (m *Manager) Seal(ctx context.Context, c state.Chunk) (state.Chunk, error) {
+//
+// proceed is asked once no write can succeed any more. If it returns an error, the chunk stays writable.
+func (m *Manager) Seal(ctx context.Context, c state.Chunk, proceed func() error) (state.Chunk, error) {
 	defer m.fencing.hide(c.ID)()
 	c, err := m.raise(ctx, c, c.Chain, Convert)
 	if err != nil {
@@ -20,6 +22,9 @@ func (m *Manager) Seal(ctx context.Context, c state.Chunk) (state.Chunk, error) 
 	}
 	if !m.cfg.Nodes.Intact(&c) {
 		return c, unavailable("not every replica has confirmed the new version")
+	}
+	if err := proceed(); err != nil {
+		return c, err
 	}
 	result, err := m.cfg.Store.Propose(&state.Seal{Chunk: c.ID, Version: c.Version})
 	if err != nil {

@@ -12,10 +12,11 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Unshare replaces the reflinked chunk at an index of a file by a copy that can be written:
+// Unshare replaces the shared chunk at an index of a file by a copy that can be written:
 //
 //  1. It logs the copy as an assigned chunk on the holders of the original.
-//  2. Each holder copies its own replica, or another one's if its own is corrupt.
+//  2. Each holder copies its own replica, or another one's if its own is corrupt. A coded chunk has
+//     no holders: its copy is placed like a new chunk, and decoded from the shards.
 //  3. Members that fail are replaced as in any chain.
 //  4. It logs that the copy takes the index. The original is freed with its last reference.
 //
@@ -53,12 +54,11 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 	if shared.ID != id || !shared.Shared() {
 		return nil // another writer has done it, or the file was truncated
 	}
-	m.query(ctx, shared, nil)
-	sources := m.Health(shared).Sources()
-	if len(sources) < min(int(policy.MinReplicas), len(shared.Chain)) {
-		return proto.E(proto.TooFewReplicas, "", command.Subject(shared), "too few replicas are available to copy it")
+	plan := m.cloneReplicas
+	if shared.Coded() {
+		plan = m.cloneShards
 	}
-	members, err := m.placeClone(policy, sources)
+	members, fill, err := plan(ctx, shared, policy)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 		return proto.Unavailable
 	}
 	defer unlock()
-	if clone, err = m.fillClone(ctx, clone, shared, sources); err != nil {
+	if clone, err = m.fillClone(ctx, clone, fill); err != nil {
 		return err
 	}
 	if _, err = m.cfg.Store.Propose(&state.TakeClone{Clone: clone.ID}); proto.KindOf(err) == proto.NotFound {
@@ -84,6 +84,34 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 		m.cfg.Log.Info("shared chunk cloned", "chunk", shared.ID, "clone", clone.ID, "chain", clone.Chain, "inode", ino, "index", index)
 	}
 	return err
+}
+
+// filler creates a member's replica of a clone.
+type filler func(node proto.NodeID, clone state.Chunk) error
+
+// cloneReplicas returns the chain for the clone of a replicated chunk, and how to fill it.
+func (m *Manager) cloneReplicas(ctx context.Context, shared state.Chunk, p proto.Policy) ([]proto.NodeID, filler, error) {
+	m.query(ctx, shared, nil)
+	sources := m.Health(shared).Sources()
+	if len(sources) < min(int(p.MinReplicas), len(shared.Chain)) {
+		return nil, nil, proto.E(proto.TooFewReplicas, "", command.Subject(shared), "too few replicas are available to copy it")
+	}
+	members, err := m.placeClone(p, sources)
+	return members, func(node proto.NodeID, clone state.Chunk) error {
+		return m.cfg.Commands.Clone(ctx, node, clone, shared, sources)
+	}, err
+}
+
+// cloneShards is cloneReplicas for a coded chunk. All members decode it at once.
+func (m *Manager) cloneShards(ctx context.Context, shared state.Chunk, p proto.Policy) ([]proto.NodeID, filler, error) {
+	h := m.Shards(shared)
+	if h.Count(func(i int) bool { return h.Readable(i) || h.Members[i].Presumed }) < int(shared.Coding.Data) {
+		return nil, nil, proto.E(proto.TooFewReplicas, "", command.Subject(shared), "too few shards are available to decode it")
+	}
+	members, err := m.cfg.Nodes.Extend(registry.ReplicaRule(p), nil, int(p.Replicas), int(p.MinReplicas))
+	return members, func(node proto.NodeID, clone state.Chunk) error {
+		return m.cfg.Commands.Decode(ctx, node, clone, DescribeShards(h), 0)
+	}, err
 }
 
 // placeClone places a clone on the holders of the original, which can copy locally. Other
@@ -107,10 +135,10 @@ func (m *Manager) placeClone(p proto.Policy, sources []proto.NodeID) ([]proto.No
 }
 
 // fillClone is steps 2 and 3 of Unshare.
-func (m *Manager) fillClone(ctx context.Context, clone, shared state.Chunk, sources []proto.NodeID) (state.Chunk, error) {
+func (m *Manager) fillClone(ctx context.Context, clone state.Chunk, fill filler) (state.Chunk, error) {
 	var noSpace atomic.Int32
 	failed := m.cfg.Commands.Each(clone.Chain, "clone", clone, func(node proto.NodeID) error {
-		err := m.cfg.Commands.Clone(ctx, node, clone, shared, sources)
+		err := fill(node, clone)
 		if proto.KindOf(err) == proto.NoSpace {
 			noSpace.Add(1)
 		}

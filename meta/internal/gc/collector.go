@@ -177,7 +177,7 @@ func (g *Collector) DeleteSurplus(ctx context.Context, s registry.Stray) (delete
 	}
 	defer unlock()
 	c, live := g.cfg.Store.Chunk(s.Chunk)
-	if !live || slices.Contains(c.Chain, s.Node) || g.cfg.Nodes.Good(c) < int(c.Policy.Replicas) || g.cfg.Nodes.Recent(c.ID) {
+	if !live || slices.Contains(c.Chain, s.Node) || !g.cfg.Nodes.Complete(c) || g.cfg.Nodes.Recent(c.ID) {
 		return false
 	}
 	if err := g.cfg.Commands.Delete(ctx, s.Node, c.ID, s.Replica.Version, "not in the chain"); err != nil {

@@ -25,6 +25,9 @@ func (v Verdict) IsConversion() bool { return v == Converting || v == Unlabeled 
 
 // Judge returns the verdict on a committed chunk that has so many good replicas.
 func (s *Scheduler) Judge(t *registry.Topology, st *state.State, c state.Chunk, good int) Verdict {
+	if c.Coded() {
+		return s.judgeCoded(t, c)
+	}
 	if wanted := replicas(c); good < wanted {
 		switch reporting, expected := s.cfg.Nodes.Unreported(c); {
 		case good+reporting+expected == 0:
@@ -52,11 +55,12 @@ func (s *Scheduler) Judge(t *registry.Topology, st *state.State, c state.Chunk, 
 type Census struct {
 	UnderReplicated, Missing, Misplaced uint64
 	Converting, ConvertingBytes         uint64 // these may be under-replicated or misplaced too
+	Coded                               CodedCensus
 }
 
-// Count judges a chunk and adds it to a census. An uncommitted chunk meets any policy.
+// Count judges a chunk and adds it to a census. It passes over uncommitted chunks and shards.
 func (s *Scheduler) Count(n *Census, t *registry.Topology, st *state.State, c state.Chunk, good int) Verdict {
-	if !c.Committed {
+	if !c.Committed || c.IsShard() {
 		return Meets
 	}
 	v := s.Judge(t, st, c, good)
@@ -67,6 +71,9 @@ func (s *Scheduler) Count(n *Census, t *registry.Topology, st *state.State, c st
 		n.UnderReplicated++
 	case Missing:
 		n.Missing++
+	}
+	if c.Coded() {
+		n.Coded.add(v)
 	}
 	if v.IsConversion() {
 		n.Converting++

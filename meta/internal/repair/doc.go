@@ -13,6 +13,7 @@
 //     copy leaves a member without a replica, which the next scan finds.
 //   - A move: a copy, after which the old members leave the chain. Package gc deletes their
 //     replicas.
+//   - A conversion, or work on shards, which package coding plans.
 //
 // # Invariants
 //
@@ -24,7 +25,7 @@
 //
 // # Locks and blocking
 //
-// A job holds its chunk's lock, except for a pre-copy. The scheduler skips a locked chunk rather
+// A job holds its chunk's lock, except for a pre-copy and those of package coding. The scheduler skips a locked chunk rather
 // than wait. The queue's mutex is a leaf, taken inside Store.Read and the registry's lock. Only Run
 // blocks.
 package repair

@@ -7,6 +7,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chain"
+	"github.com/distrifs/distrifs/meta/internal/coding"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
@@ -47,7 +48,9 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 		return job{}
 	}
 	switch c, live := s.cfg.Store.Chunk(it.chunk); {
-	case !live || !c.Committed && !it.leaving:
+	case !live || !c.Committed && !it.leaving || s.queue.isActive(c.ID):
+	case it.task != coding.None || c.Coded():
+		j = s.codingJob(c, it)
 	case it.isMove():
 		j = s.moveJob(c, it)
 	default:

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/coding"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -19,6 +20,8 @@ type item struct {
 	hot   bool   // it is being written, so writers wait for the copy
 	short bool   // it has lost nothing, but its policy wants more replicas
 
+	task coding.Task // if not None, package coding plans the job
+
 	leaving     bool           // some members must give it up
 	materialize bool           // it is leaving, uncommitted, and not all members have a replica
 	relocate    bool           // it is misplaced or has surplus members
@@ -26,16 +29,21 @@ type item struct {
 	to          []proto.NodeID // to one of these
 }
 
-func (it item) isMove() bool { return it.leaving || it.relocate || it.from != 0 }
+func (it item) isMove() bool {
+	return it.leaving || it.relocate || it.from != 0 || it.task >= coding.Move
+}
 
 // ranks is the number of values of item.rank.
-const ranks = 2*health.MaxReplicas + 2
+const ranks = 2*health.MaxReplicas + 3
 
-// rank orders the work: repairs by good replicas, then the additions that policies want, then moves.
+// rank orders the work: repairs by good replicas, then the additions that policies want, then moves,
+// then conversions. A coded chunk ranks with the replicated ones that survive as many failures.
 func (it item) rank() int {
 	switch {
-	case it.isMove():
+	case it.task > coding.Move:
 		return ranks - 1
+	case it.isMove():
+		return ranks - 2
 	case it.short:
 		return health.MaxReplicas + 1 + it.good
 	}

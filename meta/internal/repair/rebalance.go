@@ -123,22 +123,16 @@ func (s *Scheduler) endRebalance(why string) {
 func (s *Scheduler) movable(ctx context.Context, b imbalance) (batch []item, more bool) {
 	topology := s.cfg.Nodes.Topology()
 	s.cfg.Store.EachChunk(ctx, func(st *state.State, c state.Chunk) bool {
-		at := slices.Index(c.Chain, b.from)
-		if !c.Committed || at < 0 {
-			return true
+		var it item
+		switch {
+		case c.Coded():
+			it = shardToBalance(topology, c, b)
+		case !c.IsShard():
+			it = s.replicaToBalance(topology, st, c, b)
 		}
-		after := slices.Clone(c.Chain)
-		fits := slices.ContainsFunc(b.to, func(node proto.NodeID) bool {
-			after[at] = node
-			return !slices.Contains(c.Chain, node) && topology.Labeled(after[at:at+1], rule(c)) && topology.Preserves(c.Chain, after, rule(c))
-		})
-		if !fits {
-			return true
-		}
-		it := item{chunk: c.ID, good: replicas(c), bytes: s.Length(st, c), from: b.from, to: b.to}
 		switch {
 		case it.bytes == 0 || it.bytes > 2*b.excess: // useless, or it would reverse the imbalance
-		case s.cfg.Nodes.Recent(c.ID) || s.cfg.Nodes.Good(c) < replicas(c):
+		case s.cfg.Nodes.Recent(c.ID) || !s.cfg.Nodes.Complete(c):
 			more = true
 		default:
 			if batch = append(batch, it); len(batch) == 2*maxBatch {
@@ -156,6 +150,23 @@ func (s *Scheduler) movable(ctx context.Context, b imbalance) (batch []item, mor
 		left -= min(left, it.bytes)
 	}
 	return batch, more
+}
+
+// replicaToBalance is shardToBalance for a chunk with a chain.
+func (s *Scheduler) replicaToBalance(topology *registry.Topology, st *state.State, c state.Chunk, b imbalance) item {
+	at := slices.Index(c.Chain, b.from)
+	if !c.Committed || at < 0 {
+		return item{}
+	}
+	after := slices.Clone(c.Chain)
+	fits := slices.ContainsFunc(b.to, func(node proto.NodeID) bool {
+		after[at] = node
+		return !slices.Contains(c.Chain, node) && topology.Labeled(after[at:at+1], rule(c)) && topology.Preserves(c.Chain, after, rule(c))
+	})
+	if !fits {
+		return item{}
+	}
+	return item{chunk: c.ID, good: replicas(c), bytes: s.Length(st, c), from: b.from, to: b.to}
 }
 
 func largest(items []item) []item {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/chain/chaintest"
+	"github.com/distrifs/distrifs/meta/internal/coding/codingtest"
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -15,9 +16,11 @@ import (
 )
 
 func newScheduler(c *nodetest.Cluster, inSafeMode func() bool) *Scheduler {
+	chains := chaintest.New(c)
 	return New(Config{
-		Store: c.Store, Nodes: c.Nodes, Commands: c.Commands, Locks: c.Locks, Chains: chaintest.New(c), Log: c.Log, Now: time.Now,
-		Wake: make(chan struct{}, 1), InSafeMode: inSafeMode, IsOpen: func(proto.InodeID) bool { return false },
+		Store: c.Store, Nodes: c.Nodes, Commands: c.Commands, Locks: c.Locks, Chains: chains, Log: c.Log, Now: time.Now,
+		Coding: codingtest.New(c, chains),
+		Wake:   make(chan struct{}, 1), InSafeMode: inSafeMode, IsOpen: func(proto.InodeID) bool { return false },
 		Recall:    func(inodes []proto.InodeID) []proto.InodeID { return inodes },
 		ScanEvery: time.Second, DeadAfter: nodetest.DeadAfter, Quiet: nodetest.Quiet, Heartbeat: time.Second, Streams: 1,
 	})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
+	"github.com/distrifs/distrifs/meta/internal/coding"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/store"
@@ -33,6 +34,7 @@ type Config struct {
 	Commands   *command.Sender
 	Locks      *chunklock.Table
 	Chains     *chain.Manager
+	Coding     *coding.Manager
 	Log        *slog.Logger
 	Now        func() time.Time
 	Wake       chan struct{} // of capacity one; requests a scan
@@ -131,6 +133,7 @@ func (s *Scheduler) ToMove(node proto.NodeID) (chunks uint64, known bool) {
 type scan struct {
 	*Scheduler
 	topology   *registry.Topology
+	coding     *coding.Scan
 	mayCopy    bool // safe mode is over
 	anyLeaving bool
 	patches    int
@@ -144,6 +147,8 @@ func (s *Scheduler) findWork(ctx context.Context) ([]item, backlog) {
 		Scheduler: s, mayCopy: !s.cfg.InSafeMode(), anyLeaving: s.cfg.Nodes.Leaving(), topology: s.cfg.Nodes.Topology(),
 		total: backlog{toMove: map[proto.NodeID]uint64{}, census: new(Census)},
 	}
+	sc.coding = s.cfg.Coding.BeginScan(sc.topology, sc.mayCopy)
+	defer sc.coding.Finish()
 	s.hot.beginScan(s.cfg.Now(), hotPeriods*s.cfg.Quiet)
 	for _, node := range s.cfg.Nodes.Decommissioned() {
 		sc.total.toMove[node] = 0 // it is reported as empty only if a whole scan finds nothing
@@ -176,6 +181,9 @@ func (s *Scheduler) findWork(ctx context.Context) ([]item, backlog) {
 //     maintenance, which writers would otherwise discover one by one.
 //   - Otherwise it moves like a committed chunk, once every member has a replica.
 func (sc *scan) examine(st *state.State, c state.Chunk) (it item, ok bool) {
+	if c.IsShard() {
+		return it, false
+	}
 	nodes := sc.cfg.Nodes
 	it = item{chunk: c.ID, good: nodes.Good(c)}
 	verdict := sc.Count(sc.total.census, sc.topology, st, c, it.good)
@@ -185,6 +193,11 @@ func (sc *scan) examine(st *state.State, c state.Chunk) (it item, ok bool) {
 		var movable bool
 		counted, movable = sc.countLeaving(c)
 		it.leaving = movable && sc.planLeaving(c, 0).Needed()
+	}
+	if c.Coding != nil || c.Policy.Coded() {
+		if coded, ok := sc.examineCoding(st, c); ok || c.Coded() {
+			return coded, ok
+		}
 	}
 	if !c.Committed {
 		if st.Reserved(c.Inode) {
@@ -277,6 +290,9 @@ func (s *Scheduler) assess(c state.Chunk) health.Chain {
 
 // Length estimates the bytes in a chunk from the size of its file.
 func (s *Scheduler) Length(st *state.State, c state.Chunk) uint64 {
+	if c.Coded() {
+		return c.Coding.Length
+	}
 	if c.Shared() {
 		return s.chunkSize // its files are not looked up
 	}

@@ -1,0 +1,78 @@
+package coding
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// maxTracked bounds idleTimes. Further chunks wait until their whole file is idle.
+const maxTracked = 1 << 20
+
+// idleTimes records since when scans have seen no commit of a chunk. It is needed only for chunks
+// whose file has changed recently, and for those that are in several files.
+type idleTimes struct {
+	mu     sync.Mutex
+	chunks map[proto.ChunkID]sighting
+}
+
+type sighting struct {
+	first  time.Time
+	recent bool // since the last sweep
+}
+
+// observe returns for how long a chunk has been idle at least.
+func (t *idleTimes) observe(id proto.ChunkID, now time.Time) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s, known := t.chunks[id]
+	if !known {
+		s.first = now
+	}
+	if t.chunks == nil {
+		t.chunks = map[proto.ChunkID]sighting{}
+	}
+	if known || len(t.chunks) < maxTracked {
+		t.chunks[id] = sighting{s.first, true}
+	}
+	return now.Sub(s.first)
+}
+
+func (t *idleTimes) forget(ids []proto.ChunkID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, id := range ids {
+		delete(t.chunks, id)
+	}
+}
+
+// sweep forgets the chunks that were not observed since its last call.
+func (t *idleTimes) sweep() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.chunks, func(_ proto.ChunkID, s sighting) bool { return !s.recent })
+	for id, s := range t.chunks {
+		t.chunks[id] = sighting{first: s.first}
+	}
+	if len(t.chunks) == 0 {
+		t.chunks = nil // an emptied map keeps its memory
+	}
+}
+
+// isIdle reports whether a chunk that wants shards has been left alone for long enough.
+func (m *Manager) isIdle(st *state.State, c state.Chunk) bool {
+	now, required := m.cfg.Now(), c.Policy.After
+	if c.Shared() { // with one reference, it was sealed or has outlived its copies
+		return c.References == 1 || m.idle.observe(c.ID, now) >= required
+	}
+	attr, _ := st.Attr(c.Inode)
+	open, unleased := m.cfg.Sessions.Writers(c.Inode)
+	if open {
+		required = max(required, m.cfg.OpenIdle)
+	}
+	changed := time.Unix(attr.Ctime.Sec, int64(attr.Ctime.Nsec))
+	return attr.Nlink > 0 && !unleased && (now.Sub(changed) >= required || m.idle.observe(c.ID, now) >= required)
+}

@@ -1,0 +1,114 @@
+package repair
+
+import (
+	"context"
+	"slices"
+
+	"github.com/distrifs/distrifs/meta/internal/coding"
+	"github.com/distrifs/distrifs/meta/registry"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Package coding plans the work on coded chunks and their conversions. It is found by the same scan
+// as other work, and shares the queue, the streams and the rate. A job belongs to the coded chunk,
+// so scans pass over shards.
+
+// examineCoding is examine for a chunk that has shards or should get them. If it returns no item for
+// a chunk that has a chain, examine goes on.
+func (sc *scan) examineCoding(st *state.State, c state.Chunk) (it item, ok bool) {
+	if sc.anyLeaving && c.Coding != nil {
+		for i := range c.Coding.Shards {
+			sc.countLeaving(c.Shard(i))
+		}
+	}
+	if !c.Committed || sc.queue.isActive(c.ID) {
+		return it, false
+	}
+	need := sc.coding.Examine(st, c)
+	it = item{chunk: c.ID, task: need.Task, good: max(0, need.Margin+1), bytes: sc.Length(st, c)}
+	if c.Coded() && need.Task != coding.Decode {
+		it.bytes = coding.ShardBytes(c)
+	}
+	return it, need.Task != coding.None
+}
+
+func (s *Scheduler) codingJob(c state.Chunk, it item) job {
+	j := s.cfg.Coding.Plan(c, coding.Request{
+		Task: it.task, Bytes: it.bytes, Rate: s.copyRate(false), Busy: s.queue.isBusy, From: it.from, To: it.to,
+	})
+	if j.Run == nil {
+		return job{blocked: j.Blocked}
+	}
+	return job{nodes: j.Nodes, unlocked: true, run: func(ctx context.Context) (copies int) {
+		if j.Run(ctx) {
+			return 1
+		}
+		return 0
+	}}
+}
+
+// judgeCoded is Judge for a coded chunk.
+func (s *Scheduler) judgeCoded(t *registry.Topology, c state.Chunk) Verdict {
+	if !s.cfg.Nodes.Complete(c) {
+		h := s.cfg.Chains.Shards(c)
+		present, possible := 0, 0
+		for i, member := range h.Members {
+			_, expected := s.cfg.Nodes.Unreported(c.Shard(i))
+			switch {
+			case h.Readable(i) && !member.Holds.Failing || member.Presumed:
+				present++
+			case h.Readable(i) || h.Verifiable(i) || expected > 0:
+				possible++
+			}
+		}
+		switch {
+		case present+possible < int(c.Coding.Data):
+			return Missing
+		case present < len(h.Members):
+			return Degraded
+		}
+	}
+	switch holders := c.Coding.Nodes(); {
+	case !c.HasPolicyShards():
+		return Converting
+	case !t.Labeled(holders, coding.Rule(c)):
+		return Unlabeled
+	case t.Misplaced(holders, coding.Rule(c)):
+		return Misplaced
+	}
+	return Meets
+}
+
+// CodedCensus counts coded chunks. The degraded ones are among Census.UnderReplicated, and the lost
+// ones among Census.Missing.
+type CodedCensus struct{ Chunks, Degraded, Lost uint64 }
+
+func (n *CodedCensus) add(v Verdict) {
+	n.Chunks++
+	switch v {
+	case Degraded:
+		n.Degraded++
+	case Missing:
+		n.Lost++
+	}
+}
+
+// Converted returns how many chunks have been encoded and decoded in this term.
+func (s *Scheduler) Converted() (encoded, decoded uint64) { return s.cfg.Coding.Converted() }
+
+// shardToBalance returns the move of a coded chunk's shard that would help a rebalancing. Its size
+// is 0 if there is none.
+func shardToBalance(t *registry.Topology, c state.Chunk, b imbalance) item {
+	holders := c.Coding.Nodes()
+	at, rule := slices.Index(holders, b.from), coding.Rule(c)
+	fits := at >= 0 && slices.ContainsFunc(b.to, func(node proto.NodeID) bool {
+		after := slices.Clone(holders)
+		after[at] = node
+		return !slices.Contains(holders, node) && t.Labeled(after[at:at+1], rule) && t.Preserves(holders, after, rule)
+	})
+	if !fits {
+		return item{}
+	}
+	return item{chunk: c.ID, task: coding.Move, bytes: coding.ShardBytes(c), from: b.from, to: b.to}
+}
