@@ -99,6 +99,8 @@ func (s *session) do(ctx context.Context, command *pb.NodeCommand, result *pb.Co
 func (s *session) setVersion(ctx context.Context, id proto.ChunkID, order *pb.SetVersion) (err error) {
 	v := proto.Version(order.Version)
 	switch {
+	case order.Stands && v.OfShard():
+		return proto.E(proto.Invalid, "set version", "shard "+id.String(), "an unclean shard must be verified against its checksum or rebuilt")
 	case order.Stands:
 		err = s.store.LetStand(id, v)
 	case order.Unclean:

@@ -29,6 +29,8 @@
 //     sent on their way to the disk, while more come.
 //   - scrub: reading every replica in the background, one pass in 14 days, to find
 //     damage while good replicas are left.
+//   - shard: a replica that holds a part of an erasure-coded chunk and never changes. It is stored
+//     and served like any other, but only its logged checksum clears doubt (encode.go, decode.go).
 //   - agent: the part that talks to the master.
 //   - turn: the right of an order to touch a folder; each takes a few at a time.
 //

@@ -344,6 +344,17 @@ func TestEncodingKeepsItsRate(t *testing.T) {
 	})
 }
 
+func TestAnUncleanShardCannotBeDeclaredGood(t *testing.T) {
+	r := newCodingRig(t, 2, 1, nil)
+	must(t, write(r.stores[1], testChunk(firstShard), proto.FirstShardVersion, 0, []byte("part"), true))
+	must(t, r.stores[1].doubtAll(nil))
+	order := &pb.SetVersion{Chunk: firstShard, Version: uint64(proto.FirstShardVersion.Next()), Stands: true}
+	result := r.command(1, &pb.NodeCommand{Command: &pb.NodeCommand_SetVersion{SetVersion: order}})
+	if wantKind(t, "stands", proto.FromFailure(result.Failure), proto.Invalid); !result.State.Unclean {
+		t.Errorf("the shard is %v", result.State)
+	}
+}
+
 func TestSetVersionCanSync(t *testing.T) {
 	r := newCodingRig(t, 2, 1, randomContent(40_000))
 	order := &pb.SetVersion{Chunk: 1, Version: 4, Sync: true}
