@@ -112,7 +112,7 @@ func restoreCommands(st *state.State, now time.Time) (commands []state.Command) 
 		commands = append(commands, &state.EndSession{Session: s.ID, Now: store.Time(now)})
 	}
 	st.EachChunk(1, func(c state.Chunk) bool {
-		if !c.Committed {
+		if !c.Committed && !c.IsShard() { // the master ends or adopts an unfinished encoding
 			commands = append(commands, &state.DropAssigned{Inode: c.Inode, Chunks: []proto.ChunkID{c.ID}})
 		}
 		return true
