@@ -40,9 +40,19 @@ func (t *term) collect(s metrics.Scrape) {
 
 func (t *term) collectRepair(s metrics.Scrape) {
 	if census, known := t.repairs.Census(); known {
-		s.Gauge("distrifs_cluster_chunks_under_replicated", "Chunks with too few good replicas.", float64(census.UnderReplicated))
-		s.Gauge("distrifs_cluster_chunks_missing", "Chunks without a good replica on a live chunkserver.", float64(census.Missing))
+		s.Gauge("distrifs_cluster_chunks_under_replicated", "Chunks with too few good replicas or shards.", float64(census.UnderReplicated))
+		s.Gauge("distrifs_cluster_chunks_missing", "Chunks without a good replica, or with too few shards to decode.", float64(census.Missing))
+		s.Gauge("distrifs_cluster_chunks_misplaced", "Chunks on too few hosts or racks, or without their label.", float64(census.Misplaced))
+		s.Gauge("distrifs_cluster_coded_chunks", "Erasure-coded chunks.", float64(census.Coded.Chunks))
+		s.Gauge("distrifs_cluster_coded_chunks_degraded", "Coded chunks that lack shards but can be read.", float64(census.Coded.Degraded))
+		s.Gauge("distrifs_cluster_coded_chunks_lost", "Coded chunks with too few shards to decode.", float64(census.Coded.Lost))
+		s.Gauge("distrifs_cluster_conversion_remaining_chunks", "Chunks that have yet to be converted to their policy.", float64(census.Converting))
+		s.Gauge("distrifs_cluster_conversion_remaining_bytes", "File data in those chunks.", float64(census.ConvertingBytes))
 	}
+	encoded, decoded := t.repairs.Converted()
+	s.Counter("distrifs_cluster_encoded_chunks_total", "Chunks that this leader has had erasure-coded.", encoded)
+	s.Counter("distrifs_cluster_decoded_chunks_total", "Chunks that this leader has had turned back into replicas.", decoded)
+	s.Gauge("distrifs_cluster_policy_jobs", "Trees to which a policy is still being applied.", float64(len(t.policies.Jobs())))
 	repair := t.repairs.Status()
 	s.Flag("distrifs_cluster_safe_mode", "Whether repair and deletion wait for block reports.", t.inSafeMode())
 	s.Gauge("distrifs_cluster_repair_waiting", "Chunks that wait to be repaired or moved.", float64(repair.Waiting))

@@ -14,7 +14,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} chunks of {{ $labels.job }} have no readable replica."
+          summary: "{{ $value }} chunks of {{ $labels.job }} have no readable replica, or too few shards."
           description: "Start the dead chunkservers. 'distrifs fsck' lists the affected files."
       - alert: DistriFSNotWritable
         expr: distrifs_cluster_writable == 0
@@ -35,8 +35,15 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} chunks of {{ $labels.job }} have too few replicas."
+          summary: "{{ $value }} chunks of {{ $labels.job }} have too few replicas or shards."
           description: "See 'distrifs status'. If repair makes no progress, add a chunkserver or free space."
+      - alert: DistriFSMisplaced
+        expr: distrifs_cluster_chunks_misplaced > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} chunks of {{ $labels.job }} are not placed as their policy asks."
+          description: "Start or add hosts or racks, or free space on them. 'distrifs fsck' lists the files."
       - alert: DistriFSSpaceLow
         expr: distrifs_cluster_free_bytes / distrifs_cluster_size_bytes < 0.15
         for: 10m
