@@ -41,6 +41,7 @@ type cluster struct {
 	group    *group
 	master   *machine // the one that has created the cluster
 	holder   *holder  // nil outside simulate
+	archive  *archive // nil in most runs
 	chunks   []*machine
 	mounts   []*mount
 	ghosts   sync.WaitGroup // clients that lost their power
@@ -59,6 +60,7 @@ type shape struct {
 	chunkservers    [chunkServers]string // endpoints
 	openChunks      int                  // few, so that chunk files are opened again
 	checkpointEvery time.Duration
+	racks           bool // chunkservers state racks and labels, and simulate makes an archive
 
 	masters      int   // at the start of simulate
 	segmentBytes int64 // small, so that the log has several files
@@ -75,11 +77,13 @@ var layouts = [][chunkServers]string{
 
 func randomShape(seed uint64) shape {
 	random := rand.New(rand.NewPCG(seed, 2))
-	return shape{
+	s := shape{
 		chunkservers: oneOf(random, layouts...), openChunks: oneOf(random, 0, 4), checkpointEvery: oneOf(random, 0, 7*time.Second),
 		masters: oneOf(random, 1, 1, 3, 3, 3, 5), segmentBytes: oneOf[int64](random, 16<<10, 16<<10, 64<<10, 64<<10, 256<<10, 256<<10, 256<<10, 0),
 		retainBytes: oneOf[int64](random, 1, 4<<10, 32<<10, 0), keepJoin: random.IntN(4) == 0,
 	}
+	s.racks = s.hosts() > replicas && coin(random)
+	return s
 }
 
 // newCluster starts a cluster with default settings and one chunkserver per host.
@@ -119,7 +123,7 @@ func (c *cluster) openChunkServer(m *machine, p *process) (server, error) {
 	return chunk.Open(chunk.Config{
 		Dirs: []string{"/disk"}, Master: c.group.addresses(nil), FS: m.view(p), Dial: p.dial, Boot: m.bootName(),
 		Logger: slog.New(indexWatcher{c.log.Handler(), c.history}).With("on", m.name), Together: 2, OpenChunks: c.openChunks, IndexAfter: indexAfter,
-		CredentialsSearch: m.search,
+		CredentialsSearch: m.search, Site: c.site(m.name),
 	})
 }
 

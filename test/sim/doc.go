@@ -17,6 +17,10 @@
 //     loses acknowledged changes, so it has its own runs: go test ./test/sim -run Restore -restores N
 //   - The cluster heals after each round. Repair ends with replicas on distinct hosts, and
 //     rebalancing keeps them there (placement.go).
+//   - In one run of four, chunkservers stand in racks, and files under changing storage policies are
+//     written while they are converted. They keep their contents, come to meet their policy, and
+//     then survive the loss of a rack (archive.go). policies_test.go cuts the power at the steps of
+//     a conversion; -stride 1 tries them all.
 //   - The cluster makes changes while a minority of the masters is out (failover.go). A lock and an
 //     open, unlinked file survive everything but a blackout (holder.go).
 //   - A deposed leader answers nothing stale (partitions.go). No term has two leaders (observer.go).
@@ -47,6 +51,7 @@
 //	go test ./test/sim -seed 4711             one seed; -log shows what the parts log
 //	go test ./test/sim -masters 3 -v          always start with so many; -v shows totals of events
 //	go test ./test/sim -secure                only secure clusters; -secure=false: none
+//	go test ./test/sim -racks                 only clusters with racks and storage policies
 //	go test ./test/sim -cores 1               in one process, where -cpuprofile shows something
 //	go test ./test/sim -faults pause,full     only these kinds of faults (see faults.go), or none
 //

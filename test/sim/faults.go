@@ -31,6 +31,10 @@ const (
 	descriptors  fault = "emfile"    // servers run out of file descriptors
 	rebalances   fault = "rebalance" // the operator rebalances, or decommissions for a while
 
+	// Faults of a cluster with racks and storage policies.
+	policies fault = "policy" // the policy of the archive changes, and writes race with conversions
+	racks    fault = "rack"   // a whole rack loses power
+
 	// Faults of a group of masters.
 	crashes   fault = "crash"    // the leader, a minority or all are killed or lose power
 	hosts     fault = "host"     // the leader, a chunkserver and a client lose power together
@@ -58,7 +62,7 @@ const (
 
 // takesAway tells whether a fault takes away what was written.
 func (f fault) takesAway() bool {
-	return f == powers || f == flips || f == sick || f == clones || f == rollbacks || f == hosts
+	return f == powers || f == flips || f == sick || f == clones || f == rollbacks || f == hosts || f == racks
 }
 
 var (
@@ -77,7 +81,7 @@ func (f fault) needsSecurity() bool { return f == conversions || slices.Contains
 
 var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, kills, powers, flips, sick, blackouts,
-	pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances,
+	pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
 }, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
@@ -124,8 +128,11 @@ func (c *cluster) newRound(load *workload, of []fault) *round {
 	members := c.group.members()
 	r.other = oneOf(c.random, members...)
 	r.faults = someOf(c.random, 1+c.random.IntN(4), slices.DeleteFunc(slices.Clone(of), func(f fault) bool {
-		return f.hitsMasters() || f.needsSecurity()
+		return f.hitsMasters() || f.needsSecurity() || f == policies || f == racks && !c.racks
 	}))
+	if c.archive != nil && slices.Contains(of, policies) && c.random.IntN(4) > 0 {
+		r.faults = append(r.faults, policies)
+	}
 	stale := slices.Contains(r.faults, staleMasters)
 	count, kinds := oneOf(c.random, 1, 1, 2, 3), slices.Concat(masterFaults, groupFaults)
 	if len(members) == 1 {
@@ -150,6 +157,9 @@ func (c *cluster) newRound(load *workload, of []fault) *round {
 	}
 	c.random.Shuffle(len(victims), func(i, j int) { victims[i], victims[j] = victims[j], victims[i] })
 	r.victims = victims[:1+c.random.IntN(most)]
+	if slices.Contains(r.faults, racks) {
+		r.victims = c.rack(c.random.IntN(rackCount))
+	}
 	return r
 }
 
@@ -176,11 +186,7 @@ func (r *round) run() {
 }
 
 func (r *round) names() string {
-	var names []string
-	for _, m := range r.machines() {
-		names = append(names, m.name)
-	}
-	return strings.Join(names, ", ")
+	return strings.Join(machineNames(r.machines()), ", ")
 }
 
 // machines that something may happen to.
@@ -236,6 +242,10 @@ func (r *round) happen(f fault) {
 		r.episode(f, r.rollBackChunkserver)
 	case rebalances:
 		r.episode(f, r.moveReplicas)
+	case policies:
+		r.episode(f, r.archive.work)
+	case racks:
+		r.episode(f, r.loseRack)
 	case rotations, revocations, strangers, exports, conversions:
 		r.episode(f, func(random *rand.Rand) error { return securityEpisodes[f](r, random) })
 	case breaks, slows, parts:

@@ -100,6 +100,9 @@ func (w *workload) onDistinctHosts(master pb.MasterClient) error {
 			for _, replica := range chunk.Chain {
 				hosts[hostOf[replica.Node]] = true
 			}
+			for _, shard := range chunk.Coding.GetShards() {
+				hosts[hostOf[shard.Replica.GetNode()]] = true
+			}
 			if chunk.Committed && len(hosts) < replicas {
 				return fmt.Errorf("chunk %d of %s is on %d hosts: %v", chunk.Index, name, len(hosts), chunk.Chain)
 			}

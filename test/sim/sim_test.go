@@ -32,6 +32,7 @@ var (
 	faultsFlag  = flag.String("faults", "all", fmt.Sprintf("comma-separated kinds of faults out of %v, or none, or all", allFaults))
 	mastersFlag = flag.Int("masters", 0, "so many masters at the start, up to 5; 0: the seed chooses 1, 3 or 5")
 	behindFlag  = flag.Bool("behind", false, "in all runs, and not three in four, clients answer changes of names before they are durable")
+	racksFlag   = flag.Bool("racks", false, "all runs, and not one in four, have racks and storage policies")
 	surveyFlag  = flag.Bool("survey", false, "go on after a failing seed, and print no timelines")
 	logFlag     = flag.Bool("log", false, "show what the parts log")
 	secureFlag  *bool // nil: the seed chooses
@@ -119,7 +120,7 @@ func (w work) inProcesses(t *testing.T, count int, totals map[string]int) (done 
 			args := []string{"-test.run", "^TestSimulation$", "-test.v", "-test.timeout", "0", "-cores", "1",
 				"-seed", fmt.Sprint(w.first + uint64(from)), "-seeds", fmt.Sprint(to - from), "-for", w.budget.String(),
 				"-calls", fmt.Sprint(*callsFlag), "-masters", fmt.Sprint(*mastersFlag), "-faults", *faultsFlag, fmt.Sprintf("-behind=%v", *behindFlag),
-				fmt.Sprintf("-survey=%v", *surveyFlag), fmt.Sprintf("-log=%v", *logFlag)}
+				fmt.Sprintf("-survey=%v", *surveyFlag), fmt.Sprintf("-log=%v", *logFlag), fmt.Sprintf("-racks=%v", *racksFlag)}
 			if secureFlag != nil {
 				args = append(args, fmt.Sprintf("-secure=%v", *secureFlag))
 			}
@@ -179,6 +180,9 @@ func runSeed(t *testing.T, seed uint64, faults []fault, credentials string, tota
 	synctest.Test(t, func(*testing.T) {
 		shape := randomShape(seed)
 		shape.masters = cmp.Or(*mastersFlag, shape.masters)
+		if *racksFlag && !shape.racks {
+			shape.racks, shape.chunkservers = true, layouts[0]
+		}
 		totals[fmt.Sprintf("runs that begin with a group of %d", shape.masters)]++
 		if security, chosen := randomSecurity(seed, credentials, faults); *cmp.Or(secureFlag, &chosen) {
 			shape.security = security

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -47,6 +49,11 @@ func simulate(c *cluster, calls int, faults []fault) error {
 	if err := c.healed(operator, false); err != nil { // all are there
 		return err
 	}
+	if c.racks && slices.Contains(faults, policies) {
+		if err := c.usePolicies(operator); err != nil {
+			return fmt.Errorf("make an archive: %w", err)
+		}
+	}
 	faults = c.apart(faults)
 	blackout := slices.Contains(faults, blackouts) && c.random.IntN(2) == 0
 	faults = slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return f == blackouts })
@@ -75,7 +82,22 @@ func simulate(c *cluster, calls int, faults []fault) error {
 		return fmt.Errorf("placement: %w", err)
 	}
 	workers[c.random.IntN(mountCount)].lookAtAll()
+	if err := c.archive.finish(c.random); err != nil {
+		return err
+	}
 	return c.compareStates()
+}
+
+// usePolicies makes an archive, and has one of the workers' files encoded whenever it is idle.
+func (c *cluster) usePolicies(operator *mount) (err error) {
+	choices := c.placeablePolicies()
+	if c.archive, err = c.newArchive(operator, c.random, oneOf(c.random, choices[0], oneOf(c.random, choices...)), 2); err != nil {
+		return err
+	}
+	if _, err = operator.client.SetPolicy(context.Background(), "/"+dataFiles[0], &choices[0], false); err == nil && coin(c.random) {
+		_, err = c.archive.awaitPolicy(operator)
+	}
+	return err
 }
 
 // trouble has faults happen, round after round, until the workers have ended.
@@ -86,7 +108,7 @@ func (c *cluster) trouble(operator *mount, load *workload, faults []fault, ended
 		if err := c.healed(operator, false); err != nil {
 			return err
 		}
-		if err := c.holder.verify(operator); err != nil {
+		if err := errors.Join(c.holder.verify(operator), c.archive.verify(operator)); err != nil {
 			return err
 		}
 	}
@@ -105,6 +127,6 @@ func (c *cluster) apart(faults []fault) []fault {
 		if noFlips {
 			return f == flips
 		}
-		return f == powers || f == blackouts || f == clones || f == rollbacks || f == hosts
+		return f == powers || f == blackouts || f == clones || f == rollbacks || f == hosts || f == racks
 	})
 }
