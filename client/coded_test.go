@@ -199,7 +199,8 @@ func TestAWriterFollowsAnotherWritersCopy(t *testing.T) {
 }
 
 func TestSyncsOfChunksThatWereCoded(t *testing.T) {
-	for _, closed := range []bool{false, true} {
+	for _, c := range [][2]bool{{false, false}, {false, true}, {true, false}, {true, true}} {
+		closed, copied := c[0], c[1]
 		for _, powerLoss := range []bool{false, true} {
 			withFileToCode(t, 50_000, func(t *testing.T, f *codedFile) {
 				sync := f.Sync
@@ -211,8 +212,14 @@ func TestSyncsOfChunksThatWereCoded(t *testing.T) {
 					f.cluster.Age(f.Inode())
 				}
 				f.encode()
+				if copied { // by another client's write
+					other := f.reopen()
+					mustWrite(t, other, []byte("x"), 0)
+					must(t, other.Close())
+					f.encode()
+				}
 				if err := sync(t.Context()); (err != nil) != powerLoss {
-					t.Errorf("closed %v, power loss %v: %v", closed, powerLoss, err)
+					t.Errorf("closed %v, copied %v, power loss %v: %v", closed, copied, powerLoss, err)
 				}
 				before := spent(f.cluster)
 				must(t, f.reopen().Sync(t.Context()))

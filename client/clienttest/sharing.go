@@ -68,7 +68,7 @@ func (c *Cluster) unshare(i *inode, index uint64) {
 	}
 	c.nextID++
 	clone := *old
-	clone.id, clone.version, clone.shared = c.nextID, 1, false
+	clone.id, clone.version, clone.shared = c.nextID, firstOfAge(old.version), false
 	i.chunks[index], c.chunks[clone.id] = &clone, &clone
 	if clone.sealed = false; old.sealed {
 		delete(c.chunks, old.id)
@@ -80,9 +80,17 @@ func (c *Cluster) unshare(i *inode, index uint64) {
 	name := c.id.ChunkUUID(proto.ChunkID(clone.id))
 	for _, n := range clone.chain {
 		content, _, _ := n.Content(c.id.ChunkUUID(proto.ChunkID(old.id)))
-		n.setVersion(name, 1)
+		n.setVersion(name, clone.version)
 		n.setContent(name, content)
 	}
+}
+
+// firstOfAge is the version of a clone, which inherits the age of its original.
+func firstOfAge(original proto.Version) (v proto.Version) {
+	for v = 1; v.Age() < original.Age(); {
+		v = v.NextAge()
+	}
+	return v
 }
 
 // Shared tells whether the chunk of a file is shared.

@@ -370,20 +370,26 @@ func (st *stream) recover() {
 	st.resend()
 }
 
-// moveTo switches to a new location, where the data must be synced again. If the version has aged,
-// the whole chain lost power, and acknowledged data that was never synced may be gone for good.
+// moveTo switches to a new location, where the data must be synced again.
 func (st *stream) moveTo(loc chunkmap.Location) {
 	switch {
 	case loc.Chunk != st.loc.Chunk:
 		st.created = loc.Committed
 	case loc.Version < st.loc.Version:
 		return
-	case loc.Version.Age() > st.loc.Version.Age() && st.ackedSeq > max(st.durableSeq, st.discardedSeq):
+	}
+	st.checkAge(loc)
+	st.loc, st.syncedSeq = loc, 0
+}
+
+// checkAge fails the handles if the version has aged: the whole chain lost power, and acknowledged
+// data that was never synced may be gone for good. The copy of a shared chunk inherits its age.
+func (st *stream) checkAge(next chunkmap.Location) {
+	if next.Version.Age() > st.loc.Version.Age() && st.ackedSeq > max(st.durableSeq, st.discardedSeq) {
 		st.durableSeq = st.ackedSeq // report it once
 		st.ino.content++
 		st.ino.fail(proto.E(proto.IO, "write", st.subject(), powerLoss))
 	}
-	st.loc, st.syncedSeq = loc, 0
 }
 
 const powerLoss = "all chunkservers of the chunk went down before it was synced: some data may be lost"

@@ -124,6 +124,7 @@ func (st *stream) sync(ctx context.Context) error {
 			i.fail(writeError(err, st.subject()))
 			return nil
 		case next.Chunk != loc.Chunk:
+			st.checkAge(next)
 			st.markSynced(target)
 		default:
 			st.moveTo(next)
@@ -146,12 +147,14 @@ func (t *Table) syncReleased(ctx context.Context, c unsynced.Chunk) error {
 		switch kind := proto.KindOf(err); {
 		case synced:
 			return nil
-		case kind == proto.Stale || kind == proto.NotFound || err == nil && next.Chunk != c.Chunk:
+		case kind == proto.Stale || kind == proto.NotFound:
 			return nil // it was freed
 		case err != nil:
 			return writeError(err, wire.InodeName(c.Inode))
 		case next.Version.Age() > c.Version.Age():
 			return proto.E(proto.IO, "sync", wire.InodeName(c.Inode), powerLoss)
+		case next.Chunk != c.Chunk:
+			return nil // it was freed, or replaced by a durable copy
 		}
 		loc = next
 	}
