@@ -78,3 +78,20 @@ func TestSyncOfAChunkThatIsCutOff(t *testing.T) {
 		t.Errorf("%d syncs: the new chunk is none of this one", n)
 	}
 }
+
+// st_blocks of a sparse file does not tell how many chunks it has.
+func TestSyncFindsAllChunksOfASparseFile(t *testing.T) {
+	const far = 3000 // beyond the first lookup
+	cluster := clienttest.New(t, clienttest.Options{})
+	f := create(t, connect(t, cluster), "/f")
+	mustWrite(t, f, []byte("x"), 0)
+	mustWrite(t, f, []byte("x"), far<<20)
+	must(t, f.Close())
+	cluster.SetUsedBlocks(f.Inode(), 16)
+	f = open(t, connect(t, cluster), "/f", unix.O_RDONLY)
+	must(t, f.Sync(t.Context()))
+	if blocks := f.Attr().Blocks; blocks != 16 {
+		t.Errorf("%d blocks", blocks)
+	}
+	wantSynced(t, cluster, f.Inode(), far)
+}

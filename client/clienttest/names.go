@@ -45,13 +45,20 @@ func (i *inode) is(kind uint32) bool { return i.attr.Mode&unix.S_IFMT == kind }
 
 func (i *inode) reply() *pb.AttrReply { return &pb.AttrReply{Attr: i.copyAttr()} }
 
+// SetUsedBlocks makes a file report this st_blocks, as if it had a block map.
+func (c *Cluster) SetUsedBlocks(ino proto.InodeID, blocks uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.inodes[uint64(ino)].attr.UsedBlocks = blocks
+}
+
 func (i *inode) copyAttr() *pb.Attr {
 	a := i.attr
 	return &pb.Attr{
 		Inode: a.Inode, Mode: a.Mode, Nlink: a.Nlink, Uid: a.Uid, Gid: a.Gid, Rdev: a.Rdev, Size: a.Size, Blocks: i.blocks(),
 		AtimeSec: a.AtimeSec, AtimeNsec: a.AtimeNsec, MtimeSec: a.MtimeSec, MtimeNsec: a.MtimeNsec,
 		CtimeSec: a.CtimeSec, CtimeNsec: a.CtimeNsec, BtimeSec: a.BtimeSec, BtimeNsec: a.BtimeNsec, Change: a.Change,
-		Plain: len(i.xattrs) == 0,
+		Plain: len(i.xattrs) == 0, UsedBlocks: a.UsedBlocks,
 	}
 }
 
