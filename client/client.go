@@ -180,6 +180,7 @@ func (c *Client) findRoot(ctx context.Context, master string) error {
 			return wire.Interrupted(ctx, "connect to master")
 		}
 		if limited.Err() == nil { // a refusal
+			err = proto.FromStatus(err)
 			return proto.E(proto.KindOf(err), "connect to master", master, proto.ToFailure(err).Detail)
 		}
 		if noLeader := c.conn.Err(); noLeader != nil {

@@ -31,7 +31,7 @@ func (e *Error) Error() string {
 			parts = append(parts, part)
 		}
 	}
-	if e.Err != nil {
+	if e.Err != nil && e.Err.Error() != e.Kind.String() {
 		parts = append(parts, e.Err.Error())
 	}
 	return strings.Join(parts, ": ")
@@ -186,6 +186,9 @@ func FromStatus(err error) error {
 	}
 	if refusal := handshakeError(st.Message()); refusal != nil {
 		return refusal
+	}
+	if cause := connectionError(st.Message()); cause != nil {
+		return cause
 	}
 	return &Error{Kind: kindOfCode(st.Code()), Detail: st.Message()}
 }

@@ -137,10 +137,14 @@ func (l localCluster) enrollAll(ctx context.Context, wanted []identity) error {
 	return l.explain(withSecurity(ctx, strings.Join(l.file.masterAddresses(), ","), func(c securityClient) error { return l.enroll(ctx, c, wanted) }))
 }
 
-// explain marks a refusal of the supervisor's credentials as final.
+// explain marks a fault of the supervisor's credentials as final.
 func (l localCluster) explain(err error) error {
-	if kind := proto.KindOf(err); kind == proto.Unauthenticated || kind == proto.WrongCluster || kind == proto.Damaged {
-		return fmt.Errorf("%w: %w; delete %s to get new credentials at the next start", errMasterRefuses, err, l.adminDir())
+	remedy := "delete " + l.adminDir() + " to get new credentials at the next start"
+	switch proto.KindOf(err) {
+	case proto.Unauthenticated, proto.WrongCluster:
+		return fmt.Errorf("%w: %w; %s", errMasterRefuses, err, remedy)
+	case proto.Damaged: // the file, which no master has seen
+		return fmt.Errorf("%w: %w, or %s", errOwnCredentials, err, remedy)
 	}
 	return err
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -247,15 +248,29 @@ func repeatChange(ctx context.Context, conn *leader.Conn, attempt func(context.C
 			err = proto.FromStatus(attempt(ctx))
 		}
 		switch kind := proto.KindOf(err); {
+		case errors.Is(err, proto.ErrNotMaster):
+			return notMaster(conn)
 		case kind == proto.Unavailable || kind == proto.Timeout && last == nil:
 			last = err
 		case kind != proto.Timeout:
 			return err
 		}
 		if delays.WaitUnless(ctx, rerouted) != nil {
-			return fmt.Errorf("not confirmed within %v: %w", changeLimit, last)
+			return fmt.Errorf("not confirmed within %v: %w%s", changeLimit, last, dialHint(last))
 		}
 	}
+}
+
+func notMaster(conn *leader.Conn) error {
+	return &proto.Error{Kind: proto.Unavailable, Op: "connect to master", Subject: printable(conn.Target()), Err: proto.ErrNotMaster}
+}
+
+// dialHint is the advice that follows err if no connection could be made.
+func dialHint(err error) string {
+	if e, ok := errors.AsType[*proto.Error](err); ok && strings.HasPrefix(e.Detail, "dial ") {
+		return "; check the address and that the master is running"
+	}
+	return ""
 }
 
 func findMaster(masters []*pb.MasterStatus, address string) *pb.MasterStatus {

@@ -81,7 +81,7 @@ distrifs maintenance 4 off`,
 			if !on {
 				return fmt.Sprintf("chunkserver %d is no longer in maintenance", node)
 			}
-			text := fmt.Sprintf("chunkserver %d (%s) is in maintenance for %v", node, chunksText(r.Chunks), *length)
+			text := fmt.Sprintf("chunkserver %d (%s) is in maintenance for %s", node, chunksText(r.Chunks), cli.FormatDuration(*length))
 			if r.OnlyThere > 0 {
 				text += fmt.Sprintf("\nwarning: do not stop it yet: it has the only available replica of %s; the other replicas are offline or in maintenance", chunksText(r.OnlyThere))
 			}
@@ -166,9 +166,17 @@ func writesWarning(s *pb.StatusReply, req *pb.OperateRequest) string {
 	return ""
 }
 
-func isOnHost(address, host string) bool {
-	own, _, err := net.SplitHostPort(address)
-	return err == nil && own == strings.Trim(host, "[]")
+// hasAddress reports whether name is an address, or its host alone. "localhost" is any loopback host.
+func hasAddress(address, name string) bool {
+	ownHost, ownPort, err := net.SplitHostPort(address)
+	if err != nil {
+		return false
+	}
+	host, port, err := net.SplitHostPort(name)
+	if err != nil {
+		host, port = strings.Trim(name, "[]"), ownPort
+	}
+	return port == ownPort && (strings.EqualFold(host, ownHost) || strings.EqualFold(host, "localhost") && net.ParseIP(ownHost).IsLoopback())
 }
 
 // findNode finds a chunkserver by number, address or host. One that came back with empty folders
@@ -177,7 +185,7 @@ func findNode(nodes []*pb.NodeStatus, name string) (uint32, error) {
 	number, err := strconv.ParseUint(strings.TrimPrefix(name, "#"), 10, 32)
 	var found []uint32
 	for _, n := range nodes {
-		if err == nil && uint64(n.Node) == number || n.Address == name || err != nil && isOnHost(n.Address, name) {
+		if err == nil && uint64(n.Node) == number || n.Address == name || err != nil && hasAddress(n.Address, name) {
 			found = append(found, n.Node)
 		}
 	}

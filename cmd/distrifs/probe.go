@@ -14,8 +14,15 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// errMasterRefuses is a result of a probe that waiting does not change.
-var errMasterRefuses = errors.New("the master refuses to serve")
+// The results of a probe that waiting does not change.
+var (
+	errMasterRefuses  = errors.New("the master refuses to serve")
+	errOwnCredentials = errors.New("the administrator's credentials are unusable")
+)
+
+func isFinal(err error) bool {
+	return errors.Is(err, errMasterRefuses) || errors.Is(err, errOwnCredentials)
+}
 
 // probe finds out whether parts of a cluster answer. It is used by one goroutine
 // at a time.

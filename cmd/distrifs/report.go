@@ -55,13 +55,15 @@ func query[R any](ctx context.Context, conn *leader.Conn, limit time.Duration, c
 			return nil, context.Cause(ctx)
 		case predates(err):
 			return nil, fmt.Errorf("the master at %s is too old for this command; upgrade it first", printable(conn.Target()))
+		case errors.Is(err, proto.ErrNotMaster):
+			return nil, notMaster(conn)
 		case kind != proto.Unavailable && kind != proto.Timeout:
 			return reply, err
 		case kind == proto.Unavailable || last == nil:
 			last = err
 		}
 		if delays.WaitUnless(limited, rerouted) != nil {
-			return nil, fmt.Errorf("no answer from %s within %v: %w", printable(conn.Target()), limit, last)
+			return nil, fmt.Errorf("no answer from %s within %v: %w%s", printable(conn.Target()), limit, last, dialHint(last))
 		}
 	}
 }

@@ -144,7 +144,7 @@ func (s *supervisor) await(parent context.Context, role string, answers answers)
 		return newStartError(e.child, e.ending)
 	case err := <-result:
 		switch {
-		case err == nil || errors.Is(err, errMasterRefuses):
+		case err == nil || isFinal(err):
 			return err
 		case errors.Is(context.Cause(ctx), context.DeadlineExceeded):
 			return newStartError(started[0], fmt.Sprintf("not ready after %v: %v", startLimit, err))
@@ -158,7 +158,7 @@ func (s *supervisor) await(parent context.Context, role string, answers answers)
 func poll(ctx context.Context, probe func(context.Context) error) error {
 	for {
 		err := probe(ctx)
-		if err == nil || errors.Is(err, errMasterRefuses) {
+		if err == nil || isFinal(err) {
 			return err
 		}
 		select {

@@ -163,7 +163,13 @@ func TestFindNode(t *testing.T) {
 	if got, err := findNode(nodes, "3"); got != 3 || err != nil {
 		t.Errorf("3: %d, %v", got, err)
 	}
-	for _, name := range []string{"4", "a", "b:2", "c", "", "a:1"} {
+	nodes = append(nodes, &pb.NodeStatus{Node: 5, Address: "127.0.0.1:5"}, &pb.NodeStatus{Node: 6, Address: "[::1]:6"})
+	for name, want := range map[string]uint32{"localhost:5": 5, "LOCALHOST:6": 6, "::1": 6, "[::1]": 6} {
+		if got, err := findNode(nodes, name); got != want || err != nil {
+			t.Errorf("%s: %d, %v", name, got, err)
+		}
+	}
+	for _, name := range []string{"localhost", "localhost:1", "4", "a", "b:2", "c", "", "a:1"} {
 		if got, err := findNode(nodes, name); err == nil {
 			t.Errorf("%q is %d", name, got)
 		}

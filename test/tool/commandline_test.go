@@ -106,6 +106,14 @@ var commandLines = []struct {
 	{"DISTRIFS_IO_TIMEOUT=bad mount.distrifs -f $M $D", 32, "DISTRIFS_IO_TIMEOUT"},
 	{"umount.distrifs", 1, "MOUNTPOINT"},
 	{"umount.distrifs $D -nv", 32, "unmount"},
+
+	// Messages name their cause once, in the user's terms. $C is the port of a chunkserver.
+	{"distrifs top -n -1", 1, "flag: expected a whole number, 0 or more;"},
+	{"DISTRIFS_PORT=x distrifs up", 1, "flag: expected a whole number"},
+	{"distrifs token create --uses 5000000000", 1, "flag: the number is out of range;"},
+	{"cd $D; distrifs cp - :/stdin <.", 1, "read /dev/stdin: is a directory\n"},
+	{"distrifs maintenance localhost:$C on --for 7d", 0, "in maintenance for 7d\n"},
+	{"distrifs maintenance localhost:$C off", 0, "no longer"},
 }
 
 func TestCommandLines(t *testing.T) {
@@ -122,6 +130,8 @@ func TestCommandLines(t *testing.T) {
 		}
 	}
 	env := []string{"PATH=" + bin, "M=" + c.Master.Address, "DISTRIFS_MASTER=" + c.Master.Address, "D=" + t.TempDir()}
+	_, port, _ := strings.Cut(c.Chunkservers[0].Address, ":")
+	env = append(env, "C="+port)
 	for _, test := range commandLines {
 		var stdout, stderr bytes.Buffer
 		ctx, cancel := context.WithTimeout(t.Context(), cluster.JobLimit)
@@ -135,6 +145,21 @@ func TestCommandLines(t *testing.T) {
 		}
 		if !ok || cmd.ProcessState.ExitCode() != test.code {
 			t.Errorf("%s: %v, stdout %q, stderr %q; want exit status %d and %q", test.line, err, &stdout, &stderr, test.code, test.want)
+		}
+	}
+}
+
+func TestMessagesOfASmallCluster(t *testing.T) {
+	c := cluster.Start(t, cluster.Options{Chunkservers: 2, Memory: true, Open: true})
+	const notMaster = "the port is not a master's"
+	wrong := " --master " + c.Chunkservers[0].Address
+	for line, want := range map[string]string{
+		"ls :/" + wrong: notMaster, "top" + wrong: notMaster, "token create --role client" + wrong: notMaster,
+		"decommission 1 --master " + c.Master.Address: ": 1 chunkserver would remain for 2 replicas",
+	} {
+		out, err := c.Command("/", cluster.Binary(t, "distrifs"), strings.Fields(line)...).Wait(cluster.JobLimit)
+		if err == nil || !strings.Contains(out, want) || strings.Contains(out, "no answer") {
+			t.Errorf("%s: %v, %q; want %q without a wait", line, err, out, want)
 		}
 	}
 }

@@ -5,13 +5,11 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
-	"google.golang.org/grpc/status"
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/internal/boottime"
@@ -218,7 +216,12 @@ func (m *Manager) await(ctx context.Context, ready func() bool) (*Session, error
 // stranger at the master's address, or a wrong clock. It needs m.mu.
 func (m *Manager) refused() bool {
 	kind := proto.KindOf(m.lastErr)
-	return kind == proto.Unauthenticated || m.welcomes == 0 && (kind == proto.WrongCluster || kind == proto.Invalid)
+	return kind == proto.Unauthenticated || m.welcomes == 0 && (kind == proto.WrongCluster || kind == proto.Invalid || m.isNotMaster())
+}
+
+// isNotMaster needs m.mu.
+func (m *Manager) isNotMaster() bool {
+	return errors.Is(proto.FromStatus(m.lastErr), proto.ErrNotMaster)
 }
 
 // broadcast wakes await. It needs m.mu.
@@ -233,13 +236,9 @@ func DialError(address string, waited time.Duration, err error) error {
 		err = errors.Unwrap(err)
 	}
 	text := err.Error()
-	if st, ok := status.FromError(err); ok {
-		text = st.Message()
+	if e, ok := errors.AsType[*proto.Error](proto.FromStatus(err)); ok && e.Detail != "" {
+		text = e.Detail
 	}
-	// gRPC quotes the operating system's message inside its own.
-	const prefix = "transport: Error while dialing: "
-	text = text[strings.LastIndex(text, `"`+prefix)+1:]
-	text = strings.TrimSuffix(strings.TrimPrefix(text, prefix), `"`)
 	return proto.E(proto.Unavailable, "connect to master", address,
 		"no answer in "+waited.String()+" ("+text+"): check the address and that the master is running")
 }

@@ -55,8 +55,8 @@ func ParseDuration(text string) (time.Duration, error) {
 	return time.Duration(n), nil
 }
 
-// formatDuration is exact, in the largest unit that leaves no fraction.
-func formatDuration(d time.Duration) string {
+// FormatDuration is exact, in the largest unit that leaves no fraction.
+func FormatDuration(d time.Duration) string {
 	for _, name := range []string{"d", "h", "m"} {
 		if unit := durationUnits[name]; d > 0 && d%unit == 0 {
 			return fmt.Sprintf("%d%s", d/unit, name)

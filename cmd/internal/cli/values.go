@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -10,7 +12,8 @@ import (
 )
 
 // AcceptSpellings makes the durations, booleans and lists of masters among flags accept the common
-// ways of writing them. Execute calls it for every command; a second call changes nothing.
+// ways of writing them, and numbers say what they expect. Execute calls it for every command; a
+// second call changes nothing.
 func AcceptSpellings(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		switch kind := f.Value.Type(); {
@@ -18,18 +21,46 @@ func AcceptSpellings(flags *pflag.FlagSet) {
 			if d, err := time.ParseDuration(f.DefValue); err == nil && d == 0 {
 				f.DefValue = "0" // which the help omits
 			} else if err == nil {
-				f.DefValue = formatDuration(d)
+				f.DefValue = FormatDuration(d)
 			}
 			normalize(f, func(text string) (string, error) {
 				d, err := ParseDuration(text)
 				return d.String(), err
 			})
+		case numberType.MatchString(kind):
+			normalize(f, func(text string) (string, error) { return text, checkNumber(kind, text) })
 		case kind == "bool":
 			normalize(f, canonicalBool)
 		case kind == "string" && (f.Name == "master" || f.Name == "join"):
 			normalize(f, ParseMasters)
 		}
 	})
+}
+
+var numberType = regexp.MustCompile(`^(u?int|float)(8|16|32|64)?$`)
+
+// checkNumber parses text as pflag does for a type, but returns an error that a user can act on.
+func checkNumber(kind, text string) (err error) {
+	parts := numberType.FindStringSubmatch(kind)
+	bits, _ := strconv.Atoi(cmp.Or(parts[2], "64"))
+	expected := "a whole number"
+	switch parts[1] {
+	case "int":
+		_, err = strconv.ParseInt(text, 0, bits)
+	case "uint":
+		_, err = strconv.ParseUint(text, 0, bits)
+		expected += ", 0 or more"
+	default:
+		_, err = strconv.ParseFloat(text, bits)
+		expected = "a number"
+	}
+	switch {
+	case errors.Is(err, strconv.ErrRange):
+		return errors.New("the number is out of range")
+	case err != nil:
+		return errors.New("expected " + expected)
+	}
+	return nil
 }
 
 func canonicalBool(text string) (string, error) {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -68,7 +70,8 @@ func (s *Service) needed(ctx context.Context, node proto.NodeID) string {
 	var several bool
 	s.cfg.Store.Read(func(st *state.State) { policies, several = append(policies, st.DefaultPolicy()), st.HasPolicies() })
 	if left, p := s.cfg.Nodes.Staying(node), policies[0]; left < int(p.Replicas) {
-		return fmt.Sprintf("only %d chunkservers would remain for %d replicas: add chunkservers first", left, p.Replicas)
+		return fmt.Sprintf("%s would remain for %s: add chunkservers first",
+			english.Plural(left, "chunkserver", ""), english.Plural(int(p.Replicas), "replica", ""))
 	}
 	if !several {
 		return ""
