@@ -7,6 +7,9 @@
 //	go test ./test/oracle -run Random -seed N       the programs of a run that failed
 //	go test ./test/oracle -run Random -program F    the lines that it printed, from a file
 //
+// -run Random selects two tests. RandomCallsMatch uses replicas, and RandomCallsOnCodedFiles a
+// directory with --erasure 4+2 --after 0s.
+//
 // # Words
 //
 //   - program: a list of calls, drawn from a seed, which starts in an empty folder.

@@ -15,7 +15,10 @@ const chunkSize = 1 << 20
 
 // generate draws a program. Every program has weights of its own for the operations, with
 // some of them left out: what is rare in one is frequent in another.
-func generate(seed uint64, calls, mounts int) program {
+func generate(seed uint64, calls, mounts int) program { return draw(seed, calls, mounts, false) }
+
+// draw is generate. With coded, the program keeps having large files erasure-coded and works on them.
+func draw(seed uint64, calls, mounts int, coded bool) program {
 	r := &drawer{Rand: rand.New(rand.NewPCG(seed, 1))}
 	weights, total := make([]int, len(operations)), 0
 	r.locks = r.IntN(3) == 0
@@ -27,10 +30,17 @@ func generate(seed uint64, calls, mounts int) program {
 		if operations[i].basic {
 			weights[i] = max(weights[i], operations[i].weight)
 		}
+		if coded && changesOrReadsData(&operations[i]) {
+			weights[i] = operations[i].weight * 12
+		}
 		total += weights[i]
 	}
 	p := make(program, 0, calls)
-	for len(p) < calls {
+	for nextEncoding := 0; len(p) < calls; {
+		if coded && len(p) >= nextEncoding {
+			p = append(p, r.encoding(mounts, len(p) == 0)...)
+			nextEncoding = len(p) + callsPerEncoding
+		}
 		n, i := r.IntN(total), 0
 		for n >= weights[i] {
 			n -= weights[i]

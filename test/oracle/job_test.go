@@ -35,13 +35,14 @@ type assignment struct {
 	program     string
 	mounts      int
 	gaps        gaps
+	coded       string // MASTERS:/PATH of the folder if it is erasure-coded
 }
 
 func parseAssignment(args []string) (w assignment, err error) {
-	if len(args) != 11 {
+	if len(args) != 12 {
 		return w, fmt.Errorf("%d arguments", len(args))
 	}
-	w = assignment{a: args[0], b: args[1], sandbox: args[2], program: args[8]}
+	w = assignment{a: args[0], b: args[1], sandbox: args[2], program: args[8], coded: args[11]}
 	for i, n := range []*uint64{&w.seed, &w.first, &w.step} {
 		if *n, err = strconv.ParseUint(args[3+i], 10, 64); err != nil {
 			return w, err
@@ -78,6 +79,12 @@ func randomCalls(args []string) error {
 		return err
 	}
 	e := &executor{clusters: [2]string{w.a, w.b}, local: w.local(), gaps: w.gaps, workers: workers, processes: processes, done: map[string]int{}, successful: map[string]int{}}
+	if w.coded != "" {
+		if e.coder, err = newCoder(w.coded); err != nil {
+			return err
+		}
+		defer e.coder.client.Close()
+	}
 	if w.program != "" {
 		return e.replay(w.program)
 	}
@@ -91,7 +98,7 @@ func randomCalls(args []string) error {
 			break
 		}
 		e.seed = w.seed + i
-		p := generate(e.seed, programLength, w.mounts)
+		p := draw(e.seed, programLength, w.mounts, w.coded != "")
 		if f, at := e.run(p); f != nil {
 			return e.report(p, f, at)
 		}

@@ -82,6 +82,9 @@ var operations = []operation{
 }
 
 func operationNamed(name string) *operation {
+	if name == awaitCoding.name {
+		return &awaitCoding
+	}
 	for i := range operations {
 		if operations[i].name == name {
 			return &operations[i]

@@ -36,10 +36,15 @@ func TestMain(m *testing.M) {
 // Random calls by several users through two mounts are answered as a local filesystem answers
 // them, and leave the same.
 func TestRandomCallsMatchALocalFilesystem(t *testing.T) { // G3, G4
+	c, a, b := sides(t, cluster.Options{})
+	compareWithLocal(t, c, a, b, *callsFlag, false)
+}
+
+// compareWithLocal runs the jobs. With coded, each gets a directory that is erasure-coded at once.
+func compareWithLocal(t *testing.T, c *cluster.Cluster, a, b string, calls int, coded bool) {
 	if os.Geteuid() != 0 {
 		t.Fatal("needs root, for a tmpfs and for several users")
 	}
-	c, a, b := sides(t)
 	seed := *seedFlag
 	if seed == 0 || *forFlag > 0 && seed == 1 {
 		seed = rand.Uint64N(1 << 40)
@@ -54,9 +59,15 @@ func TestRandomCallsMatchALocalFilesystem(t *testing.T) { // G3, G4
 	for i := range jobs {
 		folder := fmt.Sprintf("job-%d", i)
 		c.Shell(a, "mkdir "+folder+" && chmod 0777 "+folder)
+		remote := ""
+		if coded {
+			remote = c.MasterList() + ":/" + folder
+			c.Shell(a, "sync .")
+			c.Tool("policy", "set", remote, "--erasure", "4+2", "--after", "0s").Must()
+		}
 		running = append(running, c.Job("random calls", filepath.Join(a, folder), filepath.Join(b, folder), t.TempDir(),
-			strconv.FormatUint(seed, 10), strconv.Itoa(i), strconv.Itoa(jobs), strconv.Itoa(*callsFlag/jobs), forFlag.String(), *programFlag, strconv.Itoa(mounts()),
-			fmt.Sprint(lacking)))
+			strconv.FormatUint(seed, 10), strconv.Itoa(i), strconv.Itoa(jobs), strconv.Itoa(calls/jobs), forFlag.String(), *programFlag, strconv.Itoa(mounts()),
+			fmt.Sprint(lacking), remote))
 	}
 	for _, job := range running {
 		out, err := job.Wait(*forFlag + 15*time.Minute)
@@ -64,7 +75,7 @@ func TestRandomCallsMatchALocalFilesystem(t *testing.T) { // G3, G4
 			t.Logf("%s", out)
 			continue
 		}
-		t.Errorf("%v\n%s\nagain: go test ./test/oracle -run Random -seed %d", err, out, seed)
+		t.Errorf("%v\n%s\nagain: go test ./test/oracle -run %s -seed %d", err, out, t.Name(), seed)
 		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.ExitCode() == exitHangs {
 			for _, m := range c.Mounts {
 				m.Signal(syscall.SIGQUIT) // its log tells what it was doing
@@ -83,7 +94,7 @@ func mounts() int {
 
 // sides gives the folders that are compared with a local one: two mounts of a new cluster, unless
 // flags say otherwise.
-func sides(t *testing.T) (c *cluster.Cluster, a, b string) {
+func sides(t *testing.T, o cluster.Options) (c *cluster.Cluster, a, b string) {
 	if *folderFlag != "" {
 		dir, err := os.MkdirTemp(*folderFlag, "oracle-")
 		if err != nil {
@@ -92,7 +103,8 @@ func sides(t *testing.T) (c *cluster.Cluster, a, b string) {
 		t.Cleanup(func() { os.RemoveAll(dir) })
 		return cluster.Bare(t), dir, dir
 	}
-	c = cluster.Start(t, cluster.Options{ChunkSize: chunkSize, Memory: true})
+	o.ChunkSize, o.Memory = chunkSize, true
+	c = cluster.Start(t, o)
 	// What a mount gives up before it counts as hanging can shrink.
 	options := []string{"-o", "noatime", "--io-timeout", (patience / 4).String()}
 	a = c.Mount(options...).Path

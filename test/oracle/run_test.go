@@ -30,6 +30,7 @@ type executor struct {
 	local    string
 	gaps     gaps
 	workers  []worker
+	coder    *coder // nil without erasure coding
 
 	processes processes
 	programs  int
@@ -86,6 +87,9 @@ func (e *executor) run(p program) (f *fault, at int) {
 
 // step runs one call on both sides.
 func (x *execution) step(c *call) *fault {
+	if c.op == &awaitCoding {
+		return x.coder.await()
+	}
 	if x.gaps.excludes(c) {
 		return nil
 	}

@@ -128,11 +128,11 @@ func (s *side) end() {
 	unix.Close(s.buffer)
 }
 
-// pattern is what a call writes.
+// pattern is what a call writes. It has no period that would make the shards of a chunk equal.
 func pattern(fill, size int64) []byte {
 	data := make([]byte, size)
 	for i := range data {
-		data[i] = byte(fill + int64(i)*(1+fill%7))
+		data[i] = byte(fill + int64(i)*(1+fill%7) + int64(i)/4099)
 	}
 	return data
 }
