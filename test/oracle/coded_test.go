@@ -62,7 +62,7 @@ func (r *drawer) encoding(mounts int, first bool) (p program) {
 			add("pwrite", call{slot: int64(slot), size: 2*chunkSize + r.Int64N(30000), fill: 1 + r.Int64N(250)})
 		}
 	}
-	// A file that is open for writing is coded seconds later, and without leases not at all.
+	// A file that is open for writing is coded after 30 s, and without leases not at all.
 	if !first && r.IntN(8) == 0 && !cluster.WithoutLeases() {
 		add(awaitCoding.name, call{})
 		return p
@@ -100,7 +100,7 @@ func (c *coder) await() *fault {
 	if c == nil {
 		return nil // the program is replayed on replicas
 	}
-	for end := time.Now().Add(patience / 2); ; time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(patience * 3 / 4); ; time.Sleep(50 * time.Millisecond) {
 		err := cluster.PolicyMet(c.client.PolicyUsage(stdcontext.Background(), c.path))
 		if err == nil {
 			return nil

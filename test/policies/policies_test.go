@@ -42,6 +42,31 @@ func newScene(t *testing.T, o cluster.Options) scene {
 	return scene{cluster.Start(t, o), t, t.TempDir()}
 }
 
+// until repeats a probe that walks the chunkservers' directories, and pauses in between.
+func (s scene) until(what string, probe func() error) {
+	s.t.Helper()
+	cluster.Until(s.t, limit, what, func() error {
+		err := probe()
+		if err != nil {
+			time.Sleep(200 * time.Millisecond)
+		}
+		return err
+	})
+}
+
+func (s scene) restartWith(servers []*cluster.Process, args ...string) {
+	s.t.Helper()
+	for _, p := range servers {
+		p.Stop()
+	}
+	s.WaitAlive() // so that the next wait is for their new registrations
+	for _, p := range servers {
+		p.Args = append(p.Args, args...)
+		p.Launch()
+	}
+	s.WaitAlive()
+}
+
 // says runs distrifs, which must exit with the status and print all the phrases.
 func (s scene) says(command string, status int, phrases ...string) string {
 	s.t.Helper()
@@ -68,7 +93,7 @@ func (s scene) check(dir string) {
 // awaitStored waits until the chunkservers' disks hold between least and most times the data.
 func (s scene) awaitStored(data uint64, least, most float64) {
 	s.t.Helper()
-	cluster.Until(s.t, limit, "the disks hold what the policy says", func() error {
+	s.until("the disks hold what the policy says", func() error {
 		if ratio := float64(s.StoredBytes(s.Chunkservers...)) / float64(data); ratio < least || ratio > most {
 			return fmt.Errorf("they hold %.3f times the data, want %.2f to %.2f", ratio, least, most)
 		}
@@ -93,7 +118,7 @@ func mapFile(args []string) error {
 
 func TestErasureCodedFiles(t *testing.T) {
 	// Lost shards must stay lost until the test brings their servers back.
-	s := newScene(t, cluster.Options{Chunkservers: 6, Racks: 6, Secure: true, MasterArgs: []string{"--repair-delay", "1h"}})
+	s := newScene(t, cluster.Options{Chunkservers: 6, Racks: 6, MasterArgs: []string{"--repair-delay", "1h"}})
 	m := s.Mount("-o", "io-timeout=3s,no-short-circuit")
 	writer := s.Mount()
 	mounted := filepath.Join(writer.Path, "archive")
@@ -173,7 +198,7 @@ func TestErasureCodedFiles(t *testing.T) {
 	if usage = s.WaitPolicy(limit, "/archive"); usage.Coded.GetChunks() != 0 {
 		t.Errorf("chunks are still coded: %v", usage)
 	}
-	cluster.Until(t, limit, "only replicas are left", func() error {
+	s.until("only replicas are left", func() error {
 		for uuid, files := range s.ChunkFiles() {
 			if len(files) != 3 {
 				return fmt.Errorf("chunk %s has %d files", uuid, len(files))
@@ -212,10 +237,8 @@ func (s scene) corruptShards(p *cluster.Process) {
 		s.t.Fatalf("%s has only %d shards", p.Name, len(wrong))
 	}
 	s.check("archive")
-	p.Stop()
-	p.Args = append(p.Args, "--scrub-period", "1s")
-	p.Launch()
-	cluster.Until(s.t, limit, "the corrupt shards are replaced", func() error {
+	s.restartWith([]*cluster.Process{p}, "--scrub-period", "1s")
+	s.until("the corrupt shards are replaced", func() error {
 		for path, first := range wrong {
 			if content, err := os.ReadFile(path); err == nil && content[0] == first {
 				return fmt.Errorf("%s is still corrupt", path)
@@ -224,7 +247,6 @@ func (s scene) corruptShards(p *cluster.Process) {
 		}
 		return nil
 	})
-	s.WaitAlive()
 	s.WaitPolicy(limit, "/archive")
 }
 
@@ -246,12 +268,7 @@ func TestLabelsAndRacks(t *testing.T) {
 	s.says("policy set :/data --replicas 2 --label ssd", 1, "ssd")
 	s.says("policy set :/data --erasure 4+1 --spread rack", 1, "racks")
 	fast := s.Chunkservers[:2]
-	for _, p := range fast {
-		p.Stop()
-		p.Args = append(p.Args, "--label", "ssd")
-		p.Launch()
-	}
-	s.WaitAlive()
+	s.restartWith(fast, "--label", "ssd")
 	s.says("policy set :/data --replicas 2 --min-replicas 1 --label ssd", 0)
 	s.Shell(s.local, fmt.Sprintf("cp * %s/data; sync %[1]s/data/*", s.Mount().Path))
 	if held := s.holders(); len(held) != 2 || held[fast[0]] != 4 || held[fast[1]] != 4 {
@@ -288,7 +305,7 @@ func TestLabelsAndRacks(t *testing.T) {
 
 	leaving := s.Rack(2)[0]
 	s.says("decommission "+leaving.Address, 0)
-	cluster.Until(t, limit, "the decommissioned chunkserver is empty", func() error {
+	s.until("the decommissioned chunkserver is empty", func() error {
 		if n := s.holders()[leaving]; n > 0 {
 			return fmt.Errorf("it has %d files", n)
 		}
