@@ -117,6 +117,7 @@ func (e *exported) as(identity uint64, export *pb.Export) *cluster {
 			return proto.ToStatus(handle(srv, callerStream{stream, who}))
 		}))
 	pb.RegisterMasterServer(server, e.master)
+	pb.RegisterPoliciesServer(server, policyServer{master: e.master})
 	pb.RegisterRecoveryServer(server, recoveryServer{master: e.master})
 	listener := bufconn.Listen(1 << 20)
 	go server.Serve(listener)

@@ -184,6 +184,7 @@ type fakeNode struct {
 	working  atomic.Int32 // orders
 	pausing  atomic.Int32 // commands that wait for the latency
 	id       uint32
+	site     proto.Site
 
 	mu          sync.Mutex // protects below
 	starts      uint32     // the chance in its incarnations
@@ -282,6 +283,7 @@ func (n *fakeNode) registration() *pb.RegisterDataNodeRequest {
 	return &pb.RegisterDataNodeRequest{
 		Levels: levels, Cluster: n.cluster, Node: n.id, Incarnation: n.incarnation, Address: n.address, Instance: n.instance,
 		Chunks: uint64(len(n.replicas)), Disks: n.disks(), Version: "fake", Epoch: n.epoch,
+		Host: n.site.Host, Rack: n.site.Rack, Labels: n.site.Labels,
 	}
 }
 

@@ -58,7 +58,7 @@ func (t *Topology) Lacks(p proto.Policy, without proto.NodeID) string {
 		what := fmt.Sprintf("erasure coding %d+%d needs", p.Data, p.Parity)
 		switch have := t.supply(rule, counts); {
 		case have.hosts < rule.Copies:
-			return fmt.Sprintf("%s %d hosts, and the %d live %s%s are on %d", what, rule.Copies, have.servers, rule.servers(), t.outdated(), have.hosts)
+			return fmt.Sprintf("%s %d hosts, and the live %s%s are on %d", what, rule.Copies, rule.servers(), t.outdated(), have.hosts)
 		case have.fitting < rule.Copies:
 			return fmt.Sprintf("%s %d racks or more, with at most %d of its %d hosts in each, and the live %s have room for %d shards that way; name racks with --rack",
 				what, (rule.Copies+rule.Parity-1)/rule.Parity, rule.Parity, rule.Copies, rule.servers(), have.fitting)

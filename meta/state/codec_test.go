@@ -26,7 +26,7 @@ func samples() []Command {
 		Cred:   Cred{UID: 1000, GID: 100, Groups: []uint32{7, 8}},
 		Now:    Time{Sec: 1_700_000_000, Nsec: 123_456_789},
 	}
-	return []Command{
+	return append([]Command{
 		&Init{Cluster: proto.ClusterID(uuid.MustParse("00112233-4455-6677-8899-aabbccddeeff")), ChunkSize: 64 << 20, Replicas: 3, MinReplicas: 2, Seed: 0xfeed, Now: h.Now},
 		&BeginEpoch{Epoch: 42},
 		&OpenSession{Client: "host:1", Now: h.Now},
@@ -72,7 +72,7 @@ func samples() []Command {
 			AssignShards: AssignShards{Chunk: 3, Version: 7, Layout: Layout{Data: 2, Parity: 1, Matrix: 1, Cell: 1 << 12}, Nodes: []proto.NodeID{1, 2, 3}},
 			Length:       77, Checksums: []uint64{4, 5, 1 << 62},
 		},
-	}
+	}, policySamples(h)...)
 }
 
 func TestCommandsSurviveTheLog(t *testing.T) {

@@ -18,8 +18,9 @@
 // # Invariants
 //
 //   - A chunkserver takes part in at most Config.Streams copies, each at its share of Config.Rate.
-//   - A move never lowers the number of good replicas. Rebalancing, relocation and trimming never
-//     cost a chunk a label, host or rack that it needs.
+//   - A move never lowers the number of good replicas, except by one in a chain of the maximum
+//     length. Rebalancing, relocation and trimming never cost a chunk a label, host or rack that it
+//     needs.
 //   - A sole source is verified before other members are dropped for it.
 //   - A replica newer than the log is never overwritten.
 //

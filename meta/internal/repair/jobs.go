@@ -126,7 +126,8 @@ func (s *Scheduler) moveJob(c state.Chunk, it item) job {
 	if !p.Needed() || s.cfg.InSafeMode() {
 		return job{}
 	}
-	targets := s.place(c, it, p.Keep, p.Refill, min(p.Add, health.MaxReplicas-len(p.Keep)-len(p.Leaving)))
+	p.Add = min(p.Add, health.MaxReplicas-len(p.Keep)-len(p.Leaving))
+	targets := s.place(c, it, p.Keep, p.Refill, p.Add)
 	sources := s.queue.byLoad(slices.Concat(p.Keep, p.Leaving))
 	if p.Add > 0 && (len(targets) == 0 || s.queue.isBusy(sources[0])) {
 		return job{blocked: true}
@@ -193,7 +194,10 @@ func (s *Scheduler) move(ctx context.Context, c state.Chunk, it item, p health.M
 	}
 	stay := slices.Concat(p.Keep, targets)
 	if len(stay) < replicas(c) {
-		return copies // the old members leave once there are enough new ones
+		if len(stay)+len(p.Leaving) < health.MaxReplicas {
+			return copies // the old members leave once there are enough new ones
+		}
+		stay = append(stay, p.Leaving[1:]...) // a full chain must make room for the next copy
 	}
 	if len(targets) == 0 && !s.cfg.Chains.VerifySoleSource(ctx, c, stay) {
 		return 0

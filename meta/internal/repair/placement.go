@@ -50,7 +50,7 @@ func (s *Scheduler) planRelocation(t *registry.Topology, c state.Chunk, bytes ui
 	}
 	count := len(holders) - replicas(c)
 	if count == 0 {
-		count = min(t.Relocatable(holders, rule(c), bytes), health.MaxReplicas-replicas(c))
+		count = min(t.Relocatable(holders, rule(c), bytes), max(1, health.MaxReplicas-replicas(c)))
 	}
 	if count == 0 && len(holders) < len(c.Chain) && !slices.Contains(h.Status, health.Pending) && !slices.Contains(h.Status, health.Lagging) {
 		return health.MovePlan{Keep: holders, Prune: true}
