@@ -22,7 +22,7 @@ func atSites(t *testing.T, sites string, cfg Config, test func(*testing.T, *clus
 		for _, word := range strings.Fields(sites) {
 			c.addSite(word)
 		}
-		one := c.connect(&pb.Hello{Levels: proto.SupportedLevels().Wire()})
+		one := c.connect(&pb.Hello{Leases: true, Levels: proto.SupportedLevels().Wire()})
 		defer one.vanish()
 		test(c.t, c, one)
 	})
@@ -288,7 +288,7 @@ func TestReservedFilesAndSpaceFollowTheDirectory(t *testing.T) {
 // A client that ignores a recall holds the job up half way, because it may still create files by the
 // old policy.
 func TestRecursivePolicyResumesAfterAFailover(t *testing.T) {
-	atSites(t, "a1 a2 a3", Config{LeaseTime: 10 * time.Second}, func(t *testing.T, c *cluster, one *client) {
+	atSites(t, "a1 a2 a3", withLeases, func(t *testing.T, c *cluster, one *client) {
 		add := func(dir proto.InodeID, name string, mode uint32) proto.InodeID {
 			return must[state.Result](t)(c.master.store.Propose(&state.Make{Parent: dir, Name: []byte(name), Mode: mode | 0o755})).Inode
 		}
@@ -304,8 +304,8 @@ func TestRecursivePolicyResumesAfterAFailover(t *testing.T) {
 		add(top, "fifo", posix.TypeFIFO)
 		must[*pb.AttrReply](t)(one.api().GetAttr(t.Context(), &pb.GetAttrRequest{Caller: one.asks(), Inode: uint64(held)}))
 		job := c.applyPolicy("/top", &pb.Policy{Replicas: 2}).Job
-		if event := <-one.events; job.GetChanged() == 0 || !slices.Contains(event.GetRecall().GetInodes(), uint64(held)) {
-			t.Fatalf("job %v, event %v", job, event)
+		if job.GetChanged() == 0 || !slices.Contains(one.recall().GetInodes(), uint64(held)) {
+			t.Fatalf("job %v did not wait for a recall", job)
 		}
 		_, err := c.trySetPolicy(0, "/top/0", &pb.Policy{Replicas: 1}, false)
 		wantRefusal(t, err, proto.Busy, "still being applied")

@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -36,6 +38,44 @@ func newLevel6(t *testing.T) *fixture {
 		f.ok(&SetSite{Node: node + 1, Site: proto.Site{Labels: []string{"ssd"}}})
 	}
 	return f
+}
+
+// atLevel6 has something in every section of checkpoint format 11.
+func atLevel6(t *testing.T) *fixture {
+	f := newLevel6(t)
+	f.ok(&SetSite{Node: 4, Site: proto.Site{Host: "host", Rack: "rack", Labels: []string{"hdd", "old"}}})
+	coded, chunks := f.written("coded", 2*testChunk)
+	f.ok(&SetPolicy{Inode: coded, Policy: archive})
+	f.coded(chunks[0])
+	f.encoding(chunks[1])
+	f.ok(&SetPolicy{Inode: top, Policy: single})
+	f.copies(coded, f.make(root, top, "reflink", typeFile), 2, 2*testChunk)
+	f.ok(&Fallocate{Inode: f.make(root, top, "allocated", typeFile), Allocated: blockset.Run{Start: 3, End: 7}})
+	f.ok(&SetAttr{Inode: top, Set: SetMode, Mode: 0o777})
+	dir := f.make(alice, top, "dir", typeDir|0o755)
+	sub := f.make(alice, dir, "sub", typeDir)
+	job := f.ok(&SetPolicy{Header: f.header(alice), Inode: dir, Policy: fastPair, Recursive: true, Path: "/dir"}).Job
+	f.ok(&Restamp{Job: job, Inodes: []proto.InodeID{sub}})
+	return f
+}
+
+func TestLevel6SurvivesACheckpoint(t *testing.T) {
+	f := atLevel6(t)
+	image, jobs := checkpointOf(t, f.State), f.PolicyJobs()
+	golden(t, "testdata/checkpoint11.golden", image)
+	f.State = reload(t, f.State)
+	if c := f.chunksOf(f.lookup(top, "reflink"))[0]; !c.Coded() || c.Policy != archive {
+		t.Errorf("the shared chunk is %+v", c)
+	}
+	if !reflect.DeepEqual(f.PolicyJobs(), jobs) || f.Site(4).Rack != "rack" || f.DefaultPolicy() != single {
+		t.Errorf("jobs %+v, site %+v, default %v", f.PolicyJobs(), f.Site(4), f.DefaultPolicy())
+	}
+	for i := len(image) - 480; i < len(image); i += 5 { // the new sections, under right checksums
+		damaged := slices.Clone(image)
+		damaged[i] ^= 1 << (i % 3)
+		reseal(damaged)
+		tryImage(t, damaged)
+	}
 }
 
 func (f *fixture) wantPolicy(ino proto.InodeID, want proto.Policy) {
