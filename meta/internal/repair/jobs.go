@@ -129,7 +129,11 @@ func (s *Scheduler) moveJob(c state.Chunk, it item) job {
 	p.Add = min(p.Add, health.MaxReplicas-len(p.Keep)-len(p.Leaving))
 	targets := s.place(c, it, p.Keep, p.Refill, p.Add)
 	sources := s.queue.byLoad(slices.Concat(p.Keep, p.Leaving))
-	if p.Add > 0 && (len(targets) == 0 || s.queue.isBusy(sources[0])) {
+	verifies := p.Add == 0 && len(p.Keep) == 1 // which reads as much as a copy does
+	if verifies {
+		sources = p.Keep
+	}
+	if p.Add > 0 && len(targets) == 0 || (p.Add > 0 || verifies) && s.queue.isBusy(sources[0]) {
 		return job{blocked: true}
 	}
 	if !permitsMove(topology, rule(c), it, p, targets) {
