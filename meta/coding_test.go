@@ -369,23 +369,63 @@ func TestFailedEncodingLeavesNoShards(t *testing.T) {
 }
 
 func TestWriteToACodedChunk(t *testing.T) {
+	t.Run("sealed", func(t *testing.T) { writeToACodedChunk(t, false) })
+	t.Run("reflinked", func(t *testing.T) { writeToACodedChunk(t, true) })
+}
+
+func writeToACodedChunk(t *testing.T, reflinked bool) {
 	inArchive(t, 6, Config{}, func(a archive) {
 		f := a.archived("f")
+		if reflinked {
+			other := a.written("copy", fourPlusTwo)
+			must[*pb.CopyRangeReply](a.t)(a.one.copyRange(f, other))
+			must[*pb.AttrReply](a.t)(a.one.api().SetAttr(a.t.Context(), &pb.SetAttrRequest{Caller: a.one.changes(), Inode: other.Attr.Inode, Size: new(uint64)}))
+		}
+		must[*pb.OpenReply](a.t)(a.one.api().Open(a.t.Context(), &pb.OpenRequest{Caller: a.one.changes(), Inode: f.Attr.Inode, Flags: 2}))
 		for shard := range 2 {
 			n, _ := a.holder(f, shard)
 			n.kill()
 			defer n.start()
 		}
 		clone := must[[]*pb.ChunkLocation](a.t)(a.one.assign(f, 1))[0]
-		if clone.Shared || clone.Coding != nil || !clone.Committed || len(clone.Chain) != 3 || clone.Chunk == f.Chunk.Chunk {
+		if clone.Shared || clone.Coding != nil || !clone.Committed || len(clone.Chain) != 3 || (clone.Chunk != f.Chunk.Chunk) != reflinked {
 			a.t.Fatalf("a writer gets %v", clone)
 		}
 		for _, r := range clone.Chain {
-			if got := a.node(r.Node).running(clone.Chunk); got.GetLength() != a.one.size {
+			if got := a.node(r.Node).running(clone.Chunk); got.GetLength() != a.one.size || got.Version != clone.Version || r.Address == "" {
 				a.t.Errorf("chunkserver %d has %v", r.Node, got)
 			}
 		}
 		a.await(f, "3 replicas")
+	})
+}
+
+// A writer does not wait for an encoding, and the late shards do not replace what it writes.
+func TestWriteDuringEncoding(t *testing.T) {
+	inArchive(t, 6, Config{}, func(a archive) {
+		f, encoding, resume := a.written("f", fourPlusTwo), make(chan struct{}), make(chan struct{})
+		for _, n := range a.nodes {
+			n.set(func() {
+				n.refuse = func(command *pb.NodeCommand) proto.Kind {
+					if command.GetEncode() != nil {
+						close(encoding)
+						<-resume
+					}
+					return proto.OK
+				}
+			})
+		}
+		a.close(f)
+		<-encoding
+		must[*pb.OpenReply](a.t)(a.one.api().Open(a.t.Context(), &pb.OpenRequest{Caller: a.one.changes(), Inode: f.Attr.Inode, Flags: 2}))
+		l := must[[]*pb.ChunkLocation](a.t)(a.one.assign(f, 1))[0]
+		if close(resume); l.Shared || l.Chunk != f.Chunk.Chunk || show(l) != "3: 1 2 3" {
+			a.t.Errorf("a writer gets %v", l)
+		}
+		time.Sleep(10 * time.Second)
+		if c := a.chunk(f); c.Shared() || c.Coding != nil || !a.tidy() {
+			a.t.Errorf("%+v after:\n%s", c, a.take())
+		}
 	})
 }
 

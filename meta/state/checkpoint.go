@@ -61,7 +61,7 @@ import (
 //	20 sites       in order of ids, of the nodes that have one: as the payload of SetSite
 //	21 policies    in order of numbers from 1: policy, see policies.go
 //	22 policy jobs oldest first, see policyjobs.go
-//	23 coding      see codingload.go, which also describes forms 5 and 6 of chunks
+//	23 coding      see codingload.go, which also describes forms 5 to 8 of chunks
 //	24 space       see blockmap.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
@@ -132,8 +132,7 @@ const (
 	formCommitted
 	formShared
 	formReference
-	formShard
-	formSmallShared
+	formShard // those above it are shared chunks with marks
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -519,8 +518,8 @@ func (w *checkpointWriter) chunks(t *tables) {
 			continue
 		case c.shard():
 			w.u8(formShard)
-		case c.shared() && t.isSmall(c):
-			w.u8(formSmallShared)
+		case c.shared() && c.word&chunkMarks != 0:
+			w.u8(formShard + uint8(c.word&chunkMarks))
 		case c.shared():
 			w.u8(formShared)
 		case c.committed():

@@ -152,7 +152,7 @@ func (t *tables) describe(slot uint32, info *Chunk) {
 		return
 	}
 	if c.shared() {
-		info.Coding = t.coding(slot)
+		info.Coding, info.Sealed = t.coding(slot), c.sealed()
 	}
 	if !place.shared() {
 		info.Index, info.Inode = place.index(), t.inodeID(place.inode)

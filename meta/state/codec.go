@@ -64,7 +64,7 @@ import (
 //	43 SetPolicy     header, u64 inode, u64 parent, policy (policies.go), flag recursive, bytes path
 //	44 Restamp       u64 job, list of u64 (inodes), flag done
 //	45 ReserveFor    like Reserve, then u32 volume, u32 policy number (not 0)
-//	50 to 54         see codingops.go
+//	50 to 55         see codingops.go
 //	60, 61           see blockmap.go
 //
 // An answer that a session's slot keeps:
@@ -543,10 +543,7 @@ func decode(op Op, t *take) Command {
 	case OpRegisterNode:
 		return &RegisterNode{Instance: t.uuid(), Address: string(t.bytes()), Incarnation: t.u64()}
 	case OpSetChain:
-		return &SetChain{
-			Chunk: proto.ChunkID(t.u64()), From: proto.Version(t.u64()), To: proto.Version(t.u64()),
-			Chain: take32s[proto.NodeID](t),
-		}
+		return t.chainChange()
 	case OpReap:
 		return &Reap{Inodes: take64s[proto.InodeID](t)}
 	case OpDropAssigned:
@@ -573,7 +570,7 @@ func decode(op Op, t *take) Command {
 		return &RestoreNode{Node: proto.NodeID(t.u32()), Instance: t.uuid(), Address: string(t.bytes())}
 	case OpOperate:
 		return &Operate{Node: proto.NodeID(t.u32()), Move: Move(t.u8()), On: t.flag(), Until: t.time()}
-	case OpSeal, OpAssignShards, OpCommitShards, OpDropShards, OpAdoptShards:
+	case OpSeal, OpAssignShards, OpCommitShards, OpDropShards, OpAdoptShards, OpUnseal:
 		return decodeCoding(op, t)
 	case OpTakeClone:
 		return &TakeClone{Clone: proto.ChunkID(t.u64())}
@@ -645,6 +642,13 @@ func decodeOfClient(op Op, t *take) Command {
 		return &MakeUnnamed{Header: t.header(), Parent: t.inode(), Mode: t.u32(), Umask: t.u32(), Chain: take32s[proto.NodeID](t)}
 	}
 	return nil
+}
+
+func (t *take) chainChange() *SetChain {
+	return &SetChain{
+		Chunk: proto.ChunkID(t.u64()), From: proto.Version(t.u64()), To: proto.Version(t.u64()),
+		Chain: take32s[proto.NodeID](t),
+	}
 }
 
 func (t *take) make() *Make {

@@ -68,6 +68,7 @@ func samples() []Command {
 		&AssignShards{Chunk: 2<<32 | 3, Version: 4, Layout: Layout{Data: 2, Parity: 1, Matrix: 1, Cell: 1 << 16}, Nodes: []proto.NodeID{3, 1, 2}},
 		&CommitShards{First: 1<<32 | 5, Length: 1 << 26, Checksums: []uint64{1 << 63, 2, 3}},
 		&DropShards{Chunk: 2<<32 | 3},
+		&Unseal{Inode: 2, Index: 1 << 42, SetChain: SetChain{Chunk: 2<<32 | 3, From: 4, To: 5, Chain: []proto.NodeID{2, 1}}},
 		&AdoptShards{
 			AssignShards: AssignShards{Chunk: 3, Version: 7, Layout: Layout{Data: 2, Parity: 1, Matrix: 1, Cell: 1 << 12}, Nodes: []proto.NodeID{1, 2, 3}},
 			Length:       77, Checksums: []uint64{4, 5, 1 << 62},

@@ -21,9 +21,15 @@ import (
 //	then for each shard: u32 slot, u64 checksum
 const (
 	chunkShard = math.MaxUint32 // no shared chunk has this many references
-	chunkSmall = 1              // in the word of a shared chunk, from feature level 6; see isSmall
 	groupHead  = 16
 	groupEntry = 12
+)
+
+// From feature level 6, a shared chunk has these marks in its word, in place of the index.
+const (
+	chunkSmall  = 1 << iota // see isSmall
+	chunkSealed             // see Chunk.Sealed
+	chunkMarks  = chunkSmall | chunkSealed
 )
 
 // Layout says how a chunk is cut into shards. Package internal/erasure defines its meaning.
@@ -105,6 +111,8 @@ func (t *tables) isSmall(c *chunk) bool {
 }
 
 func (c *chunk) shard() bool { return c.live() && c.inode == chunkShard }
+
+func (c *chunk) sealed() bool { return c.shared() && c.word&chunkSealed != 0 }
 
 // chainless is true only of a coded chunk.
 func (c *chunk) chainless() bool { return c.word&(chunkLong|chunkLength) == 0 }

@@ -66,6 +66,42 @@ func TestEncodingKeepsTheChunkAndItsFile(t *testing.T) {
 	}
 }
 
+func unsealing(_ *fixture, ino proto.InodeID, c Chunk) Command {
+	return &Unseal{Inode: ino, SetChain: SetChain{Chunk: c.ID, From: c.Version, To: c.Version + 1, Chain: abc}}
+}
+
+// A restore may bring back any file that ever had a chunk, and must not show it another's writes.
+func TestOnlyAChunkThatWasNeverReflinkedIsUnsealed(t *testing.T) {
+	f := newCodingFixture(t)
+	a, chunks := f.written("a", testChunk)
+	b, others := f.written("b", testChunk)
+	c, reflinked := f.coded(chunks[0]), f.coded(others[0])
+	copied := f.make(root, top, "copy", typeFile|0o644)
+	f.copies(b, copied, 1, testChunk)
+	f.ok(&SetAttr{Header: f.header(root), Inode: copied, Set: SetSize})
+	f.State = reload(t, f.State)
+	f.want(proto.NotFound, unsealing(f, b, reflinked))
+	f.want(proto.NotFound, unsealing(f, b, c))
+	f.want(proto.WrongVersion, unsealing(f, a, chunks[0]))
+	before := f.attr(a)
+	f.ok(unsealing(f, a, c))
+	chunks[0].Version = 3
+	if got := f.chunksOf(a); !reflect.DeepEqual(got, chunks) || f.attr(a) != before {
+		t.Errorf("%+v, want %+v", got, chunks)
+	}
+	reload(t, f.State)
+}
+
+func TestCloneInheritsTheAge(t *testing.T) {
+	f := newCodingFixture(t)
+	ino, chunks := f.written("a", testChunk)
+	c := f.ok(&SetChain{Chunk: chunks[0].ID, From: 1, To: proto.Version(1).NextAge(), Chain: abc}).Chunks[0]
+	f.coded(c)
+	if clone := f.ok(&AssignChunks{Header: f.header(root), Inode: ino, Chains: [][]proto.NodeID{abc}}).Chunks[0]; clone.Version.Age() != 1 {
+		t.Errorf("clone %+v", clone)
+	}
+}
+
 func TestShardsAreFreed(t *testing.T) {
 	for name, test := range map[string]struct {
 		coded   bool
@@ -77,7 +113,9 @@ func TestShardsAreFreed(t *testing.T) {
 		"by a truncation while encoding": {false, func(f *fixture, ino proto.InodeID, _ Chunk) Command {
 			return &SetAttr{Header: f.header(root), Inode: ino, Set: SetSize}
 		}},
-		"by a write": {true, func(f *fixture, ino proto.InodeID, _ Chunk) Command {
+		"by unsealing":                {true, unsealing},
+		"by unsealing while encoding": {false, unsealing},
+		"by a clone": {true, func(f *fixture, ino proto.InodeID, _ Chunk) Command {
 			return &TakeClone{Clone: f.ok(&AssignChunks{Header: f.header(root), Inode: ino, Chains: [][]proto.NodeID{abc}}).Chunks[0].ID}
 		}},
 		"by a new chain": {true, func(_ *fixture, _ proto.InodeID, c Chunk) Command {
@@ -162,6 +200,7 @@ func (f *fixture) randomCoding(r *rand.Rand, files []proto.InodeID) Command {
 	commands := []Command{
 		&Seal{Chunk: c.ID, Version: c.Version}, &assign, &DropShards{Chunk: c.ID}, &TakeClone{Clone: c.ID},
 		&CommitShards{First: c.ID, Length: 9, Checksums: []uint64{1, 2, 3}},
+		&Unseal{Inode: ino, Index: r.Uint64N(4), SetChain: SetChain{Chunk: c.ID, From: c.Version, To: c.Version + 1, Chain: abc}},
 		&AdoptShards{assign, 9, []uint64{1, 2, 3}},
 		&SetChain{Chunk: c.ID, From: c.Version, To: c.Version + 1, Chain: abc[r.IntN(3):]},
 		&AssignChunks{Header: f.header(root), Inode: ino, First: r.Uint64N(4), Chains: [][]proto.NodeID{abc}},
@@ -192,7 +231,7 @@ func TestRandomCodingSurvivesCheckpoints(t *testing.T) {
 			twin = reload(t, f.State)
 		}
 	}
-	for op := OpSeal; op <= OpAdoptShards; op++ {
+	for op := OpSeal; op <= OpUnseal; op++ {
 		if applied[op] == 0 {
 			t.Errorf("operation %d never succeeded", op)
 		}

@@ -3,8 +3,8 @@ package state
 import "github.com/distrifs/distrifs/proto"
 
 // In a checkpoint, a shard is form 5 in the section of chunks: u32 version, list of one u32 (chain).
-// Form 6 is like form 3, for a shared chunk that is too small to be coded. A coded chunk has an
-// empty chain. The section "coding" has, in order of slots:
+// Forms 6 to 8 are like form 3, for a shared chunk that is too small to be coded, sealed, or both.
+// A coded chunk has an empty chain. The section "coding" has, in order of slots:
 //
 //	u32 slot of a shared chunk, layout (codingops.go), u32 version encoded, u32 length,
 //	then for each shard: u32 slot, u64 checksum
@@ -69,5 +69,4 @@ func (l *loader) loadGroup() {
 func (l *loader) afterCoding() {
 	l.check(l.shardsRead == l.counts.shards, "a shard of no chunk")
 	l.check(l.codedRead == l.counts.coded, "a chunk with neither a chain nor shards")
-	l.check(l.groups == 0 || l.level >= proto.FeatureLevel6, "shards below feature level 6")
 }

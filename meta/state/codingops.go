@@ -13,6 +13,7 @@ import (
 //	52 CommitShards  u64 first shard, u64 length, list of u64 (checksums)
 //	53 DropShards    u64 chunk
 //	54 AdoptShards   like AssignShards, then u64 length, list of u64 (checksums)
+//	55 Unseal        u64 inode, u64 index, then like SetChain
 //	layout           u8 data, u8 parity, u8 matrix, u32 cell
 //
 // SetChain moves a shard. It also converts a coded chunk back: it frees the shards.
@@ -22,6 +23,7 @@ const (
 	OpCommitShards
 	OpDropShards
 	OpAdoptShards
+	OpUnseal
 )
 
 // Seal makes a committed chunk shared, with its file as the only reference. It changes no attribute
@@ -30,6 +32,14 @@ const (
 type Seal struct {
 	Chunk   proto.ChunkID
 	Version proto.Version
+}
+
+// Unseal gives a sealed chunk back to its file, with a new version and chain, and frees its shards.
+// NotFound: the chunk is not at that index, or is not Chunk.Sealed. Otherwise it fails as SetChain.
+type Unseal struct {
+	Inode proto.InodeID
+	Index uint64
+	SetChain
 }
 
 // AssignShards begins to encode a shared chunk at Version. It frees the shards of an earlier
@@ -65,6 +75,9 @@ type AdoptShards struct {
 func (*Seal) Op() Op { return OpSeal }
 
 // Op returns the operation code.
+func (*Unseal) Op() Op { return OpUnseal }
+
+// Op returns the operation code.
 func (*AssignShards) Op() Op { return OpAssignShards }
 
 // Op returns the operation code.
@@ -82,6 +95,14 @@ func (c *Seal) Encode(dst []byte) []byte {
 	p.u64(uint64(c.Chunk))
 	p.u64(uint64(c.Version))
 	return dst
+}
+
+// Encode appends the payload to dst.
+func (c *Unseal) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.u64(uint64(c.Inode))
+	p.u64(c.Index)
+	return c.SetChain.Encode(dst)
 }
 
 // Encode appends the payload to dst.
@@ -137,6 +158,8 @@ func decodeCoding(op Op, t *take) Command {
 	switch op {
 	case OpSeal:
 		return &Seal{Chunk: proto.ChunkID(t.u64()), Version: proto.Version(t.u64())}
+	case OpUnseal:
+		return &Unseal{Inode: t.inode(), Index: t.u64(), SetChain: *t.chainChange()}
 	case OpAssignShards:
 		return t.assignShards()
 	case OpCommitShards:
@@ -180,9 +203,39 @@ func (s *State) seal(c *Seal) Result {
 	case s.endsGrowingFile(record):
 		return Result{Kind: proto.Busy}
 	default:
-		s.share(record.inode, slot)
+		s.sealChunk(slot)
 	}
 	return Result{Chunks: []Chunk{s.chunkInfo(slot)}}
+}
+
+func (t *tables) sealChunk(slot uint32) {
+	t.share(t.chunks.get(slot).inode, slot)
+	t.chunks.mut(slot).word |= chunkSealed
+}
+
+func (s *State) unseal(c *Unseal) Result {
+	file, kind := s.regularFile(c.Inode)
+	slot, live := s.chunk(c.Chunk)
+	if kind != proto.OK || !live || !s.chunks.get(slot).sealed() || c.Index > s.config.LastChunk() {
+		return Result{Kind: proto.NotFound}
+	}
+	place := s.chunkAt(s.inodes.get(file).content, c.Index)
+	if place == 0 || !s.chunks.get(place).reference() || s.chunks.get(place).target() != slot {
+		return Result{Kind: proto.NotFound}
+	}
+	r := s.applySetChain(&c.SetChain)
+	if r.Kind != proto.OK {
+		return r
+	}
+	freed := s.freeShards(slot, r.Freed)
+	s.detach(file, c.Index)
+	s.chunks.mut(slot).inode++ // so that the chunk outlives its reference
+	freed = s.freeReference(place, freed)
+	record := s.chunks.mut(slot)
+	record.inode, record.indexLow = file, uint32(c.Index)
+	record.word = record.word&^chunkIndexHigh | uint16(c.Index>>32)
+	s.attach(file, slot, c.Index)
+	return Result{Inode: c.Inode, Chunks: []Chunk{s.chunkInfo(slot)}, Freed: freed}
 }
 
 func (t *tables) checkShards(c *AssignShards) (uint32, proto.Kind) {
@@ -244,11 +297,10 @@ func (s *State) adoptShards(c *AdoptShards) Result {
 		return Result{Kind: proto.WrongVersion}
 	}
 	if record := s.chunks.get(slot); !record.shared() {
-		file := record.inode
 		if s.endsGrowingFile(record) {
-			s.setGrowing(file, false)
+			s.setGrowing(record.inode, false)
 		}
-		s.share(file, slot)
+		s.sealChunk(slot)
 	}
 	freed := s.freeShards(slot, nil)
 	s.chunks.mut(slot).version = uint32(c.Version)

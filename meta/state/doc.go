@@ -35,7 +35,8 @@
 //     than the bits is not kept.
 //   - A chunk belongs to exactly one inode and index, unless it is shared: then it has a
 //     reference for each of its places, and goes with the last of them. What is shared
-//     is committed, and never becomes a chunk that may be written to.
+//     is committed, and never becomes a chunk that may be written to, unless it was only sealed.
+//   - A chunk without a chain has committed shards (coding.go).
 //   - All names of an inode are in one volume (volumes.go).
 //   - A new chunk is assigned only to a chain that has its policy's min-replicas and label, and no
 //     chain shrinks below min-replicas. A shared chunk has the strongest policy among its files.

@@ -5,7 +5,7 @@ import "github.com/distrifs/distrifs/proto"
 // chunkRecord is what a checkpoint says of a slot for chunks.
 type chunkRecord struct {
 	form                uint8
-	small               bool // of a shared chunk
+	marks               uint16 // of a shared chunk
 	generation, version uint32
 	file                uint32 // slot; of a chunk that is shared none
 	target              uint32 // of a reference
@@ -15,11 +15,11 @@ type chunkRecord struct {
 
 func (l *loader) decodeChunk(r *chunkRecord) {
 	r.form, r.generation = l.u8(), l.u32()
-	l.check(r.form <= formCommitted || r.form <= formReference && l.format > 1 || r.form <= formSmallShared && l.level >= proto.FeatureLevel6,
+	l.check(r.form <= formCommitted || r.form <= formReference && l.format > 1 || r.form <= formShard+chunkMarks && l.level >= proto.FeatureLevel6,
 		"unknown chunk record type")
 	l.countSlot("too many chunks")
-	if r.small = r.form == formSmallShared; r.small {
-		r.form = formShared
+	if r.marks = 0; r.form > formShard {
+		r.form, r.marks = formShared, uint16(r.form-formShard)
 	}
 	if r.form == formFree {
 		return
@@ -71,10 +71,7 @@ func (l *loader) putChunk(r *chunkRecord) string {
 		if len(r.chain) == 0 {
 			l.codedRead++
 		}
-		c.inode, c.version, c.word = chunkShared, r.version, chunkLive|chunkCommitted
-		if r.small {
-			c.word |= chunkSmall
-		}
+		c.inode, c.version, c.word = chunkShared, r.version, chunkLive|chunkCommitted|r.marks
 		l.setChain(slot, r.chain)
 		return ""
 	case formReference:
@@ -151,6 +148,7 @@ func (l *loader) countReferences() {
 	for slot := uint32(1); slot < l.chunks.length; slot++ {
 		c := l.chunks.get(slot)
 		l.check(!c.shared() || c.references() > 0, "a shared chunk without references")
+		l.check(!c.sealed() || c.references() == 1, "a sealed chunk with several references")
 	}
 }
 

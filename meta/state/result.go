@@ -53,13 +53,17 @@ type Chunk struct {
 	Chain     []proto.NodeID // in write order, head first
 
 	// References is in how many places a shared chunk stands, and 0 of any other. The
-	// bytes of a chunk that has ever been shared do not change any more. Not kept for a
+	// bytes of a chunk do not change while it is shared. Not kept for a
 	// repeated request.
 	References uint32
 
 	// Policy is that of its file, or the strongest among those that share it. It is zero in the
 	// Result of a command that a slot keeps.
 	Policy proto.Policy
+
+	// Sealed marks a shared chunk that was never reflinked. No other file, and no backup of one, has
+	// seen it, so Unseal may make it writable again.
+	Sealed bool
 
 	Coding  *Coding       // the shards of a chunk that is coded or being encoded; see coding.go
 	ShardOf proto.ChunkID // the chunk that this one is a shard of; 0: it is not a shard

@@ -16,7 +16,7 @@ import "github.com/distrifs/distrifs/proto"
 // So chunks that are not shared cost nothing more, and each place of one that is costs
 // a record.
 //
-// A chunk that was shared once stays so, even when one reference is left: what a
+// A chunk that was reflinked once stays shared, even when one reference is left: what a
 // client knows of it from before must never lead a write to it. Who wants to write gets
 // a clone: AssignChunks makes it and hangs it on the reference, replicas are made, and
 // TakeClone puts it into the place of the reference. A clone that is never taken goes
@@ -53,6 +53,7 @@ func (t *tables) newReference(inode uint32, index uint64, shared uint32) {
 	}
 	t.addClaim(shared, t.policyNumber(inode))
 	t.chunks.mut(shared).inode++
+	t.chunks.mut(shared).word &^= chunkSealed
 	t.counts.references++
 	t.attach(inode, slot, index)
 }

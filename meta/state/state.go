@@ -107,6 +107,8 @@ func (s *State) execute(c Command) Result {
 		return s.takeClone(c)
 	case *CommitShards:
 		return s.applyCommitShards(c)
+	case *Unseal:
+		return s.unseal(c)
 	case *DropShards:
 		return s.dropShards(c)
 	case *Operate:

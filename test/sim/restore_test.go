@@ -106,14 +106,20 @@ func (d *disaster) create(m *mount) *taggedFile {
 func (d *disaster) backUp(m *mount) {
 	d.Helper()
 	if d.random.IntN(2) == 0 {
-		d.source = d.c.master.copyDisk(d.random.Uint64())
-		d.must(d.source.Rename("/master", "/source"))
-		d.must(d.source.SyncDir("/"))
+		d.copyMaster()
 		return
 	}
 	d.source = disk.NewMem()
 	_, err := backup.Save(d.source, "/source", func(w io.Writer) error { return m.client.Backup(d.Context(), w) })
 	d.must(err)
+}
+
+// copyMaster takes the master's directory as the backup.
+func (d *disaster) copyMaster() {
+	d.Helper()
+	d.source = d.c.master.copyDisk(d.random.Uint64())
+	d.must(d.source.Rename("/master", "/source"))
+	d.must(d.source.SyncDir("/"))
 }
 
 // change touches a file of the backup.

@@ -209,7 +209,7 @@ func (m *Map) fill(stamp Stamp, f *file, index uint64, loc Location) {
 			return
 		}
 		loc.Committed = loc.Committed || old.Committed
-		loc.Shared = loc.Shared || old.Shared
+		loc.Shared = loc.Shared || old.Shared && old.Version == loc.Version // unsealing raises the version
 		loc.Fresh = !loc.Committed && (loc.Fresh || old.Fresh)
 	}
 	e := entry{Location: loc, since: old.since}

@@ -29,3 +29,12 @@ func TestAnUnknownCodingIsNeitherAHoleNorWritable(t *testing.T) {
 		t.Errorf("%+v", loc)
 	}
 }
+
+func TestAnUnsealedChunkIsWritable(t *testing.T) {
+	m := New(nil, nil)
+	m.Put(1, 0, Location{Chunk: 5, Version: 3, Committed: true, Shared: true})
+	m.Put(1, 0, Location{Chunk: 5, Version: 4, Committed: true})
+	if _, ok := m.Take(1, 0); !ok {
+		t.Error("it is still taken for shared")
+	}
+}

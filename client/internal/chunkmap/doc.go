@@ -6,7 +6,8 @@
 //
 // Invariants:
 //
-//   - The cached version of a chunk never decreases, and a chunk known to be shared stays so.
+//   - The cached version of a chunk never decreases, and a chunk known to be shared stays so at that
+//     version.
 //   - A reply is cached only if it was requested after the file's last invalidation (see Stamp).
 //     Otherwise a slow reply could direct a write to a chunk that has been freed or shared since.
 //   - Nor does a reply replace a chunk that was committed after the request. It may name the

@@ -3,12 +3,15 @@ package chain
 import (
 	"context"
 
+	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/health"
+	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Seal makes a committed chunk shared, so that its bytes never change again. It raises the
+// Seal makes a committed chunk shared, so that its bytes stop changing. It raises the
 // version and keeps its location hidden until the log says that it is shared, so no client ever learns the
 // new version as one to write to. The caller holds the chunk's lock. Package coding has the rest of
 // the argument.
@@ -31,6 +34,52 @@ func (m *Manager) Seal(ctx context.Context, c state.Chunk, proceed func() error)
 		return c, err
 	}
 	return result.Chunks[0], nil
+}
+
+// unseal makes a sealed chunk writable at its next version. It keeps its id, so a restore of an
+// older backup finds it. A coded one is first decoded as a clone would be, and its copies count for
+// nothing until they are logged. The caller holds the chunk's lock.
+func (m *Manager) unseal(ctx context.Context, ino proto.InodeID, index uint64, c state.Chunk) error {
+	members, err := m.unsealedChain(ctx, c)
+	if err != nil {
+		return err
+	}
+	result, err := m.cfg.Store.Propose(&state.Unseal{
+		Inode: ino, Index: index, SetChain: state.SetChain{Chunk: c.ID, From: c.Version, To: c.Version.Next(), Chain: members},
+	})
+	if proto.KindOf(err) == proto.NotFound {
+		return proto.E(proto.Unavailable, "", command.Subject(c), "the file has changed meanwhile; try again")
+	}
+	if err == nil { // the writer reports a member that fails, as in any chain
+		m.Resync(ctx, result.Chunks[0], m.Health(result.Chunks[0]).Lagging())
+	}
+	return err
+}
+
+// unsealedChain returns a chain in which some member has the chunk's current version.
+func (m *Manager) unsealedChain(ctx context.Context, c state.Chunk) ([]proto.NodeID, error) {
+	if !c.Coded() {
+		if m.query(ctx, c, nil); len(m.Health(c).Sources()) == 0 {
+			return nil, proto.E(proto.TooFewReplicas, "", command.Subject(c), "no good replica is available")
+		}
+		return c.Chain, nil
+	}
+	ctx, full := command.TrackFull(ctx)
+	members, fill, err := m.cloneShards(ctx, c, c.Policy)
+	if err != nil {
+		return nil, err
+	}
+	failed := m.cfg.Commands.Each(members, "decode", c, func(node proto.NodeID) error { return fill(node, c) })
+	short := health.Filter(failed, full.Contains)
+	m.cfg.Nodes.Full(short)
+	m.cfg.Nodes.Suspect(health.Without(failed, short...))
+	if members = health.Without(members, failed...); len(members) >= int(c.Policy.MinReplicas) {
+		return members, nil
+	}
+	if len(short) == len(failed) && m.cfg.Nodes.OthersFor(registry.ReplicaRule(c.Policy), nil) < int(c.Policy.MinReplicas) {
+		return nil, proto.E(proto.NoSpace, "", command.Subject(c), "too few chunkservers have space to decode the chunk")
+	}
+	return nil, proto.E(proto.Unavailable, "", command.Subject(c), "too few chunkservers could decode the chunk; try again")
 }
 
 // Shards assesses a chunk that has shards.

@@ -20,6 +20,8 @@ import (
 //  3. Members that fail are replaced as in any chain.
 //  4. It logs that the copy takes the index. The original is freed with its last reference.
 //
+// A chunk that is only sealed needs no copy: see unseal.
+//
 // Readers see the same bytes before and after step 4. A crash before it leaves an assigned chunk
 // that the next writer continues with or the reaper drops.
 //
@@ -53,6 +55,9 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 	})
 	if shared.ID != id || !shared.Shared() {
 		return nil // another writer has done it, or the file was truncated
+	}
+	if shared.Sealed {
+		return m.unseal(ctx, ino, index, shared)
 	}
 	plan := m.cloneReplicas
 	if shared.Coded() {

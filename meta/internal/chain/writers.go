@@ -68,8 +68,7 @@ func (m *Manager) Abandoned(chunk proto.ChunkID) bool {
 }
 
 // Applied keeps the writers and the registry in step with the log. It must run inside Apply, so
-// that no reader sees a chain without its replicas. before holds the chunks of a SetChain, Commit or
-// CommitShards as they were.
+// that no reader sees a chain without its replicas. before is as for a store.Observer.
 func (m *Manager) Applied(c state.Command, before []state.Chunk, r *state.Result) {
 	for _, chunk := range r.Freed {
 		m.writers.remove(chunk.ID)
@@ -89,7 +88,7 @@ func (m *Manager) Applied(c state.Command, before []state.Chunk, r *state.Result
 	case *state.TakeClone:
 		m.writers.remove(c.Clone)
 		nodes.Touch(c.Clone)
-	case *state.SetChain, *state.CommitShards:
+	case *state.SetChain, *state.CommitShards, *state.Unseal:
 		nodes.Changed(before[0], r.Chunks[0])
 	case *state.Commit:
 		for _, chunk := range before {

@@ -161,6 +161,9 @@ func (m *Manager) planDecode(c state.Chunk, req Request) Job {
 			return errChanged
 		}
 		defer unlock()
+		if now, _ := m.cfg.Store.Chunk(c.ID); now.Version != c.Version {
+			return errChanged
+		}
 		return m.decode(ctx, c, targets, req.Rate)
 	})
 }

@@ -21,7 +21,9 @@
 //
 //   - A write at an older version was on every replica before they adopted the new one, or is
 //     refused. No client has a location at the new version that is not marked as shared.
-//   - A refused writer asks for the location, sees that it is shared, and writes to a clone.
+//   - A refused writer asks for the location, sees that it is shared, and asks for a writable chunk.
+//     Package chain then unseals it at a higher version, which ends any encoding. A chunk that was
+//     reflinked is cloned instead.
 //   - A failover before the last step leaves an ordinary chunk at a higher version.
 //
 // That holds for every writer: with or without a lease, expired, or with frames in flight. No
@@ -41,7 +43,7 @@
 //     opened the file and written just before.
 //
 // Idleness is per chunk. In a file that is open for writing, a chunk must be idle for at least
-// Config.OpenIdle, whatever the policy says, so that a busy writer seldom pays for a clone.
+// Config.OpenIdle, whatever the policy says, so that a busy writer seldom waits for a decoding.
 //
 // # Decoding
 //

@@ -13,7 +13,7 @@ import (
 const maxTracked = 1 << 20
 
 // idleTimes records since when scans have seen no commit of a chunk. It is needed only for chunks
-// whose file has changed recently, and for those that are in several files.
+// whose file has changed recently, and for those that were reflinked.
 type idleTimes struct {
 	mu     sync.Mutex
 	chunks map[proto.ChunkID]sighting
@@ -65,8 +65,8 @@ func (t *idleTimes) sweep() {
 // isIdle reports whether a chunk that wants shards has been left alone for long enough.
 func (m *Manager) isIdle(st *state.State, c state.Chunk) bool {
 	now, required := m.cfg.Now(), c.Policy.After
-	if c.Shared() { // with one reference, it was sealed or has outlived its copies
-		return c.References == 1 || m.idle.observe(c.ID, now) >= required
+	if c.Shared() {
+		return c.Sealed || m.idle.observe(c.ID, now) >= required
 	}
 	attr, _ := st.Attr(c.Inode)
 	open, unleased := m.cfg.Sessions.Writers(c.Inode)

@@ -44,7 +44,7 @@ func (m *machine) Apply(record wal.Record) any {
 	return result
 }
 
-// chunksOf returns the live chunks that a SetChain, Commit or CommitShards changes.
+// chunksOf returns the live chunks that a command commits or gives another chain.
 func chunksOf(st *state.State, command state.Command) (chunks []state.Chunk) {
 	var ids []proto.ChunkID
 	switch c := command.(type) {
@@ -52,6 +52,8 @@ func chunksOf(st *state.State, command state.Command) (chunks []state.Chunk) {
 		ids = []proto.ChunkID{c.Chunk}
 	case *state.Commit:
 		ids = c.Chunks
+	case *state.Unseal:
+		ids = []proto.ChunkID{c.Chunk}
 	case *state.CommitShards:
 		first, _ := st.Chunk(c.First)
 		ids = []proto.ChunkID{first.ShardOf}
@@ -88,7 +90,7 @@ func (m *machine) Restore(r io.Reader) error {
 // caller that can take ENOSPC without losing anything.
 func (*machine) Essential(op uint8) bool {
 	switch state.Op(op) {
-	case state.OpAssignChunks, state.OpTakeClone, state.OpCommit, state.OpCommitGrowing, state.OpCommitBlocks:
+	case state.OpAssignChunks, state.OpTakeClone, state.OpUnseal, state.OpCommit, state.OpCommitGrowing, state.OpCommitBlocks:
 		return true // they complete writes that have already returned
 	case state.OpSetChain, state.OpEndSession:
 		return true // they fence failed chunkservers and clients

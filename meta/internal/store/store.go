@@ -78,7 +78,7 @@ func (s *Store) Failed() <-chan struct{} { return s.log.Failed() }
 
 // Observer keeps soft state in step with the log. It is called for every applied command, failed
 // and repeated ones included, with the state locked for writing. st is the state after the
-// command; before holds the chunks that a SetChain, Commit or CommitShards changes, as they were.
+// command; before holds the chunks that it commits or gives another chain, as they were.
 type Observer func(st *state.State, c state.Command, before []state.Chunk, r *state.Result)
 
 // Observe replaces the observer; nil removes it. When Observe returns, the previous observer is
