@@ -440,6 +440,11 @@ func TestShardsAreRepaired(t *testing.T) {
 			s.Unclean, s.Length = true, 7
 			n.hold(s, true)
 		}, "rebuild"},
+		"unclean on a full disk": {func(_ archive, n *fakeNode, s *pb.ReplicaState) {
+			s.Unclean = true
+			n.set(func() { n.free = 0 })
+			n.hold(s, true)
+		}, "rebuild"},
 		"accused": {func(a archive, n *fakeNode, s *pb.ReplicaState) {
 			must[*pb.ReportCorruptReply](a.t)(a.one.api().ReportCorrupt(a.t.Context(), &pb.ReportCorruptRequest{
 				Caller: a.one.asks(), Chunk: s.Chunk, Version: s.Version, Node: n.id,

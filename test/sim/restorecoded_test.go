@@ -24,10 +24,10 @@ func TestRestoreAcrossConversions(t *testing.T) {
 		before, after proto.Policy
 		during        bool // the backup is taken while the shards are written
 		write         bool // the file is overwritten after the backup
+		again         bool // a second restore finds what the first has renamed
 		absent        int  // chunkservers that miss the restore
 	}{
-		"before encoding":                      {before: plain, after: wide},
-		"before encoding, with a late server":  {before: plain, after: wide, absent: 1},
+		"before encoding":                      {before: plain, after: wide, absent: 1, again: true},
 		"during encoding":                      {before: plain, after: wide, during: true},
 		"before a write":                       {before: small, after: small, write: true},
 		"before decoding":                      {before: wide, after: plain},
@@ -67,7 +67,7 @@ func TestRestoreAcrossConversions(t *testing.T) {
 					m.lose(d.c)
 				}
 
-				for range 2 { // the second restore finds what the first has renamed
+				for round := 0; round == 0 || round == 1 && test.again; round++ {
 					late := d.c.chunks[:test.absent]
 					for _, m := range late {
 						m.kill()

@@ -2,6 +2,7 @@ package coding
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -116,8 +117,8 @@ func (m *Manager) job(c state.Chunk, what string, backoffs *chain.Backoffs, node
 	return Job{Nodes: nodes, Run: func(ctx context.Context) bool {
 		err := run(ctx)
 		_, live := m.cfg.Store.Chunk(c.ID)
-		backoffs.Record(c.ID, err == nil || !live, m.cfg.Now())
-		if err != nil && live && ctx.Err() == nil && err != errChanged {
+		failed := err != nil && live && !errors.Is(err, errChanged)
+		if backoffs.Record(c.ID, !failed, m.cfg.Now()); failed && ctx.Err() == nil {
 			m.cfg.Log.Warn(what+" failed; it will be retried", "chunk", c.ID, "error", err)
 		}
 		return err == nil

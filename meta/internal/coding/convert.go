@@ -48,11 +48,20 @@ func (m *Manager) planEncode(c state.Chunk, req Request) Job {
 		if err != nil {
 			return err
 		}
-		if err = m.encode(ctx, result.Chunks[0], encoder, req.Rate); err != nil {
-			m.dropShards(c.ID)
+		if err = m.encode(ctx, result.Chunks[0], encoder, req.Rate); err == nil {
+			return nil
+		}
+		if m.dropShards(c.ID); m.hasChanged(c) {
+			return errChanged
 		}
 		return err
 	})
+}
+
+// hasChanged reports whether a chunk has been freed, unsealed or given another chain.
+func (m *Manager) hasChanged(c state.Chunk) bool {
+	now, _ := m.cfg.Store.Chunk(c.ID)
+	return now.Version != c.Version
 }
 
 // seal is step 1 of encoding.
@@ -89,7 +98,9 @@ func (m *Manager) encode(ctx context.Context, c state.Chunk, encoder proto.NodeI
 	shards := c.Coding.Shards
 	result, err := m.cfg.Commands.Encode(ctx, encoder, c, chain.DescribeShards(m.cfg.Chains.Shards(c)), rate)
 	if err != nil {
-		m.avoid(shards, proto.ChunkID(result.GetFailedShard()), err)
+		if !m.hasChanged(c) {
+			m.avoid(shards, proto.ChunkID(result.GetFailedShard()), err)
+		}
 		return err
 	}
 	commit, err := commitOf(shards, result.GetEncoded())
@@ -161,7 +172,7 @@ func (m *Manager) planDecode(c state.Chunk, req Request) Job {
 			return errChanged
 		}
 		defer unlock()
-		if now, _ := m.cfg.Store.Chunk(c.ID); now.Version != c.Version {
+		if m.hasChanged(c) {
 			return errChanged
 		}
 		return m.decode(ctx, c, targets, req.Rate)

@@ -1,6 +1,7 @@
 package coding
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -47,6 +48,8 @@ func (m *Manager) planRepair(c state.Chunk, req Request) Job {
 			continue
 		case task == Rebuild:
 			target = m.placeShard(h, holders, i, req)
+		case !h.Readable(i) && h.Margin() >= 0: // if it is wrong, its holder may have no room for another
+			target = cmp.Or(m.placeShard(h, holders, i, req), target)
 		}
 		if target == 0 || req.Busy(target) || slices.Contains(nodes, target) {
 			blocked = true
