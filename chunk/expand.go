@@ -87,13 +87,20 @@ func (r *replica) renameExpanded(draft string) error {
 	return err
 }
 
-// closeReplaced closes the compact file of an expanded replica once no sync uses it. Needs mu for
-// writing.
+// maxClosers bounds the replaced files that are being closed in the background.
+const maxClosers = 32
+
+// closeReplaced closes the compact file of an expanded replica once no sync uses it. That frees
+// its block, which can take milliseconds (ext4 with "discard"), so the writer does not wait for
+// it. Needs mu for writing.
 func (r *replica) closeReplaced() {
-	if r.replaced != nil && r.pins.Load() == 0 {
-		_ = r.replaced.Close() // the new file has its content
-		r.replaced = nil
+	if r.replaced == nil || r.pins.Load() > 0 {
+		return
 	}
+	if !r.store.closers.TryGo(r.replaced.Close) {
+		_ = r.replaced.Close() // the new file has its content
+	}
+	r.replaced = nil
 }
 
 // gate returns the sync gate of the current file. Each file has its own, because callers that

@@ -50,6 +50,7 @@ func OpenStore(o StoreOptions) (*Store, error) {
 		together: cmp.Or(o.Together, defaultTogether),
 		changes:  newChanges(),
 	}
+	s.closers.SetLimit(maxClosers)
 	err := s.take(o)
 	if err == nil {
 		err = s.begin(o.Boot)
@@ -319,6 +320,7 @@ func (s *Store) refresh() {
 // that succeeded, and lets go of them. No method may be under way or follow.
 func (s *Store) Close() error {
 	err := s.settle(0, stopSyncers)
+	_ = s.closers.Wait() // those files hold nothing that is needed
 	unclean := map[*folder]bool{}
 	for _, r := range s.dirty.list() {
 		unclean[r.folder] = unclean[r.folder] || r.unsynced()

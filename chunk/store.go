@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/distrifs/distrifs/proto"
 )
@@ -32,6 +33,7 @@ type Store struct {
 	wantsCompact atomic.Bool // the cluster's feature level allows format 2: see level.go
 
 	cache    cache
+	closers  errgroup.Group // see closeReplaced
 	dirty    dirtySet
 	together int // StoreOptions.Together
 	changes  changes
