@@ -208,8 +208,8 @@ func (a *archive) awaitPolicy(m *mount) (usage *pb.PolicyUsage, err error) {
 }
 
 // finish runs after the last fault. The archive must come to meet its policy, and then survive the
-// loss of any rack or any two chunkservers.
-func (a *archive) finish(random *rand.Rand) error {
+// loss of any rack or any two chunkservers. Flipped bits may still be undetected in the first rack.
+func (a *archive) finish(random *rand.Rand, flipped bool) error {
 	if a == nil {
 		return nil
 	}
@@ -226,6 +226,9 @@ func (a *archive) finish(random *rand.Rand) error {
 	}
 	defer reader.close()
 	lost := oneOf(random, a.rack(random.IntN(rackCount)), someOf(random, 2, a.chunks))
+	if flipped {
+		lost = a.rack(0)
+	}
 	a.history.note("%v are killed", machineNames(lost))
 	for _, m := range lost {
 		m.kill()

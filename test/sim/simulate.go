@@ -82,7 +82,7 @@ func simulate(c *cluster, calls int, faults []fault) error {
 		return fmt.Errorf("placement: %w", err)
 	}
 	workers[c.random.IntN(mountCount)].lookAtAll()
-	if err := c.archive.finish(c.random); err != nil {
+	if err := c.archive.finish(c.random, slices.Contains(faults, flips)); err != nil {
 		return err
 	}
 	return c.compareStates()
