@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -205,20 +204,20 @@ func TestEncodingFailsUnlessEveryShardIsRight(t *testing.T) {
 		"full disk": {func(r *codingRig) { r.mems[2].Inject(disk.Fault{Op: disk.OpWrite, Err: syscall.ENOSPC}) }, proto.NoSpace, firstShard + 1},
 		"wrong parity with valid block checksums": {func(r *codingRig) {
 			r.onWrite = func(w *pipeline.WriteRequest) error {
-				if w.Chunk == testChunk(firstShard+5) {
+				if w.Chunk == testChunk(firstShard+2) {
 					w.Data, w.Sums = bytes.Repeat([]byte{1}, len(w.Data)), nil
 				}
 				return nil
 			}
-		}, proto.DataCorrupt, firstShard + 5},
+		}, proto.DataCorrupt, firstShard + 2},
 		"failed sync": {func(r *codingRig) {
 			r.onWrite = func(w *pipeline.WriteRequest) error {
-				if w.Sync && w.Chain[0].Node == 4 {
+				if w.Sync && w.Chain[0].Node == 1 {
 					return proto.IO
 				}
 				return nil
 			}
-		}, proto.IO, firstShard + 3},
+		}, proto.IO, firstShard},
 		"write to the replica": {func(r *codingRig) {
 			r.onWrite = func(*pipeline.WriteRequest) error {
 				return write(r.stores[0], testChunk(1), 3, 7, []byte("late"), false)
@@ -231,7 +230,7 @@ func TestEncodingFailsUnlessEveryShardIsRight(t *testing.T) {
 		"no address":      {func(r *codingRig) { r.coding = r.without(2) }, proto.Invalid, 0},
 		"no coding":       {func(r *codingRig) { r.coding = nil }, proto.NotSupported, 0},
 	} {
-		r := newCodingRig(t, 4, 2, randomContent(20_000))
+		r := newCodingRig(t, 2, 1, randomContent(20_000))
 		c.spoil(r)
 		result := r.tryEncode(0)
 		wantKind(t, name, proto.FromFailure(result.Failure), c.kind)
@@ -325,7 +324,7 @@ func TestCrashWhileRebuilding(t *testing.T) {
 	if len(crashed) < 5 {
 		t.Fatalf("%d steps", len(crashed))
 	}
-	for step, mem := range slices.All(crashed) {
+	for step, mem := range crashed {
 		r.start(r.spare(), mem)
 		must(t, r.rebuild(r.spare(), 2, 1, r.without(2)))
 		if !bytes.Equal(r.stored(r.spare(), firstShard+2, 1), r.stored(3, firstShard+2, 1)) {
