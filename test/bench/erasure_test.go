@@ -96,12 +96,7 @@ func newErasureSide(b *testing.B, coded bool) *erasureSide {
 	if err != nil {
 		b.Fatal(err)
 	}
-	// The delay leaves time to read without two hosts before their chunks are repaired.
-	delay := 3*time.Second + time.Duration(*erasureMiB)*time.Second/200
-	c := cluster.Start(b, cluster.Options{
-		Chunkservers: 6, Memory: true, Network: network, Open: true,
-		MasterArgs: []string{"--repair-rate", "0", "--repair-delay", delay.String()},
-	})
+	c := cluster.Start(b, cluster.Options{Chunkservers: 6, Memory: true, Network: network, Open: true, MasterArgs: []string{"--repair-rate", "0"}})
 	return &erasureSide{&stage{c: c, m: c.Mount()}, coded, map[string]float64{}}
 }
 
@@ -169,17 +164,24 @@ func (s *erasureSide) loseTwoHosts(b *testing.B) {
 	s.m.Remount()
 	before := s.status(b).Repair.GetRepaired()
 	for _, p := range gone {
+		s.c.Tool("maintenance", p.Address, "on").Must() // which holds repair back
+	}
+	for _, p := range gone {
 		p.Kill()
 	}
 	s.c.WaitAlive()
 	if s.coded {
 		s.figures["seq_read_two_hosts_gone"] = s.fio(b, "--rw=read").Read.megabytes()
-		if r := s.status(b).Repair; r.GetActive() > 0 || r.GetRepaired() != before {
-			b.Fatal("repair began before the file was read")
-		}
 	}
+	if r := s.status(b).Repair; r.GetActive() > 0 || r.GetRepaired() != before {
+		b.Fatal("repair began during the maintenance")
+	}
+	ends := []*cluster.Job{s.c.Tool("maintenance", gone[0].Address, "off"), s.c.Tool("maintenance", gone[1].Address, "off")}
 	took := s.timeRepair(b, func(n *pb.ChunkStatus) bool { return n.UnderReplicated+n.Missing == 0 })
 	s.figures["repair"], s.figures["repair_time"] = lost/1e6/took, took
+	for _, end := range ends {
+		end.Must()
+	}
 }
 
 func (s *erasureSide) status(b *testing.B) *pb.StatusReply {

@@ -36,7 +36,7 @@ func TestChaos(t *testing.T) {
 	p := newPlan(*seed, slices.DeleteFunc(slices.Clone(kinds), func(k *kind) bool { return !s.has(k.needs) || !chosen.MatchString(k.name) }))
 	end := time.Now().Add(*length)
 	for _, k := range p.kinds { // a short run is dealt only some kinds
-		if k.needs == identities {
+		if k.needs == identities || k.needs == policies {
 			s.suffer(newPlan(*seed, []*kind{k}).next())
 		}
 	}

@@ -19,16 +19,19 @@ import (
 type damage func(random *rand.Rand, path string) (present func() bool, err error)
 
 // damageFiles damages replicas on one chunkserver, and ends when none of the damage is
-// there any more: a scrub, a reader or a writer has found it.
-func damageFiles(verb string, do damage) func(*stage, fault) {
+// there any more: a scrub, a reader or a writer has found it. With shards it also damages those;
+// that needs a kind of damage whose end shows in the file.
+func damageFiles(verb string, do damage, shards bool) func(*stage, fault) {
 	return func(s *stage, f fault) {
 		random := rand.New(rand.NewPCG(f.seed, 2))
-		victims := s.victims(random, f)
+		victims := s.victims(random, f, shards)
 		files := "files"
 		if len(victims) == 1 {
 			files = "file"
 		}
 		s.say("%s %d chunk %s of %s", verb, len(victims), files, s.c.Chunkservers[f.server].Name)
+		all := s.c.ChunkFiles()
+		replicated := slices.DeleteFunc(slices.Clone(victims), func(v cluster.ChunkFile) bool { return len(all[v.UUID]) < replicas })
 		present := map[string]func() bool{}
 		for _, v := range victims {
 			look, err := do(random, v.Path)
@@ -46,16 +49,17 @@ func damageFiles(verb string, do damage) func(*stage, fault) {
 					return fmt.Errorf("%s is still damaged", path)
 				}
 			}
-			return s.complete(victims)
+			return s.complete(replicated)
 		})
 	}
 }
 
-// victims picks files of one chunkserver whose chunks have enough other replicas.
-func (s *stage) victims(random *rand.Rand, f fault) (victims []cluster.ChunkFile) {
+// victims picks files of one chunkserver whose chunks have enough other replicas. A shard is
+// the only file with its name.
+func (s *stage) victims(random *rand.Rand, f fault, shards bool) (victims []cluster.ChunkFile) {
 	for _, files := range s.c.ChunkFiles() {
 		for _, file := range files {
-			if file.Server == s.c.Chunkservers[f.server] && len(files) >= replicas {
+			if file.Server == s.c.Chunkservers[f.server] && (len(files) >= replicas || shards && len(files) == 1) {
 				victims = append(victims, file)
 			}
 		}

@@ -12,6 +12,10 @@
 // With -chaos.masters 3, as in make chaos, each master shares a host with a chunkserver, "the
 // master" is the leader, and the faults of masters_test.go are added.
 //
+// The chunkservers are in three racks. One worker's files are replicated, one's are erasure-coded
+// as soon as they are closed, so that writes race with encoding, and one's keep changing their
+// policy (policies_test.go).
+//
 // # Words
 //
 //   - fault: one thing that goes wrong, from its beginning until it is undone. Of each kind
@@ -23,8 +27,8 @@
 //
 // # Invariants
 //
-// With three replicas, at most one chunkserver is faulty at a time, unless nothing is lost by
-// the fault: a killed process leaves what it acknowledged in the page cache of its machine.
+// At most one chunkserver or one rack is faulty at a time, unless nothing is lost by the
+// fault: a killed process leaves what it acknowledged in the page cache of its machine.
 //
 // Each host is a network namespace (test/cluster); without root nobody is parted and no disk is filled,
 // and the timeline says so.

@@ -31,6 +31,7 @@ const (
 	group             // several masters
 	groupOnHosts      // both
 	identities        // a secure cluster
+	policies          // storage policies, which every stage has
 )
 
 // Holds stay below what the programs are promised to get over: a mount that does not hear of the
@@ -43,9 +44,9 @@ var kinds = []*kind{
 	{"kill all chunkservers", 0, 5 * time.Second, nothing, killAllChunkservers},
 	{"kill all servers", 0, 5 * time.Second, nothing, killAllServers},
 	{"fill a disk", 3 * time.Second, 10 * time.Second, ownDisks, fillDisk},
-	{"flip bits", 0, 0, nothing, damageFiles("flip bits in", flip)},
-	{"cut files short", 0, 0, nothing, damageFiles("cut short", cutShort)},
-	{"remove files", 0, 0, nothing, damageFiles("remove", remove)},
+	{"flip bits", 0, 0, nothing, damageFiles("flip bits in", flip, true)},
+	{"cut files short", 0, 0, nothing, damageFiles("cut short", cutShort, true)},
+	{"remove files", 0, 0, nothing, damageFiles("remove", remove, false)},
 	{"part a chunkserver from the master", 4 * time.Second, 20 * time.Second, hosts, partFromMaster},
 	{"part a chunkserver from the clients", 4 * time.Second, 20 * time.Second, hosts, partFromClients},
 	{"part a chunkserver from another", 4 * time.Second, 20 * time.Second, hosts, partFromPeer},
@@ -57,6 +58,8 @@ var kinds = []*kind{
 	{"wipe the leader", 0, 8 * time.Second, group, wipeLeader},
 	{"part the leader from the other masters", 3 * time.Second, 15 * time.Second, groupOnHosts, partLeader},
 	{"lose the leader's host", 4 * time.Second, 20 * time.Second, groupOnHosts, loseHost},
+	{"lose a rack", 2 * time.Second, 15 * time.Second, policies, loseRack},
+	{"convert a tree and kill the master", 0, 2 * time.Second, policies, convertTree},
 	{"rotate the CA", 0, 2 * time.Second, identities, rotateCA},
 	{"revoke a client", 0, 2 * time.Second, identities, revokeClient},
 }

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	servers  = 5
+	servers  = 6
+	racks    = 3
 	replicas = 3
 	workers  = 3
 
@@ -40,6 +41,9 @@ type stage struct {
 	doomed  *cluster.Mount // dies with a host; nil before the first
 	load    *cluster.Load  // on doomed, and on mounts that are revoked
 	said    time.Time      // when a line was printed last
+
+	conversions int    // of the last worker's files so far
+	mostCoded   uint64 // erasure-coded chunks that were seen at once
 }
 
 // newStage starts everything, and says what cannot be had.
@@ -48,7 +52,7 @@ func newStage(t *testing.T, seed uint64) *stage {
 	s.say("seed %d", seed)
 	o := cluster.Options{
 		Masters: *masters, SharedHosts: *masters > 1,
-		Chunkservers: servers, Replicas: replicas, MinReplicas: 2, ChunkSize: chunkSize,
+		Chunkservers: servers, Racks: racks, Replicas: replicas, MinReplicas: 2, ChunkSize: chunkSize,
 		ChunkdArgs: []string{"--scrub-period", "16s"},
 		MasterArgs: []string{"--certificate-lifetime", certificateLifetime.String()},
 	}
@@ -65,10 +69,11 @@ func newStage(t *testing.T, seed uint64) *stage {
 	s.c = cluster.Start(t, o)
 	s.c.Mount()
 	s.c.Mount()
+	s.setPolicies()
 	for i := range workers {
 		s.work(i, seed)
 	}
-	s.say("masters: %d; %d chunkservers with %d replicas, %d mounts, %d programs working on them", *masters, servers, replicas, len(s.c.Mounts), workers)
+	s.say("masters: %d; %d chunkservers in %d racks, %d mounts, %d programs working on them", *masters, servers, racks, len(s.c.Mounts), workers)
 	return s
 }
 
@@ -80,7 +85,7 @@ func (s *stage) work(i int, seed uint64) {
 	if cluster.WithoutLeases() { // the other mounts see its names late
 		folders = folders[i%len(folders):][:1]
 	}
-	s.jobs = append(s.jobs, s.c.Job("worker", append([]string{strconv.FormatUint(seed+uint64(i), 10), s.dir, workerName(i)}, folders...)...))
+	s.jobs = append(s.jobs, s.c.Job("worker", append([]string{strconv.FormatUint(seed+uint64(i), 10), s.dir, workerName(i), strconv.FormatBool(i > 0)}, folders...)...))
 }
 
 func workerName(i int) string { return fmt.Sprintf("worker-%d", i) }
@@ -188,6 +193,7 @@ func (s *stage) whole() error {
 	if err != nil {
 		return err
 	}
+	s.mostCoded = max(s.mostCoded, reply.Chunks.GetCoding().GetCoded())
 	if reply.SafeMode {
 		return errors.New("the master is in safe mode")
 	}
@@ -231,17 +237,7 @@ func (s *stage) suffer(f fault) {
 // under way since a moment.
 func (s *stage) progress(since time.Time) (longest call, total progress) {
 	for i := range s.jobs {
-		var p progress
-		text, err := os.ReadFile(filepath.Join(s.dir, workerName(i)+".progress"))
-		if errors.Is(err, os.ErrNotExist) {
-			continue // it has only just begun
-		}
-		if err == nil {
-			err = json.Unmarshal(text, &p)
-		}
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		p := s.progressOf(i)
 		total.Verified += p.Verified
 		total.Written += p.Written
 		total.Calls += p.Calls
@@ -252,6 +248,20 @@ func (s *stage) progress(since time.Time) (longest call, total progress) {
 		}
 	}
 	return longest, total
+}
+
+func (s *stage) progressOf(worker int) (p progress) {
+	text, err := os.ReadFile(filepath.Join(s.dir, workerName(worker)+".progress"))
+	if errors.Is(err, os.ErrNotExist) {
+		return p // it has only just begun
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &p)
+	}
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return p
 }
 
 // finish ends the workers, which compare everything once more, and looks at what they
@@ -271,6 +281,7 @@ func (s *stage) finish() {
 	jobs := s.jobs
 	s.jobs = nil
 	s.until("all is whole", s.whole)
+	s.checkPolicies()
 	s.redundant()
 	s.say("every program has found all its files as it left them")
 
@@ -281,6 +292,7 @@ func (s *stage) finish() {
 	for i := range jobs {
 		s.c.Shell(s.dir, fmt.Sprintf("diff -r %s %s", workerName(i), filepath.Join(fresh.Path, workerName(i))))
 	}
+	s.checkArchive()
 	if s.load != nil {
 		s.load.Finish()
 	}

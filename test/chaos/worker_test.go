@@ -36,6 +36,7 @@ type worker struct {
 	content *rand.ChaCha8
 	folders []string          // the same one, on each mount
 	files   map[string][]byte // what they hold
+	large   bool              // every other upload fills a chunk, which can then be erasure-coded
 	next    int               // number of the next name
 	journal *os.File          // open, and synced after each record; nil: none
 }
@@ -43,8 +44,8 @@ type worker struct {
 func init() { cluster.Register("worker", workerJob) }
 
 // workerJob has as arguments a seed, the folder in which it tells how it gets on, its name,
-// and its folder on each mount. It ends when a file named stop appears beside what it tells,
-// compares all, and leaves a copy of what must be there under its name.
+// whether its files are large, and its folder on each mount. It ends when a file named stop appears
+// beside what it tells, compares all, and leaves a copy of what must be there under its name.
 func workerJob(args []string) error {
 	seed, err := strconv.ParseUint(args[0], 10, 64)
 	if err != nil {
@@ -53,10 +54,7 @@ func workerJob(args []string) error {
 	dir, name := args[1], args[2]
 	w := &worker{
 		tell: newTeller(filepath.Join(dir, name+".progress")), random: rand.New(rand.NewPCG(seed, 3)),
-		content: rand.NewChaCha8([32]byte{byte(seed)}), folders: args[3:], files: map[string][]byte{},
-	}
-	if err := w.call("mkdir", func() error { return os.Mkdir(w.folders[0], 0o755) }); err != nil {
-		return err
+		content: rand.NewChaCha8([32]byte{byte(seed)}), large: args[3] == "true", folders: args[4:], files: map[string][]byte{},
 	}
 	for {
 		if _, err := os.Lstat(filepath.Join(dir, "stop")); err == nil {
@@ -161,7 +159,11 @@ func (w *worker) upload() error {
 	name := w.newName()
 	w.files[name] = nil
 	return w.changeFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, func(f *os.File, name string) error {
-		for left := w.size(mostBytes); left > 0; {
+		left := w.size(mostBytes)
+		if w.large && w.random.IntN(2) == 0 {
+			left = chunkSize + w.size(mostBytes-chunkSize)
+		}
+		for left > 0 {
 			n := min(left, w.size(pieceMost))
 			if err := w.write(f, name, n); err != nil {
 				return err
