@@ -340,6 +340,21 @@ func TestOnlyIdleChunksAreEncoded(t *testing.T) {
 	})
 }
 
+func TestEncodingDoesNotCostAnExpiredSessionItsWork(t *testing.T) {
+	inArchive(t, 6, withLeases, func(a archive) {
+		f := a.written("f", fourPlusTwo)
+		change := a.one.lookup(1, "f").Attr.Change
+		a.one.vanish()
+		a.await(f, "4+2")
+		again := a.connect(&pb.Hello{Levels: proto.SupportedLevels().Wire(), Leases: true})
+		defer again.vanish()
+		must[*pb.ReclaimReply](a.t)(pb.NewRecoveryClient(a.conn).Reclaim(a.t.Context(), &pb.ReclaimRequest{
+			Caller: again.changes(), Expired: a.one.welcome.Session, Inode: f.Attr.Inode, Change: change, Chunks: []uint64{f.Chunk.Chunk},
+		}))
+		again.commitFirst(f)
+	})
+}
+
 func TestEncodingWaitsForHosts(t *testing.T) {
 	inArchive(t, 5, Config{}, func(a archive) {
 		f := a.written("f", fourPlusTwo)
