@@ -8,7 +8,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Erasure coding. Only a shared chunk can have shards, because only its bytes never change. It is
+// Erasure coding. Only a shared chunk can have shards, because only its bytes do not change. It is
 //
 //   - being encoded while it has both a chain and shards, which are then uncommitted;
 //   - coded once its chain is empty, and its shards are committed.

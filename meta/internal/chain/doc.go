@@ -1,6 +1,7 @@
 // Package chain changes the chains of chunks. It replaces failed members, resyncs replicas, fences
-// dead writers, copies reflinked chunks on write and recovers file lengths. It also decides which
-// replicas clients may be told about. All its state is soft and lives for one term of leadership.
+// dead writers, seals and unseals chunks, copies reflinked ones on write and recovers file lengths.
+// It also decides which replicas and shards clients may be told about. All its state is soft and
+// lives for one term of leadership.
 //
 // # Invariants
 //

@@ -11,12 +11,12 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Seal makes a committed chunk shared, so that its bytes stop changing. It raises the
-// version and keeps its location hidden until the log says that it is shared, so no client ever learns the
-// new version as one to write to. The caller holds the chunk's lock. Package coding has the rest of
-// the argument.
+// Seal makes a committed chunk shared, so that its bytes stop changing. It raises the version and
+// keeps the location hidden until the log says that the chunk is shared, so no client learns the
+// new version as one to write to. Package coding has the rest of the argument.
 //
-// proceed is asked once no write can succeed any more. If it returns an error, the chunk stays writable.
+// proceed is called once no write can succeed any more; if it fails, the chunk stays writable. The
+// caller holds the chunk's lock.
 func (m *Manager) Seal(ctx context.Context, c state.Chunk, proceed func() error) (state.Chunk, error) {
 	defer m.fencing.hide(c.ID)()
 	c, err := m.raise(ctx, c, c.Chain, Convert)
