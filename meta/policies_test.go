@@ -362,6 +362,17 @@ func TestPolicyRequestsAreRefused(t *testing.T) {
 	})
 }
 
+func TestHolesAreNotUsage(t *testing.T) {
+	atSites(t, "a1 a2 a3", Config{}, func(t *testing.T, c *cluster, one *client) {
+		one.size = 1 << 20
+		ino := proto.InodeID(one.files(1)[0].Attr.Inode)
+		must[state.Result](t)(c.master.store.Propose(&state.Fallocate{Inode: ino, Offset: 8192, Length: 1<<20 - 8192}))
+		if u := c.policyAt("/").Usage; u.Total.Bytes != 8192 || u.StoredBytes != 3*8192 {
+			t.Errorf("usage %v", u)
+		}
+	})
+}
+
 func TestPoliciesStayInTheExport(t *testing.T) {
 	withExport(t, func(t *testing.T, e *exported) {
 		e.admin.vanish()

@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
@@ -119,9 +120,16 @@ func (m *meter) countFiles(st *state.State) {
 		f := &m.files[len(m.files)-1]
 		attr, _ := st.Attr(f.ino)
 		own, _ := st.PolicyOf(f.ino)
+		blocks, mapped := blockset.Decode(st.BlockMap(f.ino))
+		left -= min(len(blocks)/8, left-1)
 		st.FileChunks(f.ino, f.next, math.MaxInt, func(c state.Chunk) bool {
+			start := c.Index * chunkSize
+			bytes := min(chunkSize, attr.Size-min(attr.Size, start))
+			if mapped { // holes take no space
+				bytes -= proto.BlockSize * blockset.Of(blockset.Within(start, start+bytes)).CountMinus(blocks)
+			}
 			if c.Committed {
-				m.count(st, c, own, min(chunkSize, attr.Size-min(attr.Size, c.Index*chunkSize)))
+				m.count(st, c, own, bytes)
 			}
 			f.next, left = c.Index+1, left-1
 			return left > 0
