@@ -42,7 +42,10 @@ func TestLocalClusterGrowsIntoErasureCoding(t *testing.T) {
 	if out := l.must("up", "--detach", "--dir", l.dir, "--mount", l.mount); !strings.Contains(out, "2 replicas per chunk") {
 		t.Errorf("up should name the new default:\n%s", out)
 	}
-	l.Shell(l.mount, "cmp ../want link/file")
+	l.Shell(l.mount, "cmp ../want link/file; head -c 64K ../want >sparse; truncate -s 32M sparse; sync sparse")
+	if out := l.must("stat", ":/sparse"); !strings.Contains(out, "Stored: 128 KiB in 1 chunk") {
+		t.Errorf("holes should take no space:\n%s", out)
+	}
 	if out := l.must("policy", "get", ":/a"); !strings.Contains(out, "replicas 2, min-replicas 2 (the cluster's default)") {
 		t.Errorf("/a should follow the default:\n%s", out)
 	}
