@@ -37,6 +37,13 @@ func TestRandomCallsOnCodedFiles(t *testing.T) {
 // awaitCoding is the call that waits until every large chunk of the program is erasure-coded.
 var awaitCoding = operation{name: "awaitcoding"}
 
+// pause lets the mounts report their closes. A file that a mount opens again sooner stays open for
+// writing at the master, and its encoding would only take longer.
+var pause = operation{name: "pause", run: func(*side, *call) answer {
+	time.Sleep(100 * time.Millisecond)
+	return skip
+}}
+
 // callsPerEncoding leaves few coded chunks untouched before the next encoding.
 const callsPerEncoding = 40
 
@@ -73,6 +80,7 @@ func (r *drawer) encoding(mounts int, first bool) (p program) {
 	for slot := range slots {
 		add("close", call{slot: int64(slot)})
 	}
+	add(pause.name, call{})
 	// This reader knows the replicas that are about to be deleted.
 	open(slots-1, unix.O_RDONLY|unix.O_DIRECT)
 	add("pread", call{slot: slots - 1, size: 4096})

@@ -82,8 +82,11 @@ var operations = []operation{
 }
 
 func operationNamed(name string) *operation {
-	if name == awaitCoding.name {
+	switch name { // these are never drawn at random
+	case awaitCoding.name:
 		return &awaitCoding
+	case pause.name:
+		return &pause
 	}
 	for i := range operations {
 		if operations[i].name == name {
