@@ -163,7 +163,7 @@ func TestErasureCodedFiles(t *testing.T) {
 	}
 	s.Shell(mounted, "sync *")
 	s.check("archive")
-	usage = s.WaitPolicy(limit, "/archive")
+	s.WaitPolicy(limit, "/archive")
 	if !cluster.WithoutLeases() {
 		s.Shell(s.local, same)
 	}
