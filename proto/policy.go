@@ -118,7 +118,7 @@ func (p Policy) Validate() error {
 func (p Policy) String() string {
 	text := fmt.Sprintf("replicas %d, min-replicas %d", p.Replicas, p.MinReplicas)
 	if p.Coded() {
-		text = fmt.Sprintf("erasure %d+%d after %v, %s", p.Data, p.Parity, p.After, text)
+		text = fmt.Sprintf("erasure %d+%d after %s, %s", p.Data, p.Parity, FormatDuration(p.After), text)
 	}
 	if p.Label != "" {
 		text += fmt.Sprintf(", label %q", p.Label)
@@ -127,6 +127,16 @@ func (p Policy) String() string {
 		text += ", spread " + p.Spread.String()
 	}
 	return text
+}
+
+// FormatDuration is exact, in the largest unit that leaves no fraction: 7d, 90m or 1.5s.
+func FormatDuration(d time.Duration) string {
+	for i, unit := range []time.Duration{24 * time.Hour, time.Hour, time.Minute} {
+		if d > 0 && d%unit == 0 {
+			return fmt.Sprintf("%d%c", d/unit, "dhm"[i])
+		}
+	}
+	return d.String()
 }
 
 // Wire encodes the policy.

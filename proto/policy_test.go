@@ -14,6 +14,7 @@ func TestPolicyDefaultsAndLimits(t *testing.T) {
 	}{
 		{&pb.Policy{}, "replicas 3, min-replicas 2"},
 		{&pb.Policy{Replicas: 1, Label: "ssd", Spread: 2}, `replicas 1, min-replicas 1, label "ssd", spread rack`},
+		{&pb.Policy{Data: 4, Parity: 2, AfterNs: 7 * 86400e9}, "erasure 4+2 after 7d, replicas 3, min-replicas 2"},
 		{&pb.Policy{Data: 16, Parity: 4, AfterNs: 1e9}, "erasure 16+4 after 1s, replicas 5, min-replicas 2"},
 		{&pb.Policy{Replicas: 256 + 3}, "replicas must be 1 to 8"},
 		{&pb.Policy{Replicas: 2, MinReplicas: 3}, "the number of replicas, which is 2"},

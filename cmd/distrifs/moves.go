@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -81,7 +82,7 @@ distrifs maintenance 4 off`,
 			if !on {
 				return fmt.Sprintf("chunkserver %d is no longer in maintenance", node)
 			}
-			text := fmt.Sprintf("chunkserver %d (%s) is in maintenance for %s", node, chunksText(r.Chunks), cli.FormatDuration(*length))
+			text := fmt.Sprintf("chunkserver %d (%s) is in maintenance for %s", node, chunksText(r.Chunks), proto.FormatDuration(*length))
 			if r.OnlyThere > 0 {
 				text += fmt.Sprintf("\nwarning: do not stop it yet: it has the only available replica of %s; the other replicas are offline or in maintenance", chunksText(r.OnlyThere))
 			}

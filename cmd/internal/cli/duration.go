@@ -55,16 +55,6 @@ func ParseDuration(text string) (time.Duration, error) {
 	return time.Duration(n), nil
 }
 
-// FormatDuration is exact, in the largest unit that leaves no fraction.
-func FormatDuration(d time.Duration) string {
-	for _, name := range []string{"d", "h", "m"} {
-		if unit := durationUnits[name]; d > 0 && d%unit == 0 {
-			return fmt.Sprintf("%d%s", d/unit, name)
-		}
-	}
-	return d.String()
-}
-
 // times multiplies a valid decimal number without rounding.
 func times(decimal string, unit int64) *big.Rat {
 	n, _ := new(big.Rat).SetString(decimal)

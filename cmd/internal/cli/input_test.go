@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/text/encoding/unicode"
+
+	"github.com/distrifs/distrifs/proto"
 )
 
 func TestDurations(t *testing.T) {
@@ -22,8 +24,8 @@ func TestDurations(t *testing.T) {
 		if got, err := ParseDuration(text); err != nil || got != want {
 			t.Errorf("ParseDuration(%q) = %v, %v; want %v", text, got, err, want)
 		}
-		if got, err := ParseDuration(FormatDuration(want)); err != nil || got != want {
-			t.Errorf("%v prints as %q", want, FormatDuration(want))
+		if got, err := ParseDuration(proto.FormatDuration(want)); err != nil || got != want {
+			t.Errorf("%v prints as %q", want, proto.FormatDuration(want))
 		}
 	}
 	for _, text := range []string{"", "30", "d", "1M", "1 month", "1,5d", "1d 3", "-1d", "1:30", "106752d", "1e3s"} {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/distrifs/distrifs/proto"
 )
 
 // AcceptSpellings makes the durations, booleans and lists of masters among flags accept the common
@@ -21,7 +23,7 @@ func AcceptSpellings(flags *pflag.FlagSet) {
 			if d, err := time.ParseDuration(f.DefValue); err == nil && d == 0 {
 				f.DefValue = "0" // which the help omits
 			} else if err == nil {
-				f.DefValue = FormatDuration(d)
+				f.DefValue = proto.FormatDuration(d)
 			}
 			normalize(f, func(text string) (string, error) {
 				d, err := ParseDuration(text)
