@@ -35,6 +35,7 @@ import (
 //	scrub                            progress.go
 //	position                         logposition.go
 //	starts                           starts.go
+//	damage                           damagelist.go
 //	probe                            probe.go
 //	quarantine/chunk-<uuid>.<n>      found twice at start, or by reconcile.go; for a person to judge
 const (
@@ -59,6 +60,7 @@ type folder struct {
 	cache *cache    // the store's
 
 	index    *indexFile
+	damage   *damageList
 	replicas atomic.Int64 // whole ones
 
 	dirSyncs     [256]syncGate // by bucket
@@ -106,7 +108,7 @@ type folder struct {
 // lockFolder takes the folder, which it makes if need be (L15).
 func lockFolder(fsys disk.FS, path string, log *slog.Logger) (*folder, error) {
 	f := &folder{fs: fsys, path: path, log: log.With("dir", path), saving: make(chan struct{}, 1), measuring: make(chan struct{}, 1), unlinking: make(chan struct{}, 1), doubts: make(chan struct{}, 1), orders: semaphore.NewWeighted(commandSlots), copies: semaphore.NewWeighted(copySlots), leftovers: leftovers{more: make(chan struct{}, 1)}, stretches: make(chan *replica, writeOutMost)}
-	f.index = newIndexFile(f)
+	f.index, f.damage = newIndexFile(f), newDamageList()
 	err := makeDurably(fsys, path, disk.PrivateDir)
 	if err != nil {
 		return nil, fmt.Errorf("open data directory: %w", err)

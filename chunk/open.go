@@ -65,7 +65,7 @@ func OpenStore(o StoreOptions) (*Store, error) {
 		s.unlockFolders()
 		return nil, err
 	}
-	_ = s.inParallel(func(f *folder) error { f.noteBoot(o.Boot); return nil })
+	_ = s.inParallel(func(f *folder) error { f.noteBoot(o.Boot); s.recheckDamage(f); return nil })
 	s.loadPosition()
 	s.loadMarks()
 	s.refresh()

@@ -117,6 +117,7 @@ func (r *replica) lose(cause error) error {
 func (r *replica) damagedBlock(block int64, cause error) {
 	if r.corrupt.note(block) {
 		r.store.counters.corrupt.Add(1)
+		r.folder.damage.add(r.id, block)
 		r.revokeBad()
 		r.store.log.Error("replica is corrupt", "chunk", r.id, "version", r.version, "dir", r.folder.path, "block", block, "error", cause)
 		r.store.changes.note(r.id, true)

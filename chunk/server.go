@@ -133,6 +133,7 @@ func (s *Server) Serve(listener net.Listener) error {
 		s.each(func(f *folder) { f.writeOut(s.ctx) }),
 		s.each(func(f *folder) { s.store.maintainIndex(s.ctx, f, s.config.IndexAfter) }),
 		s.each(func(f *folder) { s.store.persistPosition(s.ctx, f) }),
+		s.each(func(f *folder) { s.store.persistDamage(s.ctx, f) }),
 	)
 	if _, ok := listener.Addr().(*net.TCPAddr); ok { // a network of its own has no other processes on this host
 		run = append(run, s.lender(address), s.neighbours(samehost.Data, address), s.neighbours(samehost.Shared, address))
