@@ -128,12 +128,15 @@ func (a archive) tidy() bool {
 		return true
 	})
 	for _, n := range a.nodes {
+		a.mu.Lock()
+		node := proto.NodeID(n.id)
+		a.mu.Unlock()
 		n.set(func() {
 			for id, r := range n.replicas {
 				if n.cancel == nil {
 					continue
 				}
-				if have++; !want[fmt.Sprint(proto.NodeID(n.id), id, r.Version)] || r.Unclean || r.Corrupt {
+				if have++; !want[fmt.Sprint(node, id, r.Version)] || r.Unclean || r.Corrupt {
 					have += len(want)
 				}
 			}

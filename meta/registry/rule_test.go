@@ -114,8 +114,8 @@ func TestPlacementAndPredicateAgree(t *testing.T) {
 
 func TestRebuiltShardsDoubleUpOnlyAsFarAsParity(t *testing.T) {
 	r, rule := registryAt(t, "a1 a1 a1 a2"), ShardRule(proto.Policy{}, 2, 2)
-	got := r.PlaceCopies(Copies{Rule: rule, Want: 2, Keep: []proto.NodeID{1, 4}, Busy: idle, Allowed: func(proto.NodeID) bool { return true }})
-	if len(got) != 1 || !r.Topology().Misplaced(append(got, 1, 4), rule) {
+	got := r.PlaceCopies(Copies{Rule: rule, Want: 3, Keep: []proto.NodeID{1, 4}, Busy: idle, Allowed: func(proto.NodeID) bool { return true }})
+	if len(got) != 2 || !slices.Contains(got, 4) || !r.Topology().Misplaced(append(got, 1, 4), rule) {
 		t.Errorf("rebuilt on %v", got)
 	}
 }

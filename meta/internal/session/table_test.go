@@ -10,7 +10,6 @@ import (
 
 	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -148,7 +147,6 @@ func TestDoomedOrphanCannotBeOpened(t *testing.T) {
 
 func TestAnIdentityCannotFillTheTable(t *testing.T) {
 	st := storetest.New(t)
-	storetest.Apply(t, st, &state.RaiseFeatureLevel{Level: proto.FeatureLevel5})
 	table := NewTable(st, NewClock(time.Now))
 	for id := range proto.SessionID(MaxPerIdentity) {
 		table.add(1000+id, "test").identity.Store(1)

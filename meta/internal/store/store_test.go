@@ -92,7 +92,6 @@ func TestEachChunkSpansBatchesAndStopsWithItsContext(t *testing.T) {
 
 func TestRecordsAnnounceOnlyTheirOwnChanges(t *testing.T) {
 	s := storetest.New(t)
-	storetest.Apply(t, s, &state.RaiseFeatureLevel{Level: proto.FeatureLevel5})
 	before, changed := s.Records()
 	if storetest.AddFile(t, s, "f"); syncx.IsClosed(changed) {
 		t.Error("a new file was announced")
