@@ -263,6 +263,53 @@ func TestWritesStayOnTheLabel(t *testing.T) {
 	})
 }
 
+func TestAMissingLabelIsReported(t *testing.T) {
+	atSites(t, "a1* a2* a3* a4", Config{}, func(t *testing.T, c *cluster, one *client) {
+		c.applyPolicy("/", &pb.Policy{Label: "ssd"})
+		one.files(1)
+		relabel := func(label string) {
+			n := c.node(3)
+			n.kill()
+			n.site.Labels = []string{label}
+			n.start()
+			time.Sleep(time.Minute)
+		}
+		relabel("sdd")
+		if p := c.status().Policies; p.Blocked != 1 || p.Unlabeled != 1 || !strings.Contains(p.Unplaceable, `label "ssd"`) {
+			t.Errorf("status %v", p)
+		}
+		want := fmt.Sprintf(`without the label "ssd" (%s)`, c.status().Nodes[2].Address)
+		if lines, _ := c.fsck(false); len(lines) != 1 || !strings.Contains(lines[0], want) || !strings.Contains(lines[0], "--label") {
+			t.Errorf("fsck says %q, want %q", lines, want)
+		}
+		relabel("ssd")
+		if p := c.status().Policies; p.Blocked != 0 || p.Unlabeled != 0 || p.Unplaceable != "" {
+			t.Errorf("status with the label back: %v", p)
+		}
+	})
+}
+
+func TestCorruptShardsAreReportedAsSuch(t *testing.T) {
+	inArchive(t, 6, Config{}, func(a archive) {
+		f := a.archived("f")
+		a.node(uint32(a.chunk(f).Coding.Shards[3].Node)).kill()
+		for shard := range 3 {
+			n, held := a.holder(f, shard)
+			held.Corrupt = true
+			n.hold(held, true)
+		}
+		time.Sleep(time.Minute)
+		for i, s := range a.locateOnce(f).Coding.Shards {
+			if s.Corrupt != (i < 3) || (s.Replica.Address == "") != (i <= 3) {
+				a.t.Errorf("shard %d is described as %v", i, s)
+			}
+		}
+		if u := a.policyAt("/f").Usage; u.Lost.Chunks != 1 || u.Degraded.Chunks != 0 {
+			a.t.Errorf("usage %v", u)
+		}
+	})
+}
+
 func TestReservedFilesAndSpaceFollowTheDirectory(t *testing.T) {
 	atSites(t, "a1* a2 a3 a4", Config{}, func(t *testing.T, c *cluster, one *client) {
 		one.mkdir(1, "d")

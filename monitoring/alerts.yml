@@ -43,7 +43,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} chunks of {{ $labels.job }} are not placed as their policy asks."
-          description: "Start or add hosts or racks, or free space on them. 'distrifs fsck' lists the files."
+          description: "Start or add hosts or racks, free space on them, or correct a chunkserver's label. 'distrifs fsck' lists the files."
       - alert: DistriFSSpaceLow
         expr: distrifs_cluster_free_bytes / distrifs_cluster_size_bytes < 0.15
         for: 10m

@@ -78,7 +78,7 @@ func (c *Cluster) MoveShard(ino proto.InodeID, shard int, to *Node) {
 	}
 }
 
-// codingOf returns nil for a replicated chunk.
+// codingOf returns nil for a replicated chunk. Like the master, it hides corrupt shards.
 func (c *Cluster) codingOf(ch *chunk) *pb.Coding {
 	if ch.coding == nil {
 		return nil
@@ -86,7 +86,11 @@ func (c *Cluster) codingOf(ch *chunk) *pb.Coding {
 	l := ch.coding.layout
 	wire := &pb.Coding{Data: uint32(l.Data), Parity: uint32(l.Parity), Cell: uint32(l.Cell), Length: uint64(l.Length), Matrix: erasure.Matrix}
 	for shard, n := range ch.coding.nodes {
-		wire.Shards = append(wire.Shards, &pb.Shard{Chunk: ch.coding.shards[shard], Version: 1, Replica: c.replica(n)})
+		s := &pb.Shard{Chunk: ch.coding.shards[shard], Version: 1, Replica: c.replica(n)}
+		if slices.ContainsFunc(c.corrupt, func(r *pb.ReportCorruptRequest) bool { return r.Chunk == s.Chunk && r.Node == s.Replica.Node }) {
+			s.Replica.Address, s.Corrupt = "", true
+		}
+		wire.Shards = append(wire.Shards, s)
 	}
 	return wire
 }

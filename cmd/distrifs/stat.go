@@ -111,8 +111,12 @@ func printStorage(storage *pb.GetPolicyReply) {
 		fmt.Printf("Policy: %s\n", policyText(storage))
 	}
 	if u := storage.GetUsage(); u.GetTotal().GetChunks() > 0 {
-		fmt.Printf("Stored: %s in %s, %s erasure-coded, %s degraded; %s meets the policy\n", humanize.IBytes(u.StoredBytes),
-			chunksText(u.Total.Chunks), count(u.Coded.GetChunks()), count(u.Degraded.GetChunks()), shareMet(u))
+		lost := ""
+		if n := u.Lost.GetChunks(); n > 0 {
+			lost = ", " + count(n) + " lost"
+		}
+		fmt.Printf("Stored: %s in %s, %s erasure-coded, %s degraded%s; %s meets the policy\n", humanize.IBytes(u.StoredBytes),
+			chunksText(u.Total.Chunks), count(u.Coded.GetChunks()), count(u.Degraded.GetChunks()), lost, shareMet(u))
 	}
 }
 

@@ -157,11 +157,11 @@ func printStatus(w io.Writer, s *pb.StatusReply) error {
 	}
 	row("  under-replicated", "%s", flag(int(chunks.UnderReplicated), few))
 	row("  missing", "%s", flag(int(chunks.Missing), none))
-	row("  misplaced", "%s", flag(int(chunks.Misplaced), "on too few "+verdict.FailureDomains(s)))
+	row("  misplaced", "%s", flag(int(chunks.Misplaced), verdict.Misplacement(s)))
 	row("  corrupt replicas", "%s", flag(int(chunks.CorruptReplicas), "awaiting replacement"))
-	row("  repair", "%s", verdict.RepairText(s))
+	row("  repair", "%s", printable(verdict.RepairText(s)))
 	for _, line := range verdict.Conversions(s) {
-		row("  converting", "%s", line)
+		row("  converting", "%s", printable(line))
 	}
 	if s.Rebalancing {
 		row("  rebalancing", "in progress; stop it with 'distrifs rebalance --cancel'")

@@ -18,8 +18,22 @@ func Host(n *pb.NodeStatus) string {
 	return cmp.Or(n.Host, ofAddress, n.Address)
 }
 
-// FailureDomains names what the copies of a misplaced chunk may share in this cluster.
-func FailureDomains(s *pb.StatusReply) string {
+const withoutLabel = "on chunkservers without their policy's label"
+
+// Misplacement says where the misplaced chunks are.
+func Misplacement(s *pb.StatusReply) string {
+	crowded := "on too few " + failureDomains(s)
+	switch unlabeled := s.Policies.GetUnlabeled(); {
+	case unlabeled == 0:
+		return crowded
+	case unlabeled < s.Chunks.GetMisplaced():
+		return crowded + ", or " + withoutLabel
+	}
+	return withoutLabel
+}
+
+// failureDomains names what the copies of a misplaced chunk may share in this cluster.
+func failureDomains(s *pb.StatusReply) string {
 	if slices.ContainsFunc(s.Nodes, func(n *pb.NodeStatus) bool { return n.Rack != "" }) {
 		return "hosts or racks"
 	}
@@ -27,7 +41,7 @@ func FailureDomains(s *pb.StatusReply) string {
 }
 
 // Conversions describes the work that policies have left: the running job, the number of queued
-// ones, and the data to convert. The lines are safe to print.
+// ones, the data to convert, and what blocks it.
 func Conversions(s *pb.StatusReply) (lines []string) {
 	if jobs := s.Policies.GetJobs(); len(jobs) > 0 {
 		lines = append(lines, JobText(jobs[0]))
@@ -37,6 +51,9 @@ func Conversions(s *pb.StatusReply) (lines []string) {
 	}
 	if left := s.Policies.GetConverting(); left.GetChunks() > 0 {
 		lines = append(lines, fmt.Sprintf("%s (%s) left", counted(left.Chunks, "chunk", "chunks"), humanize.IBytes(left.Bytes)))
+	}
+	if n := s.Policies.GetBlocked(); n > 0 {
+		lines = append(lines, counted(n, "chunk", "chunks")+" cannot be placed: "+s.Policies.Unplaceable)
 	}
 	return lines
 }

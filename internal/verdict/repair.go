@@ -33,6 +33,10 @@ func RepairText(s *pb.StatusReply) string {
 		return "waiting: chunks on chunkservers in maintenance are not re-replicated"
 	case InService(s) < s.Replicas:
 		return fmt.Sprintf("waiting: for chunkservers; %d in service, but each chunk needs %d", InService(s), s.Replicas)
+	case s.Policies.GetUnplaceable() != "":
+		return "waiting: " + s.Policies.Unplaceable
+	case s.Policies.GetUnlabeled() > 0:
+		return "waiting: for recently used chunks to become idle, or for chunkservers with the policy's label and free space"
 	default:
 		return "waiting: for recently used chunks to become idle, or for chunkservers with free space"
 	}

@@ -131,7 +131,10 @@ func (j *judge) service() {
 
 func (j *judge) chunks() {
 	coding := j.Chunks.GetCoding()
-	const bringBack = "Start the chunkservers that are down, and do not erase their disks. 'distrifs fsck' names the files."
+	bringBack := "Start the chunkservers that are down, and do not erase their disks. 'distrifs fsck' names the files."
+	if !slices.ContainsFunc(j.Nodes, func(n *pb.NodeStatus) bool { return !n.Alive && !Emptied(n) }) {
+		bringBack = "No chunkserver is down, so the data is corrupt or its disks are gone. 'distrifs fsck' names the files and says what can be saved."
+	}
 	missing, few := j.Chunks.GetMissing(), j.Chunks.GetUnderReplicated()
 	if n := missing - min(missing, coding.GetLost()); n > 0 {
 		j.add(Critical, "missing_chunks", counted(n, "chunk has", "chunks have")+" no usable replica.", bringBack)
@@ -140,21 +143,29 @@ func (j *judge) chunks() {
 		j.add(Critical, "missing_chunks", counted(n, "erasure-coded chunk has", "erasure-coded chunks have")+" too few shards to be read.", bringBack)
 	}
 	if n := few - min(few, coding.GetDegraded()); n > 0 {
-		j.add(Warning, "under_replicated", counted(n, "chunk has", "chunks have")+" too few replicas.", j.repairRemedy())
+		j.add(Warning, "under_replicated", counted(n, "chunk has", "chunks have")+" too few replicas.", j.repairRemedy(false))
 	}
 	if n := coding.GetDegraded(); n > 0 {
-		j.add(Warning, "under_replicated", counted(n, "erasure-coded chunk lacks", "erasure-coded chunks lack")+" shards, but can be read.", j.repairRemedy())
+		j.add(Warning, "under_replicated", counted(n, "erasure-coded chunk lacks", "erasure-coded chunks lack")+" shards, but can be read.", j.repairRemedy(true))
 	}
 	if n := j.Chunks.GetCorruptReplicas(); n > 0 {
 		j.add(Warning, "corrupt_replicas", counted(n, "replica is", "replicas are")+" corrupt.",
-			"Repair replaces them from intact ones. If this recurs, check the disk that the master's log names.")
+			"Repair replaces them from intact ones, if enough are left. If this recurs, check the disk that the master's log names.")
 	}
-	if n := j.Chunks.GetMisplaced(); n > 0 {
-		j.add(Warning, "misplaced", counted(n, "chunk has", "chunks have")+" replicas or shards on too few "+FailureDomains(j.StatusReply)+".", j.repairRemedy())
+	misplaced, unlabeled := j.Chunks.GetMisplaced(), j.Policies.GetUnlabeled()
+	if n := misplaced - min(misplaced, unlabeled); n > 0 {
+		j.add(Warning, "misplaced", counted(n, "chunk has", "chunks have")+" replicas or shards on too few "+failureDomains(j.StatusReply)+".",
+			j.repairRemedy(coding.GetCoded() > 0))
+	}
+	if unlabeled > 0 {
+		j.add(Warning, "misplaced", counted(unlabeled, "chunk has", "chunks have")+" replicas or shards "+withoutLabel+".", j.repairRemedy(false))
 	}
 }
 
-func (j *judge) repairRemedy() string {
+const checkSites = "Check the labels, hosts and racks in 'distrifs status'. Restart a chunkserver to correct them, or start or add chunkservers."
+
+// repairRemedy advises on chunks that repair should copy, which may be erasure-coded ones.
+func (j *judge) repairRemedy(coded bool) string {
 	switch r := j.Repair; {
 	case r.GetWaiting()+r.GetActive() > 0 && r.SecondsLeft > 0:
 		return fmt.Sprintf("Wait: repair needs about %v more. Stop no chunkserver meanwhile.", time.Duration(r.SecondsLeft)*time.Second)
@@ -164,7 +175,9 @@ func (j *judge) repairRemedy() string {
 		return "Start the chunkservers in maintenance, or end it with 'distrifs maintenance NODE off' to have their chunks copied."
 	case Writable(j.StatusReply) < j.Replicas:
 		return fmt.Sprintf("Start or add chunkservers, or free space: repair needs %d that take new chunks.", j.Replicas)
-	case j.Chunks.GetCoding().GetCoded() > 0 && slices.ContainsFunc(j.Nodes, Dead):
+	case j.Policies.GetUnplaceable() != "":
+		return "A policy cannot be placed: " + j.Policies.Unplaceable + ". " + checkSites
+	case coded && slices.ContainsFunc(j.Nodes, Dead):
 		return "Start the chunkservers that are down, or add hosts: each shard of a chunk needs a host of its own."
 	}
 	return "Repair begins when the chunks are idle. If it does not, 'distrifs fsck' says why."
@@ -284,7 +297,10 @@ func (j *judge) moves() {
 }
 
 func (j *judge) conversions() {
-	if lines := Conversions(j.StatusReply); len(lines) > 0 {
+	switch lines := Conversions(j.StatusReply); {
+	case j.Policies.GetBlocked() > 0:
+		j.add(Warning, "policy_blocked", "A conversion cannot finish: "+strings.Join(lines, "; ")+".", checkSites+" Or set another policy.")
+	case len(lines) > 0:
 		j.add(OK, "policy_conversion", "Converting: "+strings.Join(lines, "; ")+".",
 			"This proceeds in the background. 'distrifs policy get PATH' shows the progress of a tree, and what its policy lacks.")
 	}

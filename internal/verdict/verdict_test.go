@@ -102,3 +102,42 @@ func TestVerdictOnALargeClusterIsShort(t *testing.T) {
 		t.Errorf("problems %+v", p)
 	}
 }
+
+func TestAdviceNamesAMissingLabel(t *testing.T) {
+	const lacks = `3 replicas need 3 chunkservers with the label "ssd", and the cluster has 2 alive`
+	s := healthy(6)
+	s.Chunks.Misplaced, s.Chunks.Coding = 2, &pb.CodingStatus{Coded: 1}
+	s.Policies = &pb.PolicyStatus{Converting: &pb.PolicyAmount{Chunks: 2}, Blocked: 2, Unlabeled: 2, Unplaceable: lacks}
+	problems := Of(s, time.Now()).Problems
+	if len(problems) != 2 || problems[0].Code != "misplaced" || problems[1].Code != "policy_blocked" {
+		t.Fatalf("problems %+v", problems)
+	}
+	for _, p := range problems {
+		if text := p.Summary + p.Remedy; p.Severity != Warning || !strings.Contains(text, lacks) || strings.Contains(text, "too few") {
+			t.Errorf("problem %+v", p)
+		}
+	}
+	if repair, where := RepairText(s), Misplacement(s); repair != "waiting: "+lacks || where != withoutLabel {
+		t.Errorf("repair is %q for chunks %s", repair, where)
+	}
+}
+
+func TestAdviceOnReplicasLeavesShardsOut(t *testing.T) {
+	s := healthy(6)
+	each(die, 1)(s)
+	s.Chunks.UnderReplicated, s.Chunks.Coding = 1, &pb.CodingStatus{Coded: 1}
+	if p := Of(s, time.Now()).Problems[1]; p.Code != "under_replicated" || strings.Contains(p.Remedy, "shard") {
+		t.Errorf("problem %+v", p)
+	}
+}
+
+func TestAdviceOnLostChunksStartsOnlyWhatIsDown(t *testing.T) {
+	for down := range 2 {
+		s := healthy(6)
+		each(die, down)(s)
+		s.Chunks.Missing, s.Chunks.Coding = 1, &pb.CodingStatus{Coded: 1, Lost: 1}
+		if remedy := Of(s, time.Now()).Problems[0].Remedy; strings.Contains(remedy, "Start") != (down > 0) {
+			t.Errorf("%d down: %s", down, remedy)
+		}
+	}
+}

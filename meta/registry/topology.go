@@ -213,6 +213,11 @@ func (t *Topology) gain(y tally, nodes []proto.NodeID, rule Rule, enough int, el
 // Spread is the number of distinct hosts that the nodes are on.
 func (t *Topology) Spread(nodes []proto.NodeID) int { return t.tally(nodes, Rule{}).hosts }
 
+// Offers reports whether a chunkserver has a label.
+func (t *Topology) Offers(id proto.NodeID, label string) bool {
+	return t.position(id).site.Offers(label)
+}
+
 // Labeled reports whether as many of the nodes have the rule's label as it wants copies, or all.
 func (t *Topology) Labeled(nodes []proto.NodeID, rule Rule) bool {
 	return rule.Label == "" || t.tally(nodes, rule).servers >= min(len(nodes), rule.Copies)

@@ -748,6 +748,7 @@ type Shard struct {
 	Replica       *Replica               `protobuf:"bytes,3,opt,name=replica,proto3" json:"replica,omitempty"`                      // absent or without an address: unavailable
 	Checksum      uint64                 `protobuf:"fixed64,4,opt,name=checksum,proto3" json:"checksum,omitempty"`                  // of the whole shard; only chunkservers need it
 	ReadToken     []byte                 `protobuf:"bytes,5,opt,name=read_token,json=readToken,proto3" json:"read_token,omitempty"` // as in ChunkLocation
+	Corrupt       bool                   `protobuf:"varint,6,opt,name=corrupt,proto3" json:"corrupt,omitempty"`                     // it is unavailable because its chunkserver has found it damaged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -815,6 +816,13 @@ func (x *Shard) GetReadToken() []byte {
 		return x.ReadToken
 	}
 	return nil
+}
+
+func (x *Shard) GetCorrupt() bool {
+	if x != nil {
+		return x.Corrupt
+	}
+	return false
 }
 
 // SecurityState is what a master announces to its peers.
@@ -1022,14 +1030,15 @@ const file_common_proto_rawDesc = "" +
 	"\x06matrix\x18\x05 \x01(\rR\x06matrix\x12'\n" +
 	"\x06shards\x18\x06 \x03(\v2\x0f.distrifs.ShardR\x06shards\x12\x14\n" +
 	"\x05chunk\x18\a \x01(\x04R\x05chunk\x12\x18\n" +
-	"\aversion\x18\b \x01(\x04R\aversion\"\x9f\x01\n" +
+	"\aversion\x18\b \x01(\x04R\aversion\"\xb9\x01\n" +
 	"\x05Shard\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12+\n" +
 	"\areplica\x18\x03 \x01(\v2\x11.distrifs.ReplicaR\areplica\x12\x1a\n" +
 	"\bchecksum\x18\x04 \x01(\x06R\bchecksum\x12\x1d\n" +
 	"\n" +
-	"read_token\x18\x05 \x01(\fR\treadToken\"c\n" +
+	"read_token\x18\x05 \x01(\fR\treadToken\x12\x18\n" +
+	"\acorrupt\x18\x06 \x01(\bR\acorrupt\"c\n" +
 	"\rSecurityState\x12-\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phase\x12#\n" +
 	"\rtrust_version\x18\x02 \x01(\x04R\ftrustVersion\"\x86\x01\n" +

@@ -466,7 +466,8 @@ func (x *GetPolicyReply) GetJob() *PolicyJob {
 }
 
 // PolicyUsage describes the committed data of the files at or below a path. Each chunk is in exactly
-// one of the amounts from `meeting` to `other_policy`. A reflinked chunk counts for each of its files.
+// one of the amounts from `meeting` to `other_policy`, or in `lost`. A reflinked chunk counts for each
+// of its files.
 type PolicyUsage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Files         uint64                 `protobuf:"varint,1,opt,name=files,proto3" json:"files,omitempty"`
@@ -474,12 +475,13 @@ type PolicyUsage struct {
 	Meeting       *PolicyAmount          `protobuf:"bytes,3,opt,name=meeting,proto3" json:"meeting,omitempty"`
 	Converting    *PolicyAmount          `protobuf:"bytes,4,opt,name=converting,proto3" json:"converting,omitempty"`                       // to be copied, trimmed, moved to the label, encoded or decoded
 	Misplaced     *PolicyAmount          `protobuf:"bytes,5,opt,name=misplaced,proto3" json:"misplaced,omitempty"`                         // its copies share a failure domain
-	Degraded      *PolicyAmount          `protobuf:"bytes,6,opt,name=degraded,proto3" json:"degraded,omitempty"`                           // it has lost replicas or shards, or is missing
+	Degraded      *PolicyAmount          `protobuf:"bytes,6,opt,name=degraded,proto3" json:"degraded,omitempty"`                           // it has lost replicas or shards, but not too many
 	OtherPolicy   *PolicyAmount          `protobuf:"bytes,7,opt,name=other_policy,json=otherPolicy,proto3" json:"other_policy,omitempty"`  // its file has another policy than the path
 	Coded         *PolicyAmount          `protobuf:"bytes,8,opt,name=coded,proto3" json:"coded,omitempty"`                                 // of total
 	StoredBytes   uint64                 `protobuf:"varint,9,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"` // in all replicas and shards
 	Denied        uint64                 `protobuf:"varint,10,opt,name=denied,proto3" json:"denied,omitempty"`                             // directories that the caller may not list
 	Partial       bool                   `protobuf:"varint,11,opt,name=partial,proto3" json:"partial,omitempty"`                           // the walk ended at its time limit
+	Lost          *PolicyAmount          `protobuf:"bytes,12,opt,name=lost,proto3" json:"lost,omitempty"`                                  // it has no good replica, or too few shards to decode
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -591,6 +593,13 @@ func (x *PolicyUsage) GetPartial() bool {
 	return false
 }
 
+func (x *PolicyUsage) GetLost() *PolicyAmount {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
+}
+
 type PolicyAmount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunks        uint64                 `protobuf:"varint,1,opt,name=chunks,proto3" json:"chunks,omitempty"`
@@ -648,7 +657,10 @@ type PolicyStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	DefaultPolicy *Policy                `protobuf:"bytes,1,opt,name=default_policy,json=defaultPolicy,proto3" json:"default_policy,omitempty"`
 	Jobs          []*PolicyJob           `protobuf:"bytes,2,rep,name=jobs,proto3" json:"jobs,omitempty"`
-	Converting    *PolicyAmount          `protobuf:"bytes,3,opt,name=converting,proto3" json:"converting,omitempty"` // as in PolicyUsage
+	Converting    *PolicyAmount          `protobuf:"bytes,3,opt,name=converting,proto3" json:"converting,omitempty"`   // as in PolicyUsage
+	Blocked       uint64                 `protobuf:"varint,4,opt,name=blocked,proto3" json:"blocked,omitempty"`        // chunks of `converting` whose policy cannot be placed now
+	Unplaceable   string                 `protobuf:"bytes,5,opt,name=unplaceable,proto3" json:"unplaceable,omitempty"` // what the cluster lacks for chunks that do not meet their policies
+	Unlabeled     uint64                 `protobuf:"varint,6,opt,name=unlabeled,proto3" json:"unlabeled,omitempty"`    // chunks of ChunkStatus.misplaced on chunkservers without their label
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -704,6 +716,27 @@ func (x *PolicyStatus) GetConverting() *PolicyAmount {
 	return nil
 }
 
+func (x *PolicyStatus) GetBlocked() uint64 {
+	if x != nil {
+		return x.Blocked
+	}
+	return 0
+}
+
+func (x *PolicyStatus) GetUnplaceable() string {
+	if x != nil {
+		return x.Unplaceable
+	}
+	return ""
+}
+
+func (x *PolicyStatus) GetUnlabeled() uint64 {
+	if x != nil {
+		return x.Unlabeled
+	}
+	return 0
+}
+
 var File_policy_proto protoreflect.FileDescriptor
 
 const file_policy_proto_rawDesc = "" +
@@ -746,7 +779,7 @@ const file_policy_proto_rawDesc = "" +
 	"free_bytes\x18\x04 \x01(\x04R\tfreeBytes\x12 \n" +
 	"\vunplaceable\x18\x05 \x01(\tR\vunplaceable\x12+\n" +
 	"\x05usage\x18\x06 \x01(\v2\x15.distrifs.PolicyUsageR\x05usage\x12%\n" +
-	"\x03job\x18\a \x01(\v2\x13.distrifs.PolicyJobR\x03job\"\xe3\x03\n" +
+	"\x03job\x18\a \x01(\v2\x13.distrifs.PolicyJobR\x03job\"\x8f\x04\n" +
 	"\vPolicyUsage\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x04R\x05files\x12,\n" +
 	"\x05total\x18\x02 \x01(\v2\x16.distrifs.PolicyAmountR\x05total\x120\n" +
@@ -761,16 +794,20 @@ const file_policy_proto_rawDesc = "" +
 	"\fstored_bytes\x18\t \x01(\x04R\vstoredBytes\x12\x16\n" +
 	"\x06denied\x18\n" +
 	" \x01(\x04R\x06denied\x12\x18\n" +
-	"\apartial\x18\v \x01(\bR\apartial\"<\n" +
+	"\apartial\x18\v \x01(\bR\apartial\x12*\n" +
+	"\x04lost\x18\f \x01(\v2\x16.distrifs.PolicyAmountR\x04lost\"<\n" +
 	"\fPolicyAmount\x12\x16\n" +
 	"\x06chunks\x18\x01 \x01(\x04R\x06chunks\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xa8\x01\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\x82\x02\n" +
 	"\fPolicyStatus\x127\n" +
 	"\x0edefault_policy\x18\x01 \x01(\v2\x10.distrifs.PolicyR\rdefaultPolicy\x12'\n" +
 	"\x04jobs\x18\x02 \x03(\v2\x13.distrifs.PolicyJobR\x04jobs\x126\n" +
 	"\n" +
 	"converting\x18\x03 \x01(\v2\x16.distrifs.PolicyAmountR\n" +
-	"converting2\x90\x01\n" +
+	"converting\x12\x18\n" +
+	"\ablocked\x18\x04 \x01(\x04R\ablocked\x12 \n" +
+	"\vunplaceable\x18\x05 \x01(\tR\vunplaceable\x12\x1c\n" +
+	"\tunlabeled\x18\x06 \x01(\x04R\tunlabeled2\x90\x01\n" +
 	"\bPolicies\x12A\n" +
 	"\tSetPolicy\x12\x1a.distrifs.SetPolicyRequest\x1a\x18.distrifs.SetPolicyReply\x12A\n" +
 	"\tGetPolicy\x12\x1a.distrifs.GetPolicyRequest\x1a\x18.distrifs.GetPolicyReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
@@ -817,18 +854,19 @@ var file_policy_proto_depIdxs = []int32{
 	7,  // 13: distrifs.PolicyUsage.degraded:type_name -> distrifs.PolicyAmount
 	7,  // 14: distrifs.PolicyUsage.other_policy:type_name -> distrifs.PolicyAmount
 	7,  // 15: distrifs.PolicyUsage.coded:type_name -> distrifs.PolicyAmount
-	0,  // 16: distrifs.PolicyStatus.default_policy:type_name -> distrifs.Policy
-	3,  // 17: distrifs.PolicyStatus.jobs:type_name -> distrifs.PolicyJob
-	7,  // 18: distrifs.PolicyStatus.converting:type_name -> distrifs.PolicyAmount
-	1,  // 19: distrifs.Policies.SetPolicy:input_type -> distrifs.SetPolicyRequest
-	4,  // 20: distrifs.Policies.GetPolicy:input_type -> distrifs.GetPolicyRequest
-	2,  // 21: distrifs.Policies.SetPolicy:output_type -> distrifs.SetPolicyReply
-	5,  // 22: distrifs.Policies.GetPolicy:output_type -> distrifs.GetPolicyReply
-	21, // [21:23] is the sub-list for method output_type
-	19, // [19:21] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	7,  // 16: distrifs.PolicyUsage.lost:type_name -> distrifs.PolicyAmount
+	0,  // 17: distrifs.PolicyStatus.default_policy:type_name -> distrifs.Policy
+	3,  // 18: distrifs.PolicyStatus.jobs:type_name -> distrifs.PolicyJob
+	7,  // 19: distrifs.PolicyStatus.converting:type_name -> distrifs.PolicyAmount
+	1,  // 20: distrifs.Policies.SetPolicy:input_type -> distrifs.SetPolicyRequest
+	4,  // 21: distrifs.Policies.GetPolicy:input_type -> distrifs.GetPolicyRequest
+	2,  // 22: distrifs.Policies.SetPolicy:output_type -> distrifs.SetPolicyReply
+	5,  // 23: distrifs.Policies.GetPolicy:output_type -> distrifs.GetPolicyReply
+	22, // [22:24] is the sub-list for method output_type
+	20, // [20:22] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_policy_proto_init() }

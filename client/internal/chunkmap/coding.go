@@ -28,6 +28,7 @@ type Shard struct {
 	Version   proto.Version
 	Hop       pipeline.Hop // without an address if the shard is unavailable
 	ReadToken proto.ChunkToken
+	Corrupt   bool // that is why it is unavailable
 }
 
 func codingFromWire(wire *pb.Coding) *Coding {
@@ -42,7 +43,7 @@ func codingFromWire(wire *pb.Coding) *Coding {
 	for k, s := range wire.Shards {
 		c.Shards[k] = Shard{
 			Chunk: proto.ChunkID(s.GetChunk()), Version: proto.Version(s.GetVersion()), ReadToken: proto.ChunkTokenOf(s.GetReadToken()),
-			Hop: pipeline.Hop{Node: proto.NodeID(s.GetReplica().GetNode()), Address: s.GetReplica().GetAddress()},
+			Hop: pipeline.Hop{Node: proto.NodeID(s.GetReplica().GetNode()), Address: s.GetReplica().GetAddress()}, Corrupt: s.GetCorrupt(),
 		}
 	}
 	c.checked.Store(time.Now().UnixNano())

@@ -43,6 +43,9 @@ func (r *Reader) readCoded(ctx context.Context, coding *chunkmap.Coding, p []byt
 // Read implements erasure.Source.
 func (s *shardSource) Read(ctx context.Context, shard int, buffers [][]byte, off int64) error {
 	r, hop, loc := s.reader, s.coding.Shards[shard].Hop, s.coding.Shards[shard].Location()
+	if s.coding.Shards[shard].Corrupt {
+		return proto.E(proto.DataCorrupt, "read", "shard "+loc.Chunk.String(), "its chunkserver has found it damaged")
+	}
 	if hop.Address == "" {
 		return proto.E(proto.NoReplica, "read", "shard "+loc.Chunk.String(), "the master knows no chunkserver that has it")
 	}

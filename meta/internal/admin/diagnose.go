@@ -15,6 +15,8 @@ import (
 
 const seeSalvaging = `see "Salvaging a file" in docs/OPERATIONS.md`
 
+const labelRemedy = "no chunkserver with that label can take it now: restart one with that --label, bring one back, or add space to one; nothing is lost"
+
 // checkChunks checks every committed chunk of the snapshot that is still live. It gives up if the
 // verdict on one depends on a block report that is under way.
 func (f *fsck) checkChunks() (complete bool) {
@@ -43,20 +45,24 @@ func (f *fsck) checkChunks() (complete bool) {
 }
 
 func (f *fsck) addMisplaced(t *registry.Topology, c state.Chunk) {
+	rule, problem, target := registry.ReplicaRule(c.Policy), "replicas share a host", "other host"
+	unlabeled := !t.Labeled(c.Chain, rule)
 	var addresses []string
 	for _, member := range f.cfg.Nodes.Members(c) {
-		if member.Good(c.Version) {
+		if member.Good(c.Version) && !(unlabeled && t.Offers(member.Node, rule.Label)) {
 			addresses = append(addresses, member.Address)
 		}
 	}
-	rule, problem, target := registry.ReplicaRule(c.Policy), "replicas share a host", "other host"
 	switch {
-	case !t.Labeled(c.Chain, rule):
+	case unlabeled:
 		problem, target = fmt.Sprintf("replicas are on chunkservers without the label %q", rule.Label), "chunkserver with that label"
 	case rule.PerRack > 0 && t.Spread(c.Chain) == len(c.Chain):
 		problem, target = "replicas share a rack", "other rack"
 	}
 	remedy := "no " + target + " can take it now: bring one back, add space to one, or decommission chunkservers that are gone; nothing is lost"
+	if unlabeled {
+		remedy = labelRemedy
+	}
 	if f.cfg.Repair.Active(c.ID) || f.cfg.Repair.CanRelocate(t, f.tree, c) {
 		remedy = "it is being moved to another " + strings.TrimPrefix(target, "other ") + "; nothing is lost"
 	}

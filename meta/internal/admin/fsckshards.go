@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -78,15 +79,18 @@ func lostShardsRemedy(h health.Shards) string {
 func (f *fsck) addMisplacedShards(t *registry.Topology, h health.Shards, verdict repair.Verdict) {
 	c := h.Chunk
 	holders, problem := c.Coding.Nodes(), "shards share a host"
+	remedy := "no better place can take one now: bring chunkservers back, add some, or add space; nothing is lost"
+	named := holders
 	switch {
 	case verdict == repair.Unlabeled:
 		problem = fmt.Sprintf("shards are on chunkservers without the label %q", c.Policy.Label)
+		named = slices.DeleteFunc(slices.Clone(holders), func(id proto.NodeID) bool { return t.Offers(id, c.Policy.Label) })
+		remedy = labelRemedy
 	case t.Spread(holders) == len(holders):
 		problem = fmt.Sprintf("more than %d shards share a rack", c.Coding.Parity)
 	}
-	remedy := "no better place can take one now: bring chunkservers back, add some, or add space; nothing is lost"
 	if t.Relocatable(holders, coding.Rule(c), coding.ShardBytes(c)) > 0 {
 		remedy = "they are being moved; nothing is lost"
 	}
-	f.add(c, pb.FsckKind_FSCK_MISPLACED, fmt.Sprintf("%s (chunkservers %v)", problem, holders), remedy)
+	f.add(c, pb.FsckKind_FSCK_MISPLACED, fmt.Sprintf("%s (chunkservers %v)", problem, named), remedy)
 }

@@ -3,8 +3,10 @@ package admin
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"runtime/metrics"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -80,6 +82,7 @@ func (s *Service) Status(term context.Context) *pb.StatusReply {
 		SafeMode: s.cfg.InSafeMode(), Repair: s.cfg.Repair.Status(), Rebalancing: rebalancing,
 		Policies: &pb.PolicyStatus{
 			DefaultPolicy: policy.Wire(), Converting: &pb.PolicyAmount{Chunks: counts.Converting, Bytes: counts.ConvertingBytes},
+			Blocked: counts.blocked, Unplaceable: counts.unplaceable, Unlabeled: counts.unlabeled,
 		},
 		Chunks: &pb.ChunkStatus{
 			Total: stats.Chunks, Assigned: stats.Assigned, ToDelete: s.cfg.Collector.Pending(), Misplaced: counts.Misplaced,
@@ -110,7 +113,9 @@ func liveHeap() uint64 {
 // chunkCounts counts committed chunks by condition, and corrupt replicas.
 type chunkCounts struct {
 	repair.Census
-	corrupt uint64
+	corrupt            uint64
+	unlabeled, blocked uint64 // as in pb.PolicyStatus
+	unplaceable        string
 }
 
 // Counting scans every chunk, so a large cluster reuses the result for a while.
@@ -127,14 +132,34 @@ func (s *Service) countChunks(ctx context.Context, total uint64) chunkCounts {
 		return s.counts
 	}
 	var counts chunkCounts
-	topology := s.cfg.Nodes.Topology()
+	topology, lacks := s.cfg.Nodes.Topology(), map[proto.Policy]string{}
 	s.cfg.Store.EachChunk(ctx, func(st *state.State, c state.Chunk) bool {
-		s.cfg.Repair.Count(&counts.Census, topology, st, c, s.cfg.Nodes.Good(c))
+		verdict := s.cfg.Repair.Count(&counts.Census, topology, st, c, s.cfg.Nodes.Good(c))
+		if verdict == repair.Meets || verdict == repair.Missing || !st.HasPolicies() {
+			return true
+		}
+		if _, known := lacks[c.Policy]; !known {
+			lacks[c.Policy] = topology.Lacks(c.Policy, 0)
+		}
+		if verdict.IsConversion() && lacks[c.Policy] != "" {
+			counts.blocked++
+		}
+		if verdict == repair.Unlabeled {
+			counts.unlabeled++
+		}
 		return true
 	})
-	counts.corrupt = s.countCorrupt()
+	counts.corrupt, counts.unplaceable = s.countCorrupt(), joinLacks(lacks)
 	s.counts, s.counted = counts, now
 	return counts
+}
+
+// joinLacks names the first few things that policies lack, in a stable order.
+func joinLacks(lacks map[proto.Policy]string) string {
+	const most = 3
+	list := slices.Compact(slices.Sorted(maps.Values(lacks)))
+	list = slices.DeleteFunc(list, func(text string) bool { return text == "" })
+	return strings.Join(list[:min(len(list), most)], "; ")
 }
 
 // countCorrupt counts the corrupt replicas that await replacement. One on a failed disk cannot be

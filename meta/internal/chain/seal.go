@@ -102,6 +102,8 @@ func DescribeShards(h health.Shards) *pb.Coding {
 			shard.Replica.Address, shard.Version = member.Address, uint64(member.Holds.Version)
 		case member.Presumed || !h.Chunk.Coded():
 			shard.Replica.Address = member.Address
+		default: // an accusation may be withdrawn, and a failed disk may return
+			shard.Corrupt = member.Connected && member.Holds.Corrupt && !member.Holds.Failing
 		}
 		coding.Shards = append(coding.Shards, shard)
 	}

@@ -41,7 +41,7 @@ func (s *Service) Get(ctx context.Context, by state.Cred, target Target, req *pb
 	}
 	reply.Usage = &pb.PolicyUsage{
 		Total: &pb.PolicyAmount{}, Meeting: &pb.PolicyAmount{}, Converting: &pb.PolicyAmount{}, Misplaced: &pb.PolicyAmount{},
-		Degraded: &pb.PolicyAmount{}, OtherPolicy: &pb.PolicyAmount{}, Coded: &pb.PolicyAmount{},
+		Degraded: &pb.PolicyAmount{}, Lost: &pb.PolicyAmount{}, OtherPolicy: &pb.PolicyAmount{}, Coded: &pb.PolicyAmount{},
 	}
 	m := &meter{Service: s, usage: reply.Usage, policy: policy, topology: topology, linked: map[proto.InodeID]bool{}}
 	m.measure(ctx, by, target)
@@ -149,7 +149,9 @@ func (m *meter) count(st *state.State, c state.Chunk, own proto.Policy, bytes ui
 		u.StoredBytes += bytes * uint64(len(c.Coding.Shards)) / uint64(c.Coding.Data)
 	}
 	switch verdict := m.cfg.Repair.Judge(m.topology, st, c, m.cfg.Nodes.Good(c)); {
-	case verdict >= repair.Degraded:
+	case verdict == repair.Missing:
+		add(u.Lost)
+	case verdict == repair.Degraded:
 		add(u.Degraded)
 	case own != m.policy:
 		add(u.OtherPolicy)
