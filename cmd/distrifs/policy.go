@@ -27,7 +27,8 @@ cluster's default.
 
 'set' replaces the whole policy, so an omitted flag takes its default. Existing files keep
 their policy unless you name them or give -r. Their data is converted in the background, at
-the rate of repair. A policy that the cluster cannot place is refused.
+the rate of repair. A policy that the cluster cannot place is refused. The flags of a policy,
+-r and --default come only from the command line, not from the environment or a --config file.
 
 With --erasure K+M, data is written as replicas. An idle chunk of 1 MiB or more then becomes
 K+M shards on as many hosts, of which any M may be lost. The files stay writable.
@@ -41,9 +42,8 @@ distrifs policy get :/archive`,
 	}
 	flags := newPolicyFlags(c.Flags())
 	asJSON := jsonFlag(c)
-	// This runs before flags are taken from the environment, where 'up' may have its own.
 	c.Args = func(c *cobra.Command, args []string) error {
-		switch given := flags.given(append([]string{"recursive", "default"}, settingFlags...)...); {
+		switch given := flags.given(setFlags...); {
 		case len(args) > 0 && args[0] != "set" && args[0] != "get":
 			return cli.Usagef("unknown action %q: expected set or get", args[0])
 		case len(args) == 1:
@@ -55,23 +55,52 @@ distrifs policy get :/archive`,
 	}
 	c.RunE = cli.Run(func(ctx context.Context, args []string) (err error) {
 		r := &policyRun{out: stdout(ctx), asJSON: *asJSON, recursive: flags.recursive}
-		each := r.get
+		passes := []policyPass{r.get}
 		if args[0] == "set" {
 			if r.policy, err = flags.policy(); err != nil {
 				return err
 			}
-			each = r.set
+			passes = []policyPass{resolveForPolicy, r.set}
 		}
-		err = withRemotes(ctx, "policy", args[1:], *master, func(c *client.Client, at location) error {
-			err := each(ctx, c, at)
-			if predates(err) {
-				return fmt.Errorf("the master at %s predates storage policies; upgrade it first", at.master)
-			}
-			return err
-		})
+		err = runPolicyPasses(ctx, args[1:], *master, passes)
 		return finishJSON(r.out, r.asJSON, r.rows, err)
 	})
 	return c
+}
+
+// policyPass is one step of the command, which is taken for every path.
+type policyPass func(context.Context, *client.Client, location) error
+
+// runPolicyPasses begins a pass only if the previous one has succeeded for all paths.
+func runPolicyPasses(ctx context.Context, paths []string, master string, passes []policyPass) error {
+	locations, err := parseRemotes(paths, master)
+	if err != nil {
+		return err
+	}
+	return withConnections("policy", func(conns *connections) error {
+		for _, pass := range passes {
+			err := conns.each(ctx, locations, func(c *client.Client, at location) error {
+				err := pass(ctx, c, at)
+				if predates(err) {
+					return fmt.Errorf("the master at %s predates storage policies; upgrade it first", at.master)
+				}
+				return err
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// resolveForPolicy checks that a path leads to something that has a policy.
+func resolveForPolicy(ctx context.Context, c *client.Client, at location) error {
+	if _, err := c.Stat(ctx, at.path); err != nil {
+		return err
+	}
+	_, err := c.Policy(ctx, at.path)
+	return err
 }
 
 // policyRun is one run of 'policy set' or 'policy get'.
@@ -185,6 +214,7 @@ func printPolicy(w io.Writer, name string, reply *pb.GetPolicyReply) error {
 		{"  to convert", u.GetConverting(), ""},
 		{"  misplaced", u.GetMisplaced(), ", on too few hosts or racks  <---"},
 		{"  degraded", u.GetDegraded(), "; see 'distrifs fsck'  <---"},
+		{"  lost", u.GetLost(), ", which cannot be read; see 'distrifs fsck'  <---"},
 		{"  other policy", u.GetOtherPolicy(), "; 'distrifs policy set -r' converts them"},
 		{"erasure-coded", u.GetCoded(), ""},
 	} {

@@ -3,6 +3,8 @@ package main
 import (
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -18,14 +20,16 @@ func TestPolicyFlags(t *testing.T) {
 	hourly := &proto.Policy{Data: 4, Parity: 2, After: time.Hour}
 	for line, want := range map[string]*proto.Policy{
 		"--default": nil,
-		"--replicas 2 --min-replicas 1 --label ssd": {Replicas: 2, MinReplicas: 1, Label: "ssd"},
-		"--spread Racks":              {Spread: proto.SpreadRack},
-		"--erasure 4+2":               hourly,
-		"--erasure RS(4,2)":           hourly,
-		"--erasure rs-4-2":            hourly,
-		"--erasure 16+4 --after 7d":   {Data: 16, Parity: 4, After: 7 * 24 * time.Hour},
-		"--erasure 2+1 --after 0":     {Data: 2, Parity: 1},
-		"-r --erasure=2+1 --after=0s": {Data: 2, Parity: 1},
+		"--replicas 2 --min-replicas 1 --label ssd":     {Replicas: 2, MinReplicas: 1, Label: "ssd"},
+		"--replicas 2 --label a --replicas 2 --label a": {Replicas: 2, Label: "a"},
+		"--erasure 4+2 --after 60m --after 1h":          hourly,
+		"--spread Racks":                                {Spread: proto.SpreadRack},
+		"--erasure 4+2":                                 hourly,
+		"--erasure RS(4,2)":                             hourly,
+		"--erasure rs-4-2":                              hourly,
+		"--erasure 16+4 --after 7d":                     {Data: 16, Parity: 4, After: 7 * 24 * time.Hour},
+		"--erasure 2+1 --after 0":                       {Data: 2, Parity: 1},
+		"-r --erasure=2+1 --after=0s":                   {Data: 2, Parity: 1},
 	} {
 		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 		f := newPolicyFlags(flags)
@@ -63,6 +67,10 @@ func TestPolicyRefusesBadCommandLines(t *testing.T) {
 		"set :/ --erasure 4+2 --replicas 2":    "at least 3 replicas",
 		"set :/ --spread disk":                 "expected host or rack",
 		"set :/ --label a --label b":           "one --label",
+		"set :/ --replicas 2 --replicas 3":     "already given with another value",
+		"set :/ --erasure 4+2 --erasure 2+1":   "already given with another value",
+		"set :/ --after 1h --after 2h":         "already given with another value",
+		"set :/ --default --default=no":        "already given with another value",
 		"set :/ --label=":                      "must not be empty",
 		"set :/ --label a,\x1b":                `"a,\x1b" is invalid`,
 	} {
@@ -74,6 +82,40 @@ func TestPolicyRefusesBadCommandLines(t *testing.T) {
 		if !cli.IsUsage(err) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("policy %s: got %v, want %q", line, err, want)
 		}
+	}
+}
+
+func TestPolicyComesOnlyFromTheCommandLine(t *testing.T) {
+	config := filepath.Join(t.TempDir(), "settings")
+	if err := os.WriteFile(config, []byte("DISTRIFS_REPLICAS=1\nDISTRIFS_RECURSIVE=yes\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	env := map[string]string{
+		"DISTRIFS_REPLICAS": "1", "DISTRIFS_MIN_REPLICAS": "1", "DISTRIFS_LABEL": "ssd", "DISTRIFS_SPREAD": "rack",
+		"DISTRIFS_ERASURE": "4+2", "DISTRIFS_AFTER": "1h", "DISTRIFS_RECURSIVE": "yes", "DISTRIFS_DEFAULT": "yes", "DISTRIFS_JSON": "yes",
+	}
+	root := rootCommand()
+	if err := root.PersistentFlags().Set("master", "no:where"); err != nil {
+		t.Fatal(err)
+	}
+	err := cli.Execute(t.Context(), root, []string{"policy", "set", ":/", "--config", config}, io.Discard,
+		func(name string) (string, bool) { return env[name], env[name] != "" })
+	if err == nil || !strings.Contains(err.Error(), "missing policy") {
+		t.Errorf("got %v, want a missing policy", err)
+	}
+	if c, _, _ := root.Find([]string{"policy"}); c.Flags().Changed("recursive") || !c.Flags().Changed("json") {
+		t.Error("the environment should set --json, but not -r")
+	}
+}
+
+func TestLostDataIsNotCalledDegraded(t *testing.T) {
+	one := &pb.PolicyAmount{Chunks: 1, Bytes: 1 << 20}
+	policy := proto.Policy{Data: 4, Parity: 2, After: 7 * 24 * time.Hour}.WithDefaults()
+	var out strings.Builder
+	err := printPolicy(&out, "/f", &pb.GetPolicyReply{Policy: policy.Wire(), Usage: &pb.PolicyUsage{Total: one, Lost: one}})
+	text := strings.Join(strings.Fields(out.String()), " ")
+	if err != nil || !strings.Contains(text, "lost 1.0 MiB in 1 chunk") || strings.Contains(text, "degraded") || !strings.Contains(text, "after 7d") {
+		t.Errorf("got %v and\n%s", err, &out)
 	}
 }
 

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"errors"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -23,6 +25,9 @@ type policyFlags struct {
 // settingFlags make up a policy.
 var settingFlags = []string{"replicas", "min-replicas", "label", "spread", "erasure", "after"}
 
+// setFlags are all the flags of 'set'.
+var setFlags = append([]string{"recursive", "default"}, settingFlags...)
+
 func newPolicyFlags(flags *pflag.FlagSet) *policyFlags {
 	f := &policyFlags{flags: flags}
 	flags.BoolVarP(&f.recursive, "recursive", "r", false, "also convert everything below PATH, in the background")
@@ -33,7 +38,32 @@ func newPolicyFlags(flags *pflag.FlagSet) *policyFlags {
 	flags.StringVar(&f.erasure, "erasure", "", "store idle chunks as `K+M` shards: 2 to 16 of data and 1 to 4 of parity")
 	flags.Duration("after", proto.DefaultEncodeAfter, "how long a chunk must be idle before it is erasure-coded; 0s: as soon as possible")
 	flags.BoolVar(&f.toDefault, "default", false, "return PATH to the cluster's default policy; on :/, to that of its first start")
+	for _, name := range setFlags {
+		flag := flags.Lookup(name)
+		cli.CommandLineOnly(flag) // DISTRIFS_REPLICAS and DISTRIFS_LABEL are meant for servers
+		if name != "label" {      // a list, which policy checks
+			flag.Value = &singleValue{Value: flag.Value}
+		}
+	}
 	return f
+}
+
+// singleValue is the value of a flag that may be repeated, but not changed.
+type singleValue struct {
+	pflag.Value
+	given bool
+}
+
+func (v *singleValue) Set(text string) error {
+	before := v.String()
+	if err := v.Value.Set(text); err != nil {
+		return err
+	}
+	if v.given && v.String() != before {
+		return errors.New("it was already given with another value")
+	}
+	v.given = true
+	return nil
 }
 
 // given returns the first of the flags that was set, or "".
@@ -49,6 +79,7 @@ func (f *policyFlags) given(names ...string) string {
 // policy returns the policy that the flags describe, or nil for the default. It leaves the omitted
 // counts to the master.
 func (f *policyFlags) policy() (*proto.Policy, error) {
+	f.labels = slices.Compact(f.labels)
 	switch given := f.given(settingFlags...); {
 	case f.toDefault && given != "":
 		return nil, cli.Usagef("--default and --%s exclude each other", given)

@@ -17,6 +17,10 @@ func TestLocalClusterGrowsIntoErasureCoding(t *testing.T) {
 	l.refused([]string{"/absent", "not found"}, "policy", "get", ":/absent")
 	l.refused([]string{"not a remote path"}, "policy", "get", l.mount)
 	l.Shell(l.mount, "mkdir -p a/b; ln -s a/b link; head -c 2M /dev/urandom | tee ../want >link/file")
+	l.refused([]string{"/absent", "not found"}, "policy", "set", ":/a", ":/absent", "--replicas", "2")
+	if out := l.must("policy", "get", ":/a"); !strings.Contains(out, "the cluster's default") {
+		t.Errorf("a refused command changed /a:\n%s", out)
+	}
 	l.must("down", "--dir", l.dir)
 
 	l.up("--chunkservers", "6")

@@ -174,13 +174,28 @@ func Run(run func(ctx context.Context, args []string) error) func(*cobra.Command
 	return func(c *cobra.Command, args []string) error { return run(c.Context(), args) }
 }
 
+const commandLineAnnotation = "command-line"
+
+// CommandLineOnly keeps the environment and settings files from setting a flag.
+func CommandLineOnly(f *pflag.Flag) {
+	if f.Annotations == nil {
+		f.Annotations = map[string][]string{}
+	}
+	f.Annotations[commandLineAnnotation] = []string{"yes"}
+}
+
+// isSetting reports whether a flag may come from elsewhere than the command line.
+func isSetting(f *pflag.Flag) bool {
+	return f.Name != "help" && f.Name != "version" && f.Annotations[commandLineAnnotation] == nil
+}
+
 // setFromEnvironment sets each flag that the command line omitted from its variable, unless that
 // is empty.
 func setFromEnvironment(flags *pflag.FlagSet, lookup func(string) (string, bool)) (failed error) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		name := variableName(f.Name)
 		text, _ := lookup(name)
-		if text == "" || failed != nil || f.Changed || f.Name == "help" || f.Name == "version" {
+		if text == "" || failed != nil || f.Changed || !isSetting(f) {
 			return
 		}
 		if err := flags.Set(f.Name, text); err != nil {

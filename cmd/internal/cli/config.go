@@ -59,7 +59,7 @@ func LoadConfig(c *cobra.Command, paths ...string) error {
 				return fmt.Errorf("%s: %s has no setting %q%s", line.origin, c.Root().Name(), line.name, suggest(name, known))
 			}
 			f := c.Flags().Lookup(name)
-			if f == nil || overridden[name] || line.value == "" {
+			if f == nil || !isSetting(f) || overridden[name] || line.value == "" {
 				continue
 			}
 			for _, value := range splitPaths(f, line.value) {
@@ -76,7 +76,7 @@ func LoadConfig(c *cobra.Command, paths ...string) error {
 func settingNames(c *cobra.Command) map[string]bool {
 	names := map[string]bool{}
 	add := func(f *pflag.Flag) {
-		if f.Name != "help" && f.Name != "version" && f.Name != configFlag {
+		if isSetting(f) && f.Name != configFlag {
 			names[f.Name] = true
 		}
 	}
