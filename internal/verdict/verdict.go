@@ -162,7 +162,13 @@ func (j *judge) chunks() {
 	}
 }
 
-const checkSites = "Check the labels, hosts and racks in 'distrifs status'. Restart a chunkserver to correct them, or start or add chunkservers."
+// placementRemedy advises on a policy that cannot be placed.
+func (j *judge) placementRemedy() string {
+	if slices.ContainsFunc(j.Nodes, Dead) {
+		return "Start the chunkservers that are down, or add some that suit the policy."
+	}
+	return "Check the labels, hosts and racks in 'distrifs status'. Restart a chunkserver to correct them, or add chunkservers."
+}
 
 // repairRemedy advises on chunks that repair should copy, which may be erasure-coded ones.
 func (j *judge) repairRemedy(coded bool) string {
@@ -176,7 +182,7 @@ func (j *judge) repairRemedy(coded bool) string {
 	case Writable(j.StatusReply) < j.Replicas:
 		return fmt.Sprintf("Start or add chunkservers, or free space: repair needs %d that take new chunks.", j.Replicas)
 	case j.Policies.GetUnplaceable() != "":
-		return "A policy cannot be placed: " + j.Policies.Unplaceable + ". " + checkSites
+		return "A policy cannot be placed: " + j.Policies.Unplaceable + ". " + j.placementRemedy()
 	case coded && slices.ContainsFunc(j.Nodes, Dead):
 		return "Start the chunkservers that are down, or add hosts: each shard of a chunk needs a host of its own."
 	}
@@ -299,7 +305,7 @@ func (j *judge) moves() {
 func (j *judge) conversions() {
 	switch lines := Conversions(j.StatusReply); {
 	case j.Policies.GetBlocked() > 0:
-		j.add(Warning, "policy_blocked", "A conversion cannot finish: "+strings.Join(lines, "; ")+".", checkSites+" Or set another policy.")
+		j.add(Warning, "policy_blocked", "A conversion cannot finish: "+strings.Join(lines, "; ")+".", j.placementRemedy()+" Or set another policy.")
 	case len(lines) > 0:
 		j.add(OK, "policy_conversion", "Converting: "+strings.Join(lines, "; ")+".",
 			"This proceeds in the background. 'distrifs policy get PATH' shows the progress of a tree, and what its policy lacks.")
