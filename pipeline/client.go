@@ -469,11 +469,11 @@ func (c *call) await(ctx context.Context) (int, error) {
 		select {
 		case <-c.wait:
 		case <-ctx.Done():
-			err := c.ended(ctx.Err())
+			err, wait := c.ended(ctx.Err()), c.wait // c may be another's after giveUp
 			if c.conn.giveUp(c) {
 				return 0, err
 			}
-			if over := <-c.wait; !over {
+			if over := <-wait; !over {
 				return 0, err
 			}
 			if c.err == errCallOver {

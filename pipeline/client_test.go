@@ -499,3 +499,15 @@ func TestAWriteWithChecksumsOfItsFirstPieces(t *testing.T) {
 		}
 	}
 }
+
+// The wake-up of a waiter that has given up must not reach the next user of its call, who would take
+// it for success.
+func TestALateWaiterKeepsItsWakeUp(t *testing.T) {
+	abandoned := newCallOf(&Client{})
+	wait := abandoned.wait
+	(&clientConn{pending: map[uint64]*call{1: abandoned}}).letGo(1)
+	abandoned.recycle()
+	if len(abandoned.wait) != 0 || len(wait) != 1 {
+		t.Errorf("the recycled call has %d wake-ups and its former waiter %d", len(abandoned.wait), len(wait))
+	}
+}

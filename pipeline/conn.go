@@ -192,6 +192,7 @@ func (c *clientConn) letGo(id uint64) {
 	if call := c.pending[id]; call != nil {
 		call.nobody = true
 		call.wait <- false
+		call.wait = make(chan bool, 1) // the call may be reused before its waiter has woken
 	}
 }
 
