@@ -32,7 +32,8 @@ var rpcTable = map[string]string{
 		Master/Rmdir Master/Rename Master/GetXattr Master/ListXattr Master/SetXattr Master/RemoveXattr
 		Master/StatFS Master/Open Master/Release Master/SetLock Master/TestLock Master/HandLocks Master/Acquire
 		Master/Reserve Master/ChangeBehind Master/GetChunkLocation Master/AssignChunk Master/Commit
-		Master/Fallocate Master/ReportChainFailure Master/ReportCorrupt Master/CopyRange Recovery/Reclaim`,
+		Master/Fallocate Master/ReportChainFailure Master/ReportCorrupt Master/CopyRange Recovery/Reclaim
+		Policies/SetPolicy Policies/GetPolicy`,
 	"admin": `Master/Status Master/Operate Master/Fsck Masters/Remove Masters/Transfer
 		Backups/Backup Backups/WriteOff Backups/PurgeQuarantine Monitor/Activity Monitor/EndSession Monitor/WebLogin`,
 	"admin master": `Security/CreateToken Security/ListTokens Security/RevokeToken Security/ListIdentities
