@@ -56,13 +56,13 @@ func withinSize(fd int, read readAt) readAt {
 }
 
 // readers starts one reader of each kind on each mount, and a starved one.
-func (s *stress) readers(kinds []func(int) readAt, newStep func(readAt) func() error) {
+func (s *stress) readers(kinds []func(int) readAt, newStep func(mount int, read readAt) func() error) {
 	for mount := range s.dirs {
 		for i, kind := range kinds {
-			s.loop(fmt.Sprint("reader ", i, " on ", mount), normalNice, newStep(kind(s.open(mount, unix.O_RDONLY))))
+			s.loop(fmt.Sprint("reader ", i, " on ", mount), normalNice, newStep(mount, kind(s.open(mount, unix.O_RDONLY))))
 		}
 	}
-	s.loop("starved reader", starvedNice, newStep(byRead(s.open(1, unix.O_RDONLY))))
+	s.loop("starved reader", starvedNice, newStep(1, byRead(s.open(1, unix.O_RDONLY))))
 }
 
 func logByte(off int64) byte { return byte(1 + off%251) }
@@ -71,14 +71,20 @@ func logByte(off int64) byte { return byte(1 + off%251) }
 // the file is also cut now and then.
 func followLog(s *stress, truncate bool) {
 	var size atomic.Int64
-	writers := []int{s.open(0, unix.O_WRONLY|unix.O_APPEND), s.open(0, unix.O_WRONLY), s.open(2, unix.O_WRONLY|unix.O_APPEND)}
+	cuts := make([]atomic.Int64, len(s.dirs)) // by mount; odd during a truncation
+	writers := []struct{ mount, fd int }{
+		{0, s.open(0, unix.O_WRONLY|unix.O_APPEND)}, {0, s.open(0, unix.O_WRONLY)}, {2, s.open(2, unix.O_WRONLY|unix.O_APPEND)},
+	}
 	s.loop("writer", normalNice, func() error {
-		fd, end := writers[rand.N(len(writers))], size.Load()
+		writer := writers[rand.N(len(writers))]
+		fd, end := writer.fd, size.Load()
 		if at, err := unix.Seek(fd, 0, unix.SEEK_END); at != end {
 			return fmt.Errorf("the end is at %d, not at %d (%v)", at, end, err)
 		}
 		if truncate && rand.N(8) == 0 {
 			size.Store(rand.N(end + 1))
+			cuts[writer.mount].Add(1)
+			defer cuts[writer.mount].Add(1)
 			return unix.Ftruncate(fd, size.Load())
 		}
 		line := make([]byte, 1+rand.N(1500))
@@ -93,17 +99,20 @@ func followLog(s *stress, truncate bool) {
 	if truncate { // on any filesystem, that zeroes the pages that a pipe or a mapping refers to
 		kinds = []func(int) readAt{byRead, byRead, byRead}
 	}
-	s.readers(kinds, func(read readAt) func() error {
+	s.readers(kinds, func(mount int, read readAt) func() error {
 		buf := make([]byte, 2*pageSize)
 		return func() error {
 			written := size.Load()
 			off := max(0, written-rand.Int64N(pageSize))
+			before := cuts[mount].Load()
 			n, err := read(buf, off)
 			if err != nil {
 				return err
 			}
+			// As on ext4, a local truncation zeroes the tail of a page that the kernel is copying.
+			overlapsCut := before%2 == 1 || cuts[mount].Load() != before
 			for i, c := range buf[:n] {
-				if c != logByte(off+int64(i)) {
+				if c != logByte(off+int64(i)) && !(c == 0 && overlapsCut) {
 					return fmt.Errorf("byte %d is %d; read up to %d of %d to %d bytes", off+int64(i), c, off+int64(n), written, size.Load())
 				}
 			}
@@ -128,7 +137,7 @@ func overwritePages(s *stress) {
 		written[page].Add(1)
 		return err
 	})
-	s.readers([]func(int) readAt{byRead, bySendfile, byMappingAlone, byMappingAlone}, func(read readAt) func() error {
+	s.readers([]func(int) readAt{byRead, bySendfile, byMappingAlone, byMappingAlone}, func(_ int, read readAt) func() error {
 		buf := make([]byte, 16)
 		return func() error {
 			page := rand.N(len(written))
