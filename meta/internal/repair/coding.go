@@ -2,12 +2,10 @@ package repair
 
 import (
 	"context"
-	"slices"
 
 	"github.com/distrifs/distrifs/meta/internal/coding"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
-	"github.com/distrifs/distrifs/proto"
 )
 
 // Package coding plans the work on coded chunks and their conversions. It is found by the same scan
@@ -100,14 +98,7 @@ func (s *Scheduler) Converted() (encoded, decoded uint64) { return s.cfg.Coding.
 // shardToBalance returns the move of a coded chunk's shard that would help a rebalancing. Its size
 // is 0 if there is none.
 func shardToBalance(t *registry.Topology, c state.Chunk, b imbalance) item {
-	holders := c.Coding.Nodes()
-	at, rule := slices.Index(holders, b.from), coding.Rule(c)
-	fits := at >= 0 && slices.ContainsFunc(b.to, func(node proto.NodeID) bool {
-		after := slices.Clone(holders)
-		after[at] = node
-		return !slices.Contains(holders, node) && t.Labeled(after[at:at+1], rule) && t.Preserves(holders, after, rule)
-	})
-	if !fits {
+	if !b.canMove(t, c.Coding.Nodes(), coding.Rule(c)) {
 		return item{}
 	}
 	return item{chunk: c.ID, task: coding.Move, bytes: coding.ShardBytes(c), from: b.from, to: b.to}

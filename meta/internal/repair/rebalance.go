@@ -154,19 +154,23 @@ func (s *Scheduler) movable(ctx context.Context, b imbalance) (batch []item, mor
 
 // replicaToBalance is shardToBalance for a chunk with a chain.
 func (s *Scheduler) replicaToBalance(topology *registry.Topology, st *state.State, c state.Chunk, b imbalance) item {
-	at := slices.Index(c.Chain, b.from)
-	if !c.Committed || at < 0 {
-		return item{}
-	}
-	after := slices.Clone(c.Chain)
-	fits := slices.ContainsFunc(b.to, func(node proto.NodeID) bool {
-		after[at] = node
-		return !slices.Contains(c.Chain, node) && topology.Labeled(after[at:at+1], rule(c)) && topology.Preserves(c.Chain, after, rule(c))
-	})
-	if !fits {
+	if !c.Committed || !b.canMove(topology, c.Chain, rule(c)) {
 		return item{}
 	}
 	return item{chunk: c.ID, good: replicas(c), bytes: s.Length(st, c), from: b.from, to: b.to}
+}
+
+// canMove reports whether the copy on b.from can go to one of b.to and still follow the rule.
+func (b imbalance) canMove(t *registry.Topology, holders []proto.NodeID, rule registry.Rule) bool {
+	at := slices.Index(holders, b.from)
+	if at < 0 {
+		return false
+	}
+	after := slices.Clone(holders)
+	return slices.ContainsFunc(b.to, func(node proto.NodeID) bool {
+		after[at] = node
+		return !slices.Contains(holders, node) && t.Labeled(after[at:at+1], rule) && t.Preserves(holders, after, rule)
+	})
 }
 
 func largest(items []item) []item {
