@@ -45,7 +45,8 @@ distrifs down`,
 		}
 	}
 	group("Local Cluster Commands:", upCommand(), downCommand())
-	group("Monitoring Commands:", healthCommand(master), topCommand(master), eventsCommand(master), doctorCommand(master), webCommand(master))
+	group("Monitoring Commands:", healthCommand(master), topCommand(master), eventsCommand(master), doctorCommand(master), webCommand(master),
+		benchCommand())
 	group("Administration Commands:", statusCommand(master), mastersCommand(master), dfCommand(master), fsckCommand(master), policyCommand(master),
 		decommissionCommand(master), maintenanceCommand(master), rebalanceCommand(master), featureLevelCommand(master),
 		sessionsCommand(master))

@@ -1,0 +1,77 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+
+	"github.com/dustin/go-humanize"
+	"golang.org/x/sys/unix"
+)
+
+// withBenchDirs makes a new directory, calls run with its path on each mount, and removes it.
+func withBenchDirs(mounts []string, space int64, run func(dirs []string) error) (err error) {
+	var resolved []string // without symlinks, after which ".." could not be cleaned lexically
+	for _, mount := range mounts {
+		path, err := filepath.EvalSymlinks(mount)
+		if err == nil {
+			err = checkBenchMount(mount, space)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", printable(mount), withoutPath(err))
+		}
+		resolved = append(resolved, path)
+	}
+	// Output to a closed pipe or terminal must fail, and not kill the process before the removal.
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGPIPE, syscall.SIGHUP)
+	defer signal.Stop(signals)
+
+	dir, err := os.MkdirTemp(resolved[0], "distrifs-bench-")
+	if err != nil {
+		return fmt.Errorf("%s: cannot create a directory: %w", printable(mounts[0]), withoutPath(err))
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	dirs := []string{dir}
+	for i, mount := range mounts[1:] {
+		second := filepath.Join(resolved[i+1], filepath.Base(dir))
+		if _, err := os.Stat(second); err != nil {
+			return fmt.Errorf("%s and %s are not the same directory of one filesystem", printable(mounts[0]), printable(mount))
+		}
+		dirs = append(dirs, second)
+	}
+	return run(dirs)
+}
+
+func checkBenchMount(mount string, space int64) error {
+	info, err := os.Stat(mount)
+	if err != nil {
+		return err
+	}
+	if !info.IsDir() {
+		return syscall.ENOTDIR
+	}
+	if err := unix.Access(mount, unix.W_OK|unix.X_OK); err != nil {
+		return err // read-only, or no permission
+	}
+	var fs unix.Statfs_t
+	if err := unix.Statfs(mount, &fs); err != nil {
+		return err
+	}
+	// Some filesystems report no capacity at all.
+	if free := fs.Bavail * uint64(fs.Bsize); fs.Blocks > 0 && free < uint64(space) {
+		return fmt.Errorf("not enough space: the workloads need %s, and %s is free; lower --size",
+			humanize.IBytes(uint64(space)), humanize.IBytes(free))
+	}
+	return nil
+}
+
+func withoutPath(err error) error {
+	if pathErr, ok := errors.AsType[*os.PathError](err); ok {
+		return pathErr.Err
+	}
+	return err
+}
