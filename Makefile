@@ -98,12 +98,12 @@ bench-erasure:
 	test/deps test
 	$(GO) test -run '^$$' -bench Erasure -benchtime 1x -timeout 30m ./test/bench -erasure.rounds $(or $(ROUNDS),3) -erasure.mib $(or $(MIB),768)
 
-# Beside MooseFS and GlusterFS, of Debian's packages, SeaweedFS if `weed` is installed and CubeFS if `cfs-server`
-# and `cfs-client` are, in one run: needs root.
-# PEERS="-only seq,rand -seconds 3", for example.
+# DistriFS beside MooseFS, GlusterFS and CephFS, across network namespaces; needs root. Rewrites the
+# figures in README.md and docs/PERFORMANCE.md, unless options such as PEERS="-only seq" narrow it.
 bench-peers: build
 	test/deps peers
-	$(GO) run ./test/peers $(PEERS)
+	$(GO) build -o bin/bench-peers ./test/peers
+	bin/bench-peers $(PEERS)
 
 lint: lint-source
 	$(GO) test -count=1 ./test/lint

@@ -1,19 +1,25 @@
-// Command peers measures DistriFS beside MooseFS, GlusterFS, SeaweedFS and CubeFS, in one run on one machine,
-// and prints one table, ratios first: to the best peer of each row, then to every one.
-// `make bench-peers` runs it; continuous integration does not.
+// Command peers measures DistriFS beside MooseFS, GlusterFS and CephFS, and writes the tables and
+// the chart that README.md and docs/PERFORMANCE.md show. `make bench-peers` runs it as root; see
+// "Running the benchmarks" in docs/PERFORMANCE.md. The workloads are in internal/workload.
 //
-// Each filesystem keeps three copies on three servers of its own on this machine, with
-// default settings and its store in --store (default /dev/shm: what is measured is the
-// software, not a disk). Nothing of a peer is built here: Debian's packages
-// moosefs-master, moosefs-chunkserver, moosefs-client, moosefs-cli and glusterfs-server
-// are used, and of the PATH weed (Debian has none, conda-forge has) and CubeFS's cfs-server
-// and cfs-client (neither has them: build them from its source). The scripts beside this
-// file start them in a network of their own and stop them again. A peer that is not
-// installed is left out.
+// # Method
 //
-// The workloads know nothing of what serves a folder: --dir NAME=FOLDER measures any
-// other mounted filesystem as well. Each one runs on all filesystems before the next
-// begins, so that a slow minute of the machine hurts all; what keeps the machine busy
-// when nobody asks for anything (MooseFS) stands still meanwhile. "Cold" ones come after a remount
-// and with the kernel's caches dropped, three times; the median counts. Ratios compare; figures of different runs do not.
+// Every server and client is on a host of its own: a network namespace on a bridge with no uplink.
+// Each system keeps three copies, and has stock settings except where its file says otherwise.
+//
+// Only one system runs at a time. Each round starts every system afresh, and in another order. A
+// figure is the median of the rounds. Nothing is measured twice in a round, and a workload that
+// fails in any round has no figure.
+//
+// # Cleanup
+//
+// The program runs itself again as the init process of new PID and mount namespaces. When that
+// process ends, for whatever reason, the kernel ends the servers and removes their mounts and
+// hosts. The outer process then removes the stores. Between systems, the inner process kills the
+// processes on its hosts by pid.
+//
+// # Results
+//
+// A run saves its samples as JSON after every measurement. Rendering reads only that file, so the
+// tables can change without measuring again.
 package main

@@ -1,0 +1,270 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/distrifs/distrifs/internal/workload"
+)
+
+// markdown returns the section of a run, without the scaling table.
+func (r *results) markdown() string {
+	single, shared := r.measured(singleClient...), r.measured(workload.Shared)
+	return paragraphs(
+		wrap(r.conditions(), ""),
+		r.comparison("One client", single), r.directNote(),
+		r.comparison("Two clients", shared), r.failureNote(),
+		r.latencyTable())
+}
+
+func paragraphs(parts ...string) string {
+	return strings.Join(slices.DeleteFunc(parts, func(p string) bool { return p == "" }), "\n")
+}
+
+// wrap breaks prose at the manual's width, and indents all lines but the first.
+func wrap(text, indent string) string {
+	const width = 100
+	var out, line string
+	for _, word := range strings.Fields(text) {
+		switch {
+		case line == "":
+			line = word
+		case utf8.RuneCountInString(line+" "+word) > width:
+			out, line = out+line+"\n", indent+word
+		default:
+			line += " " + word
+		}
+	}
+	return out + line + "\n"
+}
+
+func tableRow(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
+
+// tableHead aligns the first columns to the left, and the others to the right.
+func tableHead(left int, titles ...string) string {
+	return tableRow(titles...) + "|" + strings.Repeat("---|", left) + strings.Repeat("--:|", len(titles)-left) + "\n"
+}
+
+// perSystem returns a text for each column.
+func (r *results) perSystem(text func(system string) string) (cells []string) {
+	for _, s := range r.Systems {
+		cells = append(cells, text(s.Name))
+	}
+	return cells
+}
+
+func (r *results) titles() []string { return r.perSystem(func(name string) string { return name }) }
+
+// cells returns a row's text for each column.
+func (r *results) cells(row string, format func(cell) string) []string {
+	return r.perSystem(func(system string) string { return r.cell(system, row).text(format) })
+}
+
+func (c cell) text(format func(cell) string) string {
+	switch {
+	case c.rounds == 0:
+		return ""
+	case c.failed > 0:
+		return "failed"
+	}
+	return format(c)
+}
+
+func figure(c cell) string { return workload.FormatValue(c.Value) }
+
+func ratioText(ratio float64) string {
+	switch {
+	case ratio == 0:
+		return ""
+	case ratio < 0.01:
+		return fmt.Sprintf("%.1g", ratio)
+	}
+	return fmt.Sprintf("%.2f", ratio)
+}
+
+func (r *results) conditions() string {
+	store := "on one disk"
+	if r.InMemory {
+		store = "in memory"
+	}
+	text := fmt.Sprintf("Measured on %s in %.0f min, with %d cores, Linux %s and stores %s. Rounds: %d. Timed workloads: %g s. Largest file: %d MiB.",
+		r.Date, r.Minutes, r.Cores, r.Kernel, store, r.Rounds, r.Seconds, r.SizeMiB)
+	if trip := r.cell(reference, roundTripRow); r.DelayMs > 0 && trip.valid() {
+		text += fmt.Sprintf(" Delay: %d ms each way, for an idle round trip of %.1f ms.", r.DelayMs, trip.Value)
+	}
+	var versions []string
+	for _, s := range r.Systems {
+		if s.Version != "" && (!s.Ours || s.Name == reference) {
+			versions = append(versions, s.Name+" "+s.Version)
+		}
+	}
+	if len(versions) > 0 {
+		text += " Versions: " + strings.Join(versions, ", ") + "."
+	}
+	if !r.Complete {
+		text += " **The run is incomplete.**"
+	}
+	return text
+}
+
+// rowsOf returns the rows that a workload has, and their labels.
+func (r *results) rowsOf(w *workload.Workload) (rows, labels []string) {
+	if !w.In(workload.DirectWrite) {
+		return []string{w.Name}, []string{w.Name}
+	}
+	rows, labels = []string{w.Name}, []string{w.Name + " †"}
+	if r.has(strictRow(w.Name)) {
+		rows, labels = append(rows, strictRow(w.Name)), append(labels, "… with `"+strictDirect+"`")
+	}
+	return rows, labels
+}
+
+// syncWorkload is the row beside which the table says which systems sync.
+const syncWorkload = "fsync_write_4k"
+
+func (r *results) comparison(title string, list []*workload.Workload) string {
+	if len(list) == 0 {
+		return ""
+	}
+	line := func(label, unit string, cells []string, ratio string) []string {
+		return slices.Concat([]string{label, unit}, cells, []string{ratio})
+	}
+	table := tableHead(2, line(title, "Unit", r.titles(), "Ratio")...)
+	hasStrict := false
+	for _, w := range list {
+		rows, labels := r.rowsOf(w)
+		hasStrict = hasStrict || len(rows) > 1
+		for i, row := range rows {
+			table += tableRow(line(labels[i], w.Unit, r.cells(row, figure), ratioText(r.ratio(reference, row, w)))...)
+		}
+		if w.Name == syncWorkload && r.has(syncsRow) {
+			table += tableRow(line("… syncs every copy?", "calls", r.cells(syncsRow, syncVerdict), "")...)
+		}
+	}
+	means := func(label string, strict bool) string {
+		mean := func(system string) string { return ratioText(r.mean(system, list, strict)) }
+		cells := r.perSystem(func(system string) string {
+			if strict && !slices.ContainsFunc(r.Systems, func(c column) bool { return c.Name == system && c.Ours }) {
+				return ""
+			}
+			return mean(system)
+		})
+		return tableRow(line(label, "", cells, bold(mean(reference)))...)
+	}
+	if r.mean(reference, list, false) > 0 {
+		table += means("**Geometric mean of the ratios**", false)
+		if hasStrict {
+			table += means("… with `"+strictDirect+"`", true)
+		}
+	}
+	return table
+}
+
+func bold(text string) string {
+	if text == "" {
+		return ""
+	}
+	return "**" + text + "**"
+}
+
+func syncVerdict(c cell) string {
+	if c.Value >= copies {
+		return fmt.Sprintf("yes (%.1f)", c.Value)
+	}
+	return fmt.Sprintf("no (%.1f)", c.Value)
+}
+
+func (r *results) directNote() string {
+	if len(r.measured(workload.DirectWrite)) == 0 {
+		return ""
+	}
+	return wrap("† DistriFS and MooseFS buffer `O_DIRECT` writes in the client. With `-o "+strictDirect+
+		"`, a write returns only when the replicas have it; that row's ratio is to the best peer of the row above.", "")
+}
+
+func (r *results) failureNote() string {
+	var notes []string
+	for _, system := range r.Systems {
+		var failures []string
+		for _, w := range r.measured(append([]string{workload.Shared, workload.Scaling}, singleClient...)...) {
+			for _, row := range []string{w.Name, strictRow(w.Name)} {
+				c, reason := r.cell(system.Name, row), "an error"
+				if c.stale == c.failed {
+					reason = workload.ErrStale.Error()
+				}
+				if c.failed > 0 {
+					failures = append(failures, fmt.Sprintf("%s (%s in %d of %d rounds)", row, reason, c.failed, c.rounds))
+				}
+			}
+		}
+		if len(failures) > 0 {
+			notes = append(notes, wrap(fmt.Sprintf("- %s failed %s.", system.Name, strings.Join(failures, ", ")), "  "))
+		}
+	}
+	return strings.Join(notes, "")
+}
+
+func (r *results) latencyTable() string {
+	list := r.measured(workload.Data)
+	if len(list) == 0 {
+		return ""
+	}
+	percentiles := func(c cell) string { return workload.FormatValue(c.P50) + " / " + workload.FormatValue(c.P99) }
+	table := tableHead(1, append([]string{"Latency in µs, p50 / p99"}, r.titles()...)...)
+	for _, w := range list {
+		rows, labels := r.rowsOf(w)
+		for i, row := range rows {
+			table += tableRow(append([]string{labels[i]}, r.cells(row, percentiles)...)...)
+		}
+	}
+	return table
+}
+
+func (r *results) scalingTable() string {
+	share := func(c cell) string { return fmt.Sprintf("%.1f%%", 100*c.SlowestShare) }
+	var rows string
+	for _, w := range r.measured(workload.Scaling) {
+		for _, s := range r.Systems {
+			two, many := r.cell(s.Name, w.Name), r.cell(s.Name, workload.WithManyMounts(w.Name))
+			if many.rounds == 0 {
+				continue
+			}
+			ratio := ""
+			if two.Value > 0 {
+				ratio = ratioText(many.Value / two.Value)
+			}
+			rows += tableRow(w.Name, s.Name, two.text(figure), many.text(figure), ratio, two.text(share), many.text(share))
+		}
+	}
+	if rows == "" {
+		return ""
+	}
+	many := fmt.Sprint(workload.ManyMounts)
+	return tableHead(2, "Workload", "System", "2 mounts, ops/s", many+" mounts, ops/s", "Ratio", "Slowest of 2", "Slowest of "+many) + rows
+}
+
+// headline returns the README's item on speed.
+func (r *results) headline() string {
+	single, shared := r.measured(singleClient...), r.measured(workload.Shared)
+	var peers []string
+	for _, s := range r.Systems {
+		if !s.Ours {
+			peers = append(peers, cmp.Or(productNames[s.Name], s.Name))
+		}
+	}
+	text := fmt.Sprintf("- **Speed:** %.1f times the best of %s with one client (%.1f with unbuffered `O_DIRECT`), and %.1f times with two clients on the same files.",
+		r.mean(reference, single, false), english.WordSeries(peers, "and"), r.mean(reference, single, true), r.mean(reference, shared, false))
+	text += fmt.Sprintf(" These are geometric means of %d and %d [workloads](docs/PERFORMANCE.md#throughput), with three replicas and one master.", len(single), len(shared))
+	if slices.ContainsFunc(r.Samples, func(s sample) bool { return s.System == reference && s.Error != "" }) {
+		text += " They leave out workloads that DistriFS failed."
+	}
+	text += fmt.Sprintf(" The hosts were network namespaces on one %d-core machine, with data in memory, so a real cluster differs.", r.Cores)
+	return wrap(text, "  ") + "\n  ![Speed relative to the best peer](" + resultsDir + "/" + chartFile + ")\n"
+}
+
+var productNames = map[string]string{"moosefs": "MooseFS", "glusterfs": "GlusterFS", "cephfs": "CephFS"}

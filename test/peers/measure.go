@@ -1,0 +1,179 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/workload"
+)
+
+// task is a workload with the options of its mounts.
+type task struct {
+	*workload.Workload
+	options string
+}
+
+func (t task) row() string {
+	if t.options == strictDirect {
+		return strictRow(t.Name)
+	}
+	return t.Name
+}
+
+// tasksFor returns what a system runs in a round.
+func tasksFor(s *system, list []*workload.Workload) []task {
+	var plain, strict []task
+	for _, w := range list {
+		supported := w.Mounts <= 2 || s.ours
+		if s.external != nil {
+			supported = w.Mounts <= len(s.external)
+		}
+		if supported {
+			plain = append(plain, task{w, ""})
+		}
+		if s.ours && w.In(workload.DirectWrite) {
+			strict = append(strict, task{w, strictDirect})
+		}
+	}
+	// The strict tasks follow the other data workloads, so that they meet the same files and caches.
+	end := slices.IndexFunc(plain, func(t task) bool { return !t.In(workload.Data) })
+	if end < 0 {
+		end = len(plain)
+	}
+	return slices.Insert(plain, end, strict...)
+}
+
+// orderOf rotates the systems, so that each meets another part of each round.
+func orderOf(systems []*system, round, rounds int) []*system {
+	n := len(systems)
+	first := round * n / min(rounds, n) % n
+	return slices.Concat(systems[first:], systems[:first])
+}
+
+func checkPrograms(o *options) error {
+	programs := []string{"ip", "nsenter", "strace"}
+	if o.delay > 0 {
+		programs = append(programs, "vde_switch", "wirefilter")
+	}
+	for _, s := range o.systems {
+		programs = append(programs, s.programs...)
+	}
+	for _, program := range programs {
+		if _, err := exec.LookPath(program); err != nil {
+			return fmt.Errorf("%s is not installed; run test/deps peers, or select other systems with -systems", program)
+		}
+	}
+	return workload.CheckPrograms(o.workloads)
+}
+
+// runner measures, and saves the results after each sample.
+type runner struct {
+	*options
+	results *results
+	dir     string
+	started time.Time
+	round   int // from 1
+}
+
+func measureAll(ctx context.Context, o *options, dir string) error {
+	if err := checkPrograms(o); err != nil {
+		return err
+	}
+	r := &runner{options: o, results: newResults(o), dir: dir, started: time.Now()}
+	if err := r.results.save(o.out); err != nil {
+		return err
+	}
+	fmt.Fprintln(os.Stderr, "Saving the results in", o.out)
+	for r.round = 1; r.round <= o.rounds; r.round++ {
+		for _, s := range orderOf(o.systems, r.round-1, o.rounds) {
+			if err := r.measureSystem(ctx, s); err != nil {
+				return fmt.Errorf("%s: %w; print the results so far with -render %s", s.name, err, o.out)
+			}
+		}
+	}
+	r.results.Complete = true
+	return r.results.save(o.out)
+}
+
+// measureSystem runs one round on a system. If a workload hangs or a server dies, that workload has
+// failed, and the rest run on a new cluster.
+func (r *runner) measureSystem(ctx context.Context, s *system) error {
+	for tasks, first := tasksFor(s, r.workloads), true; len(tasks) > 0; first = false {
+		l, err := startLab(ctx, s, r.options, filepath.Join(r.dir, s.name))
+		if err == nil && first && s.external == nil {
+			err = r.probe(l)
+		}
+		for healthy := true; err == nil && healthy && len(tasks) > 0; tasks = tasks[1:] {
+			result, failure := r.measure(l, tasks[0])
+			if ctx.Err() == nil {
+				err = r.record(l, tasks[0].row(), tasks[0].Unit, result, failure)
+			}
+			healthy = l.ctx.Err() == nil && l.failure.Load() == nil
+		}
+		if ctx.Err() != nil {
+			err = errors.New("interrupted")
+		}
+		if err = errors.Join(err, l.stop()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// probe records the facts that explain the figures.
+func (r *runner) probe(l *lab) error {
+	milliseconds, err := roundTrip(l.clients[0], l.data[0])
+	if err := r.record(l, roundTripRow, "ms", workload.Result{Value: milliseconds}, err); err != nil {
+		return err
+	}
+	syncs, err := l.syncsPerFsync()
+	return r.record(l, syncsRow, "calls", workload.Result{Value: syncs}, err)
+}
+
+func (r *runner) measure(l *lab, t task) (workload.Result, error) {
+	limit := time.Minute*time.Duration(1+r.config.Size>>27) + 2*r.config.Duration // a minute per 128 MiB
+	watchdog := time.AfterFunc(limit, func() { l.cancel(fmt.Errorf("no result within %v", limit)) })
+	defer watchdog.Stop()
+	if err := l.setMounts(t.Mounts, t.options); err != nil {
+		l.cancel(err)
+		return workload.Result{}, err
+	}
+	result, err := t.Measure(l.ctx, l.work, func() error {
+		if t.Cold {
+			if err := l.remount(); err != nil {
+				l.cancel(err)
+				return err
+			}
+			if err := workload.DropCaches(); err != nil {
+				return err
+			}
+		}
+		// Written data is held by three servers, the client and the buffers between them.
+		return touchMemory(int(max(256<<20, 5*t.Bytes)))
+	})
+	if failure := l.failure.Load(); failure != nil { // with fewer servers, a figure would be unfair
+		return workload.Result{}, *failure
+	}
+	return result, err
+}
+
+func (r *runner) record(l *lab, row, unit string, result workload.Result, failure error) error {
+	s := sample{Round: r.round, System: l.system.name, Row: row, Result: result}
+	text := workload.FormatValue(result.Value) + " " + unit
+	if failure != nil {
+		s.Result, s.Stale = workload.Result{}, errors.Is(failure, workload.ErrStale)
+		s.Error = strings.ReplaceAll(failure.Error(), l.dir+"/", "")
+		text = "failed: " + s.Error
+	}
+	elapsed := time.Since(r.started)
+	fmt.Fprintf(os.Stderr, "%6.1fs round %d %-19s %-32s %s\n", elapsed.Seconds(), r.round, s.System, row, text)
+	r.results.Samples, r.results.Minutes = append(r.results.Samples, s), elapsed.Round(6*time.Second).Minutes()
+	return r.results.save(r.out)
+}

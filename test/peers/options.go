@@ -1,0 +1,152 @@
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/internal/workload"
+)
+
+// The kinds of run. Each has its own defaults, and its own section in the manual.
+const (
+	kindMemory = "memory"
+	kindDelay  = "delay"
+	kindDisk   = "disk"
+)
+
+// presets keep a run short. With a delay or a disk, it has only the workloads that those affect most.
+var presets = map[string]struct {
+	only    string
+	seconds float64
+	scale   int
+}{
+	kindMemory: {"", 2, 20},
+	kindDelay:  {"shared,rand_write_4k_direct", 1, 2},
+	kindDisk:   {"seq_write,seq_read_cold,fsync_write_4k,small_write_4k_1p,sqlite", 2, 20},
+}
+
+type options struct {
+	store, bin, out string
+	delay           time.Duration
+	rounds          int
+	render, publish bool
+	files           []string // to render
+
+	kind      string
+	config    workload.Config
+	workloads []*workload.Workload
+	systems   []*system
+}
+
+func parseOptions(args []string, output io.Writer) (*options, error) {
+	o := &options{}
+	flags := flag.NewFlagSet("bench-peers", flag.ContinueOnError)
+	flags.SetOutput(output)
+	flags.StringVar(&o.store, "store", "/dev/shm", "`directory` in which the servers keep their data")
+	flags.DurationVar(&o.delay, "delay", 0, "one-way delay of each client's link, in whole milliseconds")
+	flags.StringVar(&o.bin, "bin", "bin", "`directory` of the DistriFS programs")
+	flags.IntVar(&o.rounds, "rounds", 3, "number of rounds; the tables have medians")
+	names := flags.String("systems", "", "comma-separated `list` of systems (default: all)")
+	only := flags.String("only", "", "comma-separated `list` of workload groups and name prefixes (default: by kind of run)")
+	seconds := flags.Float64("seconds", 0, "length of the timed workloads (default 2; 1 with -delay)")
+	scale := flags.Int("scale", 0, "size of the other workloads, in `percent` of a 1 GiB file (default 20; 2 with -delay)")
+	flags.StringVar(&o.out, "out", "", "`file` for the raw results (default bin/bench-peers-KIND-TIME.json)")
+	flags.BoolVar(&o.render, "render", false, "do not measure; print the tables of the given result files, or without any rewrite the manual from docs/bench")
+	flags.BoolVar(&o.publish, "publish", false, "copy the results to docs/bench and rewrite the manual (default: true for a run with the default systems, workloads and sizes)")
+	flags.Func("scripts", "no longer has an effect", func(string) error {
+		fmt.Fprintln(output, "bench-peers: -scripts has no effect: the program starts the systems itself")
+		return nil
+	})
+	var external []*system
+	flags.Func("dir", "`NAME=DIR[,SECOND]`: also measure this mounted directory; may be repeated", func(value string) error {
+		s, err := externalSystem(value)
+		external = append(external, s)
+		return err
+	})
+	if err := flags.Parse(args); err != nil {
+		return nil, err
+	}
+	if o.files = flags.Args(); o.render {
+		return o, nil
+	}
+	given := map[string]bool{}
+	flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
+	if !given["publish"] {
+		o.publish = !slices.ContainsFunc([]string{"systems", "only", "rounds", "seconds", "scale", "dir", "bin"}, func(name string) bool { return given[name] })
+	}
+
+	var err error
+	if o.kind, err = kindOf(o.store, o.delay); err != nil {
+		return nil, err
+	}
+	preset := presets[o.kind]
+	if !given["only"] {
+		*only = preset.only
+	}
+	if !given["seconds"] {
+		*seconds = preset.seconds
+	}
+	if !given["scale"] {
+		*scale = preset.scale
+	}
+	switch {
+	case len(o.files) > 0:
+		return nil, fmt.Errorf("unexpected argument %q", o.files[0])
+	case o.rounds < 1 || *scale < 1 || !(*seconds > 0):
+		return nil, errors.New("-rounds, -scale and -seconds must be positive")
+	case o.delay < 0 || o.delay%time.Millisecond != 0:
+		return nil, errors.New("-delay must be a whole number of milliseconds")
+	}
+	o.config = workload.Config{Duration: time.Duration(*seconds * float64(time.Second)), Size: int64(*scale) * 1024 / 100 << 20}
+	if o.workloads, err = workload.Select(workload.All(o.config), *only); err != nil {
+		return nil, fmt.Errorf("-only: %w", err)
+	}
+	if o.out == "" {
+		o.out = fmt.Sprintf("bin/bench-peers-%s-%s.json", o.kind, time.Now().Format("20060102-150405"))
+	}
+	o.systems, err = selectSystems(*names, external)
+	return o, err
+}
+
+func kindOf(store string, delay time.Duration) (string, error) {
+	inMemory, err := isTmpfs(store)
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("-store %s: %w", store, err)
+	case delay > 0:
+		return kindDelay, nil
+	case inMemory:
+		return kindMemory, nil
+	}
+	return kindDisk, nil
+}
+
+func isTmpfs(dir string) (bool, error) {
+	var fs unix.Statfs_t
+	err := unix.Statfs(dir, &fs)
+	return fs.Type == unix.TMPFS_MAGIC, err
+}
+
+// paths returns the files and directories that a run must be able to reach.
+func (o *options) paths() []string {
+	paths := []string{".", o.store, o.bin, o.out}
+	for _, s := range o.systems {
+		paths = append(paths, s.external...)
+	}
+	return paths
+}
+
+func externalSystem(value string) (*system, error) {
+	name, dirs, _ := strings.Cut(value, "=")
+	if name == "" || dirs == "" {
+		return nil, errors.New("expected NAME=DIR")
+	}
+	return &system{name: name, external: strings.Split(dirs, ",")}, nil
+}

@@ -1,0 +1,74 @@
+package main
+
+import (
+	"io"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/distrifs/distrifs/internal/workload"
+)
+
+func parse(args string) (*options, error) { return parseOptions(strings.Fields(args), io.Discard) }
+
+func TestInvalidOptions(t *testing.T) {
+	for args, want := range map[string]string{
+		"-systems distrifs,seaweedfs": "seaweedfs is no longer supported",
+		"-systems nfs":                `unknown system "nfs"`,
+		"-dir cephfs=/mnt":            "named twice",
+		"-dir /mnt":                   "expected NAME=DIR",
+		"-only speed":                 `no workload matches "speed"`,
+		"-rounds 0":                   "must be positive",
+		"-delay 1500us":               "whole number of milliseconds",
+		"-store /absent":              "no such file",
+		"results.json":                "unexpected argument",
+	} {
+		if _, err := parse(args); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", args, err, want)
+		}
+	}
+}
+
+func TestOnlyFullRunsArePublished(t *testing.T) {
+	for args, want := range map[string]bool{
+		"": true, "-delay 1ms": true, "-store .": true, "-scripts x": true, "-publish=false": false,
+		"-only seq": false, "-rounds 1": false, "-systems distrifs": false, "-scale 50 -publish": true,
+	} {
+		if o, err := parse(args); err != nil || o.publish != want {
+			t.Errorf("%q: %+v, %v", args, o, err)
+		}
+	}
+}
+
+func TestEachRoundStartsWithAnotherSystem(t *testing.T) {
+	all := allSystems()
+	for n := 2; n <= len(all); n++ {
+		for rounds := 2; rounds <= n; rounds++ {
+			firsts := map[*system]bool{}
+			for round := range rounds {
+				firsts[orderOf(all[:n], round, rounds)[0]] = true
+			}
+			if len(firsts) != rounds {
+				t.Errorf("%d rounds of %d systems start with %d of them", rounds, n, len(firsts))
+			}
+		}
+	}
+}
+
+func TestOnlyDistriFSRunsStrictAndScalingRows(t *testing.T) {
+	list, _ := workload.Select(workload.All(workload.Config{}), "mixed,append_both")
+	const mixed = "mixed_70_30_4k_direct_4j"
+	for s, want := range map[*system][]string{
+		distrifs(reference, 1, false): {mixed, mixed + "_strict", "append_both", "append_both_8m"},
+		moosefs():                     {mixed, "append_both"},
+		{external: []string{"/mnt"}}:  {mixed},
+	} {
+		var rows []string
+		for _, task := range tasksFor(s, list) {
+			rows = append(rows, task.row())
+		}
+		if !slices.Equal(rows, want) {
+			t.Errorf("%s runs %v, want %v", s.name, rows, want)
+		}
+	}
+}

@@ -1,0 +1,123 @@
+package main
+
+import (
+	"encoding/xml"
+	"errors"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/distrifs/distrifs/internal/workload"
+)
+
+func exampleResults() *results {
+	r := &results{Kind: kindMemory, Complete: true, Systems: []column{
+		{Name: reference, Ours: true}, {Name: "variant", Ours: true}, {Name: "one"}, {Name: "two"},
+	}}
+	const stale = -1
+	for row, systems := range map[string][][]float64{
+		"seq_write":                   {{1, 900, 800}, {1600}, {100}, {200}},
+		"untar":                       {{1}, {2}, {2}, {3}},
+		"rand_write_4k_direct":        {{800}, {800}, {100}, {50}},
+		"rand_write_4k_direct_strict": {{100}, {100}},
+		"append_both":                 {{300}, {300}, {100}, {900, stale, 900}},
+		"append_both_8m":              {{450}},
+	} {
+		for i, rounds := range systems {
+			for round, value := range rounds {
+				s := sample{Round: round + 1, System: r.Systems[i].Name, Row: row}
+				if value == stale {
+					s.Error, s.Stale = "wrong\n   content", true
+				} else {
+					s.Result = workload.Result{Value: value, P50: 10, P99: 2000, SlowestShare: 0.1}
+				}
+				r.Samples = append(r.Samples, s)
+			}
+		}
+	}
+	return r
+}
+
+func mustContain(t *testing.T, text string, wants ...string) {
+	t.Helper()
+	for _, want := range wants {
+		if !strings.Contains(text, want) {
+			t.Errorf("%q is missing in\n%s", want, text)
+		}
+	}
+}
+
+func TestTables(t *testing.T) {
+	r := exampleResults()
+	mustContain(t, r.markdown()+r.scalingTable(),
+		"| seq_write | MB/s | 800 | 1,600 | 100 | 200 | 4.00 |", // a median, and a variant is no peer
+		"| untar | s | 1.00 | 2.00 | 2.00 | 3.00 | 2.00 |",      // less time is better
+		"| … with `strict-direct` | IOPS | 100 | 100 |  |  | 1.00 |",
+		"| **Geometric mean of the ratios** |  | 4.00 | 4.00 | 0.79 | 0.69 | **4.00** |",
+		"| … with `strict-direct` |  | 2.00 | 2.00 |  |  | **2.00** |",
+		"| append_both | ops/s | 300 | 300 | 100 | failed | 3.00 |",
+		"- two failed append_both (stale or lost data in 1 of 3 rounds).",
+		"| seq_write | 10.0 / 2,000 |",
+		"| append_both | distrifs | 300 | 450 | 1.50 | 10.0% | 10.0% |")
+}
+
+func TestMedianOfAnEvenNumber(t *testing.T) {
+	if got := median([]float64{9, 1, 2, 4}); got != 3 {
+		t.Error(got)
+	}
+}
+
+func TestPublish(t *testing.T) {
+	root := t.TempDir()
+	read := func(name string) string {
+		text, err := os.ReadFile(filepath.Join(root, name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	for _, page := range []string{readme, performancePage} { // the real ones, for their markers
+		text, err := os.ReadFile("../../" + page)
+		if err := errors.Join(err, os.MkdirAll(root+"/docs", 0o755), os.WriteFile(filepath.Join(root, page), text, 0o644)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r := exampleResults()
+	for _, r.Kind = range []string{kindDelay, kindDisk, kindMemory} {
+		if err := publish(root, r); err != nil {
+			t.Fatal(err)
+		}
+	}
+	mustContain(t, read(readme), "4.0 times the best of one and two with one client (2.0 with", "## Manual")
+	if n := strings.Count(read(performancePage), r.markdown()); n != 3 {
+		t.Errorf("the page has the tables %d times", n)
+	}
+	var svg struct {
+		Text []string `xml:"text"`
+	}
+	if err := xml.Unmarshal([]byte(read(resultsDir+"/"+chartFile)), &svg); err != nil {
+		t.Fatal(err)
+	}
+	mustContain(t, strings.Join(svg.Text, "|"), "|variant|", "Two clients", "|3.0")
+	if saved, err := loadResults(publishedFile(root, kindMemory)); err != nil || !reflect.DeepEqual(saved, r) {
+		t.Errorf("loaded %+v, %v", saved, err)
+	}
+	if r.Complete = false; publish(root, r) == nil {
+		t.Error("an incomplete run was published")
+	}
+}
+
+func TestManualShowsThePublishedResults(t *testing.T) {
+	files, err := generatedFiles("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	delete(files, resultsDir+"/"+chartFile) // its coordinates may round differently on another CPU
+	for name, want := range files {
+		if got, err := os.ReadFile("../../" + name); err != nil || string(got) != want {
+			t.Errorf("%s differs from the results in %s; run go run ./test/peers -render (%v)", name, resultsDir, err)
+		}
+	}
+}

@@ -1,0 +1,68 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// system describes how to run a filesystem.
+type system struct {
+	name     string
+	ours     bool     // DistriFS, and not a peer
+	programs []string // that must be installed
+	version  []string // command that prints it
+
+	start func(l *lab) error // starts the servers
+	// mount starts a client on a host. It need not wait for the mount to appear.
+	mount func(l *lab, h *host, dir, options string) error
+	// ready returns nil once new files in dir get three copies. It is retried, and may be nil.
+	ready func(l *lab, h *host, dir string) error
+	// lingers means that the client idles for seconds after an unmount, and need not be waited for.
+	lingers bool
+
+	external []string // set instead of the above for directories that are mounted already
+}
+
+// reference is the system that the ratios are about.
+const reference = "distrifs"
+
+func allSystems() []*system {
+	return []*system{distrifs(reference, 1, false), distrifs("distrifs-production", 3, true), moosefs(), glusterfs(), cephfs()}
+}
+
+// retired systems are those that earlier versions measured.
+var retired = map[string]string{
+	"distrifs-tcp": "distrifs now always runs on separate hosts, over TCP",
+	"seaweedfs":    "mount it yourself, and pass -dir seaweedfs=DIR",
+	"cubefs":       "mount it yourself, and pass -dir cubefs=DIR",
+}
+
+func selectSystems(names string, external []*system) ([]*system, error) {
+	all := allSystems()
+	selected := all
+	if names != "" {
+		selected = nil
+		for name := range strings.SplitSeq(names, ",") {
+			i := slices.IndexFunc(all, func(s *system) bool { return s.name == name })
+			if advice, ok := retired[name]; ok {
+				return nil, fmt.Errorf("-systems: %s is no longer supported: %s", name, advice)
+			} else if i < 0 {
+				return nil, fmt.Errorf("-systems: unknown system %q: expected some of %s", name, strings.Join(namesOf(all), ", "))
+			}
+			selected = append(selected, all[i])
+		}
+	}
+	selected = append(selected, external...)
+	if names := slices.Sorted(slices.Values(namesOf(selected))); len(slices.Compact(names)) < len(selected) {
+		return nil, fmt.Errorf("a system is named twice in %s", strings.Join(namesOf(selected), ", "))
+	}
+	return selected, nil
+}
+
+func namesOf(systems []*system) (names []string) {
+	for _, s := range systems {
+		names = append(names, s.name)
+	}
+	return names
+}
