@@ -234,6 +234,10 @@ func (f *File) CopyRange(ctx context.Context, dst *File, off, dstOff, n int64) (
 	return f.h.CopyRange(ctx, dst.h, off, dstOff, n)
 }
 
+// Drain waits until every earlier write is on every replica, and reports a failed one. Unlike Flush,
+// it does not contact the master.
+func (f *File) Drain(ctx context.Context) error { return f.h.AwaitReplicas(ctx) }
+
 // Flush does what close(2) waits for: every earlier write is on every replica, and the master has
 // the file's size and chunks.
 func (f *File) Flush(ctx context.Context) error { return f.h.Flush(ctx) }

@@ -201,6 +201,9 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	if err == nil && (in.Flags^h.flags)&unix.O_SYNC != 0 { // RWF_DSYNC, RWF_SYNC: the file itself was opened without
 		err = h.file.SyncAs(ctx, in.Flags)
 	}
+	if err == nil && s.strictDirect && in.Flags&unix.O_DIRECT != 0 {
+		err = h.file.Drain(ctx)
+	}
 	if err != nil {
 		return 0, status(err)
 	}

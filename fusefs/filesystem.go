@@ -37,6 +37,7 @@ type fileSystem struct {
 	aclVerdicts bool // the kernel says whether setting an ACL clears the set-group-ID bit
 	mayBypass   bool // new files are written past the page cache
 
+	strictDirect bool     // Options.StrictDirect
 	noDirectMmap bool     // the kernel refuses shared mappings of FOPEN_DIRECT_IO handles
 	appendPins   sync.Map // node to *appendPin
 

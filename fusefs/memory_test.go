@@ -580,6 +580,8 @@ func (f *memFile) FlushFor(ctx context.Context, _ uint64) error {
 	return err
 }
 
+func (f *memFile) Drain(ctx context.Context) error { return f.FlushFor(ctx, 0) }
+
 func (f *memFile) SyncAs(ctx context.Context, flags uint32) error {
 	if flags&unix.O_DSYNC == 0 {
 		return nil

@@ -68,7 +68,7 @@ func mount(b backend, mountpoint string, opts Options) (*Server, error) {
 	fs := newFileSystem(b, opts.Logger)
 	fs.rootSquash = opts.rootSquash
 	fs.localLocks = opts.LocalLocks
-	fs.inode32, fs.syncMount = opts.Inode32, opts.Sync
+	fs.inode32, fs.syncMount, fs.strictDirect = opts.Inode32, opts.Sync, opts.StrictDirect
 	fs.description = opts.Description
 	fs.mountpoint = path
 	if err := fs.checkRoot(context.Background()); err != nil {

@@ -41,6 +41,9 @@ type Options struct {
 	// CacheNewFiles has the descriptor that makes a file use the page cache like any other: see bypass.go.
 	CacheNewFiles bool
 
+	// StrictDirect makes an O_DIRECT write return only when every replica has its data.
+	StrictDirect bool
+
 	// Description is what the extended attribute DescriptionXattr of the mount's
 	// root holds.
 	Description string
@@ -123,6 +126,7 @@ var wordOptions = map[string]func(*Options){
 	"no-leases":           func(o *Options) { o.NoLeases = true },
 	"dirsync":             func(o *Options) { o.DirSync = true },
 	"cache-new-files":     func(o *Options) { o.CacheNewFiles = true },
+	"strict-direct":       func(o *Options) { o.StrictDirect = true },
 	"no-short-circuit":    func(o *Options) { o.NoShortCircuit = true },
 	"default_permissions": func(o *Options) {}, // is always so
 	"debug":               func(o *Options) { o.Debug = true },

@@ -318,6 +318,20 @@ func TestSyncOfASingleWrite(t *testing.T) {
 	}
 }
 
+func TestStrictDirectWriteReportsItsOwnFailure(t *testing.T) {
+	f := newFixture(t)
+	node, fh := f.create("a", unix.O_RDWR|unix.O_DIRECT)
+	write := func(flags uint32) fuse.Status {
+		f.m.writeErr = proto.NoSpace
+		_, status := f.Write(nil, &fuse.WriteIn{InHeader: fuse.InHeader{NodeId: node}, Fh: fh, Flags: flags}, []byte("x"))
+		return status
+	}
+	f.want("a direct write by default", write(unix.O_DIRECT), 0)
+	f.strictDirect = true
+	f.want("a strict direct write", write(unix.O_DIRECT), syscall.ENOSPC)
+	f.want("a write after fcntl cleared O_DIRECT", write(0), 0)
+}
+
 func TestAppendGoesToTheEndAndTheKernelLearnsOfIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

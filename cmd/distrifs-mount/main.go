@@ -60,6 +60,7 @@ Mount options (-o):
   no-leases            cache metadata for 1s instead of holding leases
   no-short-circuit     use TCP even for servers on this host
   cache-new-files      faster reads, slower writes on the descriptor that created a file
+  strict-direct        an O_DIRECT write returns only when every replica has it
   credentials=DIR      the credentials for a secure cluster, from 'distrifs join'
   fsname=NAME, subtype=NAME
                        source and type shown in the mount table

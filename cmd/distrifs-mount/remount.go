@@ -50,7 +50,7 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 	before := s.values()
 	wanted := fusefs.Options{FSName: running.FSName, Subtype: running.Subtype, Debug: started.Debug, LocalLocks: started.LocalLocks,
 		NoLeases: started.NoLeases, DirSync: started.DirSync, NoShortCircuit: started.NoShortCircuit, CacheNewFiles: started.CacheNewFiles,
-		Inode32: started.Inode32}
+		Inode32: started.Inode32, StrictDirect: started.StrictDirect}
 	for _, list := range *m.options {
 		err := wanted.Parse(list, func(name, value string) (bool, error) {
 			if ofSuperblock(name) {
@@ -86,6 +86,8 @@ func (m *mountCall) overlay(running fusefs.Options, source string) (fusefs.Optio
 		return fusefs.Options{}, fixed("no-short-circuit", "off")
 	case wanted.CacheNewFiles != started.CacheNewFiles:
 		return fusefs.Options{}, fixed("cache-new-files", "off")
+	case wanted.StrictDirect != started.StrictDirect:
+		return fusefs.Options{}, fixed("strict-direct", "off")
 	case wanted.LocalLocks != started.LocalLocks:
 		return fusefs.Options{}, fixed("local_locks", "off")
 	case source != mounted && source != running.FSName && source != "none":

@@ -139,6 +139,9 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 	if opts.CacheNewFiles {
 		list = append(list, "cache-new-files")
 	}
+	if opts.StrictDirect {
+		list = append(list, "strict-direct")
+	}
 	if opts.NoShortCircuit {
 		list = append(list, "no-short-circuit")
 	}

@@ -137,6 +137,14 @@ func (h *Handle) check(op string, forbidden uint32, detail string) error {
 // commit. It reports a pending write error.
 func (h *Handle) Flush(ctx context.Context) error { return h.finish(ctx, commit.Flush) }
 
+// AwaitReplicas is Drain, and reports a pending write error.
+func (h *Handle) AwaitReplicas(ctx context.Context) error {
+	interrupted := h.Drain(ctx)
+	h.ino.mu.Lock()
+	defer h.ino.mu.Unlock()
+	return cmp.Or(h.takeError(), interrupted)
+}
+
 // Sync is Flush, and puts data and metadata on stable storage.
 func (h *Handle) Sync(ctx context.Context) error { return h.finish(ctx, commit.Sync) }
 
