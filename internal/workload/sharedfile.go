@@ -147,7 +147,7 @@ func (c Config) writeOneFile(ctx context.Context, dirs []string) (Result, error)
 	})
 }
 
-// readWhileAppended reads a file of up to 16 MiB in blocks through the second mount, while the
+// readWhileAppended rereads a file of up to 16 MiB in blocks through the second mount, while the
 // first appends to it.
 func (c Config) readWhileAppended(ctx context.Context, dirs []string) (result Result, err error) {
 	blocks, appended := int(min(c.Size, 16<<20)/blockSize), 0
@@ -167,6 +167,10 @@ func (c Config) readWhileAppended(ctx context.Context, dirs []string) (result Re
 			return err
 		}
 		return withFile(dirs[1]+sharedFile, os.O_RDONLY, func(reader *os.File) (err error) {
+			// Without this pass, a short run would measure only the first transfer of the file.
+			if _, err := times(ctx, blocks, func(i int) error { return check(reader, i) }); err != nil {
+				return err
+			}
 			result, err = rateBeside(ctx, grow, func(ctx context.Context) (int, error) {
 				return repeat(ctx, c.Duration, func(i int) error { return check(reader, i%blocks) })
 			})

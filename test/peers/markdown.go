@@ -183,8 +183,8 @@ func (r *results) directNote() string {
 	if len(r.measured(workload.DirectWrite)) == 0 {
 		return ""
 	}
-	return wrap("† DistriFS and MooseFS buffer `O_DIRECT` writes in the client. With `-o "+strictDirect+
-		"`, a write returns only when the replicas have it; that row's ratio is to the best peer of the row above.", "")
+	return wrap("† DistriFS, MooseFS and GlusterFS buffer `O_DIRECT` writes in the client; CephFS does not. With `-o "+strictDirect+
+		"`, a DistriFS write returns only when the replicas have it; that row's ratio is to the best peer of the row above.", "")
 }
 
 func (r *results) failureNote() string {

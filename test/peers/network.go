@@ -90,7 +90,7 @@ func (l *lab) delayLink(h *host, delay time.Duration) error {
 		return err
 	}
 	socket := l.path("vde-" + h.name)
-	if err := l.daemon(l.bridge, "hub-"+h.name, "vde_switch", "--nostdin", "--hub", "--tap", near, "--sock", socket); err != nil {
+	if err := l.daemon(l.bridge, "hub-"+h.name, "vde_switch", "--daemon", "--hub", "--tap", near, "--sock", socket); err != nil {
 		return err
 	}
 	if err := l.await("the hub", func() error { return unix.Access(socket+"/ctl", unix.F_OK) }); err != nil {
