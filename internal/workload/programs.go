@@ -10,7 +10,6 @@ import (
 
 // scriptPrelude keeps the user's git settings out, and git away from any other repository.
 const scriptPrelude = `
-for name in $(env | sed -n 's/^\(GIT_[A-Z_]*\)=.*/\1/p'); do unset "$name"; done
 export LC_ALL=C GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_SYSTEM=/dev/null
 git() { command git -c user.name=bench -c user.email=bench@localhost -c gc.auto=0 --git-dir=.git "$@"; }
 `
@@ -60,6 +59,10 @@ func programWorkloads(c Config) []*Workload {
 			Bytes: 3 * int64(files) * meanSourceFile, files: "tree", program: program,
 			prepare: func(ctx context.Context, dir string) error { return ensure(ctx, dir, s.after) },
 			run: func(ctx context.Context, dirs []string) (Result, error) {
+				// Dropping the caches has also evicted the program, whose loading must not count.
+				if err := shell(ctx, "/", "command "+program+" --version || true", nil); err != nil {
+					return Result{}, err
+				}
 				start := time.Now()
 				err := run(ctx, dirs[0], s)
 				return Result{Value: time.Since(start).Seconds()}, err
