@@ -20,7 +20,7 @@ func (r *results) chart() ([]byte, error) {
 		if len(list) == 0 {
 			continue
 		}
-		labels = append(labels, fmt.Sprintf("%s (%d workloads)", group.label, len(list)))
+		labels = append(labels, group.label)
 		for i, s := range r.Systems {
 			mean := r.mean(s.Name, list, false)
 			data[i], highest = append(data[i], mean), max(highest, mean)
@@ -35,7 +35,7 @@ func (r *results) chart() ([]byte, error) {
 	o.Theme = charts.GetTheme(charts.ThemeLight).WithSeriesColors(colors)
 	o.Title = charts.TitleOption{Text: "Speed relative to the best peer in each workload (geometric mean)", FontStyle: font}
 	o.Legend = charts.LegendOption{SeriesNames: r.titles(), FontStyle: font, Offset: charts.OffsetStr{Top: charts.PositionBottom}}
-	o.CategoryAxis = charts.CategoryAxisOption{Labels: labels, LabelFontStyle: font}
+	o.CategoryAxis = charts.CategoryAxisOption{Labels: labels, LabelCount: len(labels), LabelFontStyle: font}
 	o.ValueAxis = []charts.ValueAxisOption{{Min: new(0.0), Max: &top, LabelCount: min(int(top), 10) + 1, LabelFontStyle: font}}
 	for i := range o.SeriesList {
 		o.SeriesList[i].Label = charts.SeriesLabel{

@@ -15,8 +15,8 @@
 //
 // The program runs itself again as the init process of new PID and mount namespaces. When that
 // process ends, for whatever reason, the kernel ends the servers and removes their mounts and
-// hosts. The outer process then removes the stores. Between systems, the inner process kills the
-// processes on its hosts by pid.
+// hosts. The outer process then removes the stores, unless it got SIGKILL. Between systems, the
+// inner process kills the processes on its hosts by pid.
 //
 // # Results
 //

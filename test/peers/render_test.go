@@ -100,7 +100,7 @@ func TestPublish(t *testing.T) {
 	if err := xml.Unmarshal([]byte(read(resultsDir+"/"+chartFile)), &svg); err != nil {
 		t.Fatal(err)
 	}
-	mustContain(t, strings.Join(svg.Text, "|"), "|variant|", "Two clients", "|3.0")
+	mustContain(t, strings.Join(svg.Text, "|"), "|variant|", "|Data|Programs|Two clients|", "|3.0")
 	if saved, err := loadResults(publishedFile(root, kindMemory)); err != nil || !reflect.DeepEqual(saved, r) {
 		t.Errorf("loaded %+v, %v", saved, err)
 	}
