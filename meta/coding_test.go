@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -591,5 +592,20 @@ func TestRebalancingMovesShards(t *testing.T) {
 		if a.wantClean(); a.replicasOn(added) < 4 {
 			a.t.Errorf("the new chunkserver has %d shards", a.replicasOn(added))
 		}
+	})
+}
+
+// A session stops being absent before it is welcomed, which is when its levels are recorded.
+func TestResumingClientIsNotTakenForAnOldOne(t *testing.T) {
+	inArchive(t, 6, Config{}, func(a archive) {
+		f := a.written("f", fourPlusTwo)
+		a.close(f)
+		a.await(f, "4+2")
+		resuming := must[*session.Session](a.t)(a.master.term.sessions.Open(&pb.Hello{Client: "resuming"}))
+		a.master.term.sessions.Attach(resuming)
+		_, err := a.one.api().GetChunkLocation(a.t.Context(), &pb.GetChunkLocationRequest{
+			Caller: &pb.Caller{Session: uint64(resuming.ID)}, Inode: f.Attr.Inode, Count: 1,
+		})
+		wantKind(a.t, err, proto.Unavailable)
 	})
 }

@@ -59,8 +59,12 @@ func (s *requests) understands(r *request, locations []*pb.ChunkLocation) bool {
 		s.sessions.Supports(r.Session, proto.FeatureLevel6)
 }
 
-// tooOldForShards is the answer to a caller that does not understand a location.
-func tooOldForShards(r *request) error {
+// tooOldForShards is the answer to a caller that does not understand a location. The levels of a
+// session that is resuming are not known yet.
+func (s *requests) tooOldForShards(r *request) error {
+	if !s.sessions.IsWelcomed(r.SessionID()) {
+		return r.Fail(proto.Unavailable, "the session is still resuming; try again")
+	}
 	return r.Fail(proto.NotSupported, "the file is erasure-coded, which this client's version cannot read: upgrade it")
 }
 

@@ -78,7 +78,7 @@ func (s *dataService) GetChunkLocation(ctx context.Context, r *request, req *pb.
 		return kind
 	})
 	if err == nil && !s.understands(r, reply.Chunks) {
-		return nil, tooOldForShards(r)
+		return nil, s.tooOldForShards(r)
 	}
 	if err == nil && len(reply.Chunks) > 0 {
 		if c, live := s.store.Chunk(proto.ChunkID(reply.Chunks[0].Chunk)); live {
@@ -290,7 +290,7 @@ func (s *dataService) ReportChainFailure(ctx context.Context, r *request, req *p
 		return s.mayWrite(st, r, ino)
 	})
 	if err == nil && !s.understands(r, []*pb.ChunkLocation{location}) {
-		return nil, tooOldForShards(r)
+		return nil, s.tooOldForShards(r)
 	}
 	return location, r.Wrap(err)
 }
