@@ -90,9 +90,14 @@ func (s *requests) mutateInode(ctx context.Context, r *request, ino proto.InodeI
 	if err != nil {
 		return nil, err
 	}
-	reply := r.inodeReply(ino, result.Attr)
+	return s.mutatedReply(r, ino, result.Attr), nil
+}
+
+// mutatedReply is inodeReply with the block map that a writer needs.
+func (s *requests) mutatedReply(r *request, ino proto.InodeID, attr state.Attr) *pb.AttrReply {
+	reply := r.inodeReply(ino, attr)
 	s.addBlockMap(r, reply.Attr)
-	return reply, nil
+	return reply
 }
 
 // inodeReply returns an inode's post-operation attributes with a lease. If the inode is gone by
@@ -107,18 +112,19 @@ func (r *request) inodeReply(ino proto.InodeID, attr state.Attr) *pb.AttrReply {
 	return &pb.AttrReply{Attr: wire.Attr(attr), Grants: r.Grants}
 }
 
-// entryReply is inodeReply for a directory entry, with its parent's change counter and lease. If
-// the name belongs to another inode by now, the counter is 0 and nothing is granted.
+// entryReply is inodeReply for a directory entry, with its parent's attributes and lease. If the
+// name belongs to another inode by now, they are absent and nothing is granted.
 func (r *request) entryReply(parent proto.InodeID, name []byte, attr state.Attr) *pb.AttrReply {
-	var change uint64
+	var dir *pb.Attr
+	r.EntryIn = parent
 	r.Grant(func(st *state.State) {
 		if now, kind := st.Lookup(parent, name, state.Cred{}); kind == proto.OK && now.Inode == attr.Inode {
-			attr, change = now, changeOf(st, parent)
+			attr, dir = now, attrOf(st, parent)
 			r.Cover(parent)
 			r.Cover(now.Inode)
 		}
 	})
-	return &pb.AttrReply{Attr: wire.Attr(attr), Grants: r.Grants, ParentChange: change}
+	return &pb.AttrReply{Attr: wire.Attr(attr), Grants: r.Grants, ParentChange: dir.GetChange(), Parent: dir}
 }
 
 // readAttr returns a Check that covers an inode and stores its attributes.
@@ -134,6 +140,14 @@ func (r *request) readAttr(ino proto.InodeID, to **pb.Attr) coherence.Check {
 func changeOf(st *state.State, ino proto.InodeID) uint64 {
 	attr, _ := st.Attr(ino)
 	return attr.Change
+}
+
+// attrOf returns nil if the inode does not exist.
+func attrOf(st *state.State, ino proto.InodeID) *pb.Attr {
+	if attr, kind := st.Attr(ino); kind == proto.OK {
+		return wire.Attr(attr)
+	}
+	return nil
 }
 
 func isRegular(attr *state.Attr) bool { return attr.Mode&posix.TypeMask == posix.TypeRegular }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/leases"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -35,12 +37,17 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 		if exclusive {
 			r.WantExclusive = ino
 		}
-		err = r.AdmitRead(ctx, r.readAttr(ino, &reply.Attr))
+		if err = r.AdmitRead(ctx, r.readAttr(ino, &reply.Attr)); err == nil && req.Since != nil {
+			reply.Changes = s.leases.ChangesSince(ino, req.Since, reply.Attr.Change)
+		}
 	default:
 		err = r.Acquire(ctx, exclusive, func(st *state.State) proto.Kind {
 			kind := r.readAttr(ino, &reply.Attr)(st)
 			if kind == proto.OK && exclusive && !r.Peer.MayWrite(st, ino) {
 				return proto.Access
+			}
+			if r.Chunks = (leases.Span{}); kind == proto.OK && exclusive {
+				r.Chunks = leasableChunks(st, reply.Attr, req.Chunks)
 			}
 			return kind
 		})
@@ -51,6 +58,20 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 	reply.Grants = r.Grants
 	s.addBlockMap(r, reply.Attr)
 	return reply, err
+}
+
+// leasableChunks returns the chunks that a request names, unless the file cannot have chunk leases.
+// A write must clear set-ID bits and capabilities first, which takes the whole file. Below feature
+// level 7, the next leader might not know such leases.
+func leasableChunks(st *state.State, attr *pb.Attr, wanted *pb.ChunkLease) leases.Span {
+	if wanted.GetFirst() >= wanted.GetEnd() || st.FeatureLevel() < proto.FeatureLevel7 ||
+		attr.Mode&(posix.TypeMask|posix.SetIDs) != posix.TypeRegular {
+		return leases.Span{}
+	}
+	if _, kind := st.GetXattr(proto.InodeID(attr.Inode), []byte(proto.CapabilityXattr), state.Cred{}); kind != proto.NoAttr {
+		return leases.Span{}
+	}
+	return leases.Span{First: wanted.First, End: wanted.End}
 }
 
 func (s *coherenceService) SetLock(ctx context.Context, r *request, req *pb.SetLockRequest) (*pb.SetLockReply, error) {

@@ -69,6 +69,7 @@ func (s *dataService) GetChunkLocation(ctx context.Context, r *request, req *pb.
 	if req.OverHoles {
 		span = math.MaxInt
 	}
+	r.DataPath = true
 	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
 		r.Cover(ino)
 		reply.Chunks, kind = s.locateRange(st, ino, req.First, span, int(req.Count))
@@ -97,7 +98,7 @@ func (s *dataService) AssignChunk(ctx context.Context, r *request, req *pb.Assig
 	if last := s.cluster.LastChunk(); req.First > last || uint64(count)-1 > last-req.First {
 		return nil, r.Fail(proto.FileTooBig, "")
 	}
-	r.NeedLength = true
+	r.NeedLength, r.DataPath = true, true
 	count, err := s.unshareFirst(ctx, r, ino, req.First, count)
 	if err != nil {
 		return nil, err
@@ -166,6 +167,7 @@ func (s *dataService) unshare(ctx context.Context, r *request, ino proto.InodeID
 	ctx, cancel := context.WithTimeout(ctx, chain.RequestTimeout)
 	defer cancel()
 	claim := s.leases.NewClaim(&r.Call)
+	claim.DataPath = true
 	if err := claim.AdmitWrite(ctx, claim.Exists(ino)); err != nil {
 		claim.Release()
 		return err
@@ -229,11 +231,18 @@ func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequ
 	if kind := cmp.Or(wire.FillCommit(c, req.Chunks, req.Mtime), wire.FillWritten(c, req.Written, s.store.FeatureLevel)); kind != proto.OK {
 		return nil, r.Fail(kind, "")
 	}
-	r.NeedLength = true
-	return s.mutateInode(ctx, r, c.Inode, c, func(st *state.State) proto.Kind {
+	if s.leases.HoldsChunks(r.Session.ID, c.Inode) { // another writer may have committed a later time
+		c.Mtime = c.Now
+	}
+	r.NeedLength, r.DataPath = true, true
+	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
 		r.Cover(c.Inode)
 		return s.mayWrite(st, r, c.Inode)
 	})
+	if s.leases.Committed(c.Inode, req.Modified, &result, err); err != nil {
+		return nil, err
+	}
+	return s.mutatedReply(r, c.Inode, result.Attr), nil
 }
 
 // CopyRange must not let a write that is in flight to a chunk change the copy too. A reflink has to

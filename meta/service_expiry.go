@@ -89,6 +89,7 @@ func (s *sessionService) endSession(client *session.Session, why endReason) bool
 	}
 	if why != goodbye {
 		s.fenceWrites(s.leases.Exclusive(client), false)
+		s.leases.ForgetChanges() // it may have overwritten data without a commit
 	}
 	s.leases.EndSession(client)
 	s.locks.EndSession(client)

@@ -21,6 +21,7 @@ type lookupService struct {
 
 func (s *lookupService) Lookup(ctx context.Context, r *request, req *pb.LookupRequest) (*pb.AttrReply, error) {
 	reply, parent := &pb.AttrReply{}, proto.InodeID(req.Parent)
+	r.EntryIn = parent
 	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		reply.Attr, reply.First = nil, nil
 		switch attr, kind := st.Lookup(parent, req.Name, r.Cred); {

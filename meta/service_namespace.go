@@ -15,7 +15,7 @@ type namespaceService struct{ *requests }
 
 // checkAdd is the check before an entry is added: the name is free and the parent writable.
 func (r *request) checkAdd(st *state.State, parent proto.InodeID, name []byte) proto.Kind {
-	r.Cover(parent)
+	r.CoverEntries(parent)
 	switch _, kind := st.Lookup(parent, name, r.Cred); kind {
 	case proto.OK:
 		return proto.Exists
@@ -28,7 +28,7 @@ func (r *request) checkAdd(st *state.State, parent proto.InodeID, name []byte) p
 
 // checkRemove is the check before an entry is removed.
 func (r *request) checkRemove(st *state.State, parent proto.InodeID, name []byte) proto.Kind {
-	r.Cover(parent)
+	r.CoverEntries(parent)
 	attr, kind := st.Lookup(parent, name, r.Cred)
 	if kind != proto.OK {
 		return kind
@@ -55,7 +55,7 @@ func changeIfAbsent(st *state.State, parent proto.InodeID, name []byte) uint64 {
 }
 
 func (s *namespaceService) Mkdir(ctx context.Context, r *request, req *pb.MkdirRequest) (*pb.AttrReply, error) {
-	return s.makeNode(ctx, r, &state.Make{
+	return s.makeNode(ctx, r, req.ExclusiveLease, &state.Make{
 		Parent: proto.InodeID(req.Parent), Name: req.Name,
 		Mode: posix.TypeDir | req.Mode&posix.PermMask, Umask: req.Caller.GetUmask(),
 	})
@@ -72,23 +72,26 @@ func (s *namespaceService) Mknod(ctx context.Context, req *pb.MknodRequest) (*pb
 		return nil, err
 	}
 	defer r.end()
-	return s.makeNode(ctx, r, &state.Make{
+	return s.makeNode(ctx, r, false, &state.Make{
 		Parent: proto.InodeID(req.Parent), Name: req.Name, Rdev: req.Rdev,
 		Mode: req.Mode & (posix.TypeMask | posix.PermMask), Umask: req.Caller.GetUmask(),
 	})
 }
 
 func (s *namespaceService) Symlink(ctx context.Context, r *request, req *pb.SymlinkRequest) (*pb.AttrReply, error) {
-	return s.makeNode(ctx, r, &state.Make{
+	return s.makeNode(ctx, r, false, &state.Make{
 		Parent: proto.InodeID(req.Parent), Name: req.Name, Mode: posix.TypeSymlink | posix.RWXMask, Target: req.Target,
 	})
 }
 
-func (s *namespaceService) makeNode(ctx context.Context, r *request, c *state.Make) (*pb.AttrReply, error) {
+func (s *namespaceService) makeNode(ctx context.Context, r *request, exclusiveLease bool, c *state.Make) (*pb.AttrReply, error) {
 	c.Header = s.header(r)
 	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind { return r.checkAdd(st, c.Parent, c.Name) })
 	if err != nil {
 		return nil, err
+	}
+	if exclusiveLease {
+		r.WantExclusive = result.Attr.Inode
 	}
 	return r.entryReply(c.Parent, c.Name, result.Attr), nil
 }
@@ -120,7 +123,9 @@ func (s *namespaceService) remove(ctx context.Context, r *request, req *pb.Unlin
 		return nil, err
 	}
 	reply := &pb.UnlinkReply{Inode: uint64(result.Inode), Nlink: result.Nlink}
-	s.store.Read(func(st *state.State) { reply.ParentChange = changeIfAbsent(st, c.Parent, c.Name) })
+	s.store.Read(func(st *state.State) {
+		reply.ParentChange, reply.Parent = changeIfAbsent(st, c.Parent, c.Name), attrOf(st, c.Parent)
+	})
 	return reply, nil
 }
 
@@ -142,7 +147,7 @@ func (s *namespaceService) Rename(ctx context.Context, r *request, req *pb.Renam
 		if target, kind := st.Lookup(c.NewParent, c.NewName, r.Cred); kind == proto.OK {
 			r.Cover(target.Inode)
 		}
-		r.Cover(c.NewParent)
+		r.CoverEntries(c.NewParent)
 		return r.checkRemove(st, c.Parent, c.Name)
 	})
 	if err != nil {
@@ -156,6 +161,9 @@ func (s *namespaceService) Rename(ctx context.Context, r *request, req *pb.Renam
 			reply.ParentChange = changeIfAbsent(st, c.Parent, c.Name)
 		}
 		reply.NewParentChange = changeIfEntry(st, c.NewParent, c.NewName, result.Inode)
+		if reply.Parent = attrOf(st, c.Parent); c.NewParent != c.Parent {
+			reply.NewParent = attrOf(st, c.NewParent)
+		}
 	})
 	return reply, nil
 }

@@ -48,7 +48,7 @@ func (s *openService) Create(ctx context.Context, r *request, req *pb.CreateRequ
 		r.WantExclusive = result.Attr.Inode
 	}
 	entry := r.entryReply(c.Parent, c.Name, result.Attr)
-	reply.Attr, reply.Grants, reply.ParentChange = entry.Attr, entry.Grants, entry.ParentChange
+	reply.Attr, reply.Grants, reply.ParentChange, reply.Parent = entry.Attr, entry.Grants, entry.ParentChange, entry.Parent
 	return reply, nil
 }
 
@@ -82,7 +82,7 @@ func (s *openService) createExisting(ctx context.Context, r *request, req *pb.Cr
 	}
 	entry := r.entryReply(parent, req.Name, attr)
 	s.addBlockMap(r, entry.Attr)
-	return &pb.CreateReply{Attr: entry.Attr, Grants: entry.Grants, ParentChange: entry.ParentChange}, nil
+	return &pb.CreateReply{Attr: entry.Attr, Grants: entry.Grants, ParentChange: entry.ParentChange, Parent: entry.Parent}, nil
 }
 
 func (s *openService) CreateUnnamed(ctx context.Context, r *request, req *pb.CreateUnnamedRequest) (*pb.CreateReply, error) {
@@ -147,7 +147,7 @@ func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest)
 		return nil, err
 	}
 	if forWriting(req.Flags) {
-		r.WantExclusive = ino
+		r.WantExclusive, r.OpensForWriting = ino, true
 	}
 	reply := &pb.OpenReply{}
 	err = r.AdmitRead(ctx, func(st *state.State) proto.Kind {

@@ -18,13 +18,14 @@ const (
 	FeatureLevel4                         // several masters; log op codes 32 and 33, and checkpoint format 9
 	FeatureLevel5                         // identities and volumes: log op codes from 34, and checkpoint format 10
 	FeatureLevel6                         // policies, erasure coding and space: log op codes 42 to 63, and checkpoint format 11
+	FeatureLevel7                         // search leases and chunk leases
 )
 
 // LevelRange is the range of feature levels that a program supports, both ends included.
 type LevelRange struct{ Min, Max FeatureLevel }
 
 // SupportedLevels returns the range of this software.
-func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel6} }
+func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel7} }
 
 // LevelRangeOf decodes a peer's range. A peer that states none supports level 1 only.
 func LevelRangeOf(wire *pb.LevelRange) LevelRange {

@@ -43,7 +43,8 @@ func (t *Table) Open(id proto.SessionID) {
 	t.accounts[id] = a
 }
 
-// Exclusive lists the inodes that a session has exclusive, in the order of the grants.
+// Exclusive lists the inodes on which a session has an exclusive lease or a chunk lease, in the
+// order of the grants.
 func (t *Table) Exclusive(id proto.SessionID) (list []proto.InodeID) {
 	a := t.accounts[id]
 	if a == nil {

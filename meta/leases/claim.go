@@ -38,6 +38,7 @@ type Claim struct {
 
 	items   [maxItems]item
 	count   int
+	chunks  Span // of an item with the scope Chunks
 	queued  bool
 	unclear int           // items
 	granted chan struct{} // closed when it is; nil: it did not have to wait
@@ -48,6 +49,7 @@ type item struct {
 	claim      *Claim
 	inode      proto.InodeID
 	want       Want
+	scope      Scope
 	clear      bool // nothing stands in its way, nor will
 	prev, next *item
 }
@@ -56,6 +58,7 @@ type item struct {
 type point struct {
 	first, last *item           // in order of arrival
 	wants       [4]int          // items, by Want
+	entries     int             // items with the scope Entries
 	unclear     int             // items
 	sole        proto.SessionID // whose all items are
 	mixed       bool            // or have been of several since it was made
@@ -63,14 +66,19 @@ type point struct {
 }
 
 // Add puts an inode into a claim that was not made yet, at most 4 in all.
-func (c *Claim) Add(ino proto.InodeID, want Want) {
+func (c *Claim) Add(ino proto.InodeID, want Want) { c.AddScoped(ino, want, Whole) }
+
+// AddScoped is Add for a part of an inode.
+func (c *Claim) AddScoped(ino proto.InodeID, want Want, scope Scope) {
 	for i := range c.items[:c.count] {
 		if it := &c.items[i]; it.inode == ino {
-			it.want = max(it.want, want)
+			if it.want = max(it.want, want); it.scope != scope {
+				it.scope = Whole
+			}
 			return
 		}
 	}
-	c.items[c.count] = item{claim: c, inode: ino, want: want}
+	c.items[c.count] = item{claim: c, inode: ino, want: want, scope: scope}
 	c.count++
 }
 
@@ -84,10 +92,13 @@ func (c *Claim) Granted() <-chan struct{} { return c.granted }
 func (c *Claim) IsGranted() bool { return c.queued && c.unclear == 0 }
 
 // Covers tells whether a claim has an inode among its own, wanted at least so.
-func (c *Claim) Covers(ino proto.InodeID, want Want) bool {
+func (c *Claim) Covers(ino proto.InodeID, want Want) bool { return c.CoversScoped(ino, want, Whole) }
+
+// CoversScoped is Covers for a part of an inode.
+func (c *Claim) CoversScoped(ino proto.InodeID, want Want, scope Scope) bool {
 	for i := range c.items[:c.count] {
 		if it := &c.items[i]; it.inode == ino {
-			return it.want >= want
+			return it.want >= want && (it.scope == Whole || it.scope == scope)
 		}
 	}
 	return false
@@ -154,8 +165,12 @@ func (t *Table) Acquire(c *Claim) Mode {
 	if c.items[0].want == Own {
 		mode = Exclusive
 	}
-	more := Limits{t.limits.Held + t.limits.Held/8, t.limits.HeldBySession + t.limits.HeldBySession/8}
-	return t.grant(a, c.items[0].inode, mode, more, true)
+	return t.grant(a, c.items[0].inode, mode, t.claimedLimits(), true)
+}
+
+// claimedLimits bound the leases that are asked for.
+func (t *Table) claimedLimits() Limits {
+	return Limits{t.limits.Held + t.limits.Held/8, t.limits.HeldBySession + t.limits.HeldBySession/8}
 }
 
 // contested tells whether claims of other sessions forbid a grant.
@@ -182,6 +197,9 @@ func (t *Table) enter(it *item) {
 	p.mixed = p.mixed || p.sole != it.claim.Session
 	p.insert(it, t.place(p, it))
 	p.wants[it.want]++
+	if it.scope == Entries {
+		p.entries++
+	}
 	p.unclear++
 }
 
@@ -195,7 +213,7 @@ func (t *Table) enter(it *item) {
 func (t *Table) place(p *point, it *item) *item {
 	l := t.find(it.claim.Session, it.inode)
 	switch {
-	case it.want == Read || it.claim.count > 1 || l == nil:
+	case it.want == Read || it.claim.count > 1 || l == nil || l.has(bitPartial):
 		return p.last
 	case it.want == Write:
 		return nil
@@ -236,6 +254,9 @@ func (t *Table) exit(it *item) {
 	}
 	it.prev, it.next = nil, nil
 	p.wants[it.want]--
+	if it.scope == Entries {
+		p.entries--
+	}
 	if !it.clear {
 		p.unclear--
 	}
@@ -258,7 +279,12 @@ func (t *Table) settle(ino proto.InodeID) {
 
 // try clears an item if nothing stands in its way; what of leases does is recalled.
 func (t *Table) try(p *point, it *item) {
-	if it.clear || t.blocked(p, it) || t.demand(it) {
+	if it.clear {
+		return
+	}
+	// A recall of the chunk lease may be waiting for this request.
+	writesBack := it.scope == Data && t.HoldsChunks(it.claim.Session, it.inode)
+	if !writesBack && t.mustWait(p, it) {
 		return
 	}
 	it.clear = true
@@ -270,8 +296,21 @@ func (t *Table) try(p *point, it *item) {
 	}
 }
 
-// blocked tells whether a claim of another session is before an item.
-func (t *Table) blocked(p *point, it *item) bool {
+// mustWait tells whether anything stands in an item's way. It recalls leases only when its turn has
+// come, except that the commits of chunk leases pass it, and could keep it waiting forever.
+func (t *Table) mustWait(p *point, it *item) bool {
+	switch {
+	case !t.blocked(p, it, false):
+		return t.demand(it)
+	case !t.blocked(p, it, true):
+		t.demand(it)
+	}
+	return true
+}
+
+// blocked tells whether a claim of another session is before an item. With exceptWriteBack, those of
+// sessions that write under a chunk lease do not count.
+func (t *Table) blocked(p *point, it *item, exceptWriteBack bool) bool {
 	switch it.want {
 	case Read:
 		if p.wants[Own] == 0 {
@@ -288,6 +327,9 @@ func (t *Table) blocked(p *point, it *item) bool {
 	ahead := true
 	for other := p.first; other != nil; other = other.next {
 		ahead = ahead && other != it
+		if exceptWriteBack && other.scope == Data && t.HoldsChunks(other.claim.Session, it.inode) {
+			continue
+		}
 		if (ahead || other.clear) && other.claim.Session != it.claim.Session && excludes(other.want, it.want) {
 			return true
 		}
@@ -303,12 +345,11 @@ func (t *Table) demand(it *item) (any bool) {
 	for place := t.byInode[it.inode]; place != 0; {
 		l := t.leases.at(place)
 		a := t.places[l.account()]
-		if a.id != it.claim.Session {
-			if l.mode() > keep {
-				t.charge(a, l, keep)
-				any = true
-			}
-		} else if (it.want == Own || it.want == Share) && l.has(bitOwed) {
+		switch own := a.id == it.claim.Session; {
+		case t.conflicts(it, place, own):
+			t.charge(a, l, keep)
+			any = true
+		case own && (it.want == Own || it.want == Share) && l.has(bitOwed):
 			any = true
 		}
 		place = l.next

@@ -21,6 +21,9 @@ const maxInodes = 1 << 12
 
 // charge makes a session owe an answer for a lease.
 func (t *Table) charge(a *account, l *lease, keep Mode) {
+	if l.has(bitPartial) { // it has no weaker form
+		keep = None
+	}
 	d, owed := a.debts[l.inode]
 	if owed && d.keep <= keep {
 		if d.unnamed { // from now on somebody waits
@@ -195,6 +198,8 @@ func (t *Table) giveBack(a *account, l *lease, keep Mode) {
 	ino := l.inode
 	if keep == None {
 		t.remove(t.placeOf(l))
+	} else if l.isChunks() { // only an answer that keeps nothing ends it
+		return
 	} else {
 		l.setMode(min(l.mode(), keep))
 		if d, owed := a.debts[ino]; owed && l.mode() <= d.keep {

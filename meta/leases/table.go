@@ -20,6 +20,7 @@ type Table struct {
 	leases   slab
 	held     int
 	byInode  map[proto.InodeID]uint32 // place of a lease; the others are linked by next
+	spans    map[uint32]Span          // of chunk leases, by place
 	points   map[proto.InodeID]*point
 	spare    *point // points to be used again, linked
 	accounts map[proto.SessionID]*account
@@ -35,7 +36,7 @@ type Table struct {
 // New makes an empty table.
 func New(limits Limits, now func() time.Time) *Table {
 	return &Table{
-		limits: limits, now: now,
+		limits: limits, now: now, spans: map[uint32]Span{},
 		byInode: map[proto.InodeID]uint32{}, points: map[proto.InodeID]*point{}, accounts: map[proto.SessionID]*account{},
 	}
 }
@@ -62,19 +63,20 @@ func (t *Table) find(id proto.SessionID, ino proto.InodeID) *lease {
 	return nil
 }
 
-// Holds tells in which mode a session has a lease, recalled or not.
+// Holds tells in which mode a session has a lease, recalled or not. A partial one counts as None.
 func (t *Table) Holds(id proto.SessionID, ino proto.InodeID) Mode {
-	if l := t.find(id, ino); l != nil {
+	if l := t.find(id, ino); l != nil && !l.has(bitPartial) {
 		return l.mode()
 	}
 	return None
 }
 
-// Free tells whether no other session has a lease on an inode beyond the mode.
+// Free tells whether no other session has a lease on an inode beyond the mode. A chunk
+// lease counts even if it is the session's own.
 func (t *Table) Free(id proto.SessionID, ino proto.InodeID, beyond Mode) bool {
 	for place := t.byInode[ino]; place != 0; {
 		l := t.leases.at(place)
-		if l.mode() > beyond && t.places[l.account()].id != id {
+		if l.mode() > beyond && (t.places[l.account()].id != id || l.isChunks()) {
 			return false
 		}
 		if beyond == Shared && l.mode() == Shared {
@@ -113,6 +115,9 @@ func (t *Table) grant(a *account, ino proto.InodeID, mode Mode, limits Limits, c
 			return None
 		}
 		l.who |= bitUsed
+		if l.has(bitPartial) {
+			return t.widen(a, l, mode, claimed)
+		}
 		if l.mode() >= mode {
 			return l.mode()
 		}
@@ -167,13 +172,14 @@ func (t *Table) room(a *account, limits Limits) bool {
 // share is how many of its leases a session is asked for at once.
 func share(held int) int { return held/16 + 1 }
 
-func (t *Table) insert(a *account, ino proto.InodeID, mode Mode) {
-	place := t.leases.alloc()
+func (t *Table) insert(a *account, ino proto.InodeID, mode Mode) (place uint32) {
+	place = t.leases.alloc()
 	*t.leases.at(place) = lease{inode: ino, stamp: a.sent, next: t.byInode[ino], who: a.place<<accountBits | uint32(mode)}
 	t.byInode[ino] = place
 	t.append(a, place)
 	a.held++
 	t.held++
+	return place
 }
 
 // remove needs a settle of the inode behind it.
@@ -194,6 +200,9 @@ func (t *Table) remove(place uint32) {
 	if l.has(bitOwed) {
 		delete(a.debts, ino)
 	}
+	if l.isChunks() {
+		delete(t.spans, place)
+	}
 	t.unlink(a, place)
 	t.leases.release(place)
 	a.held--
@@ -211,9 +220,14 @@ func (t *Table) Restore(id proto.SessionID, ino proto.InodeID) bool {
 		t.insert(a, ino, Exclusive)
 		return true
 	}
+	t.refuse(a, ino)
+	return false
+}
+
+// refuse recalls a lease that a session states but cannot have.
+func (t *Table) refuse(a *account, ino proto.InodeID) {
 	a.debts[ino] = debt{keep: None, since: t.now()}
 	t.tell(a, ino)
-	return false
 }
 
 // Forget drops the leases on an inode that is no more.

@@ -243,7 +243,7 @@ const (
 	ChangeBehind_RMDIR        ChangeBehind_Kind = 3 // likewise
 	ChangeBehind_RENAME       ChangeBehind_Kind = 4 // inode, parent, name, new_parent, new_name, replaced
 	ChangeBehind_SET_ATTR     ChangeBehind_Kind = 5 // inode, set, mode, uid, gid, atime, mtime
-	ChangeBehind_COMMIT       ChangeBehind_Kind = 6 // inode, size, chunks, mtime, growing, written
+	ChangeBehind_COMMIT       ChangeBehind_Kind = 6 // inode, size, chunks, mtime, growing, written, modified
 	ChangeBehind_LINK         ChangeBehind_Kind = 7 // inode, parent, name
 	ChangeBehind_SET_XATTR    ChangeBehind_Kind = 8 // inode, name, value
 	ChangeBehind_REMOVE_XATTR ChangeBehind_Kind = 9 // inode, name
@@ -301,7 +301,7 @@ func (x ChangeBehind_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeBehind_Kind.Descriptor instead.
 func (ChangeBehind_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{20, 0}
+	return file_master_proto_rawDescGZIP(), []int{24, 0}
 }
 
 type SessionRequest struct {
@@ -416,7 +416,8 @@ type Hello struct {
 	Epoch         uint64                 `protobuf:"varint,10,opt,name=epoch,proto3" json:"epoch,omitempty"`                                   // of the last Welcome: refused by a master that does not know of it
 	LogIndex      uint64                 `protobuf:"varint,11,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`             // highest that the master of that epoch announced
 	Levels        *LevelRange            `protobuf:"bytes,12,opt,name=levels,proto3" json:"levels,omitempty"`
-	Opening       *Opening               `protobuf:"bytes,13,opt,name=opening,proto3" json:"opening,omitempty"` // without resume
+	Opening       *Opening               `protobuf:"bytes,13,opt,name=opening,proto3" json:"opening,omitempty"`                            // without resume
+	ChunkLeases   []*ChunkLease          `protobuf:"bytes,14,rep,name=chunk_leases,json=chunkLeases,proto3" json:"chunk_leases,omitempty"` // with resume; like exclusive
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -538,6 +539,13 @@ func (x *Hello) GetLevels() *LevelRange {
 func (x *Hello) GetOpening() *Opening {
 	if x != nil {
 		return x.Opening
+	}
+	return nil
+}
+
+func (x *Hello) GetChunkLeases() []*ChunkLease {
+	if x != nil {
+		return x.ChunkLeases
 	}
 	return nil
 }
@@ -1279,9 +1287,16 @@ type Grants struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Recalls that had been sent to the session when these were granted: a recall of the
 	// same inode with a higher number voids the grant, in whatever order the two arrive.
-	Recalls       uint64   `protobuf:"varint,1,opt,name=recalls,proto3" json:"recalls,omitempty"`
-	Shared        []uint64 `protobuf:"varint,2,rep,packed,name=shared,proto3" json:"shared,omitempty"` // inodes
-	Exclusive     []uint64 `protobuf:"varint,3,rep,packed,name=exclusive,proto3" json:"exclusive,omitempty"`
+	Recalls   uint64   `protobuf:"varint,1,opt,name=recalls,proto3" json:"recalls,omitempty"`
+	Shared    []uint64 `protobuf:"varint,2,rep,packed,name=shared,proto3" json:"shared,omitempty"` // inodes
+	Exclusive []uint64 `protobuf:"varint,3,rep,packed,name=exclusive,proto3" json:"exclusive,omitempty"`
+	// Contended directories; only for clients of feature level 7. One that is in neither list above
+	// has a search lease, which covers its type, mode, owner and the absence of extended attributes.
+	// Changes of its entries do not recall that.
+	Search []uint64    `protobuf:"varint,4,rep,packed,name=search,proto3" json:"search,omitempty"`
+	Chunks *ChunkLease `protobuf:"bytes,5,opt,name=chunks,proto3" json:"chunks,omitempty"`
+	// The reply's directory entry lasts as long as the lease on the inode that it names. Only with search.
+	Entry         bool `protobuf:"varint,6,opt,name=entry,proto3" json:"entry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1337,6 +1352,258 @@ func (x *Grants) GetExclusive() []uint64 {
 	return nil
 }
 
+func (x *Grants) GetSearch() []uint64 {
+	if x != nil {
+		return x.Search
+	}
+	return nil
+}
+
+func (x *Grants) GetChunks() *ChunkLease {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
+func (x *Grants) GetEntry() bool {
+	if x != nil {
+		return x.Entry
+	}
+	return false
+}
+
+// ChunkLease is the right to buffer writes to the chunks at first <= index < end of a file that has
+// neither set-ID bits nor capabilities. Other sessions may hold other chunks of it, so the lease
+// covers nothing else. It is recalled for any request about the file, the holder's own too, except
+// for the holder's GetChunkLocation, AssignChunk and Commit, and requests for other chunks.
+type ChunkLease struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	First         uint64                 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
+	End           uint64                 `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChunkLease) Reset() {
+	*x = ChunkLease{}
+	mi := &file_master_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChunkLease) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChunkLease) ProtoMessage() {}
+
+func (x *ChunkLease) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChunkLease.ProtoReflect.Descriptor instead.
+func (*ChunkLease) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ChunkLease) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *ChunkLease) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *ChunkLease) GetEnd() uint64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+// ByteRange is the bytes at start <= offset < end.
+type ByteRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Start         uint64                 `protobuf:"varint,1,opt,name=start,proto3" json:"start,omitempty"`
+	End           uint64                 `protobuf:"varint,2,opt,name=end,proto3" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ByteRange) Reset() {
+	*x = ByteRange{}
+	mi := &file_master_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ByteRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ByteRange) ProtoMessage() {}
+
+func (x *ByteRange) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ByteRange.ProtoReflect.Descriptor instead.
+func (*ByteRange) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ByteRange) GetStart() uint64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *ByteRange) GetEnd() uint64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+// DataVersion identifies the contents of a file in the master's journal of its recent commits.
+type DataVersion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Journal       uint64                 `protobuf:"varint,1,opt,name=journal,proto3" json:"journal,omitempty"` // 0: none
+	Change        uint64                 `protobuf:"varint,2,opt,name=change,proto3" json:"change,omitempty"`   // Attr.change
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DataVersion) Reset() {
+	*x = DataVersion{}
+	mi := &file_master_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DataVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DataVersion) ProtoMessage() {}
+
+func (x *DataVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DataVersion.ProtoReflect.Descriptor instead.
+func (*DataVersion) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *DataVersion) GetJournal() uint64 {
+	if x != nil {
+		return x.Journal
+	}
+	return 0
+}
+
+func (x *DataVersion) GetChange() uint64 {
+	if x != nil {
+		return x.Change
+	}
+	return 0
+}
+
+// DataChanges tells how a file's contents differ from an earlier version.
+type DataChanges struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       *DataVersion           `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"` // the current one
+	Known         bool                   `protobuf:"varint,2,opt,name=known,proto3" json:"known,omitempty"`    // otherwise any byte may differ
+	Modified      []*ByteRange           `protobuf:"bytes,3,rep,name=modified,proto3" json:"modified,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DataChanges) Reset() {
+	*x = DataChanges{}
+	mi := &file_master_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DataChanges) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DataChanges) ProtoMessage() {}
+
+func (x *DataChanges) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DataChanges.ProtoReflect.Descriptor instead.
+func (*DataChanges) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *DataChanges) GetVersion() *DataVersion {
+	if x != nil {
+		return x.Version
+	}
+	return nil
+}
+
+func (x *DataChanges) GetKnown() bool {
+	if x != nil {
+		return x.Known
+	}
+	return false
+}
+
+func (x *DataChanges) GetModified() []*ByteRange {
+	if x != nil {
+		return x.Modified
+	}
+	return nil
+}
+
 // Recall asks for leases back, because another session is about to do what they exclude.
 // The holder writes back what was written under them, drops what it cached, and
 // answers with Returned. Recalls that were not answered are sent again, with the same
@@ -1358,7 +1625,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_master_proto_msgTypes[13]
+	mi := &file_master_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1370,7 +1637,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[13]
+	mi := &file_master_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1383,7 +1650,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{13}
+	return file_master_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Recall) GetNumber() uint64 {
@@ -1433,7 +1700,7 @@ type Returned struct {
 
 func (x *Returned) Reset() {
 	*x = Returned{}
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1445,7 +1712,7 @@ func (x *Returned) String() string {
 func (*Returned) ProtoMessage() {}
 
 func (x *Returned) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1458,7 +1725,7 @@ func (x *Returned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Returned.ProtoReflect.Descriptor instead.
 func (*Returned) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{14}
+	return file_master_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Returned) GetNumber() uint64 {
@@ -1498,18 +1765,21 @@ func (x *Returned) GetClosedHere() []uint64 {
 
 // AcquireRequest asks for a lease. It waits while other holders are asked for theirs.
 type AcquireRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
-	Mode          LeaseMode              `protobuf:"varint,3,opt,name=mode,proto3,enum=distrifs.LeaseMode" json:"mode,omitempty"`
-	IfFree        bool                   `protobuf:"varint,4,opt,name=if_free,json=ifFree,proto3" json:"if_free,omitempty"` // none is asked; what there is to be had is granted
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Caller *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Inode  uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Mode   LeaseMode              `protobuf:"varint,3,opt,name=mode,proto3,enum=distrifs.LeaseMode" json:"mode,omitempty"`
+	IfFree bool                   `protobuf:"varint,4,opt,name=if_free,json=ifFree,proto3" json:"if_free,omitempty"` // none is asked; what there is to be had is granted
+	// With an exclusive mode: these chunks are enough if other sessions write to the file too.
+	Chunks        *ChunkLease  `protobuf:"bytes,5,opt,name=chunks,proto3" json:"chunks,omitempty"`
+	Since         *DataVersion `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"` // with if_free: asks for AcquireReply.changes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AcquireRequest) Reset() {
 	*x = AcquireRequest{}
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1521,7 +1791,7 @@ func (x *AcquireRequest) String() string {
 func (*AcquireRequest) ProtoMessage() {}
 
 func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1534,7 +1804,7 @@ func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireRequest.ProtoReflect.Descriptor instead.
 func (*AcquireRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{15}
+	return file_master_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AcquireRequest) GetCaller() *Caller {
@@ -1565,17 +1835,32 @@ func (x *AcquireRequest) GetIfFree() bool {
 	return false
 }
 
+func (x *AcquireRequest) GetChunks() *ChunkLease {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
+func (x *AcquireRequest) GetSince() *DataVersion {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
 type AcquireReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attr          *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"`     // as of the grant
 	Grants        *Grants                `protobuf:"bytes,2,opt,name=grants,proto3" json:"grants,omitempty"` // empty: granted for the moment only; ask again before the next use
+	Changes       *DataChanges           `protobuf:"bytes,3,opt,name=changes,proto3" json:"changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AcquireReply) Reset() {
 	*x = AcquireReply{}
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1587,7 +1872,7 @@ func (x *AcquireReply) String() string {
 func (*AcquireReply) ProtoMessage() {}
 
 func (x *AcquireReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1600,7 +1885,7 @@ func (x *AcquireReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireReply.ProtoReflect.Descriptor instead.
 func (*AcquireReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{16}
+	return file_master_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AcquireReply) GetAttr() *Attr {
@@ -1613,6 +1898,13 @@ func (x *AcquireReply) GetAttr() *Attr {
 func (x *AcquireReply) GetGrants() *Grants {
 	if x != nil {
 		return x.Grants
+	}
+	return nil
+}
+
+func (x *AcquireReply) GetChanges() *DataChanges {
+	if x != nil {
+		return x.Changes
 	}
 	return nil
 }
@@ -1632,7 +1924,7 @@ type ReserveRequest struct {
 
 func (x *ReserveRequest) Reset() {
 	*x = ReserveRequest{}
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1644,7 +1936,7 @@ func (x *ReserveRequest) String() string {
 func (*ReserveRequest) ProtoMessage() {}
 
 func (x *ReserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1657,7 +1949,7 @@ func (x *ReserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveRequest.ProtoReflect.Descriptor instead.
 func (*ReserveRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{17}
+	return file_master_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReserveRequest) GetCaller() *Caller {
@@ -1702,7 +1994,7 @@ type ReserveReply struct {
 
 func (x *ReserveReply) Reset() {
 	*x = ReserveReply{}
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1714,7 +2006,7 @@ func (x *ReserveReply) String() string {
 func (*ReserveReply) ProtoMessage() {}
 
 func (x *ReserveReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1727,7 +2019,7 @@ func (x *ReserveReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveReply.ProtoReflect.Descriptor instead.
 func (*ReserveReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{18}
+	return file_master_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReserveReply) GetFiles() []uint64 {
@@ -1791,7 +2083,7 @@ type ChangesBehind struct {
 
 func (x *ChangesBehind) Reset() {
 	*x = ChangesBehind{}
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1803,7 +2095,7 @@ func (x *ChangesBehind) String() string {
 func (*ChangesBehind) ProtoMessage() {}
 
 func (x *ChangesBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1816,7 +2108,7 @@ func (x *ChangesBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesBehind.ProtoReflect.Descriptor instead.
 func (*ChangesBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{19}
+	return file_master_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ChangesBehind) GetSession() uint64 {
@@ -1884,13 +2176,14 @@ type ChangeBehind struct {
 	Growing       bool                   `protobuf:"varint,24,opt,name=growing,proto3" json:"growing,omitempty"` // until the next commit the file ends where the replicas of its last chunk do
 	Value         []byte                 `protobuf:"bytes,25,opt,name=value,proto3" json:"value,omitempty"`
 	Written       []byte                 `protobuf:"bytes,40,opt,name=written,proto3" json:"written,omitempty"`
+	Modified      *ByteRange             `protobuf:"bytes,41,opt,name=modified,proto3" json:"modified,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChangeBehind) Reset() {
 	*x = ChangeBehind{}
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1902,7 +2195,7 @@ func (x *ChangeBehind) String() string {
 func (*ChangeBehind) ProtoMessage() {}
 
 func (x *ChangeBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1915,7 +2208,7 @@ func (x *ChangeBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeBehind.ProtoReflect.Descriptor instead.
 func (*ChangeBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{20}
+	return file_master_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ChangeBehind) GetKind() ChangeBehind_Kind {
@@ -2100,6 +2393,13 @@ func (x *ChangeBehind) GetWritten() []byte {
 	return nil
 }
 
+func (x *ChangeBehind) GetModified() *ByteRange {
+	if x != nil {
+		return x.Modified
+	}
+	return nil
+}
+
 // DurableBehind tells how far the changes of a session have come. It is sent when the client
 // waits for that, when one has failed, and otherwise some milliseconds later.
 type DurableBehind struct {
@@ -2117,7 +2417,7 @@ type DurableBehind struct {
 
 func (x *DurableBehind) Reset() {
 	*x = DurableBehind{}
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2129,7 +2429,7 @@ func (x *DurableBehind) String() string {
 func (*DurableBehind) ProtoMessage() {}
 
 func (x *DurableBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2442,7 @@ func (x *DurableBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DurableBehind.ProtoReflect.Descriptor instead.
 func (*DurableBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{21}
+	return file_master_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DurableBehind) GetReceived() uint64 {
@@ -2207,7 +2507,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2219,7 +2519,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2232,7 +2532,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{22}
+	return file_master_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *LookupRequest) GetCaller() *Caller {
@@ -2280,7 +2580,7 @@ type GetAttrRequest struct {
 
 func (x *GetAttrRequest) Reset() {
 	*x = GetAttrRequest{}
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2292,7 +2592,7 @@ func (x *GetAttrRequest) String() string {
 func (*GetAttrRequest) ProtoMessage() {}
 
 func (x *GetAttrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2305,7 +2605,7 @@ func (x *GetAttrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAttrRequest.ProtoReflect.Descriptor instead.
 func (*GetAttrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{23}
+	return file_master_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GetAttrRequest) GetCaller() *Caller {
@@ -2329,13 +2629,14 @@ type AttrReply struct {
 	ParentChange  uint64                 `protobuf:"varint,3,opt,name=parent_change,json=parentChange,proto3" json:"parent_change,omitempty"` // Attr.change of the directory as of which the name is, or is not, in it; 0: unknown
 	First         *ChunkLocation         `protobuf:"bytes,4,opt,name=first,proto3" json:"first,omitempty"`                                    // of index 0, if it was asked for and can be read
 	ClientLevel   uint32                 `protobuf:"varint,5,opt,name=client_level,json=clientLevel,proto3" json:"client_level,omitempty"`    // after a truncation: the highest feature level that all sessions may use
+	Parent        *Attr                  `protobuf:"bytes,6,opt,name=parent,proto3" json:"parent,omitempty"`                                  // after a mutation, as of parent_change
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AttrReply) Reset() {
 	*x = AttrReply{}
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2347,7 +2648,7 @@ func (x *AttrReply) String() string {
 func (*AttrReply) ProtoMessage() {}
 
 func (x *AttrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2360,7 +2661,7 @@ func (x *AttrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttrReply.ProtoReflect.Descriptor instead.
 func (*AttrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{24}
+	return file_master_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AttrReply) GetAttr() *Attr {
@@ -2398,6 +2699,13 @@ func (x *AttrReply) GetClientLevel() uint32 {
 	return 0
 }
 
+func (x *AttrReply) GetParent() *Attr {
+	if x != nil {
+		return x.Parent
+	}
+	return nil
+}
+
 type SetAttrRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Caller         *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -2416,7 +2724,7 @@ type SetAttrRequest struct {
 
 func (x *SetAttrRequest) Reset() {
 	*x = SetAttrRequest{}
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2428,7 +2736,7 @@ func (x *SetAttrRequest) String() string {
 func (*SetAttrRequest) ProtoMessage() {}
 
 func (x *SetAttrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2441,7 +2749,7 @@ func (x *SetAttrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttrRequest.ProtoReflect.Descriptor instead.
 func (*SetAttrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{25}
+	return file_master_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SetAttrRequest) GetCaller() *Caller {
@@ -2525,7 +2833,7 @@ type TimeChange struct {
 
 func (x *TimeChange) Reset() {
 	*x = TimeChange{}
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2537,7 +2845,7 @@ func (x *TimeChange) String() string {
 func (*TimeChange) ProtoMessage() {}
 
 func (x *TimeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2550,7 +2858,7 @@ func (x *TimeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeChange.ProtoReflect.Descriptor instead.
 func (*TimeChange) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{26}
+	return file_master_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TimeChange) GetNow() bool {
@@ -2593,7 +2901,7 @@ type ReadDirRequest struct {
 
 func (x *ReadDirRequest) Reset() {
 	*x = ReadDirRequest{}
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2605,7 +2913,7 @@ func (x *ReadDirRequest) String() string {
 func (*ReadDirRequest) ProtoMessage() {}
 
 func (x *ReadDirRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2618,7 +2926,7 @@ func (x *ReadDirRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDirRequest.ProtoReflect.Descriptor instead.
 func (*ReadDirRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{27}
+	return file_master_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReadDirRequest) GetCaller() *Caller {
@@ -2714,7 +3022,7 @@ type ReadDirReply struct {
 
 func (x *ReadDirReply) Reset() {
 	*x = ReadDirReply{}
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2726,7 +3034,7 @@ func (x *ReadDirReply) String() string {
 func (*ReadDirReply) ProtoMessage() {}
 
 func (x *ReadDirReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2739,7 +3047,7 @@ func (x *ReadDirReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDirReply.ProtoReflect.Descriptor instead.
 func (*ReadDirReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{28}
+	return file_master_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReadDirReply) GetEntries() *Entries {
@@ -2844,7 +3152,7 @@ type Entries struct {
 
 func (x *Entries) Reset() {
 	*x = Entries{}
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2856,7 +3164,7 @@ func (x *Entries) String() string {
 func (*Entries) ProtoMessage() {}
 
 func (x *Entries) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2869,7 +3177,7 @@ func (x *Entries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entries.ProtoReflect.Descriptor instead.
 func (*Entries) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{29}
+	return file_master_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Entries) GetCount() uint32 {
@@ -3113,7 +3421,7 @@ type Chain struct {
 
 func (x *Chain) Reset() {
 	*x = Chain{}
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3125,7 +3433,7 @@ func (x *Chain) String() string {
 func (*Chain) ProtoMessage() {}
 
 func (x *Chain) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3138,7 +3446,7 @@ func (x *Chain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chain.ProtoReflect.Descriptor instead.
 func (*Chain) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{30}
+	return file_master_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Chain) GetReplicas() []*Replica {
@@ -3158,7 +3466,7 @@ type ReadLinkRequest struct {
 
 func (x *ReadLinkRequest) Reset() {
 	*x = ReadLinkRequest{}
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3170,7 +3478,7 @@ func (x *ReadLinkRequest) String() string {
 func (*ReadLinkRequest) ProtoMessage() {}
 
 func (x *ReadLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3183,7 +3491,7 @@ func (x *ReadLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLinkRequest.ProtoReflect.Descriptor instead.
 func (*ReadLinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{31}
+	return file_master_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReadLinkRequest) GetCaller() *Caller {
@@ -3210,7 +3518,7 @@ type ReadLinkReply struct {
 
 func (x *ReadLinkReply) Reset() {
 	*x = ReadLinkReply{}
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3222,7 +3530,7 @@ func (x *ReadLinkReply) String() string {
 func (*ReadLinkReply) ProtoMessage() {}
 
 func (x *ReadLinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3235,7 +3543,7 @@ func (x *ReadLinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLinkReply.ProtoReflect.Descriptor instead.
 func (*ReadLinkReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{32}
+	return file_master_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ReadLinkReply) GetTarget() []byte {
@@ -3269,7 +3577,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3281,7 +3589,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3294,7 +3602,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{33}
+	return file_master_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CreateRequest) GetCaller() *Caller {
@@ -3374,7 +3682,7 @@ type CreateUnnamedRequest struct {
 
 func (x *CreateUnnamedRequest) Reset() {
 	*x = CreateUnnamedRequest{}
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3386,7 +3694,7 @@ func (x *CreateUnnamedRequest) String() string {
 func (*CreateUnnamedRequest) ProtoMessage() {}
 
 func (x *CreateUnnamedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3399,7 +3707,7 @@ func (x *CreateUnnamedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUnnamedRequest.ProtoReflect.Descriptor instead.
 func (*CreateUnnamedRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{34}
+	return file_master_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CreateUnnamedRequest) GetCaller() *Caller {
@@ -3437,13 +3745,14 @@ type CreateReply struct {
 	Chunk         *ChunkLocation         `protobuf:"bytes,3,opt,name=chunk,proto3" json:"chunk,omitempty"` // of index 0, when assigned
 	Grants        *Grants                `protobuf:"bytes,4,opt,name=grants,proto3" json:"grants,omitempty"`
 	ParentChange  uint64                 `protobuf:"varint,5,opt,name=parent_change,json=parentChange,proto3" json:"parent_change,omitempty"`
+	Parent        *Attr                  `protobuf:"bytes,6,opt,name=parent,proto3" json:"parent,omitempty"` // as of parent_change
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateReply) Reset() {
 	*x = CreateReply{}
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3455,7 +3764,7 @@ func (x *CreateReply) String() string {
 func (*CreateReply) ProtoMessage() {}
 
 func (x *CreateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3468,7 +3777,7 @@ func (x *CreateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReply.ProtoReflect.Descriptor instead.
 func (*CreateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{35}
+	return file_master_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CreateReply) GetAttr() *Attr {
@@ -3506,19 +3815,27 @@ func (x *CreateReply) GetParentChange() uint64 {
 	return 0
 }
 
+func (x *CreateReply) GetParent() *Attr {
+	if x != nil {
+		return x.Parent
+	}
+	return nil
+}
+
 type MkdirRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Parent        uint64                 `protobuf:"varint,2,opt,name=parent,proto3" json:"parent,omitempty"`
-	Name          []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	Mode          uint32                 `protobuf:"varint,4,opt,name=mode,proto3" json:"mode,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Caller         *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Parent         uint64                 `protobuf:"varint,2,opt,name=parent,proto3" json:"parent,omitempty"`
+	Name           []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Mode           uint32                 `protobuf:"varint,4,opt,name=mode,proto3" json:"mode,omitempty"`
+	ExclusiveLease bool                   `protobuf:"varint,5,opt,name=exclusive_lease,json=exclusiveLease,proto3" json:"exclusive_lease,omitempty"` // on the new directory
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MkdirRequest) Reset() {
 	*x = MkdirRequest{}
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3530,7 +3847,7 @@ func (x *MkdirRequest) String() string {
 func (*MkdirRequest) ProtoMessage() {}
 
 func (x *MkdirRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3543,7 +3860,7 @@ func (x *MkdirRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MkdirRequest.ProtoReflect.Descriptor instead.
 func (*MkdirRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{36}
+	return file_master_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *MkdirRequest) GetCaller() *Caller {
@@ -3574,6 +3891,13 @@ func (x *MkdirRequest) GetMode() uint32 {
 	return 0
 }
 
+func (x *MkdirRequest) GetExclusiveLease() bool {
+	if x != nil {
+		return x.ExclusiveLease
+	}
+	return false
+}
+
 type MknodRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -3587,7 +3911,7 @@ type MknodRequest struct {
 
 func (x *MknodRequest) Reset() {
 	*x = MknodRequest{}
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3599,7 +3923,7 @@ func (x *MknodRequest) String() string {
 func (*MknodRequest) ProtoMessage() {}
 
 func (x *MknodRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3612,7 +3936,7 @@ func (x *MknodRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MknodRequest.ProtoReflect.Descriptor instead.
 func (*MknodRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{37}
+	return file_master_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *MknodRequest) GetCaller() *Caller {
@@ -3662,7 +3986,7 @@ type SymlinkRequest struct {
 
 func (x *SymlinkRequest) Reset() {
 	*x = SymlinkRequest{}
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3674,7 +3998,7 @@ func (x *SymlinkRequest) String() string {
 func (*SymlinkRequest) ProtoMessage() {}
 
 func (x *SymlinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3687,7 +4011,7 @@ func (x *SymlinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymlinkRequest.ProtoReflect.Descriptor instead.
 func (*SymlinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{38}
+	return file_master_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SymlinkRequest) GetCaller() *Caller {
@@ -3730,7 +4054,7 @@ type LinkRequest struct {
 
 func (x *LinkRequest) Reset() {
 	*x = LinkRequest{}
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3742,7 +4066,7 @@ func (x *LinkRequest) String() string {
 func (*LinkRequest) ProtoMessage() {}
 
 func (x *LinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3755,7 +4079,7 @@ func (x *LinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkRequest.ProtoReflect.Descriptor instead.
 func (*LinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{39}
+	return file_master_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *LinkRequest) GetCaller() *Caller {
@@ -3797,7 +4121,7 @@ type UnlinkRequest struct {
 
 func (x *UnlinkRequest) Reset() {
 	*x = UnlinkRequest{}
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3809,7 +4133,7 @@ func (x *UnlinkRequest) String() string {
 func (*UnlinkRequest) ProtoMessage() {}
 
 func (x *UnlinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3822,7 +4146,7 @@ func (x *UnlinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlinkRequest.ProtoReflect.Descriptor instead.
 func (*UnlinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{40}
+	return file_master_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *UnlinkRequest) GetCaller() *Caller {
@@ -3851,13 +4175,14 @@ type UnlinkReply struct {
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"` // that lost the name
 	Nlink         uint32                 `protobuf:"varint,2,opt,name=nlink,proto3" json:"nlink,omitempty"` // names left
 	ParentChange  uint64                 `protobuf:"varint,3,opt,name=parent_change,json=parentChange,proto3" json:"parent_change,omitempty"`
+	Parent        *Attr                  `protobuf:"bytes,4,opt,name=parent,proto3" json:"parent,omitempty"` // after the change
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UnlinkReply) Reset() {
 	*x = UnlinkReply{}
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3869,7 +4194,7 @@ func (x *UnlinkReply) String() string {
 func (*UnlinkReply) ProtoMessage() {}
 
 func (x *UnlinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3882,7 +4207,7 @@ func (x *UnlinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlinkReply.ProtoReflect.Descriptor instead.
 func (*UnlinkReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{41}
+	return file_master_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *UnlinkReply) GetInode() uint64 {
@@ -3906,6 +4231,13 @@ func (x *UnlinkReply) GetParentChange() uint64 {
 	return 0
 }
 
+func (x *UnlinkReply) GetParent() *Attr {
+	if x != nil {
+		return x.Parent
+	}
+	return nil
+}
+
 type RenameRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Caller    *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -3924,7 +4256,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3936,7 +4268,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3949,7 +4281,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{42}
+	return file_master_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RenameRequest) GetCaller() *Caller {
@@ -4017,7 +4349,7 @@ type RenameWhiteout struct {
 
 func (x *RenameWhiteout) Reset() {
 	*x = RenameWhiteout{}
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4029,7 +4361,7 @@ func (x *RenameWhiteout) String() string {
 func (*RenameWhiteout) ProtoMessage() {}
 
 func (x *RenameWhiteout) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4042,7 +4374,7 @@ func (x *RenameWhiteout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameWhiteout.ProtoReflect.Descriptor instead.
 func (*RenameWhiteout) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{43}
+	return file_master_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RenameWhiteout) GetNoReplace() bool {
@@ -4058,13 +4390,15 @@ type RenameReply struct {
 	Replaced        uint64                 `protobuf:"varint,2,opt,name=replaced,proto3" json:"replaced,omitempty"` // that lost its name; 0: none
 	ParentChange    uint64                 `protobuf:"varint,3,opt,name=parent_change,json=parentChange,proto3" json:"parent_change,omitempty"`
 	NewParentChange uint64                 `protobuf:"varint,4,opt,name=new_parent_change,json=newParentChange,proto3" json:"new_parent_change,omitempty"`
+	Parent          *Attr                  `protobuf:"bytes,5,opt,name=parent,proto3" json:"parent,omitempty"` // after the change
+	NewParent       *Attr                  `protobuf:"bytes,6,opt,name=new_parent,json=newParent,proto3" json:"new_parent,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RenameReply) Reset() {
 	*x = RenameReply{}
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4076,7 +4410,7 @@ func (x *RenameReply) String() string {
 func (*RenameReply) ProtoMessage() {}
 
 func (x *RenameReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4089,7 +4423,7 @@ func (x *RenameReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameReply.ProtoReflect.Descriptor instead.
 func (*RenameReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{44}
+	return file_master_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RenameReply) GetInode() uint64 {
@@ -4120,6 +4454,20 @@ func (x *RenameReply) GetNewParentChange() uint64 {
 	return 0
 }
 
+func (x *RenameReply) GetParent() *Attr {
+	if x != nil {
+		return x.Parent
+	}
+	return nil
+}
+
+func (x *RenameReply) GetNewParent() *Attr {
+	if x != nil {
+		return x.NewParent
+	}
+	return nil
+}
+
 type GetXattrRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -4131,7 +4479,7 @@ type GetXattrRequest struct {
 
 func (x *GetXattrRequest) Reset() {
 	*x = GetXattrRequest{}
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4143,7 +4491,7 @@ func (x *GetXattrRequest) String() string {
 func (*GetXattrRequest) ProtoMessage() {}
 
 func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4156,7 +4504,7 @@ func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrRequest.ProtoReflect.Descriptor instead.
 func (*GetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{45}
+	return file_master_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GetXattrRequest) GetCaller() *Caller {
@@ -4189,7 +4537,7 @@ type GetXattrReply struct {
 
 func (x *GetXattrReply) Reset() {
 	*x = GetXattrReply{}
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4201,7 +4549,7 @@ func (x *GetXattrReply) String() string {
 func (*GetXattrReply) ProtoMessage() {}
 
 func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4214,7 +4562,7 @@ func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrReply.ProtoReflect.Descriptor instead.
 func (*GetXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{46}
+	return file_master_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GetXattrReply) GetValue() []byte {
@@ -4233,7 +4581,7 @@ type ListXattrReply struct {
 
 func (x *ListXattrReply) Reset() {
 	*x = ListXattrReply{}
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4245,7 +4593,7 @@ func (x *ListXattrReply) String() string {
 func (*ListXattrReply) ProtoMessage() {}
 
 func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4258,7 +4606,7 @@ func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListXattrReply.ProtoReflect.Descriptor instead.
 func (*ListXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{47}
+	return file_master_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListXattrReply) GetNames() [][]byte {
@@ -4282,7 +4630,7 @@ type SetXattrRequest struct {
 
 func (x *SetXattrRequest) Reset() {
 	*x = SetXattrRequest{}
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4294,7 +4642,7 @@ func (x *SetXattrRequest) String() string {
 func (*SetXattrRequest) ProtoMessage() {}
 
 func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4307,7 +4655,7 @@ func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattrRequest.ProtoReflect.Descriptor instead.
 func (*SetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{48}
+	return file_master_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SetXattrRequest) GetCaller() *Caller {
@@ -4363,7 +4711,7 @@ type RemoveXattrRequest struct {
 
 func (x *RemoveXattrRequest) Reset() {
 	*x = RemoveXattrRequest{}
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4375,7 +4723,7 @@ func (x *RemoveXattrRequest) String() string {
 func (*RemoveXattrRequest) ProtoMessage() {}
 
 func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4388,7 +4736,7 @@ func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveXattrRequest.ProtoReflect.Descriptor instead.
 func (*RemoveXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{49}
+	return file_master_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RemoveXattrRequest) GetCaller() *Caller {
@@ -4422,7 +4770,7 @@ type StatFSRequest struct {
 
 func (x *StatFSRequest) Reset() {
 	*x = StatFSRequest{}
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4434,7 +4782,7 @@ func (x *StatFSRequest) String() string {
 func (*StatFSRequest) ProtoMessage() {}
 
 func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4447,7 +4795,7 @@ func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSRequest.ProtoReflect.Descriptor instead.
 func (*StatFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{50}
+	return file_master_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *StatFSRequest) GetCaller() *Caller {
@@ -4477,7 +4825,7 @@ type StatFSReply struct {
 
 func (x *StatFSReply) Reset() {
 	*x = StatFSReply{}
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4489,7 +4837,7 @@ func (x *StatFSReply) String() string {
 func (*StatFSReply) ProtoMessage() {}
 
 func (x *StatFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4502,7 +4850,7 @@ func (x *StatFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSReply.ProtoReflect.Descriptor instead.
 func (*StatFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{51}
+	return file_master_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *StatFSReply) GetTotalBytes() uint64 {
@@ -4545,7 +4893,7 @@ type OpenRequest struct {
 
 func (x *OpenRequest) Reset() {
 	*x = OpenRequest{}
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4557,7 +4905,7 @@ func (x *OpenRequest) String() string {
 func (*OpenRequest) ProtoMessage() {}
 
 func (x *OpenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4570,7 +4918,7 @@ func (x *OpenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenRequest.ProtoReflect.Descriptor instead.
 func (*OpenRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{52}
+	return file_master_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *OpenRequest) GetCaller() *Caller {
@@ -4612,7 +4960,7 @@ type OpenReply struct {
 
 func (x *OpenReply) Reset() {
 	*x = OpenReply{}
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4624,7 +4972,7 @@ func (x *OpenReply) String() string {
 func (*OpenReply) ProtoMessage() {}
 
 func (x *OpenReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4637,7 +4985,7 @@ func (x *OpenReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenReply.ProtoReflect.Descriptor instead.
 func (*OpenReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{53}
+	return file_master_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *OpenReply) GetAttr() *Attr {
@@ -4672,7 +5020,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4684,7 +5032,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4697,7 +5045,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{54}
+	return file_master_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ReleaseRequest) GetCaller() *Caller {
@@ -4735,7 +5083,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4747,7 +5095,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4760,7 +5108,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{55}
+	return file_master_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Access) GetInode() uint64 {
@@ -4799,7 +5147,7 @@ type ReleaseReply struct {
 
 func (x *ReleaseReply) Reset() {
 	*x = ReleaseReply{}
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4811,7 +5159,7 @@ func (x *ReleaseReply) String() string {
 func (*ReleaseReply) ProtoMessage() {}
 
 func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4824,7 +5172,7 @@ func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseReply.ProtoReflect.Descriptor instead.
 func (*ReleaseReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{56}
+	return file_master_proto_rawDescGZIP(), []int{60}
 }
 
 // Lock is a lock on a range of bytes. Locks of flock(2) and of fcntl(2) do not see
@@ -4844,7 +5192,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4856,7 +5204,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4869,7 +5217,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{57}
+	return file_master_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Lock) GetInode() uint64 {
@@ -4938,7 +5286,7 @@ type SetLockRequest struct {
 
 func (x *SetLockRequest) Reset() {
 	*x = SetLockRequest{}
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4950,7 +5298,7 @@ func (x *SetLockRequest) String() string {
 func (*SetLockRequest) ProtoMessage() {}
 
 func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4963,7 +5311,7 @@ func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockRequest.ProtoReflect.Descriptor instead.
 func (*SetLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{58}
+	return file_master_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetLockRequest) GetCaller() *Caller {
@@ -5014,7 +5362,7 @@ type SetLockReply struct {
 
 func (x *SetLockReply) Reset() {
 	*x = SetLockReply{}
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5026,7 +5374,7 @@ func (x *SetLockReply) String() string {
 func (*SetLockReply) ProtoMessage() {}
 
 func (x *SetLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5039,7 +5387,7 @@ func (x *SetLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockReply.ProtoReflect.Descriptor instead.
 func (*SetLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{59}
+	return file_master_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetLockReply) GetQueued() bool {
@@ -5075,7 +5423,7 @@ type HandLocksRequest struct {
 
 func (x *HandLocksRequest) Reset() {
 	*x = HandLocksRequest{}
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5087,7 +5435,7 @@ func (x *HandLocksRequest) String() string {
 func (*HandLocksRequest) ProtoMessage() {}
 
 func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5100,7 +5448,7 @@ func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksRequest.ProtoReflect.Descriptor instead.
 func (*HandLocksRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{60}
+	return file_master_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *HandLocksRequest) GetCaller() *Caller {
@@ -5125,7 +5473,7 @@ type HandLocksReply struct {
 
 func (x *HandLocksReply) Reset() {
 	*x = HandLocksReply{}
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5137,7 +5485,7 @@ func (x *HandLocksReply) String() string {
 func (*HandLocksReply) ProtoMessage() {}
 
 func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5150,7 +5498,7 @@ func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksReply.ProtoReflect.Descriptor instead.
 func (*HandLocksReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{61}
+	return file_master_proto_rawDescGZIP(), []int{65}
 }
 
 type TestLockRequest struct {
@@ -5163,7 +5511,7 @@ type TestLockRequest struct {
 
 func (x *TestLockRequest) Reset() {
 	*x = TestLockRequest{}
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5175,7 +5523,7 @@ func (x *TestLockRequest) String() string {
 func (*TestLockRequest) ProtoMessage() {}
 
 func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5188,7 +5536,7 @@ func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockRequest.ProtoReflect.Descriptor instead.
 func (*TestLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{62}
+	return file_master_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *TestLockRequest) GetCaller() *Caller {
@@ -5216,7 +5564,7 @@ type TestLockReply struct {
 
 func (x *TestLockReply) Reset() {
 	*x = TestLockReply{}
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5228,7 +5576,7 @@ func (x *TestLockReply) String() string {
 func (*TestLockReply) ProtoMessage() {}
 
 func (x *TestLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5241,7 +5589,7 @@ func (x *TestLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockReply.ProtoReflect.Descriptor instead.
 func (*TestLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{63}
+	return file_master_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *TestLockReply) GetConflict() bool {
@@ -5278,7 +5626,7 @@ type GetChunkLocationRequest struct {
 
 func (x *GetChunkLocationRequest) Reset() {
 	*x = GetChunkLocationRequest{}
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5290,7 +5638,7 @@ func (x *GetChunkLocationRequest) String() string {
 func (*GetChunkLocationRequest) ProtoMessage() {}
 
 func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5303,7 +5651,7 @@ func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetChunkLocationRequest.ProtoReflect.Descriptor instead.
 func (*GetChunkLocationRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{64}
+	return file_master_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GetChunkLocationRequest) GetCaller() *Caller {
@@ -5352,7 +5700,7 @@ type ChunkLocations struct {
 
 func (x *ChunkLocations) Reset() {
 	*x = ChunkLocations{}
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5364,7 +5712,7 @@ func (x *ChunkLocations) String() string {
 func (*ChunkLocations) ProtoMessage() {}
 
 func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5377,7 +5725,7 @@ func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkLocations.ProtoReflect.Descriptor instead.
 func (*ChunkLocations) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{65}
+	return file_master_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ChunkLocations) GetChunks() []*ChunkLocation {
@@ -5409,7 +5757,7 @@ type AssignChunkRequest struct {
 
 func (x *AssignChunkRequest) Reset() {
 	*x = AssignChunkRequest{}
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5421,7 +5769,7 @@ func (x *AssignChunkRequest) String() string {
 func (*AssignChunkRequest) ProtoMessage() {}
 
 func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5434,7 +5782,7 @@ func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignChunkRequest.ProtoReflect.Descriptor instead.
 func (*AssignChunkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{66}
+	return file_master_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AssignChunkRequest) GetCaller() *Caller {
@@ -5474,14 +5822,15 @@ type CommitRequest struct {
 	Size          uint64                 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`            // 0: unchanged. A commit never shrinks a file.
 	Chunks        []uint64               `protobuf:"varint,4,rep,packed,name=chunks,proto3" json:"chunks,omitempty"` // written to, acknowledged by their whole chains
 	Mtime         *TimeChange            `protobuf:"bytes,5,opt,name=mtime,proto3" json:"mtime,omitempty"`
-	Written       []byte                 `protobuf:"bytes,6,opt,name=written,proto3" json:"written,omitempty"` // the blocks (internal/blockset); absent: the chunks count whole
+	Written       []byte                 `protobuf:"bytes,6,opt,name=written,proto3" json:"written,omitempty"`   // the blocks (internal/blockset); absent: the chunks count whole
+	Modified      *ByteRange             `protobuf:"bytes,7,opt,name=modified,proto3" json:"modified,omitempty"` // covers all writes since the caller's last commit; absent: unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5493,7 +5842,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5506,7 +5855,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{67}
+	return file_master_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CommitRequest) GetCaller() *Caller {
@@ -5551,6 +5900,13 @@ func (x *CommitRequest) GetWritten() []byte {
 	return nil
 }
 
+func (x *CommitRequest) GetModified() *ByteRange {
+	if x != nil {
+		return x.Modified
+	}
+	return nil
+}
+
 // FallocateRequest changes what space a file has. As a hole the range reads zero
 // afterwards: the caller has made the parts of chunks at both its ends zero, and the
 // chunks wholly within it are taken from the file. Otherwise the range is to be
@@ -5571,7 +5927,7 @@ type FallocateRequest struct {
 
 func (x *FallocateRequest) Reset() {
 	*x = FallocateRequest{}
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5583,7 +5939,7 @@ func (x *FallocateRequest) String() string {
 func (*FallocateRequest) ProtoMessage() {}
 
 func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5596,7 +5952,7 @@ func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FallocateRequest.ProtoReflect.Descriptor instead.
 func (*FallocateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{68}
+	return file_master_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *FallocateRequest) GetCaller() *Caller {
@@ -5666,7 +6022,7 @@ type ReportChainFailureRequest struct {
 
 func (x *ReportChainFailureRequest) Reset() {
 	*x = ReportChainFailureRequest{}
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5678,7 +6034,7 @@ func (x *ReportChainFailureRequest) String() string {
 func (*ReportChainFailureRequest) ProtoMessage() {}
 
 func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5691,7 +6047,7 @@ func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportChainFailureRequest.ProtoReflect.Descriptor instead.
 func (*ReportChainFailureRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{69}
+	return file_master_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ReportChainFailureRequest) GetCaller() *Caller {
@@ -5763,7 +6119,7 @@ type ReportCorruptRequest struct {
 
 func (x *ReportCorruptRequest) Reset() {
 	*x = ReportCorruptRequest{}
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5775,7 +6131,7 @@ func (x *ReportCorruptRequest) String() string {
 func (*ReportCorruptRequest) ProtoMessage() {}
 
 func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5788,7 +6144,7 @@ func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptRequest.ProtoReflect.Descriptor instead.
 func (*ReportCorruptRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{70}
+	return file_master_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ReportCorruptRequest) GetCaller() *Caller {
@@ -5834,7 +6190,7 @@ type ReportCorruptReply struct {
 
 func (x *ReportCorruptReply) Reset() {
 	*x = ReportCorruptReply{}
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5846,7 +6202,7 @@ func (x *ReportCorruptReply) String() string {
 func (*ReportCorruptReply) ProtoMessage() {}
 
 func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5859,7 +6215,7 @@ func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptReply.ProtoReflect.Descriptor instead.
 func (*ReportCorruptReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{71}
+	return file_master_proto_rawDescGZIP(), []int{75}
 }
 
 type StatusRequest struct {
@@ -5870,7 +6226,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5882,7 +6238,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5895,7 +6251,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{72}
+	return file_master_proto_rawDescGZIP(), []int{76}
 }
 
 type StatusReply struct {
@@ -5941,7 +6297,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5953,7 +6309,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5966,7 +6322,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{73}
+	return file_master_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *StatusReply) GetCluster() string {
@@ -6227,7 +6583,7 @@ type SecurityStatus struct {
 
 func (x *SecurityStatus) Reset() {
 	*x = SecurityStatus{}
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6239,7 +6595,7 @@ func (x *SecurityStatus) String() string {
 func (*SecurityStatus) ProtoMessage() {}
 
 func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6252,7 +6608,7 @@ func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityStatus.ProtoReflect.Descriptor instead.
 func (*SecurityStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{74}
+	return file_master_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SecurityStatus) GetMode() string {
@@ -6302,7 +6658,7 @@ type MasterStatus struct {
 
 func (x *MasterStatus) Reset() {
 	*x = MasterStatus{}
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6314,7 +6670,7 @@ func (x *MasterStatus) String() string {
 func (*MasterStatus) ProtoMessage() {}
 
 func (x *MasterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6327,7 +6683,7 @@ func (x *MasterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
 func (*MasterStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{75}
+	return file_master_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *MasterStatus) GetAddress() string {
@@ -6413,7 +6769,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6425,7 +6781,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6438,7 +6794,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{76}
+	return file_master_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -6481,7 +6837,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6493,7 +6849,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6506,7 +6862,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{77}
+	return file_master_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -6541,7 +6897,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6553,7 +6909,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6566,7 +6922,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{78}
+	return file_master_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -6601,7 +6957,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6613,7 +6969,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6626,7 +6982,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{79}
+	return file_master_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -6717,7 +7073,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6729,7 +7085,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6742,7 +7098,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{80}
+	return file_master_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -6873,7 +7229,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6885,7 +7241,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6898,7 +7254,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{81}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -6925,7 +7281,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6937,7 +7293,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6950,7 +7306,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{82}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -7026,7 +7382,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7038,7 +7394,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7051,7 +7407,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{83}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -7131,7 +7487,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7143,7 +7499,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7156,7 +7512,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -7205,7 +7561,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7217,7 +7573,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7230,7 +7586,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -7270,7 +7626,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7282,7 +7638,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7295,7 +7651,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -7368,7 +7724,7 @@ type CodingStatus struct {
 
 func (x *CodingStatus) Reset() {
 	*x = CodingStatus{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7380,7 +7736,7 @@ func (x *CodingStatus) String() string {
 func (*CodingStatus) ProtoMessage() {}
 
 func (x *CodingStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7393,7 +7749,7 @@ func (x *CodingStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
 func (*CodingStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *CodingStatus) GetCoded() uint64 {
@@ -7445,7 +7801,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7457,7 +7813,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7470,7 +7826,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -7537,7 +7893,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7549,7 +7905,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7562,7 +7918,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -7685,7 +8041,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7697,7 +8053,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7710,7 +8066,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -7780,7 +8136,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7792,7 +8148,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7805,7 +8161,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -7850,7 +8206,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7862,7 +8218,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7875,7 +8231,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -7964,7 +8320,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7976,7 +8332,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7989,7 +8345,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{93}
+	return file_master_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -8009,7 +8365,7 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"keep_alive\x18\x02 \x01(\v2\x13.distrifs.KeepAliveH\x00R\tkeepAlive\x120\n" +
 	"\breturned\x18\x03 \x01(\v2\x12.distrifs.ReturnedH\x00R\breturnedB\t\n" +
-	"\arequest\"\x9f\x03\n" +
+	"\arequest\"\xd8\x03\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -8025,7 +8381,8 @@ const file_master_proto_rawDesc = "" +
 	" \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\tlog_index\x18\v \x01(\x04R\blogIndex\x12,\n" +
 	"\x06levels\x18\f \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12+\n" +
-	"\aopening\x18\r \x01(\v2\x11.distrifs.OpeningR\aopening\"9\n" +
+	"\aopening\x18\r \x01(\v2\x11.distrifs.OpeningR\aopening\x127\n" +
+	"\fchunk_leases\x18\x0e \x03(\v2\x14.distrifs.ChunkLeaseR\vchunkLeases\"9\n" +
 	"\aOpening\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x06R\x05nonce\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x04R\aattempt\"0\n" +
@@ -8078,11 +8435,29 @@ const file_master_proto_rawDesc = "" +
 	"\bsecurity\x18\x02 \x01(\v2\x17.distrifs.SecurityStateR\bsecurity\"\t\n" +
 	"\aExpired\"\"\n" +
 	"\bLockTurn\x12\x16\n" +
-	"\x06ticket\x18\x01 \x01(\x04R\x06ticket\"X\n" +
+	"\x06ticket\x18\x01 \x01(\x04R\x06ticket\"\xb4\x01\n" +
 	"\x06Grants\x12\x18\n" +
 	"\arecalls\x18\x01 \x01(\x04R\arecalls\x12\x16\n" +
 	"\x06shared\x18\x02 \x03(\x04R\x06shared\x12\x1c\n" +
-	"\texclusive\x18\x03 \x03(\x04R\texclusive\"{\n" +
+	"\texclusive\x18\x03 \x03(\x04R\texclusive\x12\x16\n" +
+	"\x06search\x18\x04 \x03(\x04R\x06search\x12,\n" +
+	"\x06chunks\x18\x05 \x01(\v2\x14.distrifs.ChunkLeaseR\x06chunks\x12\x14\n" +
+	"\x05entry\x18\x06 \x01(\bR\x05entry\"J\n" +
+	"\n" +
+	"ChunkLease\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
+	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x10\n" +
+	"\x03end\x18\x03 \x01(\x04R\x03end\"3\n" +
+	"\tByteRange\x12\x14\n" +
+	"\x05start\x18\x01 \x01(\x04R\x05start\x12\x10\n" +
+	"\x03end\x18\x02 \x01(\x04R\x03end\"?\n" +
+	"\vDataVersion\x12\x18\n" +
+	"\ajournal\x18\x01 \x01(\x04R\ajournal\x12\x16\n" +
+	"\x06change\x18\x02 \x01(\x04R\x06change\"\x85\x01\n" +
+	"\vDataChanges\x12/\n" +
+	"\aversion\x18\x01 \x01(\v2\x15.distrifs.DataVersionR\aversion\x12\x14\n" +
+	"\x05known\x18\x02 \x01(\bR\x05known\x12/\n" +
+	"\bmodified\x18\x03 \x03(\v2\x13.distrifs.ByteRangeR\bmodified\"{\n" +
 	"\x06Recall\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06inodes\x18\x02 \x03(\x04R\x06inodes\x12'\n" +
@@ -8095,15 +8470,18 @@ const file_master_proto_rawDesc = "" +
 	"\vopened_here\x18\x04 \x03(\x04R\n" +
 	"openedHere\x12\x1f\n" +
 	"\vclosed_here\x18\x05 \x03(\x04R\n" +
-	"closedHere\"\x92\x01\n" +
+	"closedHere\"\xed\x01\n" +
 	"\x0eAcquireRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12'\n" +
 	"\x04mode\x18\x03 \x01(\x0e2\x13.distrifs.LeaseModeR\x04mode\x12\x17\n" +
-	"\aif_free\x18\x04 \x01(\bR\x06ifFree\"\\\n" +
+	"\aif_free\x18\x04 \x01(\bR\x06ifFree\x12,\n" +
+	"\x06chunks\x18\x05 \x01(\v2\x14.distrifs.ChunkLeaseR\x06chunks\x12+\n" +
+	"\x05since\x18\x06 \x01(\v2\x15.distrifs.DataVersionR\x05since\"\x8d\x01\n" +
 	"\fAcquireReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12(\n" +
-	"\x06grants\x18\x02 \x01(\v2\x10.distrifs.GrantsR\x06grants\"\x90\x01\n" +
+	"\x06grants\x18\x02 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12/\n" +
+	"\achanges\x18\x03 \x01(\v2\x15.distrifs.DataChangesR\achanges\"\x90\x01\n" +
 	"\x0eReserveRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\rR\x05files\x12\x16\n" +
@@ -8122,7 +8500,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x120\n" +
 	"\achanges\x18\x03 \x03(\v2\x16.distrifs.ChangeBehindR\achanges\x12#\n" +
 	"\rtell_received\x18\x04 \x01(\bR\ftellReceived\x12!\n" +
-	"\ftell_durable\x18\x05 \x01(\bR\vtellDurable\"\xbf\x06\n" +
+	"\ftell_durable\x18\x05 \x01(\bR\vtellDurable\"\xf0\x06\n" +
 	"\fChangeBehind\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.distrifs.ChangeBehind.KindR\x04kind\x12\x1d\n" +
 	"\n" +
@@ -8153,7 +8531,8 @@ const file_master_proto_rawDesc = "" +
 	"\x06chunks\x18\x17 \x03(\x04R\x06chunks\x12\x18\n" +
 	"\agrowing\x18\x18 \x01(\bR\agrowing\x12\x14\n" +
 	"\x05value\x18\x19 \x01(\fR\x05value\x12\x18\n" +
-	"\awritten\x18( \x01(\fR\awritten\"\x82\x01\n" +
+	"\awritten\x18( \x01(\fR\awritten\x12/\n" +
+	"\bmodified\x18) \x01(\v2\x13.distrifs.ByteRangeR\bmodified\"\x82\x01\n" +
 	"\x04Kind\x12\b\n" +
 	"\x04NONE\x10\x00\x12\b\n" +
 	"\x04MAKE\x10\x01\x12\n" +
@@ -8184,13 +8563,14 @@ const file_master_proto_rawDesc = "" +
 	"\x05first\x18\x05 \x01(\bR\x05first\"P\n" +
 	"\x0eGetAttrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
-	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\xd0\x01\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\xf8\x01\n" +
 	"\tAttrReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12(\n" +
 	"\x06grants\x18\x02 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12#\n" +
 	"\rparent_change\x18\x03 \x01(\x04R\fparentChange\x12-\n" +
 	"\x05first\x18\x04 \x01(\v2\x17.distrifs.ChunkLocationR\x05first\x12!\n" +
-	"\fclient_level\x18\x05 \x01(\rR\vclientLevel\"\xf5\x02\n" +
+	"\fclient_level\x18\x05 \x01(\rR\vclientLevel\x12&\n" +
+	"\x06parent\x18\x06 \x01(\v2\x0e.distrifs.AttrR\x06parent\"\xf5\x02\n" +
 	"\x0eSetAttrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x17\n" +
@@ -8304,18 +8684,20 @@ const file_master_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04mode\x18\x03 \x01(\rR\x04mode\x12\x14\n" +
-	"\x05flags\x18\x04 \x01(\rR\x05flags\"\xc9\x01\n" +
+	"\x05flags\x18\x04 \x01(\rR\x05flags\"\xf1\x01\n" +
 	"\vCreateReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12\x18\n" +
 	"\acreated\x18\x02 \x01(\bR\acreated\x12-\n" +
 	"\x05chunk\x18\x03 \x01(\v2\x17.distrifs.ChunkLocationR\x05chunk\x12(\n" +
 	"\x06grants\x18\x04 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12#\n" +
-	"\rparent_change\x18\x05 \x01(\x04R\fparentChange\"x\n" +
+	"\rparent_change\x18\x05 \x01(\x04R\fparentChange\x12&\n" +
+	"\x06parent\x18\x06 \x01(\v2\x0e.distrifs.AttrR\x06parent\"\xa1\x01\n" +
 	"\fMkdirRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\fR\x04name\x12\x12\n" +
-	"\x04mode\x18\x04 \x01(\rR\x04mode\"\x8c\x01\n" +
+	"\x04mode\x18\x04 \x01(\rR\x04mode\x12'\n" +
+	"\x0fexclusive_lease\x18\x05 \x01(\bR\x0eexclusiveLease\"\x8c\x01\n" +
 	"\fMknodRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
@@ -8335,11 +8717,12 @@ const file_master_proto_rawDesc = "" +
 	"\rUnlinkRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\fR\x04name\"^\n" +
+	"\x04name\x18\x03 \x01(\fR\x04name\"\x86\x01\n" +
 	"\vUnlinkReply\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05nlink\x18\x02 \x01(\rR\x05nlink\x12#\n" +
-	"\rparent_change\x18\x03 \x01(\x04R\fparentChange\"\x90\x02\n" +
+	"\rparent_change\x18\x03 \x01(\x04R\fparentChange\x12&\n" +
+	"\x06parent\x18\x04 \x01(\v2\x0e.distrifs.AttrR\x06parent\"\x90\x02\n" +
 	"\rRenameRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
@@ -8353,12 +8736,15 @@ const file_master_proto_rawDesc = "" +
 	"\bwhiteout\x18\b \x01(\v2\x18.distrifs.RenameWhiteoutR\bwhiteout\"/\n" +
 	"\x0eRenameWhiteout\x12\x1d\n" +
 	"\n" +
-	"no_replace\x18\x01 \x01(\bR\tnoReplace\"\x90\x01\n" +
+	"no_replace\x18\x01 \x01(\bR\tnoReplace\"\xe7\x01\n" +
 	"\vRenameReply\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x1a\n" +
 	"\breplaced\x18\x02 \x01(\x04R\breplaced\x12#\n" +
 	"\rparent_change\x18\x03 \x01(\x04R\fparentChange\x12*\n" +
-	"\x11new_parent_change\x18\x04 \x01(\x04R\x0fnewParentChange\"e\n" +
+	"\x11new_parent_change\x18\x04 \x01(\x04R\x0fnewParentChange\x12&\n" +
+	"\x06parent\x18\x05 \x01(\v2\x0e.distrifs.AttrR\x06parent\x12-\n" +
+	"\n" +
+	"new_parent\x18\x06 \x01(\v2\x0e.distrifs.AttrR\tnewParent\"e\n" +
 	"\x0fGetXattrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x12\n" +
@@ -8451,14 +8837,15 @@ const file_master_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\x04R\x05first\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\rR\x05count\"\xc1\x01\n" +
+	"\x05count\x18\x04 \x01(\rR\x05count\"\xf2\x01\n" +
 	"\rCommitRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x16\n" +
 	"\x06chunks\x18\x04 \x03(\x04R\x06chunks\x12*\n" +
 	"\x05mtime\x18\x05 \x01(\v2\x14.distrifs.TimeChangeR\x05mtime\x12\x18\n" +
-	"\awritten\x18\x06 \x01(\fR\awritten\"\xc4\x01\n" +
+	"\awritten\x18\x06 \x01(\fR\awritten\x12/\n" +
+	"\bmodified\x18\a \x01(\v2\x13.distrifs.ByteRangeR\bmodified\"\xc4\x01\n" +
 	"\x10FallocateRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x16\n" +
@@ -8780,7 +9167,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 98)
 var file_master_proto_goTypes = []any{
 	(LeaseMode)(0),                    // 0: distrifs.LeaseMode
 	(LockMode)(0),                     // 1: distrifs.LockMode
@@ -8800,289 +9187,307 @@ var file_master_proto_goTypes = []any{
 	(*Expired)(nil),                   // 15: distrifs.Expired
 	(*LockTurn)(nil),                  // 16: distrifs.LockTurn
 	(*Grants)(nil),                    // 17: distrifs.Grants
-	(*Recall)(nil),                    // 18: distrifs.Recall
-	(*Returned)(nil),                  // 19: distrifs.Returned
-	(*AcquireRequest)(nil),            // 20: distrifs.AcquireRequest
-	(*AcquireReply)(nil),              // 21: distrifs.AcquireReply
-	(*ReserveRequest)(nil),            // 22: distrifs.ReserveRequest
-	(*ReserveReply)(nil),              // 23: distrifs.ReserveReply
-	(*ChangesBehind)(nil),             // 24: distrifs.ChangesBehind
-	(*ChangeBehind)(nil),              // 25: distrifs.ChangeBehind
-	(*DurableBehind)(nil),             // 26: distrifs.DurableBehind
-	(*LookupRequest)(nil),             // 27: distrifs.LookupRequest
-	(*GetAttrRequest)(nil),            // 28: distrifs.GetAttrRequest
-	(*AttrReply)(nil),                 // 29: distrifs.AttrReply
-	(*SetAttrRequest)(nil),            // 30: distrifs.SetAttrRequest
-	(*TimeChange)(nil),                // 31: distrifs.TimeChange
-	(*ReadDirRequest)(nil),            // 32: distrifs.ReadDirRequest
-	(*ReadDirReply)(nil),              // 33: distrifs.ReadDirReply
-	(*Entries)(nil),                   // 34: distrifs.Entries
-	(*Chain)(nil),                     // 35: distrifs.Chain
-	(*ReadLinkRequest)(nil),           // 36: distrifs.ReadLinkRequest
-	(*ReadLinkReply)(nil),             // 37: distrifs.ReadLinkReply
-	(*CreateRequest)(nil),             // 38: distrifs.CreateRequest
-	(*CreateUnnamedRequest)(nil),      // 39: distrifs.CreateUnnamedRequest
-	(*CreateReply)(nil),               // 40: distrifs.CreateReply
-	(*MkdirRequest)(nil),              // 41: distrifs.MkdirRequest
-	(*MknodRequest)(nil),              // 42: distrifs.MknodRequest
-	(*SymlinkRequest)(nil),            // 43: distrifs.SymlinkRequest
-	(*LinkRequest)(nil),               // 44: distrifs.LinkRequest
-	(*UnlinkRequest)(nil),             // 45: distrifs.UnlinkRequest
-	(*UnlinkReply)(nil),               // 46: distrifs.UnlinkReply
-	(*RenameRequest)(nil),             // 47: distrifs.RenameRequest
-	(*RenameWhiteout)(nil),            // 48: distrifs.RenameWhiteout
-	(*RenameReply)(nil),               // 49: distrifs.RenameReply
-	(*GetXattrRequest)(nil),           // 50: distrifs.GetXattrRequest
-	(*GetXattrReply)(nil),             // 51: distrifs.GetXattrReply
-	(*ListXattrReply)(nil),            // 52: distrifs.ListXattrReply
-	(*SetXattrRequest)(nil),           // 53: distrifs.SetXattrRequest
-	(*RemoveXattrRequest)(nil),        // 54: distrifs.RemoveXattrRequest
-	(*StatFSRequest)(nil),             // 55: distrifs.StatFSRequest
-	(*StatFSReply)(nil),               // 56: distrifs.StatFSReply
-	(*OpenRequest)(nil),               // 57: distrifs.OpenRequest
-	(*OpenReply)(nil),                 // 58: distrifs.OpenReply
-	(*ReleaseRequest)(nil),            // 59: distrifs.ReleaseRequest
-	(*Access)(nil),                    // 60: distrifs.Access
-	(*ReleaseReply)(nil),              // 61: distrifs.ReleaseReply
-	(*Lock)(nil),                      // 62: distrifs.Lock
-	(*SetLockRequest)(nil),            // 63: distrifs.SetLockRequest
-	(*SetLockReply)(nil),              // 64: distrifs.SetLockReply
-	(*HandLocksRequest)(nil),          // 65: distrifs.HandLocksRequest
-	(*HandLocksReply)(nil),            // 66: distrifs.HandLocksReply
-	(*TestLockRequest)(nil),           // 67: distrifs.TestLockRequest
-	(*TestLockReply)(nil),             // 68: distrifs.TestLockReply
-	(*GetChunkLocationRequest)(nil),   // 69: distrifs.GetChunkLocationRequest
-	(*ChunkLocations)(nil),            // 70: distrifs.ChunkLocations
-	(*AssignChunkRequest)(nil),        // 71: distrifs.AssignChunkRequest
-	(*CommitRequest)(nil),             // 72: distrifs.CommitRequest
-	(*FallocateRequest)(nil),          // 73: distrifs.FallocateRequest
-	(*ReportChainFailureRequest)(nil), // 74: distrifs.ReportChainFailureRequest
-	(*ReportCorruptRequest)(nil),      // 75: distrifs.ReportCorruptRequest
-	(*ReportCorruptReply)(nil),        // 76: distrifs.ReportCorruptReply
-	(*StatusRequest)(nil),             // 77: distrifs.StatusRequest
-	(*StatusReply)(nil),               // 78: distrifs.StatusReply
-	(*SecurityStatus)(nil),            // 79: distrifs.SecurityStatus
-	(*MasterStatus)(nil),              // 80: distrifs.MasterStatus
-	(*BackupStatus)(nil),              // 81: distrifs.BackupStatus
-	(*RestoreStatus)(nil),             // 82: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 83: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 84: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 85: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 86: distrifs.FsckRequest
-	(*FsckFinding)(nil),               // 87: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 88: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 89: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 90: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 91: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 92: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 93: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 94: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 95: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 96: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 97: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 98: distrifs.ReclaimReply
-	(*SecurityState)(nil),             // 99: distrifs.SecurityState
-	(*Export)(nil),                    // 100: distrifs.Export
-	(*Caller)(nil),                    // 101: distrifs.Caller
-	(*Attr)(nil),                      // 102: distrifs.Attr
-	(*ChunkLocation)(nil),             // 103: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 104: distrifs.Replica
-	(*PolicyStatus)(nil),              // 105: distrifs.PolicyStatus
+	(*ChunkLease)(nil),                // 18: distrifs.ChunkLease
+	(*ByteRange)(nil),                 // 19: distrifs.ByteRange
+	(*DataVersion)(nil),               // 20: distrifs.DataVersion
+	(*DataChanges)(nil),               // 21: distrifs.DataChanges
+	(*Recall)(nil),                    // 22: distrifs.Recall
+	(*Returned)(nil),                  // 23: distrifs.Returned
+	(*AcquireRequest)(nil),            // 24: distrifs.AcquireRequest
+	(*AcquireReply)(nil),              // 25: distrifs.AcquireReply
+	(*ReserveRequest)(nil),            // 26: distrifs.ReserveRequest
+	(*ReserveReply)(nil),              // 27: distrifs.ReserveReply
+	(*ChangesBehind)(nil),             // 28: distrifs.ChangesBehind
+	(*ChangeBehind)(nil),              // 29: distrifs.ChangeBehind
+	(*DurableBehind)(nil),             // 30: distrifs.DurableBehind
+	(*LookupRequest)(nil),             // 31: distrifs.LookupRequest
+	(*GetAttrRequest)(nil),            // 32: distrifs.GetAttrRequest
+	(*AttrReply)(nil),                 // 33: distrifs.AttrReply
+	(*SetAttrRequest)(nil),            // 34: distrifs.SetAttrRequest
+	(*TimeChange)(nil),                // 35: distrifs.TimeChange
+	(*ReadDirRequest)(nil),            // 36: distrifs.ReadDirRequest
+	(*ReadDirReply)(nil),              // 37: distrifs.ReadDirReply
+	(*Entries)(nil),                   // 38: distrifs.Entries
+	(*Chain)(nil),                     // 39: distrifs.Chain
+	(*ReadLinkRequest)(nil),           // 40: distrifs.ReadLinkRequest
+	(*ReadLinkReply)(nil),             // 41: distrifs.ReadLinkReply
+	(*CreateRequest)(nil),             // 42: distrifs.CreateRequest
+	(*CreateUnnamedRequest)(nil),      // 43: distrifs.CreateUnnamedRequest
+	(*CreateReply)(nil),               // 44: distrifs.CreateReply
+	(*MkdirRequest)(nil),              // 45: distrifs.MkdirRequest
+	(*MknodRequest)(nil),              // 46: distrifs.MknodRequest
+	(*SymlinkRequest)(nil),            // 47: distrifs.SymlinkRequest
+	(*LinkRequest)(nil),               // 48: distrifs.LinkRequest
+	(*UnlinkRequest)(nil),             // 49: distrifs.UnlinkRequest
+	(*UnlinkReply)(nil),               // 50: distrifs.UnlinkReply
+	(*RenameRequest)(nil),             // 51: distrifs.RenameRequest
+	(*RenameWhiteout)(nil),            // 52: distrifs.RenameWhiteout
+	(*RenameReply)(nil),               // 53: distrifs.RenameReply
+	(*GetXattrRequest)(nil),           // 54: distrifs.GetXattrRequest
+	(*GetXattrReply)(nil),             // 55: distrifs.GetXattrReply
+	(*ListXattrReply)(nil),            // 56: distrifs.ListXattrReply
+	(*SetXattrRequest)(nil),           // 57: distrifs.SetXattrRequest
+	(*RemoveXattrRequest)(nil),        // 58: distrifs.RemoveXattrRequest
+	(*StatFSRequest)(nil),             // 59: distrifs.StatFSRequest
+	(*StatFSReply)(nil),               // 60: distrifs.StatFSReply
+	(*OpenRequest)(nil),               // 61: distrifs.OpenRequest
+	(*OpenReply)(nil),                 // 62: distrifs.OpenReply
+	(*ReleaseRequest)(nil),            // 63: distrifs.ReleaseRequest
+	(*Access)(nil),                    // 64: distrifs.Access
+	(*ReleaseReply)(nil),              // 65: distrifs.ReleaseReply
+	(*Lock)(nil),                      // 66: distrifs.Lock
+	(*SetLockRequest)(nil),            // 67: distrifs.SetLockRequest
+	(*SetLockReply)(nil),              // 68: distrifs.SetLockReply
+	(*HandLocksRequest)(nil),          // 69: distrifs.HandLocksRequest
+	(*HandLocksReply)(nil),            // 70: distrifs.HandLocksReply
+	(*TestLockRequest)(nil),           // 71: distrifs.TestLockRequest
+	(*TestLockReply)(nil),             // 72: distrifs.TestLockReply
+	(*GetChunkLocationRequest)(nil),   // 73: distrifs.GetChunkLocationRequest
+	(*ChunkLocations)(nil),            // 74: distrifs.ChunkLocations
+	(*AssignChunkRequest)(nil),        // 75: distrifs.AssignChunkRequest
+	(*CommitRequest)(nil),             // 76: distrifs.CommitRequest
+	(*FallocateRequest)(nil),          // 77: distrifs.FallocateRequest
+	(*ReportChainFailureRequest)(nil), // 78: distrifs.ReportChainFailureRequest
+	(*ReportCorruptRequest)(nil),      // 79: distrifs.ReportCorruptRequest
+	(*ReportCorruptReply)(nil),        // 80: distrifs.ReportCorruptReply
+	(*StatusRequest)(nil),             // 81: distrifs.StatusRequest
+	(*StatusReply)(nil),               // 82: distrifs.StatusReply
+	(*SecurityStatus)(nil),            // 83: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 84: distrifs.MasterStatus
+	(*BackupStatus)(nil),              // 85: distrifs.BackupStatus
+	(*RestoreStatus)(nil),             // 86: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 87: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 88: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 89: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 90: distrifs.FsckRequest
+	(*FsckFinding)(nil),               // 91: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 92: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 93: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 94: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 95: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 96: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 97: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 98: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 99: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 100: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 101: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 102: distrifs.ReclaimReply
+	(*SecurityState)(nil),             // 103: distrifs.SecurityState
+	(*Export)(nil),                    // 104: distrifs.Export
+	(*Caller)(nil),                    // 105: distrifs.Caller
+	(*Attr)(nil),                      // 106: distrifs.Attr
+	(*ChunkLocation)(nil),             // 107: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 108: distrifs.Replica
+	(*PolicyStatus)(nil),              // 109: distrifs.PolicyStatus
 }
 var file_master_proto_depIdxs = []int32{
 	6,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
 	11,  // 1: distrifs.SessionRequest.keep_alive:type_name -> distrifs.KeepAlive
-	19,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
+	23,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
 	10,  // 3: distrifs.Hello.open:type_name -> distrifs.OpenCount
-	62,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
+	66,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
 	8,   // 5: distrifs.Hello.levels:type_name -> distrifs.LevelRange
 	7,   // 6: distrifs.Hello.opening:type_name -> distrifs.Opening
-	13,  // 7: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
-	14,  // 8: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
-	15,  // 9: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
-	16,  // 10: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
-	18,  // 11: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
-	9,   // 12: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	99,  // 13: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	100, // 14: distrifs.Welcome.export:type_name -> distrifs.Export
-	99,  // 15: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	0,   // 16: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
-	0,   // 17: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	101, // 18: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
-	0,   // 19: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	102, // 20: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
-	17,  // 21: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	101, // 22: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	103, // 23: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
-	17,  // 24: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
-	25,  // 25: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
-	4,   // 26: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
-	31,  // 27: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
-	31,  // 28: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	101, // 29: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	101, // 30: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	102, // 31: distrifs.AttrReply.attr:type_name -> distrifs.Attr
-	17,  // 32: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	103, // 33: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	101, // 34: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	31,  // 35: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	31,  // 36: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	101, // 37: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	34,  // 38: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	17,  // 39: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	35,  // 40: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	33,  // 41: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	104, // 42: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	101, // 43: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	17,  // 44: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	101, // 45: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	101, // 46: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	102, // 47: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	103, // 48: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	17,  // 49: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	101, // 50: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	101, // 51: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	101, // 52: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	101, // 53: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	101, // 54: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	101, // 55: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	48,  // 56: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	101, // 57: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	101, // 58: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	101, // 59: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	101, // 60: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	101, // 61: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	102, // 62: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	103, // 63: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	17,  // 64: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	101, // 65: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	10,  // 66: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	60,  // 67: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	1,   // 68: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	101, // 69: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	62,  // 70: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	102, // 71: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	101, // 72: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	62,  // 73: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	101, // 74: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	62,  // 75: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	62,  // 76: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	101, // 77: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	103, // 78: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	17,  // 79: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	101, // 80: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	101, // 81: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	31,  // 82: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	101, // 83: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	101, // 84: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	101, // 85: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	85,  // 86: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	91,  // 87: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	93,  // 88: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	84,  // 89: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	83,  // 90: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	8,   // 91: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	81,  // 92: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	82,  // 93: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	80,  // 94: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	79,  // 95: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	105, // 96: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	8,   // 97: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	94,  // 98: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	8,   // 99: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	2,   // 100: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	88,  // 101: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	3,   // 102: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	92,  // 103: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	8,   // 104: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	101, // 105: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	102, // 106: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	102, // 107: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	17,  // 108: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	101, // 109: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	5,   // 110: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	27,  // 111: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	28,  // 112: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	30,  // 113: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	32,  // 114: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	36,  // 115: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	38,  // 116: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	39,  // 117: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	41,  // 118: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	42,  // 119: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	43,  // 120: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	44,  // 121: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	45,  // 122: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	45,  // 123: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	47,  // 124: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	50,  // 125: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	28,  // 126: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	53,  // 127: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	54,  // 128: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	55,  // 129: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	57,  // 130: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	59,  // 131: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	63,  // 132: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	67,  // 133: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	65,  // 134: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	20,  // 135: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	22,  // 136: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	24,  // 137: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	69,  // 138: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	71,  // 139: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	72,  // 140: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	73,  // 141: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	74,  // 142: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	75,  // 143: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	77,  // 144: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	89,  // 145: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	86,  // 146: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	95,  // 147: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	97,  // 148: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	12,  // 149: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	29,  // 150: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	29,  // 151: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	29,  // 152: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	33,  // 153: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	37,  // 154: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	40,  // 155: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	40,  // 156: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	29,  // 157: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	29,  // 158: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	29,  // 159: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	29,  // 160: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	46,  // 161: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	46,  // 162: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	49,  // 163: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	51,  // 164: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	52,  // 165: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	29,  // 166: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	29,  // 167: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	56,  // 168: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	58,  // 169: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	61,  // 170: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	64,  // 171: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	68,  // 172: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	66,  // 173: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	21,  // 174: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	23,  // 175: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	26,  // 176: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	70,  // 177: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	70,  // 178: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	29,  // 179: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	29,  // 180: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	103, // 181: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	76,  // 182: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	78,  // 183: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	90,  // 184: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	87,  // 185: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	96,  // 186: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	98,  // 187: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	149, // [149:188] is the sub-list for method output_type
-	110, // [110:149] is the sub-list for method input_type
-	110, // [110:110] is the sub-list for extension type_name
-	110, // [110:110] is the sub-list for extension extendee
-	0,   // [0:110] is the sub-list for field type_name
+	18,  // 7: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
+	13,  // 8: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
+	14,  // 9: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
+	15,  // 10: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
+	16,  // 11: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
+	22,  // 12: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
+	9,   // 13: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
+	103, // 14: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	104, // 15: distrifs.Welcome.export:type_name -> distrifs.Export
+	103, // 16: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	18,  // 17: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
+	20,  // 18: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
+	19,  // 19: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
+	0,   // 20: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
+	0,   // 21: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
+	105, // 22: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	0,   // 23: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
+	18,  // 24: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
+	20,  // 25: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
+	106, // 26: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	17,  // 27: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
+	21,  // 28: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
+	105, // 29: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	107, // 30: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	17,  // 31: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
+	29,  // 32: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
+	4,   // 33: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
+	35,  // 34: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
+	35,  // 35: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
+	19,  // 36: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
+	105, // 37: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	105, // 38: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	106, // 39: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	17,  // 40: distrifs.AttrReply.grants:type_name -> distrifs.Grants
+	107, // 41: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	106, // 42: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	105, // 43: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	35,  // 44: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	35,  // 45: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	105, // 46: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	38,  // 47: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	17,  // 48: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	39,  // 49: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	37,  // 50: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	108, // 51: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	105, // 52: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	17,  // 53: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	105, // 54: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	105, // 55: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	106, // 56: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	107, // 57: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	17,  // 58: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	106, // 59: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	105, // 60: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	105, // 61: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	105, // 62: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	105, // 63: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	105, // 64: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	106, // 65: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	105, // 66: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	52,  // 67: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
+	106, // 68: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	106, // 69: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	105, // 70: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	105, // 71: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	105, // 72: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	105, // 73: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	105, // 74: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	106, // 75: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	107, // 76: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	17,  // 77: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	105, // 78: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	10,  // 79: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	64,  // 80: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	1,   // 81: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	105, // 82: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	66,  // 83: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	106, // 84: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	105, // 85: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	66,  // 86: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	105, // 87: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	66,  // 88: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	66,  // 89: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	105, // 90: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	107, // 91: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	17,  // 92: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	105, // 93: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	105, // 94: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	35,  // 95: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	19,  // 96: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	105, // 97: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	105, // 98: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	105, // 99: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	89,  // 100: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	95,  // 101: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	97,  // 102: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	88,  // 103: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	87,  // 104: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	8,   // 105: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	85,  // 106: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	86,  // 107: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	84,  // 108: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	83,  // 109: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	109, // 110: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	8,   // 111: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	98,  // 112: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	8,   // 113: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	2,   // 114: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	92,  // 115: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	3,   // 116: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	96,  // 117: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	8,   // 118: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	105, // 119: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	106, // 120: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	106, // 121: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	17,  // 122: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	105, // 123: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	5,   // 124: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	31,  // 125: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	32,  // 126: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	34,  // 127: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	36,  // 128: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	40,  // 129: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	42,  // 130: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	43,  // 131: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	45,  // 132: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	46,  // 133: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	47,  // 134: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	48,  // 135: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	49,  // 136: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	49,  // 137: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	51,  // 138: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	54,  // 139: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	32,  // 140: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	57,  // 141: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	58,  // 142: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	59,  // 143: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	61,  // 144: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	63,  // 145: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	67,  // 146: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	71,  // 147: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	69,  // 148: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	24,  // 149: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	26,  // 150: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	28,  // 151: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	73,  // 152: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	75,  // 153: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	76,  // 154: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	77,  // 155: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	78,  // 156: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	79,  // 157: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	81,  // 158: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	93,  // 159: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	90,  // 160: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	99,  // 161: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	101, // 162: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	12,  // 163: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	33,  // 164: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	33,  // 165: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	33,  // 166: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	37,  // 167: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	41,  // 168: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	44,  // 169: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	44,  // 170: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	33,  // 171: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	33,  // 172: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	33,  // 173: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	33,  // 174: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	50,  // 175: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	50,  // 176: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	53,  // 177: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	55,  // 178: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	56,  // 179: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	33,  // 180: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	33,  // 181: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	60,  // 182: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	62,  // 183: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	65,  // 184: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	68,  // 185: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	72,  // 186: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	70,  // 187: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	25,  // 188: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	27,  // 189: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	30,  // 190: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	74,  // 191: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	74,  // 192: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	33,  // 193: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	33,  // 194: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	107, // 195: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	80,  // 196: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	82,  // 197: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	94,  // 198: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	91,  // 199: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	100, // 200: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	102, // 201: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	163, // [163:202] is the sub-list for method output_type
+	124, // [124:163] is the sub-list for method input_type
+	124, // [124:124] is the sub-list for extension type_name
+	124, // [124:124] is the sub-list for extension extendee
+	0,   // [0:124] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -9106,15 +9511,15 @@ func file_master_proto_init() {
 		(*SessionEvent_Position)(nil),
 		(*SessionEvent_Full)(nil),
 	}
-	file_master_proto_msgTypes[17].OneofWrappers = []any{}
-	file_master_proto_msgTypes[25].OneofWrappers = []any{}
+	file_master_proto_msgTypes[21].OneofWrappers = []any{}
+	file_master_proto_msgTypes[29].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   94,
+			NumMessages:   98,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -196,9 +196,9 @@ func (c *Caller) ConfineHello(st *state.State, hello *pb.Hello) {
 	s := &scope{Caller: c, st: st}
 	hello.Open, hello.Locks = keepInside(s, hello.Open), s.locks(hello.Locks)
 	hello.OpenedHere = slices.DeleteFunc(hello.OpenedHere, s.outside)
-	hello.Exclusive = slices.DeleteFunc(hello.Exclusive, func(ino uint64) bool {
-		return s.outside(ino) || !c.MayWrite(st, proto.InodeID(ino))
-	})
+	denied := func(ino uint64) bool { return s.outside(ino) || !c.MayWrite(st, proto.InodeID(ino)) }
+	hello.Exclusive = slices.DeleteFunc(hello.Exclusive, denied)
+	hello.ChunkLeases = slices.DeleteFunc(hello.ChunkLeases, func(l *pb.ChunkLease) bool { return denied(l.GetInode()) })
 }
 
 // ConfineReturned drops the opens that a restricted caller cannot have. The other fields affect

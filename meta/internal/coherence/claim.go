@@ -1,6 +1,7 @@
 package coherence
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -30,6 +31,14 @@ type Claim struct {
 	// NeedLength fails the request if the length of a covered file cannot be recovered. Writers
 	// set it. Readers see the last known length instead, without a lease.
 	NeedLength bool
+	// Chunks is set by Acquire's check if a chunk lease on them would do.
+	Chunks leases.Span
+	// DataPath marks a request that the holder of a chunk lease makes to write its data.
+	DataPath bool
+	// EntryIn is set by a request that returns one entry of this directory.
+	EntryIn proto.InodeID
+	// OpensForWriting lets WantExclusive ignore the opens of sessions that have no lease.
+	OpensForWriting bool
 	// Listing is set by a request that returns directory entries.
 	Listing Listing
 	// Grants is the result, to be sent with the reply. It is nil if nothing was granted.
@@ -41,6 +50,7 @@ type Claim struct {
 
 	inodes        [maxCovered]proto.InodeID
 	growing       [maxCovered]bool // which of them are under construction
+	entriesOnly   [maxCovered]bool // which are directories whose own permissions stay
 	count         int
 	unknownLength []proto.InodeID // length recovery has failed for these
 	queued        leases.Claim
@@ -67,11 +77,29 @@ type Check = func(st *state.State) proto.Kind
 func (l *Leases) NewClaim(call *session.Call) Claim { return Claim{leases: l, call: call} }
 
 // Cover adds an inode to the request. Only a Check, or the callback of Grant, may call it.
-func (c *Claim) Cover(ino proto.InodeID) {
-	if !slices.Contains(c.covered(), ino) {
-		c.inodes[c.count] = ino
-		c.count++
+func (c *Claim) Cover(ino proto.InodeID) { c.cover(ino, false) }
+
+// CoverEntries is Cover for a directory in which the request adds, removes or renames entries.
+func (c *Claim) CoverEntries(dir proto.InodeID) { c.cover(dir, true) }
+
+func (c *Claim) cover(ino proto.InodeID, entriesOnly bool) {
+	if i := slices.Index(c.covered(), ino); i >= 0 {
+		c.entriesOnly[i] = c.entriesOnly[i] && entriesOnly
+		return
 	}
+	c.inodes[c.count], c.entriesOnly[c.count] = ino, entriesOnly
+	c.count++
+}
+
+// scope returns how much of a covered inode the request needs.
+func (c *Claim) scope(ino proto.InodeID, want leases.Want) leases.Scope {
+	switch {
+	case c.DataPath:
+		return leases.Data
+	case want == leases.Write && c.entriesOnly[slices.Index(c.covered(), ino)]:
+		return leases.Entries
+	}
+	return leases.Whole
 }
 
 func (c *Claim) covered() []proto.InodeID { return c.inodes[:c.count] }
@@ -185,18 +213,21 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 }
 
 // tryAdmit reports whether the request may proceed. If not, it is queued or waits for the grace
-// period, during which only the holder of exclusive leases on all covered inodes may proceed.
+// period, during which only the holder of exclusive leases on all covered inodes, or of a chunk
+// lease, may proceed.
 func (c *Claim) tryAdmit(t *leases.Table, want leases.Want) (ready bool) {
 	id := c.call.SessionID()
 	all := func(holds func(proto.InodeID) bool) bool {
 		return !slices.ContainsFunc(c.covered(), func(ino proto.InodeID) bool { return !holds(ino) })
 	}
 	c.waitsForGrace = c.leases.inGrace() &&
-		!all(func(ino proto.InodeID) bool { return t.Holds(id, ino) == leases.Exclusive })
+		!all(func(ino proto.InodeID) bool {
+			return t.Holds(id, ino) == leases.Exclusive || c.DataPath && t.HoldsChunks(id, ino)
+		})
 	if c.waitsForGrace {
 		return false
 	}
-	if !all(func(ino proto.InodeID) bool { return c.queued.Covers(ino, want) }) {
+	if !all(func(ino proto.InodeID) bool { return c.queued.CoversScoped(ino, want, c.scope(ino, want)) }) {
 		t.Release(&c.queued)
 	}
 	if want == leases.Read &&
@@ -208,7 +239,11 @@ func (c *Claim) tryAdmit(t *leases.Table, want leases.Want) (ready bool) {
 		c.queued.Reset()
 		c.queued.Session = id
 		for _, ino := range c.covered() {
-			c.queued.Add(ino, want)
+			scope := c.scope(ino, want)
+			if scope == leases.Entries && !c.leases.contention.changed(ino, id, t.CachedByOthers(id, ino)) {
+				scope = leases.Whole // search leases would keep the directory from being leased exclusively
+			}
+			c.queued.AddScoped(ino, want, scope)
 		}
 		t.Make(&c.queued)
 	}
@@ -227,15 +262,28 @@ func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
 			return true
 		}
 	}
+	if c.Chunks == (leases.Span{}) && !c.queued.Covers(ino, want) {
+		t.Release(&c.queued)
+	}
 	if !c.queued.Queued() {
+		c.queued.Reset()
 		c.queued.Session = id
-		c.queued.Add(ino, want)
+		if c.Chunks != (leases.Span{}) && t.HasOtherWriters(id, ino) {
+			t.AddChunks(&c.queued, ino, c.Chunks)
+		} else {
+			c.queued.Add(ino, want)
+		}
 		t.Make(&c.queued)
 	}
-	ready = c.queued.IsGranted()
-	if ready && !c.growing[0] { // otherwise the length is recovered first, and admit tries again
+	switch ready = c.queued.IsGranted(); {
+	case !ready || c.growing[0]: // the length is recovered first, and admit tries again
+	case c.queued.Covers(ino, want):
 		t.Acquire(&c.queued)
 		c.grant(t)
+	default:
+		if span, ok := t.AcquireChunks(&c.queued); ok {
+			c.Grants = &pb.Grants{Recalls: t.Sent(id), Chunks: &pb.ChunkLease{Inode: uint64(ino), First: span.First, End: span.End}}
+		}
 	}
 	return ready
 }
@@ -244,8 +292,11 @@ func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
 func (c *Claim) grant(t *leases.Table) {
 	sessions, id := c.leases.cfg.Sessions, c.call.SessionID()
 	var g *pb.Grants
+	grantable := func(ino proto.InodeID) bool {
+		return c.leases.granting() && (!c.leases.orphans[ino] || sessions.HasOpen(c.call.Session, ino))
+	}
 	add := func(ino proto.InodeID, mode leases.Mode) (got leases.Mode) {
-		if !c.leases.granting() || c.leases.orphans[ino] && !sessions.HasOpen(c.call.Session, ino) {
+		if !grantable(ino) {
 			return leases.None
 		}
 		got = t.Grant(id, ino, mode)
@@ -261,14 +312,24 @@ func (c *Claim) grant(t *leases.Table) {
 		return got
 	}
 	mode := func(ino proto.InodeID, exclusive bool) leases.Mode {
-		if exclusive && sessions.IsOpenOnlyBy(c.call.Session, ino) && c.call.Peer.MayWrite(c.st, ino) {
+		if exclusive && (c.OpensForWriting || sessions.IsOpenOnlyBy(c.call.Session, ino)) && c.call.Peer.MayWrite(c.st, ino) {
 			return leases.Exclusive
 		}
 		return leases.Shared
 	}
 	for i, ino := range c.covered() {
-		if !slices.Contains(c.unknownLength, ino) {
+		contended, mayCache := c.leases.contention.read(ino, id)
+		switch {
+		case slices.Contains(c.unknownLength, ino):
+		case !contended || !sessions.Supports(c.call.Session, proto.FeatureLevel7):
 			add(ino, mode(ino, ino == c.WantExclusive && !c.growing[i]))
+		case (mayCache || t.Holds(id, ino) != leases.None) && add(ino, leases.Shared) != leases.None,
+			grantable(ino) && t.GrantSearch(id, ino):
+			g = cmp.Or(g, &pb.Grants{Recalls: t.Sent(id)})
+			g.Search = append(g.Search, uint64(ino))
+			// Whoever removes or replaces an entry recalls the inode that it names, unless that request
+			// was admitted before the entry came to be.
+			g.Entry = g.Entry || ino == c.EntryIn && !t.IsChanging(ino, &c.queued)
 		}
 	}
 	pages := []*pb.Entries{c.Listing.Entries}

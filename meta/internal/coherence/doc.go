@@ -2,14 +2,19 @@
 // and the file lock table (meta/locks) of one term, and admits each request only after the
 // conflicting leases of other sessions have been released.
 //
-// Neither table is logged. At the start of a term, sessions restate their exclusive leases and
-// their locks; until the grace period is over, requests that might conflict with them wait.
+// It also decides which directories are contended (contention.go), and remembers the ranges that
+// commits have modified (journal.go).
+//
+// Nothing here is logged. At the start of a term, sessions restate their exclusive leases, chunk
+// leases and locks; until the grace period is over, requests that might conflict with them wait.
 //
 // # Invariants
 //
 //   - A read waits until no other session holds an exclusive lease on an inode that it covers. A
 //     write waits until no other session holds any lease on one, and keeps its claim from before
 //     it is logged until its reply is built. Access times and chains change without recalls.
+//   - Partial leases are the exceptions: a change of a contended directory's entries spares search
+//     leases, and the holder of a chunk lease locates, assigns and commits without waiting.
 //   - A reply and its grants describe the same state: both are made inside one store.Read.
 //   - A request fails only after the holders of exclusive leases have written back, because their
 //     pending operations may make it succeed.

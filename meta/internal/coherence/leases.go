@@ -45,13 +45,16 @@ type LeaseConfig struct {
 
 // Leases is the lease table of one term.
 type Leases struct {
+	*Journal
+
 	cfg          LeaseConfig
 	graceOver    chan struct{} // closed when all leases of earlier terms are known or void
 	endGrace     sync.Once
 	graceAwaited atomic.Bool
 
-	mu    sync.Mutex // protects the fields below
-	table *leases.Table
+	mu         sync.Mutex // protects the fields below
+	table      *leases.Table
+	contention contention
 	// orphans were not open in the reaper's last round. They are leased only to sessions that have
 	// them open; otherwise repeated lookups could keep one alive forever.
 	orphans map[proto.InodeID]bool
@@ -60,7 +63,10 @@ type Leases struct {
 
 // NewLeases returns an empty table, in its grace period if any session is absent.
 func NewLeases(cfg LeaseConfig) *Leases {
-	l := &Leases{cfg: cfg, graceOver: make(chan struct{}), table: leases.New(leaseLimits, cfg.Sessions.Now)}
+	l := &Leases{
+		Journal: newJournal(), cfg: cfg, graceOver: make(chan struct{}),
+		table: leases.New(leaseLimits, cfg.Sessions.Now), contention: newContention(cfg.Sessions.Now),
+	}
 	l.CheckGrace()
 	return l
 }
@@ -104,8 +110,8 @@ func (l *Leases) AwaitGrace() { l.graceAwaited.Store(true) }
 func (l *Leases) GraceAwaited() bool { return !l.disabled() && l.graceAwaited.Load() }
 
 // OpenSession starts granting leases to a session. If it is absent, it gets back the exclusive
-// leases that it states.
-func (l *Leases) OpenSession(s *session.Session, exclusive []uint64) {
+// leases and chunk leases that it states.
+func (l *Leases) OpenSession(s *session.Session, exclusive []uint64, chunks ...*pb.ChunkLease) {
 	if l.disabled() {
 		return
 	}
@@ -121,6 +127,9 @@ func (l *Leases) OpenSession(s *session.Session, exclusive []uint64) {
 			for _, ino := range exclusive[:min(len(exclusive), leaseLimits.HeldBySession)] {
 				t.Restore(s.ID, proto.InodeID(ino))
 			}
+			for _, c := range chunks[:min(len(chunks), leaseLimits.HeldBySession)] {
+				t.RestoreChunks(s.ID, proto.InodeID(c.GetInode()), leases.Span{First: c.GetFirst(), End: c.GetEnd()})
+			}
 		}
 	})
 }
@@ -130,7 +139,7 @@ func (l *Leases) EndSession(s *session.Session) {
 	l.update(func(t *leases.Table) { t.End(s.ID) })
 }
 
-// Exclusive lists the inodes on which a session holds an exclusive lease.
+// Exclusive lists the inodes on which a session holds an exclusive lease or a chunk lease.
 func (l *Leases) Exclusive(s *session.Session) []proto.InodeID {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -151,6 +160,13 @@ func (l *Leases) Owns(id proto.SessionID, inodes [4]proto.InodeID) bool {
 		}
 	}
 	return true
+}
+
+// HoldsChunks reports whether a session holds a chunk lease on a file.
+func (l *Leases) HoldsChunks(id proto.SessionID, ino proto.InodeID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.table.HoldsChunks(id, ino)
 }
 
 // exclusiveHolder reports whether a session holds an inode exclusively, or another one may.

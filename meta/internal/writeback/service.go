@@ -19,10 +19,15 @@ const (
 	maxBatch = 1 << 12 // operations in one message
 )
 
-// Leases reports whether a session holds exclusive leases on the non-zero inodes. An array does
-// not escape to the heap as a slice would.
+// Leases is the coherence state of the term.
 type Leases interface {
+	// Owns reports whether a session holds exclusive leases on the non-zero inodes. An array does
+	// not escape to the heap as a slice would.
 	Owns(id proto.SessionID, inodes [4]proto.InodeID) bool
+	// Committed is told the outcome of each commit, and the bytes that it says were written.
+	Committed(ino proto.InodeID, modified *pb.ByteRange, r *state.Result, err error)
+	// ForgetChanges follows an operation that failed. The client drops the later ones, commits too.
+	ForgetChanges()
 }
 
 // Conn is the server's end of a ChangeBehind stream.
@@ -168,6 +173,7 @@ func (w *Service) submitBatch(s *stream, batch *pb.ChangesBehind) (reply bool) {
 	}
 	for i, change := range batch.Changes {
 		if err := w.submit(s, batch.First+uint64(i), change); err != nil {
+			w.leases.ForgetChanges()
 			s.refuse(batch.First+uint64(i), proto.KindOf(err), err.Error())
 			s.queue.done(count - i)
 			count = i
@@ -199,6 +205,12 @@ func (w *Service) submit(s *stream, sequence uint64, change *pb.ChangeBehind) er
 		return err
 	}
 	return w.store.Submit(c, func(r state.Result, err error) {
+		if change.Kind == pb.ChangeBehind_COMMIT {
+			w.leases.Committed(proto.InodeID(change.Inode), change.Modified, &r, err)
+		}
+		if err == nil && r.Kind != proto.OK {
+			w.leases.ForgetChanges()
+		}
 		s.applied(sequence, &r, err)
 		s.queue.done(1)
 	})

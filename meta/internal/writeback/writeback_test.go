@@ -11,6 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
+	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -19,6 +20,10 @@ import (
 const forbidden = 99
 
 type fakeLeases struct{}
+
+func (fakeLeases) Committed(proto.InodeID, *pb.ByteRange, *state.Result, error) {}
+
+func (fakeLeases) ForgetChanges() {}
 
 func (fakeLeases) Owns(_ proto.SessionID, inodes [4]proto.InodeID) bool {
 	return !slices.Contains(inodes[:], forbidden)
