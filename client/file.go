@@ -57,6 +57,12 @@ func (f *File) ReadAtContext(ctx context.Context, p []byte, off int64) (int, err
 	return f.h.Read(ctx, p, off)
 }
 
+// ReadWithin is ReadAtContext for a caller that reads up to window bytes ahead itself. The client
+// adds no read-ahead unless [Options.ReadAhead] is larger.
+func (f *File) ReadWithin(ctx context.Context, p []byte, off, window int64) (int, error) {
+	return f.h.ReadWithin(ctx, p, off, window)
+}
+
 // Write implements io.Writer. With O_APPEND it writes at the end of the file, and moves the position
 // there.
 func (f *File) Write(p []byte) (int, error) {
@@ -97,6 +103,13 @@ func (f *File) PlaceAt(ctx context.Context, p []byte, off int64) (int, error) {
 // offset before the data becomes visible; it must not block.
 func (f *File) AppendContext(ctx context.Context, p []byte, found func(off int64)) (int, error) {
 	return f.h.Write(ctx, openfile.Write{Data: p, Append: true, Placed: found})
+}
+
+// PrepareWrite acquires the lease for a write of n bytes at off, or with appends at the end, if the
+// file has no lease. A caller that must read attributes first then finds them cached. If unprivileged
+// is true, the file has neither set-ID bits nor capabilities, and the caller should not ask.
+func (f *File) PrepareWrite(ctx context.Context, off int64, n int, appends bool) (unprivileged bool, err error) {
+	return f.h.PrepareWrite(ctx, off, n, appends)
 }
 
 // PinLease acquires the file's exclusive lease and delays its recall until release is called, once.

@@ -58,6 +58,10 @@ func (c *Client) EntriesApplied(dir proto.InodeID, names []string) {
 // size and times until it asks again, as Linux does. A commit then does not invalidate them.
 func (c *Client) Written(ino proto.InodeID) { c.cache.KernelWrote(ino) }
 
+// SearchAttr returns the attributes of a contended directory for a permission check, if only its
+// type, mode and owner are cached. The others are stale, and none may be cached by the caller.
+func (c *Client) SearchAttr(dir proto.InodeID) (Attr, bool) { return c.cache.SearchAttr(dir) }
+
 // KeepsPages reports whether the caller may cache data of a file that it has just read.
 func (c *Client) KeepsPages(ino proto.InodeID) bool { return c.cache.KeepsPages(ino) }
 

@@ -25,7 +25,7 @@ func (c *Client) Lookup(ctx context.Context, cred Cred, parent proto.InodeID, na
 }
 
 // Find is a cheaper Lookup for intermediate path components. A directory's size, link count, times
-// and change counter may predate this client's last changes in it; AttrTTL returns 0 in that case.
+// and change counter may predate recent changes in it; AttrTTL returns 0 in that case.
 func (c *Client) Find(ctx context.Context, cred Cred, parent proto.InodeID, name string) (Attr, error) {
 	cred = c.effective(cred)
 	found, err := c.lookup(ctx, cred, metacache.Key{Dir: parent, Name: name})

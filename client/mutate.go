@@ -66,7 +66,9 @@ func (c *Client) Mkdir(ctx context.Context, cred Cred, parent proto.InodeID, nam
 	cred = c.effective(cred)
 	n := metacache.Node{Mode: posix.TypeDir | mode&posix.PermMask}
 	return c.createNode(ctx, cred, "mkdir", parent, name, n, func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
-		return c.master.Mkdir(ctx, &pb.MkdirRequest{Caller: who, Parent: uint64(parent), Name: []byte(name), Mode: mode})
+		return c.master.Mkdir(ctx, &pb.MkdirRequest{
+			Caller: who, Parent: uint64(parent), Name: []byte(name), Mode: mode, ExclusiveLease: c.opts.NamesBehind,
+		})
 	})
 }
 
@@ -112,6 +114,7 @@ func (c *Client) addEntry(ctx context.Context, cred Cred, op string, key metacac
 	}
 	attr := c.view.Mutated(m, reply.Attr)
 	m.PutEntry(key, attr.Inode, reply.ParentChange)
+	m.PutParent(reply.Parent)
 	if attr.IsDir() {
 		m.PutEmptyDir(&attr)
 	}
@@ -165,6 +168,7 @@ func (c *Client) removeEntry(ctx context.Context, cred Cred, key metacache.Key, 
 		return err
 	}
 	m.PutEntry(key, 0, reply.ParentChange)
+	m.PutParent(reply.Parent)
 	m.Touched(proto.InodeID(reply.Inode))
 	c.prefetch.AfterRemove(ctx, key.Dir)
 	return nil
@@ -217,6 +221,8 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 		m.PutEntry(to, moved[0], reply.NewParentChange)
 		c.cache.EntriesMoved(from, to)
 	}
+	m.PutParent(reply.Parent)
+	m.PutParent(reply.NewParent)
 	m.Touched(moved[0])
 	m.Touched(proto.InodeID(reply.Replaced))
 	c.prefetch.AfterRemove(ctx, parent)

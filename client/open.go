@@ -149,6 +149,7 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 	attr := wire.Attr(reply.Attr)
 	mutation.PutAttr(&attr)
 	mutation.PutEntry(key, attr.Inode, reply.ParentChange)
+	mutation.PutParent(reply.Parent)
 	i := c.files.Acquire(attr.Inode)
 	c.sessions.Opened(on, attr.Inode, ticket)
 	if reply.Created {

@@ -53,7 +53,8 @@ type Options struct {
 
 	// ReadAhead is the most bytes read ahead per open file. Default: 8 MiB. Negative turns it off.
 	ReadAhead int64
-	// ReadBuffer is the most bytes read ahead for all files together. Default: 128 MiB.
+	// ReadBuffer is the most bytes read ahead for all files together. Half as much again may
+	// hold data of open files that other clients change. Default: 128 MiB.
 	ReadBuffer int64
 	// WriteBuffer is the most bytes of writes that chunkservers have yet to acknowledge, for all files
 	// together. Default: 64 MiB. Minimum: 4 MiB.

@@ -28,6 +28,12 @@ func preferredIO(attr *client.Attr) uint32 {
 func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if attr, ok := s.backend.SearchAttr(s.inode(in.NodeId)); ok && s.checksPermission(ctx.thread) {
+		s.nodes.report(ctx, in.NodeId, &attr)
+		out.SetTimeout(0)
+		s.fillAttr(&out.Attr, &attr)
+		return fuse.OK
+	}
 	attr, err := s.backend.GetAttr(ctx, s.inode(in.NodeId))
 	if err != nil {
 		return status(err)

@@ -25,6 +25,7 @@ type backend interface {
 	Lookup(ctx context.Context, cred client.Cred, parent proto.InodeID, name string) (client.Attr, error)
 	Find(ctx context.Context, cred client.Cred, parent proto.InodeID, name string) (client.Attr, error)
 	GetAttr(ctx context.Context, ino proto.InodeID) (client.Attr, error)
+	SearchAttr(dir proto.InodeID) (client.Attr, bool)
 	SetAttr(ctx context.Context, cred client.Cred, ino proto.InodeID, set client.SetAttr) (client.Attr, error)
 	OpenDir(ctx context.Context, ino proto.InodeID) error // it stays until CloseDir
 	CloseDir(ino proto.InodeID)
@@ -61,7 +62,9 @@ type file interface {
 	Attr() client.Attr
 	KeepCache() bool
 	ReadAtContext(ctx context.Context, p []byte, off int64) (int, error)
+	ReadWithin(ctx context.Context, p []byte, off, window int64) (int, error)
 	AppendContext(ctx context.Context, p []byte, found func(off int64)) (int, error)
+	PrepareWrite(ctx context.Context, off int64, n int, appends bool) (unprivileged bool, err error)
 	PinLease(ctx context.Context) (release func(), err error)
 	AppendPinned(ctx context.Context, p []byte, found func(off int64)) (int, error)
 	PlaceAt(ctx context.Context, p []byte, off int64) (int, error)

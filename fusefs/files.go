@@ -193,7 +193,7 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	if buffered || w.back {
 		defer s.beginPageWrite(ctx, h, w)()
 	}
-	if err := s.killPrivileges(ctx, h, &in.Caller, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0); err != nil {
+	if err := s.beforeWrite(ctx, h, in, w); err != nil {
 		return 0, status(err)
 	}
 	n, err := s.writeTo(ctx, h, in, w)

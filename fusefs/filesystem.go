@@ -30,6 +30,10 @@ type fileSystem struct {
 	visible  func(thread uint32) bool // activity works for it
 	activity func(thread uint32) threadActivity
 
+	checksPermission func(thread uint32) bool // see pathcalls.go
+
+	kernelWindow int64 // bytes that the kernel reads ahead at most; 0: unknown
+
 	rootSquash  bool // see isSquashed
 	localLocks  bool // locks are the kernel's: it is not to ask for them
 	syncMount   bool // Options.Sync
@@ -78,21 +82,22 @@ type fileSystem struct {
 
 func newFileSystem(b backend, log *slog.Logger) *fileSystem {
 	s := &fileSystem{
-		RawFileSystem: fuse.NewDefaultRawFileSystem(),
-		log:           log,
-		root:          b.Root(),
-		remounted:     func() {},
-		waits:         func(uint64) {},
-		takes:         func(uint64) *client.Piece { return nil },
-		now:           time.Now,
-		dying:         threadDying,
-		visible:       func(uint32) bool { return true },
-		activity:      readThreadActivity,
-		handling:      func(uint64) bool { return false },
-		nodes:         newNodeTable(),
-		pending:       pendingReplies{byThread: map[uint32]*reply{}},
-		bases:         basePages{files: map[uint64]*baseFile{}},
-		threads:       threadCache{now: time.Now, read: readThreadStatus},
+		RawFileSystem:    fuse.NewDefaultRawFileSystem(),
+		log:              log,
+		root:             b.Root(),
+		remounted:        func() {},
+		waits:            func(uint64) {},
+		takes:            func(uint64) *client.Piece { return nil },
+		now:              time.Now,
+		dying:            threadDying,
+		visible:          func(uint32) bool { return true },
+		activity:         readThreadActivity,
+		checksPermission: inPathCall,
+		handling:         func(uint64) bool { return false },
+		nodes:            newNodeTable(),
+		pending:          pendingReplies{byThread: map[uint32]*reply{}},
+		bases:            basePages{files: map[uint64]*baseFile{}},
+		threads:          threadCache{now: time.Now, read: readThreadStatus},
 	}
 	s.backend = &authorizer{b, &s.threads, &s.owners}
 	return s

@@ -156,6 +156,8 @@ func (m *memory) Lookup(ctx context.Context, cred client.Cred, parent proto.Inod
 	return m.inodes[dir.entries[i].Inode].stat(), nil
 }
 
+func (m *memory) SearchAttr(proto.InodeID) (client.Attr, bool) { return client.Attr{}, false }
+
 func (m *memory) GetAttr(ctx context.Context, ino proto.InodeID) (client.Attr, error) {
 	n, err := m.lock(ino)
 	if err != nil {
@@ -581,6 +583,12 @@ func (f *memFile) FlushFor(ctx context.Context, _ uint64) error {
 }
 
 func (f *memFile) Drain(ctx context.Context) error { return f.FlushFor(ctx, 0) }
+
+func (f *memFile) PrepareWrite(context.Context, int64, int, bool) (bool, error) { return false, nil }
+
+func (f *memFile) ReadWithin(ctx context.Context, p []byte, off, _ int64) (int, error) {
+	return f.ReadAtContext(ctx, p, off)
+}
 
 func (f *memFile) SyncAs(ctx context.Context, flags uint32) error {
 	if flags&unix.O_DSYNC == 0 {

@@ -131,6 +131,8 @@ func (s *Server) adjust(fs *fileSystem, opts *Options) (stop func()) {
 	s.device = entry.Device
 	if err := raiseReadAhead(entry.Device, opts.KernelReadAhead); err != nil {
 		opts.Logger.Warn("cannot raise the kernel's read-ahead; sequential reads will be slower", "error", err)
+	} else if os.Geteuid() == 0 {
+		fs.kernelWindow = 2 * opts.KernelReadAhead // it starts a window when the reader enters the one before
 	}
 	watcher := watchFlags(entry.Device, fs.backend, opts.Logger)
 	fs.remounted = watcher.look

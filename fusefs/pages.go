@@ -135,7 +135,7 @@ func (s *fileSystem) readPages(ctx *call, h *fileHandle, in *fuse.ReadIn, buf []
 		}
 		s.nodes.with(in.NodeId, func(n *nodeState) { expected = n.maxSize })
 		if lease, err = s.backend.LeasePages(ctx, s.inode(in.NodeId)); err == nil {
-			n, err = h.file.ReadAtContext(ctx, buf, int64(in.Offset))
+			n, err = h.file.ReadWithin(ctx, buf, int64(in.Offset), s.kernelWindow)
 		}
 	}
 	discard := func() { s.nodes.setPhase(r, phaseQueued) }

@@ -36,6 +36,18 @@ func (s *fileSystem) nowIncapable() *incapable {
 	return &incapable{sets: s.capabilitySets.Load(), until: s.now().Add(s.backend.CacheTTL())}
 }
 
+// beforeWrite is killPrivileges for a WRITE. It gets the write's lease first, because reading the
+// attributes without one would cost an RPC and recall the leases of other writers.
+func (s *fileSystem) beforeWrite(ctx context.Context, h *fileHandle, in *fuse.WriteIn, w *writeSpan) error {
+	if !w.back {
+		unprivileged, err := h.file.PrepareWrite(ctx, int64(in.Offset), len(w.data), in.Flags&unix.O_APPEND != 0)
+		if unprivileged || err != nil {
+			return err
+		}
+	}
+	return s.killPrivileges(ctx, h, &in.Caller, in.WriteFlags&fuse.WRITE_KILL_SUIDGID != 0)
+}
+
 // killPrivileges comes before a caller's bytes are written through a handle. It looks first what
 // there is to take away: that is cheaper than a change which changes nothing.
 func (s *fileSystem) killPrivileges(ctx context.Context, h *fileHandle, caller *fuse.Caller, setID bool) error {

@@ -9,6 +9,13 @@ import (
 // Lease is an opaque, comparable handle of a lease in the client's cache. Nil means none.
 type Lease any
 
+// Pin is a writer's hold on a lease, which delays its recall.
+type Pin struct {
+	Release func()
+	Held    bool // otherwise the master grants none, and the write must be committed at once
+	Partial bool // it is a chunk lease
+}
+
 // LeaseOf returns the lease that covered the attributes when the client returned them.
 func LeaseOf(a *Attr) Lease { return a.lease }
 

@@ -12,7 +12,7 @@ var layers = map[string][][]string{
 	"client": {
 		{"wire", "window", "retry", "commit", "kernelcache"},
 		{"session", "chunkmap", "atime"},
-		{"writeback", "filelock", "replica", "readahead", "unsynced"},
+		{"writeback", "filelock", "replica", "readahead", "datacache", "unsynced"},
 		{"metacache", "openfile"},
 		{"dirprefetch", "datarpc", "recovery"},
 		{"view"},

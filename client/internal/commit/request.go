@@ -7,23 +7,44 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // Request is the content of one commit.
 type Request struct {
-	Size    uint64       // the file is at least this long afterwards
-	Chunks  []uint64     // IDs of the chunks that were written
-	Indexes []uint64     // of those chunks in the file
-	Written blockset.Set // blocks that may be new to the file
-	Mtime   time.Time
-	Writer  fstypes.Cred
-	Within  uint64 // the request is valid only if the file is this long already
-	Growing bool   // marks the file as under construction; only the write-back queue carries it
-	Final   bool   // no acknowledged chunk is left for another request
+	Size     uint64       // the file is at least this long afterwards
+	Chunks   []uint64     // IDs of the chunks that were written
+	Indexes  []uint64     // of those chunks in the file
+	Written  blockset.Set // blocks that may be new to the file
+	Modified Range        // covers all bytes written since the last commit
+	Mtime    time.Time
+	Writer   fstypes.Cred
+	Within   uint64 // the request is valid only if the file is this long already
+	Growing  bool   // marks the file as under construction; only the write-back queue carries it
+	Final    bool   // no acknowledged chunk is left for another request
 
 	chunkSize    uint64
 	allCommitted bool
 	anyStale     bool
+}
+
+// Range is the bytes at Start <= offset < End. The zero value is empty.
+type Range struct{ Start, End int64 }
+
+// With returns the smallest range that covers r and a write.
+func (r Range) With(start, end int64) Range {
+	if r == (Range{}) {
+		return Range{start, end}
+	}
+	return Range{min(r.Start, start), max(r.End, end)}
+}
+
+// WireModified encodes Modified, unless it covers the whole file, which nil means too.
+func (r *Request) WireModified(size uint64) *pb.ByteRange {
+	if r.Modified.Start == 0 && uint64(r.Modified.End) >= size && size > 0 {
+		return nil
+	}
+	return &pb.ByteRange{Start: uint64(r.Modified.Start), End: uint64(r.Modified.End)}
 }
 
 func (r *Request) add(c Chunk) {

@@ -36,6 +36,7 @@ type counts map[string]int
 const (
 	operations   = "write-back operations"
 	messages     = "write-back messages"
+	recalls      = "recalled leases"
 	logSyncs     = "syncs of the master's log"
 	reads        = "read frames"
 	writes       = "write frames" // these and the next count once per replica
@@ -135,6 +136,9 @@ func (c *cluster) costs(what string, limit counts, fn func()) {
 	if _, bounded := limit[logSyncs]; bounded { // elsewhere, group commit makes them vary
 		spent[logSyncs] = c.log.Calls(disk.OpSync) - synced
 	}
+	if _, bounded := limit[recalls]; !bounded {
+		delete(spent, recalls)
+	}
 	delete(spent, "Release") // batched, and nobody waits for it
 	c.t.Logf("%s: %v", what, spent)
 	for _, key := range slices.Sorted(maps.Keys(spent)) {
@@ -173,7 +177,8 @@ func (c *cluster) countStream(ctx context.Context, desc *grpc.StreamDesc, conn *
 	return messageCounter{stream, c}, err
 }
 
-// messageCounter counts what a client sends on its write-back stream.
+// messageCounter counts what a client sends on its write-back stream, and the recalls that others
+// wait for.
 type messageCounter struct {
 	grpc.ClientStream
 	c *cluster
@@ -185,6 +190,14 @@ func (s messageCounter) SendMsg(msg any) error {
 		s.c.add(operations, len(batch.Changes))
 	}
 	return s.ClientStream.SendMsg(msg)
+}
+
+func (s messageCounter) RecvMsg(msg any) error {
+	err := s.ClientStream.RecvMsg(msg)
+	if event, ok := msg.(*pb.SessionEvent); ok && err == nil && event.GetRecall() != nil && !event.GetRecall().Unnamed {
+		s.c.add(recalls, len(event.GetRecall().Inodes))
+	}
+	return err
 }
 
 // frameCounter counts the requests on a connection to a chunkserver. pipeline/frame.go specifies

@@ -107,7 +107,7 @@ func (c *cluster) owner() *client.Client {
 func TestCostOfChanges(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		ctx, a := t.Context(), c.mount()
-		c.costs("the first changes of a mount", counts{"Lookup": 1, "Mkdir": 1, "Create": 1, "Acquire": 1, "Reserve": 2, operations: 1, messages: 1}, func() {
+		c.costs("the first changes of a mount", counts{"Lookup": 1, "Mkdir": 1, "Reserve": 3, operations: 2, messages: 2}, func() {
 			must(t, a.MkdirAll(ctx, "/d", 0o755))
 			writeFile(t, a, "/d/first", nil)
 			settle()

@@ -153,7 +153,7 @@ func (p *planner) missed(dir proto.InodeID, mutation bool) *pb.ReadDirRequest {
 	defer p.mu.Unlock()
 	state := p.cache.Dir(dir)
 	s := p.idleScan(dir, &state)
-	if s == nil || mutation && !state.Exclusive {
+	if s == nil || state.Single || mutation && !state.Exclusive {
 		return nil
 	}
 	if s.exclusive != state.Exclusive { // contention under the other kind of lease means nothing
@@ -252,9 +252,9 @@ func (p *planner) mutated(dir proto.InodeID) (acquire bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if state := p.cache.Dir(dir); state.Acquirable && !state.Exclusive {
-		// If all entries are known, this client probably created the directory.
+		// If all entries are known, this client has probably listed or created the directory.
 		h := p.history(dir, &state)
-		if h.mutations++; h.mutations < acquireAfter && !state.Complete {
+		if h.mutations++; h.mutations < acquireAfter && (!state.Complete || state.Counted) {
 			return false
 		}
 		h.mutations, acquire = 0, true

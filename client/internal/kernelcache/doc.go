@@ -9,6 +9,6 @@
 // The caller decides what is cacheable. It must log an entry in the same critical section in which
 // it checks the lease, so that an invalidation that starts later finds the entry.
 //
-// The Tracker's mutex is a leaf and is never held during a call to the kernel. Only Revoke and Wait
-// block.
+// The Tracker's mutex is a leaf and is never held during a call to the kernel. Only Revoke,
+// DiscardFile and Wait block.
 package kernelcache

@@ -175,6 +175,14 @@ func (t *Tracker) Discard(inodes []proto.InodeID) {
 	})
 }
 
+// DiscardFile is Discard for one file, and waits. It does not wait for requests in progress.
+func (t *Tracker) DiscardFile(ino proto.InodeID) {
+	t.mu.Lock()
+	kernel := t.kernel
+	t.mu.Unlock()
+	kernel.Discard(t.ctx, ino)
+}
+
 // DropAttrs starts to invalidate the attributes of an inode. It does not wait, because the kernel
 // may be evicting the inode and waiting for its reads.
 func (t *Tracker) DropAttrs(ino proto.InodeID) {

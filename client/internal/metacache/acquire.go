@@ -20,7 +20,8 @@ var refusalDelay = backoff.Policy{Min: 10 * time.Millisecond, Max: 500 * time.Mi
 
 // acquisition is a request for an exclusive lease that is in flight.
 type acquisition struct {
-	pinned  *lease     // pinned on arrival, so that each grant serves at least one write
+	unpin   func()     // the lease is pinned on arrival, so that each grant serves at least one write
+	partial bool       // it is a chunk lease
 	settled bool       // the master has processed every eviction of the inode before this request
 	grants  *pb.Grants // of its reply
 }
@@ -35,10 +36,22 @@ func (a *acquisition) vouchesFor(g *pb.Grants) bool { return a != nil && a.settl
 // Only if leases are off, or the file has no name and is about to be freed, is held false. The write
 // must then be committed at once.
 func (c *Cache) Pin(ctx context.Context, files Refresher, ino proto.InodeID, mapped bool) (release func(), held bool, err error) {
+	p, err := c.pin(ctx, files, ino, mapped, span{})
+	return p.Release, p.Held, err
+}
+
+// PinChunks is Pin for a write to the chunks at first <= index < end. If other clients write to the
+// file too, it may pin a chunk lease instead.
+func (c *Cache) PinChunks(ctx context.Context, files Refresher, ino proto.InodeID, first, end uint64) (fstypes.Pin, error) {
+	return c.pin(ctx, files, ino, false, span{first, end})
+}
+
+// pin locks c.mu itself. Empty chunks ask for the whole file.
+func (c *Cache) pin(ctx context.Context, files Refresher, ino proto.InodeID, mapped bool, chunks span) (fstypes.Pin, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if release := c.tryPin(ino, mapped); release != nil {
-		return release, true, nil
+	if p := c.tryPin(ino, mapped, chunks); p.Held {
+		return p, nil
 	}
 	var limited context.Context
 	var cancel context.CancelFunc
@@ -47,63 +60,63 @@ func (c *Cache) Pin(ctx context.Context, files Refresher, ino proto.InodeID, map
 	defer c.wakeOn(limited)()
 	retry := refusalDelay.Start()
 	for limited.Err() == nil {
-		if release := c.tryPin(ino, mapped); release != nil {
-			return release, true, nil
+		if p := c.tryPin(ino, mapped, chunks); p.Held {
+			return p, nil
 		}
 		switch l := c.held[ino]; {
 		case c.session.refusal != nil:
-			return nil, false, c.session.refusal
+			return fstypes.Pin{}, c.session.refusal
 		case l != nil && l.blocksWriter(mapped):
 			c.awaitRecall(limited, l)
-		case l != nil && l.exclusive() || c.session.resuming || c.acquiring[ino] != nil:
-			c.changed.Wait() // for a keepalive, the Welcome or the other request
+		case l != nil && l.exclusive() || c.chunkLeases[ino].awaited(chunks) || c.session.resuming || c.acquiring[ino] != nil:
+			c.changed.Wait() // for a keepalive, a recall, the Welcome or the other request
 		default:
-			pinned, reply, err := c.acquireExclusive(limited, files, ino)
-			switch {
+			a, reply, err := c.acquireExclusive(limited, files, ino, chunks)
+			switch g := reply.GetGrants(); {
 			case err != nil:
-				return nil, false, err
-			case pinned != nil:
-				return c.unpinner(pinned), true, nil
-			case len(reply.GetGrants().GetExclusive()) > 0: // it was recalled before it arrived
+				return fstypes.Pin{}, err
+			case a.unpin != nil:
+				return fstypes.Pin{Release: a.unpin, Held: true, Partial: a.partial}, nil
+			case len(g.GetExclusive()) > 0 || g.GetChunks() != nil: // it was recalled before it arrived
 			case reply.GetAttr().GetNlink() == 0:
-				return func() {}, false, nil
+				return fstypes.Pin{Release: func() {}}, nil
 			default:
 				c.unlocked(func() { _ = retry.Wait(limited) }) // the loop checks the context
 			}
 		}
 	}
 	if ctx.Err() != nil {
-		return nil, false, wire.Interrupted(ctx, "acquire lease")
+		return fstypes.Pin{}, wire.Interrupted(ctx, "acquire lease")
 	}
-	return nil, false, proto.E(proto.Timeout, "acquire lease", wire.InodeName(ino),
+	return fstypes.Pin{}, proto.E(proto.Timeout, "acquire lease", wire.InodeName(ino),
 		"gave up after io-timeout; another client has not returned the lease, or the master does not respond or has no room for it")
 }
 
-// tryPin is Pin without waiting. It returns nil if it would have to wait.
-func (c *Cache) tryPin(ino proto.InodeID, mapped bool) (release func()) {
+// tryPin is pin without waiting. The result is not held if it would have to wait.
+func (c *Cache) tryPin(ino proto.InodeID, mapped bool, chunks span) fstypes.Pin {
 	if !c.Enabled() {
-		return func() {}
+		return fstypes.Pin{Release: func() {}, Held: true}
 	}
 	l := c.held[ino]
-	if l == nil || !l.exclusive() || l.blocksWriter(mapped) || !c.valid(l, boottime.Now()) {
-		return nil
+	if l == nil {
+		return c.tryPinChunks(ino, chunks)
+	}
+	if !l.exclusive() || l.blocksWriter(mapped) || !c.valid(l, boottime.Now()) {
+		return fstypes.Pin{}
 	}
 	c.lru.MoveToFront(l.elem)
-	l.pins++
-	return c.unpinner(l)
+	return fstypes.Pin{Release: c.unpinner(&l.pins), Held: true}
 }
 
-func (c *Cache) unpinner(l *lease) func() {
+// unpinner adds a pin to a lease's count, and returns the function that removes it.
+func (c *Cache) unpinner(pins *int32) func() {
+	*pins++
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.unpin(l)
-	}
-}
-
-func (c *Cache) unpin(l *lease) {
-	if l.pins--; l.pins == 0 {
-		c.changed.Broadcast()
+		if *pins--; *pins == 0 {
+			c.changed.Broadcast()
+		}
 	}
 }
 
@@ -123,9 +136,9 @@ func (c *Cache) awaitRecall(ctx context.Context, l *lease) {
 	r.blockedWriters--
 }
 
-// acquireExclusive sends one request. The lease is nil if it was refused, or was recalled before it
-// arrived.
-func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto.InodeID) (pinned *lease, reply *pb.AcquireReply, err error) {
+// acquireExclusive sends one request. Nothing is pinned if the lease was refused, or was recalled
+// before it arrived.
+func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto.InodeID, chunks span) (_ *acquisition, reply *pb.AcquireReply, err error) {
 	a, began := &acquisition{}, c.clock
 	c.acquiring[ino] = a
 	c.changed.Broadcast() // a recall of the shared lease must not wait for this writer
@@ -135,8 +148,12 @@ func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto
 		if doubtful {
 			err = c.cfg.Master.AwaitReturned(ctx)
 		}
-		if err == nil {
+		switch {
+		case err != nil:
+		case chunks == span{}:
 			reply, err = c.cfg.Master.Acquire(ctx, ino, exclusive)
+		default:
+			reply, err = c.cfg.Master.AcquireChunks(ctx, chunks.wire(ino))
 		}
 	})
 	if err == nil {
@@ -151,7 +168,7 @@ func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto
 	if err != nil {
 		return nil, nil, err
 	}
-	return a.pinned, reply, nil
+	return a, reply, nil
 }
 
 // acquired caches the reply to Acquire. c.mu is not held.

@@ -18,6 +18,7 @@ import (
 	"github.com/distrifs/distrifs/internal/expiring"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
 const (
@@ -28,6 +29,7 @@ const (
 	contendedTime = time.Second
 	volatileTime  = 5 * time.Second
 	maxHints      = 1 << 10 // members of the contended and volatile sets
+	paysAfter     = 16      // local changes that outweigh acquiring and returning a directory's lease
 
 	shared    = pb.LeaseMode_LEASE_SHARED
 	exclusive = pb.LeaseMode_LEASE_EXCLUSIVE
@@ -38,6 +40,8 @@ const (
 type Master interface {
 	// Acquire requests a lease, and waits until other clients have returned conflicting ones.
 	Acquire(ctx context.Context, ino proto.InodeID, mode pb.LeaseMode) (*pb.AcquireReply, error)
+	// AcquireChunks is Acquire of an exclusive lease, or of a chunk lease if other clients write too.
+	AcquireChunks(ctx context.Context, chunks *pb.ChunkLease) (*pb.AcquireReply, error)
 	// HandLocks transfers delegated locks, unless their session has ended.
 	HandLocks(ctx context.Context, session proto.SessionID, ino proto.InodeID, locks []*pb.Lock) error
 	// Reserve requests inodes, which then count as open.
@@ -126,9 +130,15 @@ type Cache struct {
 	dirs      dirIndex
 	pool      pool
 
+	chunkLeases map[proto.InodeID]*chunkLease
+	searchable  *simplelru.LRU[proto.InodeID, fstypes.Attr] // directories under search leases
+	named       map[Key]*lease                              // entries of such directories; at most one for each lease
+	// The clock at which inodes without a lease were last mutated. A grant in flight then is stale.
+	mutatedUnleased recallLog
+
 	// A mutation went unanswered, or the lease was evicted while grants may be in flight.
 	uncacheable expiring.Set[proto.InodeID]
-	// Another client recalled the exclusive lease, so it is not requested speculatively.
+	// Other clients use the directory, so its exclusive lease is not requested speculatively.
 	contended expiring.Set[proto.InodeID]
 	// Another client changed the directory, so the kernel may not cache its entries. Further
 	// recalls then have no entries to invalidate.
@@ -149,8 +159,10 @@ type lease struct {
 	mutations  int32  // in flight to the master
 	downgrades uint32 // from exclusive to shared
 	resets     uint32 // how often dir was dropped
+	changes    uint32 // local ones to a directory's entries, since the lease became exclusive
 
 	removed     bool // from Cache.held
+	handOff     bool // another client will probably change it next, so a recall takes it all
 	hasAttr     bool
 	partial     bool // a directory's attr is valid except for size, links, times and change counter
 	locks       lockState
@@ -163,6 +175,7 @@ type lease struct {
 	first  *chunkmap.First // of a file that has not been opened since
 	target *string         // of a symlink
 	dir    *directory
+	name   *Key // in Cache.named
 }
 
 // New returns an empty cache. The caller must call Run. All background work stops when ctx ends.
@@ -175,12 +188,15 @@ func New(ctx context.Context, cfg Config) *Cache {
 		wake:        make(chan struct{}, 1),
 		held:        map[proto.InodeID]*lease{},
 		acquiring:   map[proto.InodeID]*acquisition{},
+		named:       map[Key]*lease{},
+		chunkLeases: map[proto.InodeID]*chunkLease{},
 		dirs:        dirIndex{unlinking: map[Key]int{}, parents: map[proto.InodeID]proto.InodeID{}},
 		uncacheable: expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
 		contended:   expiring.Set[proto.InodeID]{TTL: contendedTime, Limit: maxHints},
 		volatile:    expiring.Set[proto.InodeID]{TTL: volatileTime, Limit: maxHints},
 	}
 	c.changed.L = &c.mu
+	c.searchable, _ = simplelru.NewLRU[proto.InodeID, fstypes.Attr](maxSearchLeases, nil) // the size is valid
 	return c
 }
 
@@ -272,6 +288,7 @@ func (c *Cache) insert(ino proto.InodeID, since uint64) *lease {
 	l := &lease{ino: ino, since: since, generation: c.tick()}
 	l.elem = c.lru.PushFront(l)
 	c.held[ino] = l
+	c.searchable.Remove(ino)
 	return l
 }
 
@@ -288,6 +305,12 @@ func (c *Cache) admit(began uint64, g *pb.Grants) {
 		for _, ino := range g.Exclusive {
 			c.grant(began, proto.InodeID(ino), exclusive, g)
 		}
+		c.grantChunks(g)
+	}
+	for _, dir := range g.Search {
+		if c.held[proto.InodeID(dir)] != nil {
+			c.contended.Add(proto.InodeID(dir))
+		}
 	}
 	c.evict()
 	c.changed.Broadcast()
@@ -300,16 +323,19 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 	}
 	l := c.held[ino]
 	if l == nil {
+		if c.mutatedUnleased.voids(ino, began) {
+			return
+		}
 		l = c.insert(ino, began)
+		l.handOff = mode == exclusive && len(g.Search) > 0
 	}
 	if l.recall != nil {
 		return
 	}
 	l.mode, l.grants = max(l.mode, mode), g
 	// Only its own reply pins: until then the request may be queued behind a recall of this lease.
-	if a != nil && a.grants == g && a.pinned == nil && l.exclusive() {
-		a.pinned = l
-		l.pins++
+	if a != nil && a.grants == g && a.unpin == nil && l.exclusive() {
+		a.unpin = c.unpinner(&l.pins)
 	}
 }
 
@@ -317,6 +343,7 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 func (c *Cache) invalidate(l *lease) {
 	l.hasAttr, l.partial, l.target, l.absent, l.xattrs = false, false, nil, 0, nil
 	c.dropEntries(l)
+	c.dropName(l)
 	l.since = c.tick()
 }
 

@@ -9,7 +9,10 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-const maxDirEntries = maxEntries / 4 // cached of one directory
+const (
+	maxDirEntries = maxEntries / 4 // cached of one directory
+	tinyDir       = 4              // entries
+)
 
 // Key names a directory entry.
 type Key struct {
@@ -32,6 +35,7 @@ type directory struct {
 	entries  map[string]entry
 	complete bool   // all other names are absent,
 	change   uint64 // as of this change counter
+	counted  bool   // see completeByCount
 	listing  *listing
 	pending  *listing // a listing from the start whose last page has not come yet
 }
@@ -88,7 +92,28 @@ func (c *Cache) putEntry(l *lease, name string, ino proto.InodeID, change uint64
 // markComplete records that a directory has no entries but the cached ones.
 func (l *lease) markComplete(change uint64) {
 	d := l.directory(0)
-	d.complete, d.change = true, max(d.change, change)
+	d.complete, d.counted, d.change = true, false, max(d.change, change)
+}
+
+// completeByCount marks a tiny directory as complete if as many entries are cached as its size at
+// this change counter says. That saves listing it.
+func (l *lease) completeByCount(change uint64) {
+	if l.dir == nil || !l.hasAttr || l.attr.Change != change || l.mutations > 0 || len(l.dir.entries) > tinyDir {
+		return
+	}
+	var present uint64
+	for _, e := range l.dir.entries {
+		if e.change != change {
+			return
+		}
+		if e.ino != 0 {
+			present++
+		}
+	}
+	if present == l.attr.Size {
+		l.markComplete(change)
+		l.dir.counted = true
+	}
 }
 
 func (c *Cache) dropEntries(l *lease) {
@@ -178,7 +203,7 @@ type Found struct {
 	Attr   fstypes.Attr
 	Absent bool
 	// Partial is set for a directory whose size, link count, times and change counter may predate
-	// this client's last mutations. No lease covers Attr then.
+	// recent mutations. No lease covers Attr then.
 	Partial bool
 }
 
@@ -188,16 +213,20 @@ func (c *Cache) Lookup(key Key) (found Found, ok bool) {
 	defer c.mu.Unlock()
 	dir := c.usable(key.Dir)
 	if dir == nil || dir.dir == nil {
-		return Found{}, false
+		return c.lookupNamed(key)
 	}
 	c.noteUse(dir.dir.listing)
 	ino, known := c.resolve(dir, key.Name)
-	if !known || ino == 0 {
-		return Found{Absent: known}, known
+	if !known {
+		return c.lookupNamed(key)
+	}
+	if ino == 0 {
+		return Found{Absent: true}, true
 	}
 	l := c.usable(ino)
 	if l == nil || !l.hasAttr && !l.partial {
-		return Found{}, false
+		found.Attr, found.Partial = c.searchAttr(ino)
+		return found, found.Partial
 	}
 	if found = (Found{Attr: l.attr, Partial: !l.hasAttr}); found.Partial {
 		fstypes.SetLease(&found.Attr, nil)
@@ -267,6 +296,8 @@ type DirState struct {
 	Exclusive  bool
 	HasEntries bool
 	Complete   bool // absent names are known too
+	Single     bool // it is complete with at most one entry
+	Counted    bool // it is complete because lookups found all its entries
 
 	// The rest is zero unless the lease is valid.
 	Version        fstypes.DirVersion
@@ -288,6 +319,7 @@ func (c *Cache) Dir(ino proto.InodeID) DirState {
 	}
 	s.Generation, s.Resets, s.Exclusive = l.generation, l.resets, l.exclusive()
 	s.HasEntries, s.Complete = l.dir != nil, l.dir != nil && l.dir.complete
+	s.Single, s.Counted = s.Complete && len(l.dir.entries) <= 1, s.Complete && l.dir.counted
 	if c.usable(ino) == nil {
 		return s
 	}

@@ -6,6 +6,10 @@
 // Leases arrive with the master's replies or are acquired, stay valid while the master answers
 // keepalives, and end when they are recalled or evicted, or with the session.
 //
+// Where clients share an inode, the master grants partial leases, which are kept apart from the
+// others: search leases on contended directories (search.go) and chunk leases on files that have
+// several writers (chunklease.go). To all other code, such an inode has no lease.
+//
 // # Invariants
 //
 //   - Nothing is served from the cache except under a valid lease.

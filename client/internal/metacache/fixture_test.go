@@ -52,6 +52,10 @@ func (f *fakes) Acquire(ctx context.Context, ino proto.InodeID, _ pb.LeaseMode) 
 	return f.acquire(ctx, ino)
 }
 
+func (f *fakes) AcquireChunks(ctx context.Context, chunks *pb.ChunkLease) (*pb.AcquireReply, error) {
+	return f.acquire(ctx, proto.InodeID(chunks.Inode))
+}
+
 func (f *fakes) HandLocks(context.Context, proto.SessionID, proto.InodeID, []*pb.Lock) error {
 	f.log("hand locks")
 	return nil

@@ -53,6 +53,7 @@ func (c *Cache) watchExpiry() {
 		} else if !until.Equal(handled) {
 			handled = until
 			c.discardKernel(everyLease)
+			c.discardChunkPages()
 		}
 		c.mu.Unlock()
 		timer.Reset(pause)
@@ -229,10 +230,13 @@ func (c *Cache) pageGeneration(ino proto.InodeID) fstypes.LeaseGeneration {
 	return fstypes.LeaseGeneration(l.generation)
 }
 
-// KeepsPages reports whether the kernel may keep pages of a file that it has just read.
+// KeepsPages reports whether the kernel may keep pages of a file that it has just written.
 func (c *Cache) KeepsPages(ino proto.InodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if l := c.chunkLeases[ino]; l != nil {
+		l.pages = true
+	}
 	generation := c.pageGeneration(ino)
 	return generation == unleasedGeneration || generation != 0 && !c.held[ino].ending()
 }

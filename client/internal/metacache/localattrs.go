@@ -107,6 +107,6 @@ func (c *Cache) Commit(ino proto.InodeID, req *commit.Request) (attr fstypes.Att
 	l.attr.Mtime = mtime
 	op := newOp(pb.ChangeBehind_COMMIT, req.Writer, ino, now)
 	op.Size, op.Chunks, op.Mtime, op.Growing = req.Size, req.Chunks, wire.Time(mtime), req.Growing
-	op.Written = written
+	op.Written, op.Modified = written, req.WireModified(l.attr.Size)
 	return l.attr, c.cfg.Queue.Append(op), true
 }

@@ -135,6 +135,7 @@ func (c *Cache) touch(l *lease, ctime time.Time) {
 // touchDir counts a change of a directory that adds so many entries and links.
 func (c *Cache) touchDir(dir *lease, now time.Time, entries, links int) {
 	c.touch(dir, now)
+	dir.changes++
 	dir.attr.Mtime = now
 	dir.attr.Size += uint64(entries)
 	dir.attr.Nlink += uint32(links)
@@ -150,6 +151,7 @@ func (l *lease) parentLinks() int {
 
 // unlink counts the loss of a name.
 func (c *Cache) unlink(l *lease, now time.Time) {
+	c.dropName(l)
 	c.touch(l, now)
 	if l.attr.Nlink--; l.attr.IsDir() {
 		l.attr.Nlink = 0
@@ -284,6 +286,7 @@ func (c *Cache) Rename(cred fstypes.Cred, from, to Key, noReplace bool) (proto.I
 		c.unlink(replaced, now)
 		entries, links = 0, -replaced.parentLinks()
 	}
+	c.dropName(moved)
 	c.touch(moved, now)
 	if src == dst {
 		entries--

@@ -68,7 +68,9 @@ func (c *Cache) Recall(r *pb.Recall) {
 	for _, id := range r.Inodes {
 		ino := proto.InodeID(id)
 		c.session.recalls.add(ino, r.Number)
+		c.searchable.Remove(ino)
 		switch l := c.held[ino]; {
+		case c.recallChunks(ino, r.Number):
 		case l == nil || l.lost() || l.mode <= r.Keep && l.recall == nil:
 			if c.pool.remove(ino) {
 				unreserved = append(unreserved, ino)
@@ -80,7 +82,8 @@ func (c *Cache) Recall(r *pb.Recall) {
 			l.recall = &recall{number: r.Number, keep: r.Keep}
 			unlinked = append(unlinked, l)
 		default:
-			if l.exclusive() {
+			if l.exclusive() && l.changes < paysAfter {
+				l.handOff = l.handOff || c.contended.Has(ino) && l.attr.IsRegular() // it keeps moving
 				c.contended.Add(ino)
 			}
 			l.recall = &recall{number: r.Number, keep: r.Keep}
@@ -105,9 +108,13 @@ func (c *Cache) process(files Files, l *lease) {
 	defer c.slots.Release(1)
 	resumeKernel := func() {}
 	defer func() { resumeKernel() }()
+	handOff := l.handOff && !files.InUse(l.ino)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r := l.recall
+	if handOff { // that change would take a second recall
+		r.keep = noLease
+	}
 	for {
 		keep := r.keep
 		if keep == noLease {
@@ -131,7 +138,7 @@ func (c *Cache) process(files Files, l *lease) {
 		c.unlocked(func() { files.Relocate(l.ino) })
 		c.remove(l)
 	} else {
-		l.mode = r.keep
+		l.mode, l.changes = r.keep, 0
 		l.downgrades++
 		fstypes.SetBlockMap(&l.attr, nil, false) // only a writer needs it
 		if l.dir != nil {
@@ -220,7 +227,7 @@ func (c *Cache) TakeReturned() []*pb.Returned {
 	return list
 }
 
-// recallLog remembers recent recalls, so that a grant which one has overtaken is ignored.
+// recallLog remembers recent recalls or mutations, so that a grant which one has overtaken is ignored.
 type recallLog struct {
 	last  map[proto.InodeID]uint64
 	queue []loggedRecall // oldest first

@@ -52,6 +52,7 @@ func (r Reply) PutAttr(attr *fstypes.Attr) {
 	if l := r.lease(attr.Inode); l != nil {
 		l.putAttr(attr)
 	}
+	r.putSearchable(attr)
 }
 
 // PutFiles is PutAttr for many inodes, each with the location of its first chunk if it has one.
@@ -64,6 +65,7 @@ func (r Reply) PutFiles(attrs []fstypes.Attr, firsts []chunkmap.First) {
 			first := firsts[i] // a copy, so that one lease does not retain the slice
 			l.first = &first
 		}
+		r.putSearchable(&attrs[i])
 	}
 }
 
@@ -73,6 +75,10 @@ func (r Reply) PutEntry(key Key, ino proto.InodeID, change uint64) {
 	defer r.c.mu.Unlock()
 	if l := r.lease(key.Dir); l != nil && change != 0 {
 		r.c.putEntry(l, key.Name, ino, change)
+		l.completeByCount(change)
+	}
+	if l := r.lease(ino); l != nil && r.grants.Entry && key.Name != "." {
+		r.c.putName(l, key)
 	}
 }
 
@@ -103,9 +109,11 @@ type Mutation struct {
 	c           *Cache
 	began       uint64
 	inodes      []proto.InodeID
+	keys        []Key      // of the entries that it changes, if they are known
 	leases      []*lease   // those that were held at the beginning
 	permissions bool       // it may change modes, owners or extended attributes
 	grants      *pb.Grants // of the reply
+	ended       uint64     // the clock after End; 0 if another mutation of the inodes ended meanwhile
 }
 
 // BeginMutation precedes a mutation of the inodes' data, size, link count or times.
@@ -132,9 +140,13 @@ func (c *Cache) BeginEntryMutation(keys ...Key) *Mutation {
 		inodes = append(inodes, key.Dir)
 		if l := c.held[key.Dir]; l != nil && l.dir != nil && l.dir.entries[key.Name].ino != 0 {
 			inodes = append(inodes, l.dir.entries[key.Name].ino)
+		} else if l := c.named[key]; l != nil {
+			inodes = append(inodes, l.ino)
 		}
 	}
-	return c.beginMutation(inodes)
+	m := c.beginMutation(inodes)
+	m.keys = keys
+	return m
 }
 
 func (c *Cache) beginMutation(inodes []proto.InodeID) *Mutation {
@@ -176,7 +188,13 @@ func (m *Mutation) End(grants *pb.Grants, err error) {
 	for _, l := range m.leases {
 		l.mutations--
 	}
+	if m.permissions {
+		c.searchable.Remove(m.inodes[0])
+	}
 	if wire.Transient(err) {
+		for _, key := range m.keys {
+			c.dropName(c.named[key])
+		}
 		for _, ino := range m.inodes {
 			c.uncacheable.Add(ino)
 			if l := c.held[ino]; l != nil {
@@ -186,10 +204,18 @@ func (m *Mutation) End(grants *pb.Grants, err error) {
 		return
 	}
 	m.grants = grants
-	if c.admit(m.began, grants); err == nil {
-		for _, ino := range m.inodes {
-			c.invalidateAttr(ino, m.permissions)
-		}
+	if c.admit(m.began, grants); err != nil {
+		return
+	}
+	overtaken := slices.ContainsFunc(m.inodes, func(ino proto.InodeID) bool {
+		l := c.held[ino]
+		return l != nil && l.since > m.began
+	})
+	for _, ino := range m.inodes {
+		c.invalidateAttr(ino, m.permissions)
+	}
+	if !overtaken {
+		m.ended = c.clock
 	}
 }
 
@@ -198,6 +224,9 @@ func (m *Mutation) End(grants *pb.Grants, err error) {
 func (c *Cache) invalidateAttr(ino proto.InodeID, permissions bool) {
 	l := c.held[ino]
 	if l == nil {
+		if c.Enabled() {
+			c.mutatedUnleased.add(ino, c.tick())
+		}
 		return
 	}
 	if permissions {
@@ -207,11 +236,12 @@ func (c *Cache) invalidateAttr(ino proto.InodeID, permissions bool) {
 	l.hasAttr, l.since = false, c.tick()
 }
 
-// Touched invalidates the attributes of an inode that only the reply has named.
+// Touched invalidates the attributes of an inode that the reply says has lost a name.
 func (m *Mutation) Touched(ino proto.InodeID) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.invalidateAttr(ino, false)
+	m.c.dropName(m.c.held[ino])
 }
 
 // covers reports whether a lease came with the reply or was held throughout.
@@ -228,11 +258,25 @@ func (m *Mutation) PutAttr(attr *fstypes.Attr) {
 	}
 }
 
+// PutParent caches the attributes of a directory that the mutation changed, which may be nil. The
+// reply to a concurrent mutation may be newer, so it then caches nothing.
+func (m *Mutation) PutParent(dir *pb.Attr) {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	if l := m.c.held[proto.InodeID(dir.GetInode())]; l != nil && m.covers(l) && l.since <= m.ended && !m.c.uncacheable.Has(l.ino) {
+		attr := wire.Attr(dir)
+		l.putAttr(&attr)
+	}
+}
+
 // PutEntry caches an entry that the mutation changed; inode 0 is a negative entry. If the
 // directory's change counter is 0, meaning unknown, all its entries are dropped instead.
 func (m *Mutation) PutEntry(key Key, ino proto.InodeID, change uint64) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
+	if l := m.c.held[ino]; l != nil && l.grantedBy(m.grants) && m.grants.Entry && l.since <= m.began {
+		m.c.putName(l, key)
+	}
 	switch l := m.c.held[key.Dir]; {
 	case l == nil:
 	case change == 0 || !m.covers(l):
@@ -242,11 +286,12 @@ func (m *Mutation) PutEntry(key Key, ino proto.InodeID, change uint64) {
 	}
 }
 
-// PutEmptyDir records that a directory which the mutation created has no entries.
+// PutEmptyDir records that a directory which the mutation created has no entries. By the time of a
+// retransmission's reply, another client may have added some.
 func (m *Mutation) PutEmptyDir(attr *fstypes.Attr) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	if l := m.c.held[attr.Inode]; l != nil && l.grantedBy(m.grants) {
+	if l := m.c.held[attr.Inode]; l != nil && l.grantedBy(m.grants) && attr.Size == 0 {
 		l.markComplete(attr.Change)
 	}
 }

@@ -50,6 +50,12 @@ func (c *Cache) Suspend() (claims []uint64) {
 			l.recall.number = 0 // a new master would take it for one of its own
 		}
 	}
+	for _, l := range c.chunkLeases {
+		if l.recall != nil {
+			l.recall.number = 0
+		}
+	}
+	c.searchable.Purge()
 	c.pool.each(claim)
 	c.discardKernel(func(l *lease) bool { return !l.exclusive() })
 	return claims
@@ -75,9 +81,15 @@ func (c *Cache) Established(w *pb.Welcome, sent time.Time, resumed bool) {
 	switch {
 	case !resumed:
 		c.pool.clear()
+		c.loseChunkLeases()
 		c.lose(everyLease)
 	case w.Epoch != s.epoch:
 		c.lose(func(l *lease) bool { return !l.exclusive() || !s.claimed[l.ino] })
+	}
+	if !c.Enabled() { // no write would respect them any more
+		for ino := range c.chunkLeases {
+			c.recallChunks(ino, 0)
+		}
 	}
 	s.id, s.epoch, s.resuming, s.claimed = proto.SessionID(w.Session), w.Epoch, false, nil
 	c.renew(sent)
@@ -103,6 +115,7 @@ func (c *Cache) Expire() session.Pending {
 			pending.Changes[ino] = l.attr.Change
 		}
 	}
+	c.loseChunkLeases()
 	c.lose(everyLease)
 	c.session.validUntil, c.returned = time.Time{}, nil
 	c.pool.clear()
@@ -145,6 +158,7 @@ func (c *Cache) lose(lost func(*lease) bool) {
 			c.remove(l)
 		}
 	}
+	c.searchable.Purge()
 	c.session.oldest, c.session.recalls = c.tick(), recallLog{}
 }
 

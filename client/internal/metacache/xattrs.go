@@ -65,7 +65,9 @@ func (c *Cache) Xattr(cred fstypes.Cred, ino proto.InodeID, name string, mask ui
 	defer c.mu.Unlock()
 	l := c.usable(ino)
 	if l == nil {
-		return nil, false, false
+		dir, searchable := c.searchAttr(ino)
+		absent := searchable && dir.Plain && maskOf(name) != 0 || name == proto.CapabilityXattr && c.unprivilegedFile(ino)
+		return nil, false, mask == posix.Read && absent
 	}
 	if !l.permitsXattr(cred, name, mask) {
 		return nil, false, mask == posix.Read && l.absent&maskOf(name) != 0

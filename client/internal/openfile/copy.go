@@ -186,7 +186,7 @@ func (i *Inode) sendReflink(ctx context.Context, dst *Handle, off, dstOff, n int
 		i.reflinkRefusedAt = time.Now()
 		return 0, nil
 	}
-	if i.reflinkInDoubt = wire.Transient(err); err == nil || i.reflinkInDoubt {
+	if i.reflinkInDoubt.Store(wire.Transient(err)); err == nil || wire.Transient(err) {
 		i.reflinked(first, first+count)
 		to.reflinked(dstFirst, dstFirst+count)
 	}
@@ -213,7 +213,7 @@ func (i *Inode) voidReflink(ctx context.Context) error {
 		return err
 	}
 	i.reflinked(0, chunkmap.End)
-	i.reflinkInDoubt = false
+	i.reflinkInDoubt.Store(false)
 	return nil
 }
 

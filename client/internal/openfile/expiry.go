@@ -61,7 +61,7 @@ func (i *Inode) lockWriting(ctx context.Context, op string) error {
 		return err
 	}
 	err := session.Check(ctx)
-	if err == nil && i.reflinkInDoubt {
+	if err == nil && i.reflinkInDoubt.Load() {
 		err = i.voidReflink(ctx)
 	}
 	if err != nil {

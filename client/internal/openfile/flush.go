@@ -2,6 +2,7 @@ package openfile
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
@@ -69,6 +70,7 @@ func (i *Inode) anyStream(is func(*stream) bool) bool {
 
 func (i *Inode) writeOut(ctx context.Context, why commit.Reason) error {
 	sync := why != commit.Flush
+	shared := sync && i.hasChunkLease()
 	if err := i.drain(ctx, sync); err != nil {
 		return err
 	}
@@ -81,7 +83,10 @@ func (i *Inode) writeOut(ctx context.Context, why commit.Reason) error {
 			return err
 		}
 	}
-	return i.commit(ctx, why)
+	if err := i.commit(ctx, why); err != nil || !shared {
+		return err
+	}
+	return i.syncOlder(ctx) // only the commit's reply tells what other writers have added
 }
 
 // Drain waits until all earlier writes are acknowledged or have failed. It commits nothing.
@@ -101,6 +106,7 @@ type plan struct {
 	commit.Plan
 	streams  []*stream // of Plan.Indexes
 	content  uint64
+	complete bool   // no write was buffered, so readers will see all of Modified with this commit
 	discards uint64 // the plan is void if there are more
 }
 
@@ -120,6 +126,7 @@ func (i *Inode) plan(why commit.Reason) *plan {
 		}
 	}
 	p := &plan{Plan: commit.Decide(&s, why), content: i.content, discards: i.discards}
+	p.Modified, p.complete = i.modified, !i.anyStream((*stream).isBuffering)
 	for _, index := range p.Indexes {
 		p.streams = append(p.streams, i.streams[index])
 	}
@@ -241,7 +248,11 @@ func (i *Inode) applied(p *plan, attr fstypes.Attr, mark writeback.Mark) {
 	} else {
 		i.markCommitted(p, nil)
 	}
-	i.absorbOwn(attr, mark)
+	if attr.Change > i.attr.Change+1 && i.hasChunkLease() { // other writers have committed too
+		i.absorb(attr, false)
+	} else {
+		i.absorbOwn(attr, mark)
+	}
 	i.trimEnd()
 	i.mu.Unlock()
 	i.Cache.InvalidateKernelAttrs(i.id)
@@ -274,6 +285,9 @@ func (i *Inode) markCommitted(p *plan, err error) {
 func (i *Inode) markTimeCommitted(p *plan, growing bool) {
 	i.growth.Marked = growing
 	i.mtimeDirty = i.mtimeDirty && i.content != p.content
+	if i.content == p.content && p.complete {
+		i.modified = commit.Range{}
+	}
 }
 
 // trimEnd forgets the local end of the file once the master's size covers it. i.mu is held.
@@ -288,9 +302,12 @@ func (i *Inode) trimEnd() {
 // before the chunk, another client truncated it after the write, which is no error. Otherwise the
 // data is lost.
 func (i *Inode) dropFreedChunks(ctx context.Context, p *plan) (found bool) {
-	attr, err := i.Master.GetAttr(ctx, i.id)
-	if err != nil {
-		return false
+	attr := fstypes.Attr{Size: math.MaxInt64} // nobody truncates under a chunk lease
+	if !i.hasChunkLease() {                   // which the request would recall
+		var err error
+		if attr, err = i.Master.GetAttr(ctx, i.id); err != nil {
+			return false
+		}
 	}
 	i.Chunks.Invalidate(i.id, 0, chunkmap.End)
 	for k, st := range p.streams {

@@ -163,7 +163,11 @@ func (h *Handle) SyncAs(ctx context.Context, flags uint32) error {
 }
 
 func (h *Handle) finish(ctx context.Context, why commit.Reason) error {
-	interrupted := h.ino.flushFully(ctx, why)
+	var interrupted error
+	if why != commit.Flush {
+		interrupted = h.ino.beforeSync(ctx)
+	}
+	interrupted = cmp.Or(interrupted, h.ino.flushFully(ctx, why))
 	h.ino.mu.Lock()
 	defer h.ino.mu.Unlock()
 	err := h.takeError()

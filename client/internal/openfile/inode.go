@@ -31,9 +31,11 @@ type Inode struct {
 	writing, committing token
 
 	// Guarded by the writing token.
-	reflinkInDoubt   bool      // a reflink of its chunks may still be in flight
 	reflinkRefusedAt time.Time // when the master last refused one
 	writesLeased     bool      // the current write is under the exclusive lease
+
+	reflinkInDoubt atomic.Bool  // a reflink of its chunks may still be in flight; set under the exclusive lease
+	wholeFileOps   atomic.Int32 // operations in progress that rule out chunk leases
 
 	holes    atomic.Uint64  // holes and replica ends that reads have met
 	cuts     atomic.Uint64  // changes that may have freed a tail; see freeTail
@@ -57,6 +59,7 @@ type Inode struct {
 	end        int64              // of dirty and uncommitted data; 0: there is none
 	ackedEnd   int64              // of the part that whole chains have acknowledged
 	written    blockset.Set       // blocks of such data that may be new to the file
+	modified   commit.Range       // covers the writes since the last commit
 	mtime      time.Time          // of the last write
 	mtimeDirty bool
 	writer     fstypes.Cred // of the last write
@@ -67,6 +70,7 @@ type Inode struct {
 	// Reading.
 	content    uint64          // incremented whenever the data may differ from what was read before
 	prefetched *readahead.File // read before the open; nil: nothing
+	retention  retention
 
 	// Write heuristics.
 	writes      int
@@ -159,7 +163,10 @@ func (i *Inode) getAttr(ctx context.Context) (fstypes.Attr, error) {
 // absorb stores attributes unless newer ones are known. Unless own says that this client made the
 // change, a new change counter invalidates what is known of the data. i.mu is held.
 func (i *Inode) absorb(attr fstypes.Attr, own bool) {
-	if lease := fstypes.LeaseOf(&attr); lease != nil {
+	if lease := fstypes.LeaseOf(&attr); lease != nil && lease != i.lease {
+		if i.lease != nil { // a writer that died in between left no trace in the change counter
+			i.content++
+		}
 		i.lease = lease
 	}
 	known := !i.attrAt.IsZero()
@@ -172,6 +179,7 @@ func (i *Inode) absorb(attr fstypes.Attr, own bool) {
 		return
 	}
 	i.growth, i.durable = growth{}, false
+	i.retention.changedByOthers()
 	i.cuts.Add(1)
 	if !i.Chunks.Observe(i.id, attr.Change, i.Chunks.Stamp()) {
 		i.content++

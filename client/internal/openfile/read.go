@@ -32,10 +32,20 @@ const (
 
 // Read fills p from off. At the end of the file it returns io.EOF with the bytes before it.
 func (h *Handle) Read(ctx context.Context, p []byte, off int64) (int, error) {
+	return h.ReadWithin(ctx, p, off, 0)
+}
+
+// ReadWithin is Read for a caller that reads up to window bytes ahead itself. If that is as much as
+// the handle would, its own read-ahead would only add a copy.
+func (h *Handle) ReadWithin(ctx context.Context, p []byte, off, window int64) (int, error) {
 	if err := h.checkReadable("read"); err != nil {
 		return 0, err
 	}
-	n, err := h.ino.read(ctx, &h.ahead, p, off)
+	ahead := &h.ahead
+	if window >= h.ino.ReadAhead {
+		ahead = nil
+	}
+	n, err := h.ino.read(ctx, ahead, p, off)
 	if err == nil || err == io.EOF {
 		h.accessed()
 	}
@@ -100,15 +110,19 @@ func (i *Inode) readOnce(ctx context.Context, ahead *readahead.Stream, p []byte,
 	}
 	i.mu.Lock()
 	size, content, prefetched, err := i.size(), i.content, i.prefetched, i.lost
-	i.mu.Unlock()
 	p = p[:min(int64(len(p)), max(size-off, 0))]
+	retained := i.noteRead(off, len(p))
+	i.mu.Unlock()
 	switch {
 	case err != nil || len(p) == 0:
 	case prefetched != nil && i.readPrefetched(ctx, prefetched, p, off, content):
-	case ahead != nil && !i.Replicas.IsLocal(i.id, uint64(off/i.chunkSize)):
-		err = ahead.Read(ctx, p, off, size, content)
 	default:
-		err = i.Load(ctx, p, off)
+		err = i.readRetaining(ctx, retained, content, p, off, func(p []byte, off int64) error {
+			if ahead != nil && !i.Replicas.IsLocal(i.id, uint64(off/i.chunkSize)) {
+				return ahead.Read(ctx, p, off, size, content)
+			}
+			return i.Load(ctx, p, off)
+		})
 	}
 	return len(p), content, err
 }

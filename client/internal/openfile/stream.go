@@ -278,9 +278,10 @@ func (st *stream) assignChunk() {
 }
 
 // chunksToAssign returns how many chunks to ask for from index on. The number grows while a writer
-// continues where the last assignment ended. i.mu is held.
+// continues where the last assignment ended, unless the next chunks may be another client's. i.mu is
+// held.
 func (i *Inode) chunksToAssign(index uint64) uint32 {
-	if index == i.nextAssign && (index == 0 || i.streams[index-1] != nil) {
+	if index == i.nextAssign && (index == 0 || i.streams[index-1] != nil) && !i.hasChunkLease() {
 		i.assignCount = assignAhead.Next(i.assignCount)
 	} else {
 		i.assignCount = 1

@@ -24,6 +24,21 @@ const (
 	closingSyncWait = 15 * time.Second
 )
 
+// beforeSync finds out whether other clients have changed a file that has no lease. A dirty file has
+// an exclusive lease, or learns that from its commit. Only errors that may pass are returned.
+func (i *Inode) beforeSync(ctx context.Context) error {
+	i.mu.Lock()
+	known := i.isDirty() || i.lost != nil
+	i.mu.Unlock()
+	if known || !i.Cache.Enabled() {
+		return nil
+	}
+	if err := i.refresh(ctx); wire.Transient(err) {
+		return err
+	}
+	return nil
+}
+
 // syncChunks puts all acknowledged data of the file on stable storage. It returns errors that may
 // pass; others go to the handles. The committing token is held.
 func (i *Inode) syncChunks(ctx context.Context) error {

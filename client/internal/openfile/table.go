@@ -13,6 +13,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/commit"
+	"github.com/distrifs/distrifs/client/internal/datacache"
 	"github.com/distrifs/distrifs/client/internal/readahead"
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/unsynced"
@@ -37,6 +38,7 @@ type Table struct {
 	prefetched *readahead.Table
 	predictor  *readahead.Predictor
 	unsynced   *unsynced.Table
+	retained   *datacache.Cache
 
 	// singleWrites says that the last file flushed was written with one call and not synced.
 	singleWrites atomic.Bool
@@ -52,14 +54,17 @@ func New(cfg Config) *Table {
 	t := &Table{
 		cfg: cfg, dirty: budget.New(cfg.WriteBuffer),
 		prefetched: readahead.NewTable(cfg.ReadBuffer, cfg.Go), predictor: readahead.NewPredictor(cfg.Cache),
-		inodes: map[proto.InodeID]*Inode{}, dirs: map[proto.InodeID]int{},
+		retained: datacache.New(cfg.ReadBuffer / retainedShare),
+		inodes:   map[proto.InodeID]*Inode{}, dirs: map[proto.InodeID]int{},
 	}
 	t.unsynced = unsynced.New(maxUnsynced, t.syncReleased, cfg.Logger)
 	return t
 }
 
-// Buffered returns the bytes of memory that dirty and prefetched data occupy.
-func (t *Table) Buffered() (dirty, prefetched int64) { return t.dirty.Used(), t.prefetched.Used() }
+// Buffered returns the bytes of memory that dirty data, and prefetched or retained data, occupy.
+func (t *Table) Buffered() (dirty, prefetched int64) {
+	return t.dirty.Used(), t.prefetched.Used() + t.retained.Used()
+}
 
 // Acquire finds or creates the state of an inode. The caller must Release it.
 func (t *Table) Acquire(id proto.InodeID) *Inode {
@@ -90,6 +95,7 @@ func (i *Inode) Release() {
 	}
 	i.discardDirty()
 	i.dropPrefetched()
+	i.retention.drop()
 	delete(t.inodes, i.id)
 	t.cfg.Replicas.Forget(i.id)
 	if t.dirs[i.id] == 0 {

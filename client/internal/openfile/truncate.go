@@ -34,6 +34,11 @@ func (t *Table) SetAttr(ctx context.Context, cred fstypes.Cred, id proto.InodeID
 		if set.Size != nil {
 			return i.truncate(ctx, nil, cred, set)
 		}
+		end, err := i.beginWholeFile(ctx)
+		if err != nil {
+			return fstypes.Attr{}, err
+		}
+		defer end()
 		if err := i.committing.acquire(ctx, "setattr"); err != nil { // a commit sets the time too
 			return fstypes.Attr{}, err
 		}
@@ -81,13 +86,16 @@ func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.
 		return attr, proto.E(proto.FileTooBig, "truncate", i.name(), tooBig)
 	}
 	size, leased := int64(*set.Size), false
+	var release func()
 	if size > 0 {
-		var release func()
-		if release, leased, err = i.pin(ctx, false); err != nil {
-			return attr, err
-		}
-		defer release()
+		release, leased, err = i.pin(ctx, false)
+	} else {
+		release, err = i.beginWholeFile(ctx)
 	}
+	if err != nil {
+		return attr, err
+	}
+	defer release()
 	if err := i.lockWriting(ctx, "truncate"); err != nil {
 		return attr, err
 	}
@@ -184,6 +192,11 @@ func (i *Inode) freeTail(ctx context.Context, size, old int64) {
 
 // Empty truncates the file to zero without waiting for earlier writes.
 func (i *Inode) Empty(ctx context.Context, cred fstypes.Cred) error {
+	end, err := i.beginWholeFile(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
 	if err := i.lockWriting(ctx, "truncate"); err != nil {
 		return err
 	}
@@ -196,6 +209,11 @@ func (i *Inode) Empty(ctx context.Context, cred fstypes.Cred) error {
 
 // OpenTruncating is Empty where open does the truncation, as the master does for O_TRUNC.
 func (i *Inode) OpenTruncating(ctx context.Context, open func() error) error {
+	end, err := i.beginWholeFile(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
 	if err := i.writing.acquire(ctx, "open"); err != nil {
 		return err
 	}

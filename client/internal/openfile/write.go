@@ -73,12 +73,10 @@ func (h *Handle) write(ctx context.Context, w Write) (n int, err error) {
 
 func (h *Handle) writeBuffered(ctx context.Context, w Write) (n int, err error) {
 	err = h.ino.modify(ctx, h, w.Mapped, func(ctx context.Context) error {
-		release, held, err := h.ino.pin(ctx, w.Mapped || w.Pinned)
-		if err != nil {
-			return err
+		k, err := h.pinAndWrite(ctx, w, false)
+		if err == errNeedsWholeFile {
+			k, err = h.pinAndWrite(ctx, w, true)
 		}
-		defer release()
-		k, err := h.writePinned(ctx, w, held)
 		if k > 0 { // a later attempt writes the rest
 			n, w.Data, w.Offset, w.Placed, w.Piece = n+k, w.Data[k:], w.Offset+int64(k), nil, nil
 		}
@@ -87,24 +85,33 @@ func (h *Handle) writeBuffered(ctx context.Context, w Write) (n int, err error) 
 	return n, err
 }
 
+func (h *Handle) pinAndWrite(ctx context.Context, w Write, wholeFile bool) (int, error) {
+	pin, err := h.ino.pinForWrite(ctx, w.Offset, len(w.Data), w.Mapped || w.Pinned, wholeFile || w.Append)
+	if err != nil {
+		return 0, err
+	}
+	defer pin.Release()
+	return h.writePinned(ctx, w, pin)
+}
+
 // writePinned writes after Cache.Pin. Without the lease it commits at once.
-func (h *Handle) writePinned(ctx context.Context, w Write, held bool) (int, error) {
-	n, err := h.buffer(ctx, w, held)
-	if err == nil && !held {
+func (h *Handle) writePinned(ctx context.Context, w Write, pin fstypes.Pin) (int, error) {
+	n, err := h.buffer(ctx, w, pin)
+	if err == nil && !pin.Held {
 		err = h.ino.flush(ctx, commit.Flush)
 	}
 	return n, err
 }
 
 // buffer puts a write into extents. It blocks while the write buffer is full.
-func (h *Handle) buffer(ctx context.Context, w Write, held bool) (n int, err error) {
+func (h *Handle) buffer(ctx context.Context, w Write, pin fstypes.Pin) (n int, err error) {
 	i := h.ino
 	if err := i.lockWriting(ctx, "write"); err != nil {
 		return 0, err
 	}
 	defer i.writing.release()
-	i.writesLeased = held
-	off, err := h.place(ctx, w)
+	i.writesLeased = pin.Held && !pin.Partial
+	off, err := h.place(ctx, w, pin.Partial)
 	if err != nil {
 		return 0, err
 	}
@@ -134,7 +141,7 @@ func (h *Handle) buffer(ctx context.Context, w Write, held bool) (n int, err err
 }
 
 // place checks a write, returns its offset, and zeroes the gap before it.
-func (h *Handle) place(ctx context.Context, w Write) (off int64, err error) {
+func (h *Handle) place(ctx context.Context, w Write, chunkLease bool) (off int64, err error) {
 	i := h.ino
 	if w.Append {
 		if err := i.refresh(ctx); err != nil {
@@ -157,6 +164,8 @@ func (h *Handle) place(ctx context.Context, w Write) (off int64, err error) {
 		err = proto.E(proto.Invalid, "write", i.name(), "negative offset")
 	case off > math.MaxInt64-int64(len(w.Data)):
 		err = proto.E(proto.FileTooBig, "write", i.name(), tooBig)
+	case chunkLease && off > size:
+		err = errNeedsWholeFile
 	case streams >= maxStreams:
 		err = i.flush(ctx, commit.Sync)
 	}
@@ -218,7 +227,8 @@ func (i *Inode) adopt(ctx context.Context, piece *pipeline.Buffer, n int, off in
 // wrote follows a write from off to end into the extent that st is filling. i.mu is held.
 func (i *Inode) wrote(st *stream, off, end int64) {
 	i.noteBlocks(off, end)
-	i.end, i.lastEnd = max(i.end, end), end
+	i.end, i.lastEnd, i.modified = max(i.end, end), end, i.modified.With(off, end)
+	i.retention.drop()
 	if i.mtime = i.Session.Now(); !i.mtime.After(i.attr.Ctime) {
 		i.mtime = i.attr.Ctime.Add(1) // the write must show even if this clock lags the master's
 	}
@@ -299,7 +309,9 @@ func (i *Inode) submitZeros(ctx context.Context, index uint64, zeros *extent) er
 	if err := session.Check(ctx); err != nil {
 		return err
 	}
-	i.stream(index).submit(zeros)
+	st := i.stream(index)
+	i.modified = i.modified.With(st.base()+zeros.off, st.base()+zeros.end())
+	st.submit(zeros)
 	i.content++
 	return nil
 }
@@ -374,7 +386,7 @@ func (h *Handle) MergeMapped(ctx context.Context, off int64, merge func(fstypes.
 			lease := i.Cache.PageGeneration(i.id)
 			p, err := merge(lease)
 			if written = err == nil && (!held || lease != 0 && i.Cache.PageGeneration(i.id) == lease); written {
-				_, err = h.writePinned(ctx, Write{Data: p, Offset: off, Mapped: true}, held)
+				_, err = h.writePinned(ctx, Write{Data: p, Offset: off, Mapped: true}, fstypes.Pin{Held: held})
 			}
 			return err
 		})

@@ -14,6 +14,17 @@ func (m *Manager) Acquire(ctx context.Context, ino proto.InodeID, mode pb.LeaseM
 	return m.acquire(ctx, &pb.AcquireRequest{Inode: uint64(ino), Mode: mode})
 }
 
+// AcquireChunks requests an exclusive lease, or a chunk lease if other clients write too.
+func (m *Manager) AcquireChunks(ctx context.Context, chunks *pb.ChunkLease) (*pb.AcquireReply, error) {
+	return m.acquire(ctx, &pb.AcquireRequest{Inode: chunks.Inode, Mode: pb.LeaseMode_LEASE_EXCLUSIVE, Chunks: chunks})
+}
+
+// DataChanges asks how a file differs from an earlier version. An older master returns nil.
+func (m *Manager) DataChanges(ctx context.Context, ino proto.InodeID, since *pb.DataVersion) (*pb.DataChanges, error) {
+	reply, err := m.acquire(ctx, &pb.AcquireRequest{Inode: uint64(ino), Mode: pb.LeaseMode_LEASE_SHARED, IfFree: true, Since: since})
+	return reply.GetChanges(), err
+}
+
 // TryAcquire requests an exclusive lease, unless another client is using the inode.
 func (m *Manager) TryAcquire(ctx context.Context, ino proto.InodeID) (*pb.AcquireReply, error) {
 	return m.acquire(ctx, &pb.AcquireRequest{Inode: uint64(ino), Mode: pb.LeaseMode_LEASE_EXCLUSIVE, IfFree: true})

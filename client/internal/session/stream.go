@@ -38,6 +38,8 @@ type Leases interface {
 	// Suspend precedes a Hello that resumes a session, and returns the exclusive leases to claim.
 	// It runs under Manager.mu.
 	Suspend() (exclusive []uint64)
+	// ChunkLeases follows Suspend under the same lock, and returns the chunk leases to claim.
+	ChunkLeases() []*pb.ChunkLease
 	// AwaitInvalidation delays each Hello until the kernel caches nothing under a lease that the
 	// Hello gives up. It must return within one lease time.
 	AwaitInvalidation()
@@ -354,7 +356,7 @@ func (s *stream) hello() *pb.Hello {
 			hello.Open = append(hello.Open, &pb.OpenCount{Inode: uint64(ino), Count: count})
 		}
 		hello.Exclusive = append(s.Leases.Suspend(), m.current.reclaimed.resume()...)
-		hello.Locks = s.Locks.All()
+		hello.ChunkLeases, hello.Locks = s.Leases.ChunkLeases(), s.Locks.All()
 		hello.OpenedHere = m.delegated.reportAll()
 		return hello
 	}

@@ -64,6 +64,7 @@ type Queue struct {
 	requested   [2]uint64   // up to here the master will acknowledge each stage at once
 	request     [2]bool     // the next message asks for that
 	timer       *time.Timer // runs while an operation is unsent
+	drained     bool        // since the last close that had to wait
 	createsOnly bool        // the last new file was closed unchanged
 
 	unreported int                     // losses that Reported has not been called for
@@ -139,7 +140,7 @@ func (q *Queue) ClosedNew(unchanged bool) {
 func (q *Queue) Drain(ctx context.Context) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.pending) == 0 && q.unreported == 0 {
+	if q.drained = true; len(q.pending) == 0 && q.unreported == 0 {
 		return nil
 	}
 	return q.await(ctx, q.last(), durable)
@@ -164,6 +165,8 @@ func (q *Queue) AwaitReceived(ctx context.Context, ino proto.InodeID, m Mark) er
 	budget := retry.Start(ctx, q.timeout)
 	defer budget.End()
 	q.mu.Lock()
+	// If RPCs or recalls come between closes, the next one will wait for this to be durable.
+	q.request[durable], q.drained = q.request[durable] || q.drained && q.requested[received] < m.sequence, false
 	err := q.await(budget.Context(), m, received)
 	q.mu.Unlock()
 	if err != nil {

@@ -61,6 +61,9 @@ type NoLeases struct{}
 // Suspend implements session.Leases.
 func (NoLeases) Suspend() []uint64 { return nil }
 
+// ChunkLeases implements session.Leases.
+func (NoLeases) ChunkLeases() []*pb.ChunkLease { return nil }
+
 // AwaitInvalidation implements session.Leases.
 func (NoLeases) AwaitInvalidation() {}
 

@@ -1,0 +1,280 @@
+package cost
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// These tests count the round trips of clients that share: an RPC, a recall, a write-back message
+// that is waited for, and a frame to the head of a chain are one each.
+
+const rounds = 10
+
+func (c *cluster) mounts(n int) (list []*client.Client) {
+	for range n {
+		list = append(list, c.mount())
+	}
+	return list
+}
+
+func mkdir(t *testing.T, c *client.Client, parent proto.InodeID, name string) proto.InodeID {
+	t.Helper()
+	attr, err := c.Mkdir(t.Context(), root, parent, name, 0o755)
+	must(t, err)
+	return attr.Inode
+}
+
+// put writes a new small file with the calls that the kernel makes.
+func put(t *testing.T, c *client.Client, dir proto.InodeID, name string) {
+	t.Helper()
+	if _, err := c.Find(t.Context(), root, dir, name); proto.KindOf(err) != proto.NotFound {
+		t.Fatalf("look up %s: %v", name, err)
+	}
+	f, err := c.CreateInode(t.Context(), root, dir, name, 0o644, uint32(os.O_WRONLY))
+	must(t, err)
+	write(t, f, noise(len(name), small), 0)
+	must(t, f.Close())
+}
+
+// get reads what put has written under a name of this length.
+func get(t *testing.T, c *client.Client, dir proto.InodeID, name string) {
+	t.Helper()
+	attr, err := c.Find(t.Context(), root, dir, name)
+	must(t, err)
+	f, err := c.OpenInode(t.Context(), root, attr.Inode, uint32(os.O_RDONLY))
+	must(t, err)
+	wantBytes(t, f, noise(len(name), small), 0)
+	must(t, f.Close())
+}
+
+// plusSmallWrites adds the frames of n small files to a limit.
+func (limit counts) plusSmallWrites(n int) counts {
+	limit[writes], limit[bytesWritten] = n*replicas, n*replicas*small
+	return limit
+}
+
+// inSteadyState bounds the cost of so many rounds of step, after as many to warm up. None may wait
+// for a timer.
+func (c *cluster) inSteadyState(what string, limit counts, step func(round int)) {
+	c.t.Helper()
+	for round := range rounds {
+		step(round)
+	}
+	c.costs(what, limit, func() {
+		began := time.Now()
+		for round := range rounds {
+			step(rounds + round)
+		}
+		if waited := time.Since(began); waited > 0 {
+			c.t.Errorf("%s waits for timers: %v of fake time", what, waited)
+		}
+	})
+}
+
+func TestCostOfCreatingInOneDirectory(t *testing.T) {
+	for _, n := range []int{2, 8} {
+		run(t, func(t *testing.T, c *cluster) {
+			mounts := c.mounts(n)
+			dir, files := mkdir(t, mounts[0], proto.RootInode, "d"), n*rounds
+			limit := counts{"Lookup": files, "Create": files, messages: files, operations: files, recalls: 0}
+			c.inSteadyState(fmt.Sprint(n, " clients"), limit.plusSmallWrites(files), func(round int) {
+				for k, m := range mounts {
+					put(t, m, dir, fmt.Sprint(k, "-", round))
+				}
+			})
+		})
+	}
+}
+
+func TestCostOfHandingAFileOver(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		ctx, a, b := t.Context(), c.mount(), c.mount()
+		dir := mkdir(t, a, proto.RootInode, "d")
+		limit := counts{
+			"Lookup": 2 * rounds, "Create": rounds, "Rename": rounds, "Unlink": rounds, messages: rounds, operations: rounds,
+			recalls: rounds, reads: rounds, bytesRead: rounds * small,
+		}
+		c.inSteadyState("write, rename, read and remove", limit.plusSmallWrites(rounds), func(round int) {
+			from, to := fmt.Sprint("t", round), fmt.Sprint("f", round)
+			put(t, a, dir, from)
+			_, err := a.Find(ctx, root, dir, from)
+			must(t, err)
+			_, err = a.Rename(ctx, root, dir, from, dir, to, 0)
+			must(t, err)
+			get(t, b, dir, to)
+			_, err = b.Find(ctx, root, dir, to)
+			must(t, err)
+			must(t, b.Unlink(ctx, root, dir, to))
+		})
+	})
+}
+
+func TestCostOfHandingADirectoryOver(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		a, b := c.mount(), c.mount()
+		jobs := mkdir(t, a, proto.RootInode, "jobs")
+		limit := counts{
+			"Mkdir": rounds, "Lookup": 3 * rounds, "Create": rounds, messages: 2 * rounds, operations: 3 * rounds,
+			recalls: 3 * rounds, reads: 2 * rounds, bytesRead: 2 * rounds * small,
+		}
+		c.inSteadyState("a job's input and output", limit.plusSmallWrites(2*rounds), func(round int) {
+			dir := mkdir(t, a, jobs, fmt.Sprint(round))
+			put(t, a, dir, "in")
+			_, err := b.Find(t.Context(), root, jobs, fmt.Sprint(round))
+			must(t, err)
+			get(t, b, dir, "in")
+			put(t, b, dir, "out")
+			get(t, a, dir, "out")
+		})
+	})
+}
+
+func TestCostOfTakingTurnsOnAFile(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		mounts := c.mounts(2)
+		mkdir(t, mounts[0], proto.RootInode, "d")
+		writeFile(t, mounts[0], "/d/f", noise(0, small))
+		limit := counts{
+			"Lookup": rounds, "Open": rounds, "SetLock": rounds, messages: rounds, operations: rounds,
+			recalls: rounds, reads: rounds, bytesRead: rounds * small,
+		}
+		c.inSteadyState("open, lock, read, write and close", limit.plusSmallWrites(rounds), func(round int) {
+			f := open(t, mounts[round%2], "/d/f", os.O_RDWR)
+			_, err := f.SetLock(t.Context(), client.Lock{Owner: 1, Mode: client.LockExclusive, End: client.LockEnd}, true)
+			must(t, err)
+			wantBytes(t, f, noise(round, small), 0)
+			write(t, f, noise(round+1, small), 0)
+			must(t, f.Unlock(t.Context(), 1, false))
+			must(t, f.Close())
+		})
+	})
+}
+
+func TestCostOfWritingOwnChunks(t *testing.T) {
+	for _, n := range []int{2, 8} {
+		run(t, func(t *testing.T, c *cluster) {
+			var open []*client.File
+			for _, m := range c.mounts(n) {
+				f, err := m.OpenFile(t.Context(), "/f", os.O_RDWR|os.O_CREATE, 0o644)
+				must(t, err)
+				open = append(open, f)
+			}
+			limit := counts{recalls: 0}.plusSmallWrites(n * rounds)
+			c.inSteadyState(fmt.Sprint(n, " writers"), limit, func(round int) {
+				for k, f := range open {
+					write(t, f, noise(k+round, small), k*chunkSize+round*small)
+					must(t, f.Drain(t.Context()))
+				}
+			})
+			for k := range open { // G3
+				for round := range 2 * rounds {
+					wantBytes(t, open[(k+1)%n], noise(k+round, small), k*chunkSize+round*small)
+				}
+			}
+		})
+	}
+}
+
+func TestCostOfReadingAFileThatChanges(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		const size, cell = 2 * chunkSize, 64 << 10
+		a, b := c.mount(), c.mount(func(o *client.Options) { o.ReadAhead = -1 })
+		content := noise(0, size)
+		writeFile(t, a, "/f", content)
+		w, r := open(t, a, "/f", os.O_WRONLY), open(t, b, "/f", os.O_RDONLY)
+		change := func(round, off int) {
+			data := noise(1+round, small)
+			write(t, w, data, off)
+			content = append(content[:off], append(data, content[min(off+small, len(content)):]...)...)
+			for at := 0; at < len(content); at += cell {
+				wantBytes(t, r, content[at:min(at+cell, len(content))], at)
+			}
+		}
+		limit := counts{
+			"Acquire": 2 * rounds, "AssignChunk": rounds, "Commit": rounds, "GetAttr": rounds, "GetChunkLocation": rounds,
+			recalls: 2 * rounds, reads: rounds, bytesRead: rounds * cell,
+		}.plusSmallWrites(rounds)
+		c.inSteadyState("after an append", limit, func(round int) { change(round, len(content)) })
+		c.inSteadyState("after an overwrite", limit, func(round int) { change(round, round*cell) })
+
+		must(t, w.Truncate(t.Context(), small)) // no commit accounts for this
+		must(t, w.Truncate(t.Context(), size))
+		wantBytes(t, r, append(content[:small:small], make([]byte, size-small)...), 0)
+	})
+}
+
+func TestCostOfAStrictDirectWrite(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		f := open(t, c.mount(), "/f", os.O_RDWR|os.O_CREATE)
+		c.inSteadyState("write and drain", counts{}.plusSmallWrites(rounds), func(round int) {
+			c.mu.Lock()
+			before := c.spent[writes]
+			c.mu.Unlock()
+			write(t, f, noise(round, small), round*small)
+			must(t, f.Drain(t.Context()))
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			if sent := c.spent[writes] - before; sent != replicas {
+				t.Errorf("%d replicas have the write", sent)
+			}
+		})
+	})
+}
+
+// G1: fsync covers what another client has written and closed, whatever lease the caller has.
+func TestSyncCoversAnotherClientsChunk(t *testing.T) {
+	for _, dirty := range []bool{true, false} {
+		run(t, func(t *testing.T, c *cluster) {
+			a, b := c.mount(), c.mount()
+			writeFile(t, a, "/f", noise(0, 2*chunkSize))
+			own, other := open(t, a, "/f", os.O_RDWR), open(t, b, "/f", os.O_RDWR)
+			for round := range 3 {
+				write(t, other, noise(round, small), chunkSize)
+				write(t, own, noise(round, small), 0)
+				must(t, own.Sync(t.Context()))
+			}
+			must(t, other.Close())
+			settle()
+			if c.take(); dirty {
+				write(t, own, noise(9, small), 0)
+			}
+			must(t, own.Sync(t.Context()))
+			if got := c.take()[syncs]; got < 2*replicas {
+				t.Errorf("dirty %v: %d replicas of two chunks were synced", dirty, got)
+			}
+		})
+	}
+}
+
+// G4: the reply to a retransmitted mkdir does not make the directory look empty.
+func TestRetransmittedMkdirHidesNoEntry(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		b, lost := c.mount(), false
+		loseReply := func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+			err := invoke(ctx, method, req, reply, conn, opts...)
+			if path.Base(method) != "Mkdir" || lost {
+				return err
+			}
+			lost = true
+			writeFile(t, b, "/d/x", nil)
+			return status.Error(codes.Unavailable, "the reply was lost")
+		}
+		a := c.mount(func(o *client.Options) {
+			o.DialOptions = append(o.DialOptions, grpc.WithChainUnaryInterceptor(loseReply))
+		})
+		mkdir(t, a, proto.RootInode, "d")
+		_, err := a.Stat(t.Context(), "/d/x")
+		must(t, err)
+	})
+}

@@ -1,0 +1,16 @@
+// Package datacache holds clean file data in memory, so that a change by another client costs a
+// reader only the range that has changed.
+//
+// The cache knows nothing of leases. Its caller invalidates ranges, which starts a new Epoch, and
+// names the epoch in which it began each read.
+//
+// # Invariants
+//
+//   - Data is stored and served only in the file's current epoch, so a slow read cannot bring back
+//     what an invalidation has dropped.
+//   - Only whole blocks are stored, so the end of a file, which an append changes, never is.
+//   - Memory is bounded. A full cache evicts at random: LRU would never hit in a repeated scan of a
+//     larger file.
+//
+// One mutex guards everything and is a leaf. Nothing blocks.
+package datacache
