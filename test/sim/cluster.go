@@ -194,7 +194,8 @@ func (c *cluster) dial(ctx context.Context, host string, timeout time.Duration) 
 	connection, err := client.Dial(ctx, c.group.addresses(nil), client.Options{
 		Name: host, Cred: root, Logger: c.log.With("on", host), DialTimeout: timeout, IOTimeout: timeout,
 		PermissionsChecked: true, KeepSetIDs: true, Atime: client.RelAtime, NamesBehind: c.namesBehind,
-		Credentials: c.clientCredentials(host), Dial: p.dial, DialOptions: []grpc.DialOption{grpc.WithContextDialer(p.dial)},
+		Credentials: c.clientCredentials(host), Dial: p.dial,
+		DialOptions: []grpc.DialOption{grpc.WithContextDialer(p.dial), grpc.WithChainUnaryInterceptor(c.history.countSharing)},
 	})
 	if err != nil {
 		p.kill()

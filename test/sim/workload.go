@@ -107,8 +107,11 @@ func (w *workload) worker(id int, m *mount) *worker {
 
 // work makes so many calls.
 func (w *worker) work(calls int) {
-	for range calls {
+	for call := range calls {
 		time.Sleep(time.Duration(w.random.Int64N(int64(2 * w.pause))))
+		if w.shareCall(call) {
+			continue
+		}
 		switch dice := w.random.IntN(12); {
 		case dice < 4:
 			w.fileCall(dataFiles[w.random.IntN(placeFiles)])
