@@ -1,10 +1,6 @@
 package leases
 
-import (
-	"math"
-
-	"github.com/distrifs/distrifs/proto"
-)
+import "github.com/distrifs/distrifs/proto"
 
 // A partial lease covers a part of an inode, so that clients that share the inode need not recall
 // each other's leases:
@@ -139,50 +135,42 @@ func (t *Table) AddChunks(c *Claim, ino proto.InodeID, wanted Span) {
 
 func hull(a, b Span) Span { return Span{min(a.First, b.First), max(a.End, b.End)} }
 
-// AcquireChunks turns a granted claim from AddChunks into a lease. Writers move forward, so it
-// reaches up to the next session's. It fails if the session has too many leases.
-func (t *Table) AcquireChunks(c *Claim) (span Span, ok bool) {
+// AcquireChunks turns a granted claim from AddChunks into a lease. It fails if the session has too
+// many leases, or if one of its other requests has come in between.
+func (t *Table) AcquireChunks(c *Claim) (_ Span, ok bool) {
 	a, ino := t.accounts[c.Session], c.items[0].inode
 	if a == nil || t.paused > 0 {
-		return span, false
-	}
-	if _, owed := a.debts[ino]; owed {
-		return span, false
+		return Span{}, false
 	}
 	for it := t.points[ino].first; it != nil; it = it.next {
-		if it.clear && it.want == Write && it.scope != Data { // the session may be setting a set-ID bit
-			return span, false
+		if it.clear && it.want == Write && it.scope != Data { // it may be setting a set-ID bit
+			return Span{}, false
 		}
 	}
-	span = Span{c.chunks.First, math.MaxUint64}
-	own := uint32(0)
-	for place := t.byInode[ino]; place != 0; place = t.leases.at(place).next {
-		l, other := t.leases.at(place), t.spans[place]
-		switch {
-		case !l.isChunks(): // a concurrent request of the session got it
-			return span, false
-		case l.account() == a.place:
-			own = place
-		case other.overlaps(c.chunks):
-			return span, false
-		case other.First >= c.chunks.End:
-			span.End = min(span.End, other.First)
-		}
-	}
-	switch {
-	case own == 0 && !t.room(a, t.claimedLimits()):
-		return span, false
-	case own == 0:
-		own = t.insertChunks(a, ino)
-	case !span.overlaps(t.spans[own]): // a concurrent request got it; others may lie in between
-		t.charge(a, t.leases.at(own), None)
-		return span, false
-	default:
+	span, own := c.chunks, uint32(0)
+	if t.HoldsChunks(a.id, ino) {
+		own = t.placeOf(t.find(a.id, ino))
 		span = hull(span, t.spans[own])
+	}
+	if _, owed := a.debts[ino]; owed || t.taken(ino, span, own) || own == 0 && !t.room(a, t.claimedLimits()) {
+		return Span{}, false
+	}
+	if own == 0 {
+		own = t.insertChunks(a, ino)
 	}
 	t.spans[own] = span
 	t.settle(ino) // the session's requests with the scope Data stop waiting
 	return span, true
+}
+
+// taken reports whether a lease, other than the one at a place, covers any of a file's chunks.
+func (t *Table) taken(ino proto.InodeID, span Span, except uint32) bool {
+	for place := t.byInode[ino]; place != 0; place = t.leases.at(place).next {
+		if place != except && (!t.leases.at(place).isChunks() || t.spans[place].overlaps(span)) {
+			return true
+		}
+	}
+	return false
 }
 
 func (t *Table) insertChunks(a *account, ino proto.InodeID) (place uint32) {
@@ -197,11 +185,8 @@ func (t *Table) RestoreChunks(id proto.SessionID, ino proto.InodeID, span Span) 
 	if a == nil || t.find(id, ino) != nil {
 		return a != nil
 	}
-	taken := t.any(ino, func(l *lease, _ proto.SessionID) bool {
-		return !l.isChunks() || t.spans[t.placeOf(l)].overlaps(span)
-	})
 	// During the grace period, only the holders of chunk leases have claims on such a file.
-	if taken || t.held >= t.limits.Held || a.held >= t.limits.HeldBySession {
+	if t.taken(ino, span, 0) || t.held >= t.limits.Held || a.held >= t.limits.HeldBySession {
 		t.refuse(a, ino)
 		return false
 	}

@@ -1,7 +1,6 @@
 package leases
 
 import (
-	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -44,7 +43,7 @@ func TestOnlyChangesOfEntriesSpareASearchLease(t *testing.T) {
 	}
 }
 
-func TestChunkLeasesReachToTheNextWriter(t *testing.T) {
+func TestChunkLeasesGrowAndRecallOnlyWhatOverlaps(t *testing.T) {
 	x := newTable(3)
 	acquire := func(id proto.SessionID, index uint64, recalled proto.SessionID, want Span) {
 		t.Helper()
@@ -60,11 +59,11 @@ func TestChunkLeasesReachToTheNextWriter(t *testing.T) {
 		x.Release(c)
 	}
 	x.Grant(1, 7, Exclusive)
-	acquire(2, 16, 1, Span{16, math.MaxUint64})
-	acquire(1, 2, 0, Span{2, 16})
-	acquire(1, 0, 0, Span{0, 16})
-	acquire(3, 32, 2, Span{32, math.MaxUint64})
-	acquire(2, 17, 0, Span{17, 32})
+	acquire(2, 16, 1, Span{16, 17})
+	acquire(1, 2, 0, Span{2, 3})
+	acquire(1, 0, 0, Span{0, 3})
+	acquire(3, 17, 0, Span{17, 18})
+	acquire(3, 15, 2, Span{15, 18})
 }
 
 // A holder's write-back must not wait for the readers that wait for it, even if it was queued before

@@ -105,6 +105,7 @@ func (c *Cache) tryPin(ino proto.InodeID, mapped bool, chunks span) fstypes.Pin 
 		return fstypes.Pin{}
 	}
 	c.lru.MoveToFront(l.elem)
+	l.turn.wrote()
 	return fstypes.Pin{Release: c.unpinner(&l.pins), Held: true}
 }
 

@@ -175,7 +175,8 @@ type lease struct {
 	first  *chunkmap.First // of a file that has not been opened since
 	target *string         // of a symlink
 	dir    *directory
-	name   *Key // in Cache.named
+	turn   *turn // nil unless the lease was acquired for a write
+	name   *Key  // in Cache.named
 }
 
 // New returns an empty cache. The caller must call Run. All background work stops when ctx ends.
@@ -335,7 +336,7 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 	l.mode, l.grants = max(l.mode, mode), g
 	// Only its own reply pins: until then the request may be queued behind a recall of this lease.
 	if a != nil && a.grants == g && a.unpin == nil && l.exclusive() {
-		a.unpin = c.unpinner(&l.pins)
+		a.unpin, l.turn = c.unpinner(&l.pins), newTurn()
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 type chunkLease struct {
 	span
 	pins   int32
+	turn   *turn
 	pages  bool    // a write has left pages in the kernel
 	recall *recall // in progress, or nil
 }
@@ -61,6 +62,7 @@ func (c *Cache) tryPinChunks(ino proto.InodeID, chunks span) fstypes.Pin {
 	if l == nil || l.recall != nil || !l.covers(chunks) {
 		return fstypes.Pin{}
 	}
+	l.turn.wrote()
 	return fstypes.Pin{Release: c.unpinner(&l.pins), Held: true, Partial: true}
 }
 
@@ -73,7 +75,7 @@ func (c *Cache) grantChunks(g *pb.Grants) {
 		return
 	}
 	if l == nil {
-		l = &chunkLease{}
+		l = &chunkLease{turn: newTurn()}
 		c.chunkLeases[ino] = l
 	}
 	l.span = span{g.Chunks.First, g.Chunks.End}
@@ -81,16 +83,19 @@ func (c *Cache) grantChunks(g *pb.Grants) {
 }
 
 // recallChunks starts to return the chunk lease on a file, and reports whether there is one.
-func (c *Cache) recallChunks(ino proto.InodeID, number uint64) bool {
+func (c *Cache) recallChunks(ino proto.InodeID, r *pb.Recall) bool {
 	l := c.chunkLeases[ino]
 	if l == nil || l.lost() {
 		return false
 	}
 	if l.recall == nil {
+		if c.postpone(l.turn, ino, r) {
+			return true
+		}
 		l.recall = &recall{}
 		c.schedule(func(files Files) { c.returnChunks(files, ino, l) })
 	}
-	l.recall.number = number
+	l.recall.number = max(l.recall.number, r.Number)
 	return true
 }
 

@@ -63,6 +63,10 @@ func (c *Cache) Recall(r *pb.Recall) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.recalled += uint64(len(r.Inodes))
+	c.startRecall(r)
+}
+
+func (c *Cache) startRecall(r *pb.Recall) {
 	var done, unreserved []proto.InodeID
 	var unlinked []*lease
 	for _, id := range r.Inodes {
@@ -70,17 +74,18 @@ func (c *Cache) Recall(r *pb.Recall) {
 		c.session.recalls.add(ino, r.Number)
 		c.searchable.Remove(ino)
 		switch l := c.held[ino]; {
-		case c.recallChunks(ino, r.Number):
+		case c.recallChunks(ino, r):
 		case l == nil || l.lost() || l.mode <= r.Keep && l.recall == nil:
 			if c.pool.remove(ino) {
 				unreserved = append(unreserved, ino)
 			}
 			done = append(done, ino)
 		case l.recall != nil: // repeated, perhaps asking for more
-			l.recall.number, l.recall.keep = r.Number, min(l.recall.keep, r.Keep)
+			l.recall.number, l.recall.keep = max(l.recall.number, r.Number), min(l.recall.keep, r.Keep)
 		case r.Unnamed:
 			l.recall = &recall{number: r.Number, keep: r.Keep}
 			unlinked = append(unlinked, l)
+		case c.postpone(l.turn, ino, r):
 		default:
 			if l.exclusive() && l.changes < paysAfter {
 				l.handOff = l.handOff || c.contended.Has(ino) && l.attr.IsRegular() // it keeps moving

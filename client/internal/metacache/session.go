@@ -88,7 +88,7 @@ func (c *Cache) Established(w *pb.Welcome, sent time.Time, resumed bool) {
 	}
 	if !c.Enabled() { // no write would respect them any more
 		for ino := range c.chunkLeases {
-			c.recallChunks(ino, 0)
+			c.recallChunks(ino, &pb.Recall{})
 		}
 	}
 	s.id, s.epoch, s.resuming, s.claimed = proto.SessionID(w.Session), w.Epoch, false, nil

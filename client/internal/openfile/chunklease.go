@@ -17,8 +17,7 @@ var errNeedsWholeFile = errors.New("a chunk lease is not enough")
 
 // pinForWrite pins a lease that allows a write of n bytes at off.
 func (i *Inode) pinForWrite(ctx context.Context, off int64, n int, duringRecall, wholeFile bool) (fstypes.Pin, error) {
-	size, _ := i.stat()
-	if !duringRecall && !wholeFile && n > 0 && 0 <= off && off <= min(size, math.MaxInt64-int64(n)) && i.mayUseChunkLease() {
+	if !duringRecall && !wholeFile && n > 0 && 0 <= off && off <= math.MaxInt64-int64(n) && i.mayUseChunkLease() {
 		pin, err := i.Cache.PinChunks(ctx, i.table, i.id, uint64(off/i.chunkSize), i.chunkCount(off+int64(n)))
 		if err != nil || !pin.Partial || i.mayUseChunkLease() {
 			return pin, err

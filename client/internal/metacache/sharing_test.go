@@ -1,0 +1,111 @@
+package metacache
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+func TestABusyWriterFinishesItsTurn(t *testing.T) {
+	for name, test := range map[string]struct {
+		keep       pb.LeaseMode
+		writing    time.Duration
+		wantAnswer time.Duration
+	}{
+		"busy":     {noLease, time.Second, turnTime},
+		"idle":     {noLease, 0, turnCheck},
+		"a reader": {shared, time.Second, 0},
+	} {
+		run(t, func(f *fixture) {
+			f.fakes.acquire = func(context.Context, proto.InodeID) (*pb.AcquireReply, error) {
+				return &pb.AcquireReply{Attr: &pb.Attr{Inode: 7, Nlink: 1}, Grants: &pb.Grants{Exclusive: []uint64{7}}}, nil
+			}
+			for range 1 + busyWrites {
+				release, _, _ := f.Pin(f.t.Context(), &f.fakes, 7, false)
+				release()
+			}
+			began := time.Now()
+			for f.recall(test.keep, 7); len(f.TakeReturned()) == 0; synctest.Wait() {
+				if time.Sleep(turnCheck / 4); time.Since(began) < min(test.writing, turnTime) {
+					release, _, _ := f.Pin(f.t.Context(), &f.fakes, 7, false)
+					release()
+				}
+			}
+			if took := time.Since(began); took != test.wantAnswer {
+				t.Errorf("%s: answered after %v, want %v", name, took, test.wantAnswer)
+			}
+		})
+	}
+}
+
+// G4: the master does not recall a client's leases for its own mutations.
+func TestAGrantThatAnUnlinkOvertookIsIgnored(t *testing.T) {
+	run(t, func(f *fixture) {
+		key, lookup := Key{1, "a"}, f.Begin()
+		f.BeginEntryMutation(key).End(nil, nil)
+		reply := f.Admit(lookup, &pb.Grants{Shared: []uint64{1, 7}})
+		reply.PutEntry(key, 7, 1)
+		reply.PutAttr(new(file(7)))
+		if _, ok := f.Lookup(key); ok {
+			t.Error("the removed entry is cached")
+		}
+	})
+}
+
+func TestWhatEndsASearchLease(t *testing.T) {
+	for name, end := range map[string]func(*fixture){
+		"a recall":       func(f *fixture) { f.recall(noLease, 1) },
+		"an own chmod":   func(f *fixture) { f.BeginAttrMutation(1).End(nil, nil) },
+		"a new stream":   func(f *fixture) { f.Suspend(); f.welcome(1, true) },
+		"the lease time": func(*fixture) { time.Sleep(leaseTime) },
+	} {
+		run(t, func(f *fixture) {
+			f.Admit(f.Begin(), &pb.Grants{Search: []uint64{1}}).PutAttr(new(dir(1)))
+			f.BeginEntryMutation(Key{1, "a"}).End(nil, nil)
+			if _, ok := f.SearchAttr(1); !ok || f.hasAttr(1) {
+				t.Fatal("a search lease must cover permissions alone, through changes of entries")
+			}
+			end(f)
+			if _, ok := f.SearchAttr(1); ok {
+				t.Errorf("it outlasts %s", name)
+			}
+		})
+	}
+}
+
+func TestWhatEndsAnEntryUnderItsInodesLease(t *testing.T) {
+	key := Key{1, "a"}
+	for name, end := range map[string]func(*fixture){
+		"a recall": func(f *fixture) { f.recall(noLease, 7) },
+		"an own rename": func(f *fixture) {
+			m := f.BeginEntryMutation(key)
+			m.End(nil, nil)
+			m.Touched(7)
+			f.give(shared, file(7))
+		},
+		"an unknown outcome": func(f *fixture) {
+			f.BeginEntryMutation(key).End(nil, proto.Unavailable)
+			time.Sleep(2 * doubtTime)
+			f.give(shared, file(7))
+		},
+	} {
+		run(t, func(f *fixture) {
+			reply := f.Admit(f.Begin(), &pb.Grants{Shared: []uint64{7}, Search: []uint64{1}, Entry: true})
+			reply.PutEntry(key, 7, 1)
+			reply.PutFiles([]fstypes.Attr{file(7)}, make([]chunkmap.First, 1))
+			if found, _ := f.Lookup(key); found.Attr.Inode != 7 {
+				t.Fatal("the entry is not cached")
+			}
+			end(f)
+			if _, ok := f.Lookup(key); ok {
+				t.Errorf("it outlasts %s", name)
+			}
+		})
+	}
+}
