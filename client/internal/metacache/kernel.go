@@ -235,7 +235,10 @@ func (c *Cache) KeepsPages(ino proto.InodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if l := c.chunkLeases[ino]; l != nil {
+		// The first write has all pages dropped, in case one from an earlier lease was in progress.
+		keeps := l.pages && l.recall == nil && c.validChunks(ino) == l
 		l.pages = true
+		return keeps
 	}
 	generation := c.pageGeneration(ino)
 	return generation == unleasedGeneration || generation != 0 && !c.held[ino].ending()
