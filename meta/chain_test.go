@@ -257,9 +257,19 @@ func TestChainFailure(t *testing.T) {
 			master -> 2: copy version 4 from [1] = ok
 
 			client <- version 4: 1 2`},
-		{"too few with room: the writer is told, and nothing changes", 0, func(one *client, f *pb.CreateReply, chain []*fakeNode) {
+		{"too few with room: the writer is told, and the same members get a version that takes writes", 0, func(one *client, f *pb.CreateReply, chain []*fakeNode) {
 			one.failFull(f, 1, chain[1].id, chain[2].id)
-		}, `client <- no space left`},
+		}, `
+			master -> 1: set version 1 = ok
+			master -> 2: set version 1 = ok
+			master -> 3: set version 1 = ok
+
+			master -> 2: set version 2 = ok
+
+			master -> 1: copy version 2 from [2] = ok
+			master -> 3: copy version 2 from [2] = ok
+
+			client <- no space left`},
 		{"too few with room, and somebody else has some", 1, func(one *client, f *pb.CreateReply, chain []*fakeNode) {
 			one.failFull(f, 1, chain[0].id, chain[2].id)
 		}, `
@@ -390,6 +400,16 @@ func TestAFullChainWaitsForOthers(t *testing.T) {
 		one.failFull(f, 1, chain[1].id, chain[2].id)
 		story(c.t, c.take(), `
 			client <- too few replicas
+
+			master -> 1: set version 1 = ok
+			master -> 2: set version 1 = ok
+			master -> 3: set version 1 = ok
+
+			master -> 2: set version 2 = ok
+
+			master -> 1: copy version 2 from [2] = ok
+			master -> 3: copy version 2 from [2] = ok
+
 			client <- no space left`)
 	})
 }

@@ -76,7 +76,7 @@ func TestFullMemberIsNotReplacedByOneTooSmall(t *testing.T) {
 		n := c.addNode()
 		n.set(func() { n.free = 20 << 20 })
 		n.restart()
-		if wantKind(c.t, one.reportFull(f), proto.NoSpace); show(one.locate(f)) != "1: 1 2" {
+		if wantKind(c.t, one.reportFull(f), proto.NoSpace); show(one.locate(f)) != "2: 1 2" {
 			c.t.Errorf("the chain became %s", show(one.locate(f)))
 		}
 	})

@@ -46,7 +46,7 @@ func (m *Manager) replaceOrReclaim(ctx context.Context, c state.Chunk, f failure
 		m.spaceRetries.Remove(c.ID)
 	}
 	if proto.KindOf(err) == proto.NoSpace {
-		m.resyncRefused(ctx, c)
+		m.resyncRefused(ctx, c, f)
 	}
 	return c, err
 }
@@ -62,9 +62,10 @@ func (m *Manager) allowSpaceRetry(id proto.ChunkID, deleted uint64) bool {
 
 // resyncRefused resyncs a chain whose writer is about to get NoSpace. Left broken, the chain would
 // blame a full member for the next write, and that member would be dropped.
-func (m *Manager) resyncRefused(ctx context.Context, c state.Chunk) {
+func (m *Manager) resyncRefused(ctx context.Context, c state.Chunk, f failure) {
 	h := m.Health(c)
-	broken := slices.ContainsFunc(h.Members, func(x registry.Member) bool { return x.Holds.Broken })
+	// The writer's report may overtake that of the member.
+	broken := f.full || slices.ContainsFunc(h.Members, func(x registry.Member) bool { return x.Holds.Broken })
 	if !broken || len(h.Sources()) < len(h.Members) {
 		return
 	}
