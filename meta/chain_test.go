@@ -259,17 +259,7 @@ func TestChainFailure(t *testing.T) {
 			client <- version 4: 1 2`},
 		{"too few with room: the writer is told, and the same members get a version that takes writes", 0, func(one *client, f *pb.CreateReply, chain []*fakeNode) {
 			one.failFull(f, 1, chain[1].id, chain[2].id)
-		}, `
-			master -> 1: set version 1 = ok
-			master -> 2: set version 1 = ok
-			master -> 3: set version 1 = ok
-
-			master -> 2: set version 2 = ok
-
-			master -> 1: copy version 2 from [2] = ok
-			master -> 3: copy version 2 from [2] = ok
-
-			client <- no space left`},
+		}, resyncAndRefuse},
 		{"too few with room, and somebody else has some", 1, func(one *client, f *pb.CreateReply, chain []*fakeNode) {
 			one.failFull(f, 1, chain[0].id, chain[2].id)
 		}, `
@@ -378,39 +368,6 @@ func TestChainFailureBeforeTheMasterHasHeardOfReplicas(t *testing.T) {
 			master -> 3: copy version 2 from [1] = ok
 
 			client <- version 2: 1 2 3`)
-	})
-}
-
-// A chain without room is not given up for lack of space while somebody who may have some is about to come back.
-func TestAFullChainWaitsForOthers(t *testing.T) {
-	inCluster(t, 4, Config{}, func(c *cluster) {
-		one := c.connect(&pb.Hello{})
-		defer one.vanish()
-		f := one.file("f")
-		one.write(f)
-		chain := c.chainOf(f.Chunk)
-		for _, n := range c.nodes {
-			if !slices.Contains(chain, n) {
-				n.kill()
-			}
-		}
-		time.Sleep(time.Second)
-		one.failFull(f, 1, chain[1].id, chain[2].id)
-		time.Sleep(time.Hour)
-		one.failFull(f, 1, chain[1].id, chain[2].id)
-		story(c.t, c.take(), `
-			client <- too few replicas
-
-			master -> 1: set version 1 = ok
-			master -> 2: set version 1 = ok
-			master -> 3: set version 1 = ok
-
-			master -> 2: set version 2 = ok
-
-			master -> 1: copy version 2 from [2] = ok
-			master -> 3: copy version 2 from [2] = ok
-
-			client <- no space left`)
 	})
 }
 

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -79,5 +80,39 @@ func TestFullMemberIsNotReplacedByOneTooSmall(t *testing.T) {
 		if wantKind(c.t, one.reportFull(f), proto.NoSpace); show(one.locate(f)) != "2: 1 2" {
 			c.t.Errorf("the chain became %s", show(one.locate(f)))
 		}
+	})
+}
+
+// No member has reported yet that it refuses version 1, and the chain gets a new version all the same.
+const resyncAndRefuse = `
+	master -> 1: set version 1 = ok
+	master -> 2: set version 1 = ok
+	master -> 3: set version 1 = ok
+
+	master -> 2: set version 2 = ok
+
+	master -> 1: copy version 2 from [2] = ok
+	master -> 3: copy version 2 from [2] = ok
+
+	client <- no space left`
+
+// A chain without room is not given up for lack of space while somebody who may have some is about to come back.
+func TestAFullChainWaitsForOthers(t *testing.T) {
+	inCluster(t, 4, Config{}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		defer one.vanish()
+		f := one.file("f")
+		one.write(f)
+		chain := c.chainOf(f.Chunk)
+		for _, n := range c.nodes {
+			if !slices.Contains(chain, n) {
+				n.kill()
+			}
+		}
+		time.Sleep(time.Second)
+		one.failFull(f, 1, chain[1].id, chain[2].id)
+		time.Sleep(time.Hour)
+		one.failFull(f, 1, chain[1].id, chain[2].id)
+		story(c.t, c.take(), "client <- too few replicas\n"+resyncAndRefuse)
 	})
 }
