@@ -251,6 +251,10 @@ func (f *File) CopyRange(ctx context.Context, dst *File, off, dstOff, n int64) (
 // it does not contact the master.
 func (f *File) Drain(ctx context.Context) error { return f.h.AwaitReplicas(ctx) }
 
+// FlushData is Drain for overwrites, and Flush if the file has grown or gained a chunk. Earlier
+// writes then survive a crash of this client.
+func (f *File) FlushData(ctx context.Context) error { return f.h.FlushData(ctx) }
+
 // Flush does what close(2) waits for: every earlier write is on every replica, and the master has
 // the file's size and chunks.
 func (f *File) Flush(ctx context.Context) error { return f.h.Flush(ctx) }

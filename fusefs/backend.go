@@ -77,7 +77,7 @@ type file interface {
 	SetAttr(ctx context.Context, cred client.Cred, set client.SetAttr) (client.Attr, error)
 	SeekData(ctx context.Context, off int64) (int64, error)
 	SeekHole(ctx context.Context, off int64) (int64, error)
-	Drain(ctx context.Context) error
+	FlushData(ctx context.Context) error
 	FlushFor(ctx context.Context, process uint64) error
 	SyncAs(ctx context.Context, flags uint32) error // O_SYNC: fsync, O_DSYNC: fdatasync
 	SetLock(ctx context.Context, l client.Lock, wait bool) (client.Seen, error)

@@ -202,7 +202,7 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 		err = h.file.SyncAs(ctx, in.Flags)
 	}
 	if err == nil && s.strictDirect && in.Flags&unix.O_DIRECT != 0 {
-		err = h.file.Drain(ctx)
+		err = h.file.FlushData(ctx)
 	}
 	if err != nil {
 		return 0, status(err)

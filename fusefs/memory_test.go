@@ -582,7 +582,7 @@ func (f *memFile) FlushFor(ctx context.Context, _ uint64) error {
 	return err
 }
 
-func (f *memFile) Drain(ctx context.Context) error { return f.FlushFor(ctx, 0) }
+func (f *memFile) FlushData(ctx context.Context) error { return f.FlushFor(ctx, 0) }
 
 func (f *memFile) PrepareWrite(context.Context, int64, int, bool) (bool, error) { return false, nil }
 

@@ -117,6 +117,12 @@ func Decide(s *State, why Reason) Plan {
 	return p
 }
 
+// InPlace reports whether the master needs no commit for readers to find all acknowledged data.
+func (s *State) InPlace() bool {
+	r := s.request()
+	return r.Final && r.addsNoChunk() && s.Lease.Exclusive && r.Size <= s.Lease.Size
+}
+
 // request collects the acknowledged data that the master does not know.
 func (s *State) request() Request {
 	r := Request{Writer: s.Writer, Mtime: s.KnownMtime, Final: true, chunkSize: uint64(s.ChunkSize), allCommitted: true}

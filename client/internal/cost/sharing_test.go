@@ -216,13 +216,15 @@ func TestCostOfReadingAFileThatChanges(t *testing.T) {
 
 func TestCostOfAStrictDirectWrite(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
-		f := open(t, c.mount(), "/f", os.O_RDWR|os.O_CREATE)
-		c.inSteadyState("write and drain", counts{}.plusSmallWrites(rounds), func(round int) {
+		a := c.mount()
+		writeFile(t, a, "/f", noise(0, chunkSize))
+		f := open(t, a, "/f", os.O_RDWR)
+		c.inSteadyState("overwrite and flush", counts{}.plusSmallWrites(rounds), func(round int) {
 			c.mu.Lock()
 			before := c.spent[writes]
 			c.mu.Unlock()
 			write(t, f, noise(round, small), round*small)
-			must(t, f.Drain(t.Context()))
+			must(t, f.FlushData(t.Context()))
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			if sent := c.spent[writes] - before; sent != replicas {

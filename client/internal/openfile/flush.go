@@ -112,6 +112,18 @@ type plan struct {
 
 // plan decides on the next commit. i.mu is held.
 func (i *Inode) plan(why commit.Reason) *plan {
+	s := i.commitState()
+	p := &plan{Plan: commit.Decide(&s, why), content: i.content, discards: i.discards}
+	p.Modified, p.complete = i.modified, !i.anyStream((*stream).isBuffering)
+	for _, index := range p.Indexes {
+		p.streams = append(p.streams, i.streams[index])
+	}
+	i.growth.Syncs = p.Syncs
+	return p
+}
+
+// commitState describes the dirty state. i.mu is held.
+func (i *Inode) commitState() commit.State {
 	s := commit.State{
 		ChunkSize: i.chunkSize, End: i.end, AckedEnd: i.ackedEnd, Written: i.written, Growth: i.growth.Growth,
 		Writer: i.writer, Mtime: i.mtime, MtimeDirty: i.mtimeDirty, KnownMtime: i.knownMtime(),
@@ -125,13 +137,7 @@ func (i *Inode) plan(why commit.Reason) *plan {
 			})
 		}
 	}
-	p := &plan{Plan: commit.Decide(&s, why), content: i.content, discards: i.discards}
-	p.Modified, p.complete = i.modified, !i.anyStream((*stream).isBuffering)
-	for _, index := range p.Indexes {
-		p.streams = append(p.streams, i.streams[index])
-	}
-	i.growth.Syncs = p.Syncs
-	return p
+	return s
 }
 
 // knownMtime returns the time as committed so far, or as set since. i.mu is held.

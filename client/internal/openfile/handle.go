@@ -145,6 +145,25 @@ func (h *Handle) AwaitReplicas(ctx context.Context) error {
 	return cmp.Or(h.takeError(), interrupted)
 }
 
+// FlushData is Flush, except that it leaves an overwrite's modification time for a later commit.
+func (h *Handle) FlushData(ctx context.Context) error {
+	if err := h.AwaitReplicas(ctx); err != nil {
+		return err
+	}
+	i := h.ino
+	if err := i.committing.acquire(ctx, "flush"); err != nil {
+		return err
+	}
+	i.mu.Lock()
+	state, last := i.commitState(), i.lastQueued
+	i.mu.Unlock()
+	i.committing.release()
+	if state.InPlace() { // perhaps only thanks to a commit that is still queued
+		return i.Queue.AwaitReceived(ctx, i.id, last)
+	}
+	return h.Flush(ctx)
+}
+
 // Sync is Flush, and puts data and metadata on stable storage.
 func (h *Handle) Sync(ctx context.Context) error { return h.finish(ctx, commit.Sync) }
 
