@@ -56,17 +56,23 @@ distrifs bench --only shared --json /mnt/a /mnt/b`,
 			return cli.Usagef("--size must be between %v and 1TiB", cli.Size(workload.MinSize))
 		}
 		config := workload.Config{Duration: time.Duration(*seconds * float64(time.Second)), Size: int64(*size)}
-		list, err := selectWorkloads(config, *only, len(mounts))
+		list, skipped, err := selectWorkloads(config, *only, len(mounts))
 		if err != nil {
 			return err
 		}
 		report := benchReport{Seconds: *seconds, Size: config.Size, Notes: benchNotes(list)}
+		if skipped > 0 && *only != "" {
+			report.Notes = append(report.Notes, fmt.Sprintf("Skipped %s for lack of mounts.", counted(skipped, "workload")))
+		}
+		if oneMount(mounts) {
+			report.Notes = append(report.Notes, "Both paths are the same mount, so the shared workloads measure one client.")
+		}
 		out, table := c.OutOrStdout(), c.OutOrStdout()
 		if *asJSON {
 			table = io.Discard
 		}
-		err = withBenchDirs(mounts, workload.Space(list), func(dirs []string) error {
-			return report.measure(c.Context(), list, dirs, table)
+		err = withBenchDirs(c.Context(), mounts, workload.Space(list), func(ctx context.Context, dirs []string) error {
+			return report.measure(ctx, list, dirs, table)
 		})
 		if *asJSON && len(report.Results) > 0 {
 			err = errors.Join(err, writeJSON(out, report))
@@ -76,20 +82,19 @@ distrifs bench --only shared --json /mnt/a /mnt/b`,
 	return c
 }
 
-func selectWorkloads(config workload.Config, only string, mounts int) ([]*workload.Workload, error) {
-	list, err := workload.Select(workload.All(config), only)
-	if err != nil {
-		return nil, cli.Usagef("--only: %v", err)
+func selectWorkloads(config workload.Config, only string, mounts int) (list []*workload.Workload, skipped uint64, err error) {
+	if list, err = workload.Select(workload.All(config), only); err != nil {
+		return nil, 0, cli.Usagef("--only: %v", err)
 	}
-	first := list[0]
+	first, selected := list[0], len(list)
 	list = slices.DeleteFunc(list, func(w *workload.Workload) bool { return w.Mounts > mounts })
 	if len(list) == 0 {
-		return nil, cli.Usagef("%s needs %d mounts", first.Name, first.Mounts)
+		return nil, 0, cli.Usagef("%s needs %d mounts", first.Name, first.Mounts)
 	}
 	if err := workload.CheckPrograms(list); err != nil {
-		return nil, fmt.Errorf("%w; install it, or select other workloads with --only", err)
+		return nil, 0, fmt.Errorf("%w; install it, or select other workloads with --only", err)
 	}
-	return list, nil
+	return list, uint64(selected - len(list)), nil
 }
 
 // benchNotes says where a figure measures a cache and not the cluster.
@@ -97,7 +102,7 @@ func benchNotes(list []*workload.Workload) []string {
 	notes := []string{}
 	if slices.ContainsFunc(list, func(w *workload.Workload) bool { return w.Cold }) {
 		if workload.CanDropCaches() {
-			notes = append(notes, "Cold workloads follow a drop of the kernel's caches, but the mount keeps its own.")
+			notes = append(notes, "Cold and random reads follow a drop of the kernel's caches, but the mount keeps its own.")
 		} else {
 			notes = append(notes, "Cannot drop the kernel's caches without root, so cold workloads may read from them.")
 		}

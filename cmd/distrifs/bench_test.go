@@ -38,7 +38,7 @@ func benchMount(t *testing.T) string {
 func TestBenchReports(t *testing.T) {
 	dir := benchMount(t)
 	out, err := runBench(t.Context(), "--only", "mkdir,handoff", dir)
-	if err != nil || !strings.Contains(out, "\nmkdir_8p ") || strings.Contains(out, "handoff") {
+	if err != nil || !strings.Contains(out, "\nmkdir_8p ") || strings.Contains(out, "handoff") || !strings.Contains(out, "Skipped 2 workloads") {
 		t.Errorf("one mount: %v\n%s", err, out)
 	}
 	out, err = runBench(t.Context(), "--only", "mkdir,handoff", "--json", dir, dir)
@@ -50,6 +50,9 @@ func TestBenchReports(t *testing.T) {
 	}
 	if err := errors.Join(err, json.Unmarshal([]byte(out), &report)); err != nil || len(report.Results) != 4 {
 		t.Fatalf("two mounts: %v\n%s", err, out)
+	}
+	if !strings.Contains(out, "the same mount") {
+		t.Errorf("no note that there is one client:\n%s", out)
 	}
 	if row := report.Results[2]; row.Workload != "handoff" || row.Unit != "ops/s" || row.Value <= 0 {
 		t.Errorf("%+v", row)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -13,7 +14,7 @@ import (
 )
 
 // withBenchDirs makes a new directory, calls run with its path on each mount, and removes it.
-func withBenchDirs(mounts []string, space int64, run func(dirs []string) error) (err error) {
+func withBenchDirs(ctx context.Context, mounts []string, space int64, run func(context.Context, []string) error) (err error) {
 	var resolved []string // without symlinks, after which ".." could not be cleaned lexically
 	for _, mount := range mounts {
 		path, err := filepath.EvalSymlinks(mount)
@@ -27,8 +28,13 @@ func withBenchDirs(mounts []string, space int64, run func(dirs []string) error) 
 	}
 	// Output to a closed pipe or terminal must fail, and not kill the process before the removal.
 	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGPIPE, syscall.SIGHUP)
+	signal.Notify(signals, syscall.SIGPIPE)
 	defer signal.Stop(signals)
+	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
+		var stop func()
+		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
+		defer stop()
+	}
 
 	dir, err := os.MkdirTemp(resolved[0], "distrifs-bench-")
 	if err != nil {
@@ -43,7 +49,17 @@ func withBenchDirs(mounts []string, space int64, run func(dirs []string) error) 
 		}
 		dirs = append(dirs, second)
 	}
-	return run(dirs)
+	return run(ctx, dirs)
+}
+
+// oneMount reports whether two paths are the same directory to the kernel, and so have one client.
+func oneMount(mounts []string) bool {
+	if len(mounts) < 2 {
+		return false
+	}
+	first, _ := os.Stat(mounts[0]) // withBenchDirs reports errors
+	second, _ := os.Stat(mounts[1])
+	return os.SameFile(first, second)
 }
 
 func checkBenchMount(mount string, space int64) error {
