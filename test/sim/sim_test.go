@@ -91,8 +91,7 @@ type work struct {
 
 // run runs the seeds until one fails, and tells how many did not.
 func (w work) run(t *testing.T, totals map[string]int) (done int) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // so that a seed is likely to replay
-	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	defer tuneRuntime()()
 	faults, err := parseFaults(*faultsFlag)
 	if err != nil {
 		t.Fatal(err)
