@@ -247,12 +247,8 @@ func (f *File) CopyRange(ctx context.Context, dst *File, off, dstOff, n int64) (
 	return f.h.CopyRange(ctx, dst.h, off, dstOff, n)
 }
 
-// Drain waits until every earlier write is on every replica, and reports a failed one. Unlike Flush,
-// it does not contact the master.
-func (f *File) Drain(ctx context.Context) error { return f.h.AwaitReplicas(ctx) }
-
-// FlushData is Drain for overwrites, and Flush if the file has grown or gained a chunk. Earlier
-// writes then survive a crash of this client.
+// FlushData waits until every earlier write is on every replica, and so survives a crash of this
+// client. Unlike Flush, it contacts the master only if the file has grown or gained a chunk.
 func (f *File) FlushData(ctx context.Context) error { return f.h.FlushData(ctx) }
 
 // Flush does what close(2) waits for: every earlier write is on every replica, and the master has

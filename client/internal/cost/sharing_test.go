@@ -174,7 +174,7 @@ func TestCostOfWritingOwnChunks(t *testing.T) {
 			c.inSteadyState(fmt.Sprint(n, " writers"), limit, func(round int) {
 				for k, f := range open {
 					write(t, f, noise(k+round, small), k*chunkSize+round*small)
-					must(t, f.Drain(t.Context()))
+					must(t, f.FlushData(t.Context()))
 				}
 			})
 			for k := range open { // G3

@@ -186,7 +186,9 @@ func (i *Inode) sendReflink(ctx context.Context, dst *Handle, off, dstOff, n int
 		i.reflinkRefusedAt = time.Now()
 		return 0, nil
 	}
-	if i.reflinkInDoubt.Store(wire.Transient(err)); err == nil || wire.Transient(err) {
+	inDoubt := wire.Transient(err)
+	i.reflinkInDoubt.Store(inDoubt)
+	if err == nil || inDoubt {
 		i.reflinked(first, first+count)
 		to.reflinked(dstFirst, dstFirst+count)
 	}

@@ -137,20 +137,16 @@ func (h *Handle) check(op string, forbidden uint32, detail string) error {
 // commit. It reports a pending write error.
 func (h *Handle) Flush(ctx context.Context) error { return h.finish(ctx, commit.Flush) }
 
-// AwaitReplicas is Drain, and reports a pending write error.
-func (h *Handle) AwaitReplicas(ctx context.Context) error {
-	interrupted := h.Drain(ctx)
-	h.ino.mu.Lock()
-	defer h.ino.mu.Unlock()
-	return cmp.Or(h.takeError(), interrupted)
-}
-
 // FlushData is Flush, except that it leaves an overwrite's modification time for a later commit.
 func (h *Handle) FlushData(ctx context.Context) error {
-	if err := h.AwaitReplicas(ctx); err != nil {
+	i := h.ino
+	interrupted := h.Drain(ctx)
+	i.mu.Lock()
+	err := cmp.Or(h.takeError(), interrupted)
+	i.mu.Unlock()
+	if err != nil {
 		return err
 	}
-	i := h.ino
 	if err := i.committing.acquire(ctx, "flush"); err != nil {
 		return err
 	}
