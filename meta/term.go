@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -250,7 +251,7 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 func (t *term) buildCoherence(cfg *Config) {
 	t.leases = coherence.NewLeases(coherence.LeaseConfig{
 		Store: t.store, Sessions: t.sessions, Lengths: t.chains, Period: cfg.LeaseTime, Stopping: t.tasks.Done(),
-		Inherited: t.timeouts.Inherited().Lease,
+		Inherited: t.timeouts.Inherited().Lease, JournalSeed: rand.Uint64(),
 	})
 	t.locks = coherence.NewLocks(t.leases)
 	t.writeback = writeback.New(t.store, t.sessions, t.leases, t.tasks.Done())

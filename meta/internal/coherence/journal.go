@@ -1,7 +1,6 @@
 package coherence
 
 import (
-	"math/rand/v2"
 	"sync"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
@@ -34,9 +33,9 @@ type fileJournal struct {
 
 type journalEntry struct{ change, start, end uint64 }
 
-func newJournal() *Journal {
+func newJournal(random uint64) *Journal {
 	files, _ := simplelru.NewLRU[proto.InodeID, *fileJournal](maxJournals, nil) // the size is valid
-	return &Journal{files: files, lastID: rand.Uint64() >> 1}                   // unlike those of other terms
+	return &Journal{files: files, lastID: random >> 1}
 }
 
 // Committed records the outcome of a commit. One that fails may leave overwritten data behind

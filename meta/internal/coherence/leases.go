@@ -41,6 +41,8 @@ type LeaseConfig struct {
 	// Inherited is the Period of earlier terms. With a Period of 0 their leases are still honored.
 	Inherited time.Duration
 	Stopping  <-chan struct{} // closed when the term ends
+	// JournalSeed is random, so that journal IDs differ from those of other terms.
+	JournalSeed uint64
 }
 
 // Leases is the lease table of one term.
@@ -64,7 +66,7 @@ type Leases struct {
 // NewLeases returns an empty table, in its grace period if any session is absent.
 func NewLeases(cfg LeaseConfig) *Leases {
 	l := &Leases{
-		Journal: newJournal(), cfg: cfg, graceOver: make(chan struct{}),
+		Journal: newJournal(cfg.JournalSeed), cfg: cfg, graceOver: make(chan struct{}),
 		table: leases.New(leaseLimits, cfg.Sessions.Now), contention: newContention(cfg.Sessions.Now),
 	}
 	l.CheckGrace()

@@ -61,14 +61,14 @@ func TestJournalKnowsOnlyUnbrokenHistory(t *testing.T) {
 			}
 		}, 11 + journalLength, false},
 	} {
-		j := newJournal()
+		j := newJournal(1 << 32)
 		first := j.ChangesSince(7, &pb.DataVersion{}, 10)
 		test.between(j)
 		got := j.ChangesSince(7, first.Version, test.change)
 		if first.Known || got.Known != test.known || got.Known && uint64(len(got.Modified)) != test.change-10 {
 			t.Errorf("%s: %v", name, got)
 		}
-		if newJournal().ChangesSince(7, first.Version, 10).Known {
+		if newJournal(2<<32).ChangesSince(7, first.Version, 10).Known {
 			t.Errorf("%s: another term knows the version", name)
 		}
 	}
