@@ -6,6 +6,7 @@ import (
 	"os"
 	"path"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -174,7 +175,7 @@ func TestCostOfWritingOwnChunks(t *testing.T) {
 			c.inSteadyState(fmt.Sprint(n, " writers"), limit, func(round int) {
 				for k, f := range open {
 					write(t, f, noise(k+round, small), k*chunkSize+round*small)
-					must(t, f.FlushData(t.Context()))
+					synctest.Wait()
 				}
 			})
 			for k := range open { // G3
@@ -224,7 +225,7 @@ func TestCostOfAStrictDirectWrite(t *testing.T) {
 			before := c.spent[writes]
 			c.mu.Unlock()
 			write(t, f, noise(round, small), round*small)
-			must(t, f.FlushData(t.Context()))
+			synctest.Wait()
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			if sent := c.spent[writes] - before; sent != replicas {
