@@ -248,7 +248,8 @@ func (f *File) CopyRange(ctx context.Context, dst *File, off, dstOff, n int64) (
 }
 
 // FlushData waits until every earlier write is on every replica, and so survives a crash of this
-// client. Unlike Flush, it contacts the master only if the file has grown or gained a chunk.
+// client. Unlike Flush, it contacts the master only if the file has grown or gained a chunk, or
+// has other writers.
 func (f *File) FlushData(ctx context.Context) error { return f.h.FlushData(ctx) }
 
 // Flush does what close(2) waits for: every earlier write is on every replica, and the master has

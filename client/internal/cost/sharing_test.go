@@ -6,7 +6,6 @@ import (
 	"os"
 	"path"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -163,6 +162,7 @@ func TestCostOfTakingTurnsOnAFile(t *testing.T) {
 }
 
 func TestCostOfWritingOwnChunks(t *testing.T) {
+	const stride = 2 * small // adjacent writes would be merged
 	for _, n := range []int{2, 8} {
 		run(t, func(t *testing.T, c *cluster) {
 			var open []*client.File
@@ -171,16 +171,16 @@ func TestCostOfWritingOwnChunks(t *testing.T) {
 				must(t, err)
 				open = append(open, f)
 			}
+			must(t, open[0].Truncate(t.Context(), int64(n)*chunkSize))
 			limit := counts{recalls: 0}.plusSmallWrites(n * rounds)
 			c.inSteadyState(fmt.Sprint(n, " writers"), limit, func(round int) {
 				for k, f := range open {
-					write(t, f, noise(k+round, small), k*chunkSize+round*small)
-					synctest.Wait()
+					write(t, f, noise(k+round, small), k*chunkSize+round*stride)
 				}
 			})
 			for k := range open { // G3
 				for round := range 2 * rounds {
-					wantBytes(t, open[(k+1)%n], noise(k+round, small), k*chunkSize+round*small)
+					wantBytes(t, open[(k+1)%n], noise(k+round, small), k*chunkSize+round*stride)
 				}
 			}
 		})
@@ -225,7 +225,7 @@ func TestCostOfAStrictDirectWrite(t *testing.T) {
 			before := c.spent[writes]
 			c.mu.Unlock()
 			write(t, f, noise(round, small), round*small)
-			synctest.Wait()
+			must(t, f.FlushData(t.Context()))
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			if sent := c.spent[writes] - before; sent != replicas {
