@@ -28,7 +28,7 @@ const (
 
 	contendedTime = time.Second
 	volatileTime  = 5 * time.Second
-	maxHints      = 1 << 10 // members of the contended and volatile sets
+	maxHints      = 1 << 10 // members of the contended, interrupted and volatile sets
 	paysAfter     = 16      // local changes that outweigh acquiring and returning a directory's lease
 
 	shared    = pb.LeaseMode_LEASE_SHARED
@@ -143,6 +143,8 @@ type Cache struct {
 	// Another client changed the directory, so the kernel may not cache its entries. Further
 	// recalls then have no entries to invalidate.
 	volatile expiring.Set[proto.InodeID]
+	// interrupted are files whose lease was recalled during a read or a write (turn.go).
+	interrupted expiring.Set[proto.InodeID]
 }
 
 // lease is one lease with what is cached under it. There are many, so rare parts are pointers.
@@ -175,7 +177,7 @@ type lease struct {
 	first  *chunkmap.First // of a file that has not been opened since
 	target *string         // of a symlink
 	dir    *directory
-	turn   *turn // nil unless the lease was acquired for a write
+	turn   *turn // nil unless the lease was acquired for a write, or follows an interrupted read
 	name   *Key  // in Cache.named
 }
 
@@ -194,6 +196,7 @@ func New(ctx context.Context, cfg Config) *Cache {
 		dirs:        dirIndex{unlinking: map[Key]int{}, parents: map[proto.InodeID]proto.InodeID{}},
 		uncacheable: expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
 		contended:   expiring.Set[proto.InodeID]{TTL: contendedTime, Limit: maxHints},
+		interrupted: expiring.Set[proto.InodeID]{TTL: interruptedTime, Limit: maxHints},
 		volatile:    expiring.Set[proto.InodeID]{TTL: volatileTime, Limit: maxHints},
 	}
 	c.changed.L = &c.mu
@@ -329,6 +332,9 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 		}
 		l = c.insert(ino, began)
 		l.handOff = mode == exclusive && len(g.Search) > 0
+		if mode == shared {
+			l.turn = c.newReadTurn(ino)
+		}
 	}
 	if l.recall != nil {
 		return

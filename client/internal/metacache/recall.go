@@ -143,7 +143,7 @@ func (c *Cache) process(files Files, l *lease) {
 		c.unlocked(func() { files.Relocate(l.ino) })
 		c.remove(l)
 	} else {
-		l.mode, l.changes = r.keep, 0
+		l.mode, l.changes, l.turn = r.keep, 0, nil
 		l.downgrades++
 		fstypes.SetBlockMap(&l.attr, nil, false) // only a writer needs it
 		if l.dir != nil {

@@ -30,18 +30,93 @@ func TestABusyWriterFinishesItsTurn(t *testing.T) {
 				release, _, _ := f.Pin(f.t.Context(), &f.fakes, 7, false)
 				release()
 			}
-			began := time.Now()
-			for f.recall(test.keep, 7); len(f.TakeReturned()) == 0; synctest.Wait() {
-				if time.Sleep(turnCheck / 4); time.Since(began) < min(test.writing, turnTime) {
+			took := f.answerTime(test.keep, func(elapsed time.Duration) {
+				if elapsed < min(test.writing, turnTime) {
 					release, _, _ := f.Pin(f.t.Context(), &f.fakes, 7, false)
 					release()
 				}
-			}
-			if took := time.Since(began); took != test.wantAnswer {
+			})
+			if took != test.wantAnswer {
 				t.Errorf("%s: answered after %v, want %v", name, took, test.wantAnswer)
 			}
 		})
 	}
+}
+
+// answerTime recalls inode 7, and returns how long the answer takes. It calls use meanwhile.
+func (f *fixture) answerTime(keep pb.LeaseMode, use func(elapsed time.Duration)) time.Duration {
+	began := time.Now()
+	for f.recall(keep, 7); len(f.TakeReturned()) == 0; synctest.Wait() {
+		time.Sleep(turnCheck / 4)
+		use(time.Since(began))
+	}
+	return time.Since(began)
+}
+
+func TestAnInterruptedReaderGetsATurn(t *testing.T) {
+	for name, test := range map[string]struct {
+		interrupted    bool
+		pause, reading time.Duration
+		wantAnswer     time.Duration
+	}{
+		"never interrupted":    {false, 0, time.Second, 0},
+		"interrupted long ago": {true, interruptedTime, time.Second, 0},
+		"idle":                 {true, 0, 0, turnCheck},
+		"one slow read":        {true, 0, 5*turnCheck + turnCheck/2, 7 * turnCheck},
+		"a read that hangs":    {true, 0, time.Second, readTurnTime},
+	} {
+		run(t, func(f *fixture) {
+			f.give(shared, file(7))
+			end := f.BeginRead(7)
+			if !test.interrupted {
+				end()
+				end = func() {}
+			}
+			f.answerTime(noLease, func(time.Duration) {})
+			end()
+			time.Sleep(test.pause)
+
+			f.Admit(f.Begin(), &pb.Grants{Shared: []uint64{7}, Recalls: 1})
+			if end = func() {}; test.reading > 0 {
+				end = f.BeginRead(7)
+			}
+			took := f.answerTime(noLease, func(elapsed time.Duration) {
+				if elapsed == test.reading {
+					end()
+				}
+			})
+			if took != test.wantAnswer {
+				t.Errorf("%s: answered after %v, want %v", name, took, test.wantAnswer)
+			}
+		})
+	}
+}
+
+func TestAnInterruptedWriterGetsATurnBeforeAReader(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.fakes.acquire = func(context.Context, proto.InodeID) (*pb.AcquireReply, error) {
+			return &pb.AcquireReply{Attr: &pb.Attr{Inode: 7, Nlink: 1}, Grants: &pb.Grants{Exclusive: []uint64{7}, Recalls: 1}}, nil
+		}
+		write := func() {
+			release, _, _ := f.Pin(f.t.Context(), &f.fakes, 7, false)
+			release()
+		}
+		release, _, _ := f.Pin(f.t.Context(), &f.fakes, 7, false)
+		f.recall(shared, 7)
+		go write() // waits for the recall, and acquires the lease again
+		synctest.Wait()
+		release()
+		synctest.Wait()
+		f.TakeReturned()
+		took := f.answerTime(shared, func(elapsed time.Duration) {
+			if elapsed < turnTime {
+				write()
+			}
+		})
+		if took != turnTime {
+			t.Errorf("answered after %v, want %v", took, turnTime)
+		}
+	})
 }
 
 // G4: the master does not recall a client's leases for its own mutations.

@@ -72,6 +72,8 @@ type Cache interface {
 	Pin(ctx context.Context, files interface{ Refresh(fstypes.Attr) }, ino proto.InodeID, duringRecall bool) (release func(), held bool, err error)
 	// PinChunks is Pin for a write to the chunks at first <= index < end. It may pin a chunk lease.
 	PinChunks(ctx context.Context, files interface{ Refresh(fstypes.Attr) }, ino proto.InodeID, first, end uint64) (fstypes.Pin, error)
+	// BeginRead lets a recall wait briefly for a read of data, which lasts until end is called.
+	BeginRead(proto.InodeID) (end func())
 	// WriteLease describes the lease that a write would find.
 	WriteLease(proto.InodeID) (whole, chunks bool)
 	// Lease returns the valid lease on an inode, or nil.

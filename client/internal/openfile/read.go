@@ -117,6 +117,7 @@ func (i *Inode) readOnce(ctx context.Context, ahead *readahead.Stream, p []byte,
 	case err != nil || len(p) == 0:
 	case prefetched != nil && i.readPrefetched(ctx, prefetched, p, off, content):
 	default:
+		defer i.Cache.BeginRead(i.id)()
 		err = i.readRetaining(ctx, retained, content, p, off, func(p []byte, off int64) error {
 			if ahead != nil && !i.Replicas.IsLocal(i.id, uint64(off/i.chunkSize)) {
 				return ahead.Read(ctx, p, off, size, content)
