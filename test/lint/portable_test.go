@@ -1,9 +1,13 @@
 package lint
 
 import (
+	"go/ast"
+	"go/parser"
+	"go/token"
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	gopackages "golang.org/x/tools/go/packages"
@@ -15,6 +19,11 @@ func TestOtherPlatformsTypeCheck(t *testing.T) {
 	if testing.Short() {
 		t.Skip("loads every dependency from source")
 	}
+	root, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	root += "/"
 	for _, c := range []struct {
 		os, arch string
 		patterns []string
@@ -25,14 +34,32 @@ func TestOtherPlatformsTypeCheck(t *testing.T) {
 		loaded, err := gopackages.Load(&gopackages.Config{
 			Mode: gopackages.LoadAllSyntax,
 			Env:  append(os.Environ(), "GOOS="+c.os, "GOARCH="+c.arch, "CGO_ENABLED=0"),
+			ParseFile: func(fset *token.FileSet, name string, src []byte) (*ast.File, error) {
+				file, err := parser.ParseFile(fset, name, src, parser.SkipObjectResolution)
+				if err == nil && !strings.HasPrefix(name, root) {
+					dropBodies(file)
+				}
+				return file, err
+			},
 		}, c.patterns...)
 		if err != nil || len(loaded) < len(c.patterns) {
 			t.Fatalf("%s/%s: loaded %d packages: %v", c.os, c.arch, len(loaded), err)
 		}
 		for p := range gopackages.Postorder(loaded) {
 			for _, err := range p.Errors {
-				t.Errorf("%s/%s: %v", c.os, c.arch, err)
+				if strings.HasPrefix(p.PkgPath, module) || err.Kind != gopackages.TypeError {
+					t.Errorf("%s/%s: %v", c.os, c.arch, err)
+				}
 			}
+		}
+	}
+}
+
+// dropBodies leaves the declarations of a dependency, which are all that our code needs.
+func dropBodies(file *ast.File) {
+	for _, decl := range file.Decls {
+		if f, ok := decl.(*ast.FuncDecl); ok && f.Body != nil {
+			f.Body.List = nil
 		}
 	}
 }

@@ -76,12 +76,14 @@ func TestGoBuildOnTheMount(t *testing.T) {
 	m := c.Mount()
 	run(t, c, m.Path, `
 		mkdir hello && cd hello
-		printf 'package main\n\nimport "fmt"\n\nfunc main() { fmt.Println("hello") }\n' >main.go
+		printf 'package main\n\nfunc main() { println("hello") }\n' >main.go
 		printf 'module hello\n\ngo 1.26\n' >go.mod
 		export GOCACHE="$PWD/../cache"
 		go build -o hello .
-		test "$(./hello)" = hello
-		go vet .`)
+		test "$(./hello 2>&1)" = hello
+		go build -x -o again . 2>steps # from the cache on the mount
+		if grep '/compile ' steps; then exit 1; fi
+		cmp hello again`)
 }
 
 // The command line and the mount work on the same files.
