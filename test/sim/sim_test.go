@@ -34,7 +34,7 @@ var (
 	behindFlag  = flag.Bool("behind", false, "in all runs, and not three in four, clients answer changes of names before they are durable")
 	racksFlag   = flag.Bool("racks", false, "all runs, and not one in four, have racks and storage policies")
 	surveyFlag  = flag.Bool("survey", false, "go on after a failing seed, and print no timelines")
-	logFlag     = flag.Bool("log", false, "show what the parts log")
+	logFlag     = flag.Bool("log", false, "show what the parts log, and the timeline")
 	secureFlag  *bool // nil: the seed chooses
 )
 
@@ -201,13 +201,16 @@ func runSeed(t *testing.T, seed uint64, faults []fault, credentials string, tota
 		totals[what] += count
 	}
 	wrong = append(wrong, h.check()...)
+	if *logFlag {
+		t.Logf("seed %d was:\n%s", seed, h.timeline())
+	}
 	if len(wrong) == 0 {
 		return true
 	}
 	for _, w := range wrong {
 		t.Errorf("seed %d: %s", seed, w)
 	}
-	if !*surveyFlag {
+	if !*surveyFlag && !*logFlag {
 		t.Logf("seed %d was:\n%s", seed, h.timeline())
 	}
 	return false
