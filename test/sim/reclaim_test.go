@@ -210,6 +210,35 @@ func TestLateWritesAreFenced(t *testing.T) {
 	}
 }
 
+// The next writer shares the uncommitted chunk of a dead one if the master cannot tell whose it is.
+func TestLateWritesToASharedUncommittedChunkAreFenced(t *testing.T) {
+	for _, variant := range []string{"its creator lives", "the master restarts"} {
+		t.Run(variant, func(t *testing.T) {
+			stage(t, func(s *scene) {
+				a, creator := s.mount(), s.mount()
+				if variant == "the master restarts" {
+					creator = a
+				}
+				f := s.open(a, s.newFile(creator, proto.RootInode, "f").Inode())
+				s.write(f, 'a', 10, 0)
+				time.Sleep(100 * time.Millisecond)
+				s.isolate(a, true)
+				s.write(f, 'x', 50, 20)
+				g := s.open(s.mount(), f.Inode())
+				s.write(g, 'b', 90, 10) // it has the lease, but no chunk yet
+				if variant == "the master restarts" {
+					s.crashMaster()
+				}
+				s.must(g.Sync(s.Context()))
+				s.must(g.Close())
+				s.isolate(a, false)
+				s.wantExpired("fsync", f.Sync(s.Context()))
+				s.want(s.open(s.mount(), f.Inode()), "10. 90b")
+			})
+		})
+	}
+}
+
 func TestLostLockFencesTheFile(t *testing.T) {
 	for _, flock := range []bool{false, true} {
 		stage(t, func(s *scene) {

@@ -30,6 +30,7 @@ const maxRemembered = 1 << 14
 // Sessions tells which writers are alive.
 type Sessions interface {
 	IsLive(proto.SessionID) bool
+	UsesLeases(proto.SessionID) bool
 	// GraceOver reports whether every session of earlier terms has resumed or ended.
 	GraceOver() bool
 }
@@ -131,7 +132,11 @@ func (m *Manager) Intact(c *state.Chunk) bool {
 // Locate returns a chunk's location for clients. A writer that finds an address missing reports
 // the chain as failed.
 func (m *Manager) Locate(c state.Chunk) *pb.ChunkLocation {
-	location := Location(c, m.Readers(c))
+	readers := m.Readers(c)
+	if !c.Committed && len(readers) > 0 && m.hasUnfencedWriter(c.ID) {
+		readers[len(readers)-1].Address = "" // as for a failed fence: the writer reports the chain
+	}
+	location := Location(c, readers)
 	if c.Coded() {
 		location.Coding = DescribeShards(m.Shards(c))
 	}

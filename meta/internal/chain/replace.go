@@ -42,7 +42,8 @@ type failure struct {
 // mayWrite authorizes the reporter inside Store.Read.
 //
 // Errors: TooFewReplicas or Unavailable if it may succeed later; NoSpace; IO if the data is lost;
-// NotFound if the chunk is gone, which includes an unwritten chunk without replicas.
+// NotFound if the chunk is gone, which includes an unwritten chunk without replicas or with a dead
+// writer's data.
 func (m *Manager) ReportFailure(ctx context.Context, req *pb.ReportChainFailureRequest, client string,
 	mayWrite func(*state.State, proto.InodeID) proto.Kind) (*pb.ChunkLocation, error) {
 	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
@@ -60,6 +61,10 @@ func (m *Manager) ReportFailure(ctx context.Context, req *pb.ReportChainFailureR
 	if c.Coded() { // the chain that failed has been replaced by shards
 		defer unlock()
 		return m.Locate(c), nil
+	}
+	if req.Unwritten && !c.Committed && m.holdsOnlyDeadWrites(c.ID) {
+		defer unlock()
+		return nil, m.discard(c, "may hold data of an expired session")
 	}
 	m.cfg.Log.Info("chain failure reported", "chunk", c.ID, "version", req.Version, "current", c.Version,
 		"suspects", req.Failed, "by", client, "reason", req.Reason)
@@ -132,7 +137,7 @@ func (m *Manager) recoverChain(ctx context.Context, c state.Chunk, f failure, ou
 	switch {
 	case proto.KindOf(err) != proto.IO:
 	case f.unwritten && !c.Committed:
-		err = m.discard(c)
+		err = m.discard(c, "has no replicas")
 	case slices.ContainsFunc(m.cfg.Nodes.Members(c), mayReturn):
 		// IO would make the client drop accepted writes; its io-timeout decides how long to wait.
 		err = unavailable("every chunkserver that may have a replica is down")
@@ -140,13 +145,13 @@ func (m *Manager) recoverChain(ctx context.Context, c state.Chunk, f failure, ou
 	return c, err
 }
 
-// discard frees an unwritten chunk without replicas and returns the error for its writer.
-func (m *Manager) discard(c state.Chunk) error {
+// discard frees an unwritten chunk and returns the error for its writer.
+func (m *Manager) discard(c state.Chunk, why string) error {
 	if _, err := m.cfg.Store.Propose(&state.DropAssigned{Inode: c.Inode, Chunks: []proto.ChunkID{c.ID}}); err != nil {
 		return &proto.Error{Kind: proto.KindOf(err), Op: "drop", Subject: command.Subject(c), Err: err}
 	}
-	m.cfg.Log.Info("dropped an unwritten chunk that has no replicas", "chunk", c.ID, "version", c.Version)
-	return proto.E(proto.NotFound, "", command.Subject(c), "the chunk is unwritten and has no replicas; request a new one")
+	m.cfg.Log.Info("dropped an unwritten chunk that "+why, "chunk", c.ID, "version", c.Version)
+	return proto.E(proto.NotFound, "", command.Subject(c), "the chunk is unwritten and "+why+"; request a new one")
 }
 
 // replace is steps 2 to 5 of ReportFailure.

@@ -12,6 +12,10 @@ import (
 // writers records the sessions that uncommitted chunks were assigned to. What a dead writer left in
 // such a chunk must never become part of the file, so the next writer gets another chunk. Writers
 // of an earlier term are unknown until they resume.
+//
+// Only a live writer knows whether it has data in the same chunk. So it is made to report the chain
+// as failed, and the chunk is then dropped if it has none, and otherwise fenced. If that writer had
+// the location already, the chunk is fenced when it is committed.
 type writers struct {
 	mu sync.Mutex
 	of map[proto.ChunkID]assignment
@@ -19,7 +23,9 @@ type writers struct {
 
 type assignment struct {
 	sessions []proto.SessionID
-	arrivals uint64 // Registry.Arrivals at the time; 0 for an earlier term
+	arrivals uint64            // Registry.Arrivals at the time; 0 for an earlier term
+	renewed  bool              // the version was raised in this term
+	fenced   []proto.SessionID // the sessions that were dead by then
 }
 
 func (w *writers) add(chunk proto.ChunkID, session proto.SessionID, arrivals uint64) {
@@ -35,11 +41,20 @@ func (w *writers) add(chunk proto.ChunkID, session proto.SessionID, arrivals uin
 	w.of[chunk] = a
 }
 
-// get returns a list that stays valid, because add only appends.
-func (w *writers) get(chunk proto.ChunkID) []proto.SessionID {
+// get returns a copy that stays valid, because no element of a list is ever changed.
+func (w *writers) get(chunk proto.ChunkID) assignment {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.of[chunk].sessions
+	return w.of[chunk]
+}
+
+// renew records a new version, which has fenced these dead sessions.
+func (w *writers) renew(chunk proto.ChunkID, dead []proto.SessionID) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	a := w.of[chunk]
+	a.renewed, a.fenced = true, dead
+	w.of[chunk] = a
 }
 
 func (w *writers) remove(chunk proto.ChunkID) (arrivals uint64) {
@@ -57,14 +72,33 @@ func (m *Manager) AddWriter(chunk proto.ChunkID, session proto.SessionID) {
 }
 
 // HasWriter reports whether any writer of an uncommitted chunk is known, alive or not.
-func (m *Manager) HasWriter(chunk proto.ChunkID) bool { return len(m.writers.get(chunk)) > 0 }
+func (m *Manager) HasWriter(chunk proto.ChunkID) bool { return len(m.writers.get(chunk).sessions) > 0 }
 
 // Abandoned reports whether an uncommitted chunk belongs only to sessions that have ended.
 func (m *Manager) Abandoned(chunk proto.ChunkID) bool {
-	if sessions := m.writers.get(chunk); len(sessions) > 0 {
+	if sessions := m.writers.get(chunk).sessions; len(sessions) > 0 {
 		return !slices.ContainsFunc(sessions, m.cfg.Sessions.IsLive)
 	}
 	return m.fencing.suspectsAll() && m.cfg.Sessions.GraceOver()
+}
+
+// hasUnfencedWriter reports whether a session that has ended may still write to an uncommitted chunk.
+func (m *Manager) hasUnfencedWriter(chunk proto.ChunkID) bool {
+	a := m.writers.get(chunk)
+	if a.arrivals == 0 && !a.renewed && m.fencing.suspectsAll() {
+		return true
+	}
+	return slices.ContainsFunc(a.sessions, func(s proto.SessionID) bool {
+		return !m.cfg.Sessions.IsLive(s) && !slices.Contains(a.fenced, s)
+	})
+}
+
+// holdsOnlyDeadWrites reports whether an uncommitted chunk should be dropped, given that the writer
+// who reports it has no data in it. Other writers with leases committed theirs when it got its own.
+func (m *Manager) holdsOnlyDeadWrites(chunk proto.ChunkID) bool {
+	mayHaveData := func(s proto.SessionID) bool { return m.cfg.Sessions.IsLive(s) && !m.cfg.Sessions.UsesLeases(s) }
+	return m.hasUnfencedWriter(chunk) && m.cfg.Sessions.GraceOver() &&
+		!slices.ContainsFunc(m.writers.get(chunk).sessions, mayHaveData)
 }
 
 // Applied keeps the writers and the registry in step with the log. It must run inside Apply, so
@@ -90,8 +124,15 @@ func (m *Manager) Applied(c state.Command, before []state.Chunk, r *state.Result
 		nodes.Touch(c.Clone)
 	case *state.SetChain, *state.CommitShards, *state.Unseal:
 		nodes.Changed(before[0], r.Chunks[0])
+		if _, raised := c.(*state.SetChain); raised && !r.Chunks[0].Committed {
+			id := r.Chunks[0].ID
+			m.writers.renew(id, slices.DeleteFunc(slices.Clone(m.writers.get(id).sessions), m.cfg.Sessions.IsLive))
+		}
 	case *state.Commit:
 		for _, chunk := range before {
+			if !chunk.Committed && m.hasUnfencedWriter(chunk.ID) {
+				m.fencing.add([]proto.ChunkID{chunk.ID})
+			}
 			arrivals := m.writers.remove(chunk.ID)
 			if !chunk.Committed && chunk.Version == health.FirstVersion {
 				nodes.Committed(chunk, arrivals)

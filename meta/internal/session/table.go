@@ -141,6 +141,14 @@ func (t *Table) IsLive(id proto.SessionID) bool {
 	return t.byID[id] != nil
 }
 
+// UsesLeases reports whether a session is live and uses leases.
+func (t *Table) UsesLeases(id proto.SessionID) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	s := t.byID[id]
+	return s != nil && s.UsesLeases()
+}
+
 // live needs mu.
 func (t *Table) live(s *Session) bool { return s != nil && t.byID[s.ID] == s }
 

@@ -15,8 +15,9 @@ const LiveSession proto.SessionID = 1
 
 type sessions struct{}
 
-func (sessions) IsLive(id proto.SessionID) bool { return id == LiveSession }
-func (sessions) GraceOver() bool                { return true }
+func (sessions) UsesLeases(proto.SessionID) bool { return false }
+func (sessions) IsLive(id proto.SessionID) bool  { return id == LiveSession }
+func (sessions) GraceOver() bool                 { return true }
 
 // noGarbage has no space to reclaim.
 type noGarbage struct{}
