@@ -34,6 +34,11 @@ func New(c *nodetest.Cluster) *chain.Manager {
 		DeadAfter: nodetest.DeadAfter, RetryEvery: time.Second,
 	})
 	c.Store.Observe(func(_ *state.State, command state.Command, before []state.Chunk, r *state.Result) {
+		if made, ok := command.(*state.Make); ok && made.Origin.Session == 0 { // its chunk would have a dead writer
+			live := *made
+			live.Origin.Session = LiveSession
+			command = &live
+		}
 		m.Applied(command, before, r)
 	})
 	c.Tasks.Go(m.Run)
