@@ -162,8 +162,9 @@ func TestCostOfTakingTurnsOnAFile(t *testing.T) {
 }
 
 func TestCostOfWritingOwnChunks(t *testing.T) {
-	const stride = 2 * small // adjacent writes would be merged
-	for _, n := range []int{2, 8} {
+	// Adjacent writes grow the file, and may be merged. Those with gaps take a frame each.
+	for _, test := range []struct{ writers, stride int }{{2, small}, {8, small}, {2, 2 * small}, {8, 2 * small}} {
+		n, stride := test.writers, test.stride
 		run(t, func(t *testing.T, c *cluster) {
 			var open []*client.File
 			for _, m := range c.mounts(n) {
@@ -171,7 +172,9 @@ func TestCostOfWritingOwnChunks(t *testing.T) {
 				must(t, err)
 				open = append(open, f)
 			}
-			must(t, open[0].Truncate(t.Context(), int64(n)*chunkSize))
+			if stride > small { // a gap beyond the end needs the exclusive lease
+				must(t, open[0].Truncate(t.Context(), int64(n)*chunkSize))
+			}
 			limit := counts{recalls: 0}.plusSmallWrites(n * rounds)
 			c.inSteadyState(fmt.Sprint(n, " writers"), limit, func(round int) {
 				for k, f := range open {
