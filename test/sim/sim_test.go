@@ -201,17 +201,11 @@ func runSeed(t *testing.T, seed uint64, faults []fault, credentials string, tota
 		totals[what] += count
 	}
 	wrong = append(wrong, h.check()...)
-	if *logFlag {
-		t.Logf("seed %d was:\n%s", seed, h.timeline())
-	}
-	if len(wrong) == 0 {
-		return true
-	}
 	for _, w := range wrong {
 		t.Errorf("seed %d: %s", seed, w)
 	}
-	if !*surveyFlag && !*logFlag {
+	if *logFlag || len(wrong) > 0 && !*surveyFlag {
 		t.Logf("seed %d was:\n%s", seed, h.timeline())
 	}
-	return false
+	return len(wrong) == 0
 }
