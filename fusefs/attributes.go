@@ -36,7 +36,7 @@ func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fu
 	}
 	attr, err := s.backend.GetAttr(ctx, s.inode(in.NodeId))
 	if err != nil {
-		return status(err)
+		return s.status(err)
 	}
 	out.SetTimeout(s.attrTTL(ctx, &attr))
 	s.fillAttr(&out.Attr, &attr)
@@ -62,7 +62,7 @@ func (s *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fu
 	attr, err := s.applySetAttr(ctx, in, cred, set)
 	s.changes.Add(1)
 	if err != nil {
-		return status(err)
+		return s.status(err)
 	}
 	if set.Size == nil { // during a truncation the kernel cannot write pages back
 		s.preparePages(ctx, &attr)
@@ -90,7 +90,7 @@ func (s *fileSystem) chownNothing(ctx *call, caller *fuse.Caller, ino proto.Inod
 	}
 	s.changes.Add(1)
 	if err != nil {
-		return status(err)
+		return s.status(err)
 	}
 	s.preparePages(ctx, &attr)
 	s.fillSetAttr(ctx, out, &attr)
@@ -135,7 +135,7 @@ func (s *fileSystem) Statx(cancel <-chan struct{}, in *fuse.StatxIn, out *fuse.S
 	defer ctx.end()
 	attr, err := s.backend.GetAttr(ctx, s.inode(in.NodeId))
 	if err != nil {
-		return status(err)
+		return s.status(err)
 	}
 	out.SetTimeout(s.attrTTL(ctx, &attr))
 	s.owners.record(&attr)
@@ -173,7 +173,7 @@ func (s *fileSystem) StatFs(cancel <-chan struct{}, in *fuse.InHeader, out *fuse
 	defer ctx.end()
 	stat, err := s.backend.StatFSAt(ctx, s.inode(in.NodeId))
 	if err != nil {
-		return status(err)
+		return s.status(err)
 	}
 	*out = fuse.StatfsOut{
 		Blocks:  stat.TotalBytes / statfsBlock,

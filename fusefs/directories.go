@@ -45,12 +45,12 @@ func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.
 	defer ctx.end()
 	if s.isSquashed(&in.Caller) { // listing the empty tail checks the permission
 		if _, err := s.backend.ReadDir(ctx, s.cred(&in.Caller, 0), s.inode(in.NodeId), math.MaxInt64, client.NoAttrs); err != nil {
-			return status(err)
+			return s.status(err)
 		}
 	}
 	ino := s.inode(in.NodeId)
 	if err := s.backend.OpenDir(ctx, ino); err != nil {
-		return status(err)
+		return s.status(err)
 	}
 	h := &dirHandle{ino: ino}
 	if s.inode32 {
@@ -75,9 +75,9 @@ func (s *fileSystem) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Sta
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
 	if in.NodeId != fuse.FUSE_ROOT_ID {
-		return status(s.backend.SyncDir(ctx, s.inode(in.NodeId)))
+		return s.status(s.backend.SyncDir(ctx, s.inode(in.NodeId)))
 	}
-	return status(s.backend.Sync(ctx))
+	return s.status(s.backend.Sync(ctx))
 }
 
 // ReadDirPlus implements fuse.RawFileSystem; there are no requests for names alone (mount.go). It hands out
@@ -98,7 +98,7 @@ func (s *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *f
 	for offset := h.offsets.resume(in.Offset); ; offset = h.lastCookie() {
 		rest, err := s.behind(ctx, h, offset, room)
 		if err != nil {
-			return status(err)
+			return s.status(err)
 		}
 		if full := s.send(h, rest[:min(room, len(rest))], offset, &answer); full || answer.sent > 0 || h.page.End {
 			return fuse.OK

@@ -37,7 +37,7 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 	known := s.nowIncapable()
 	f, err := s.backend.OpenInode(ctx, cred, s.inode(in.NodeId), in.Flags)
 	if err != nil {
-		return status(err)
+		return s.status(err)
 	}
 	h := &fileHandle{file: f, flags: in.Flags}
 	if in.Flags&unix.O_TRUNC != 0 {
@@ -45,7 +45,7 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 		h.incapable.Store(known) // truncation at the master saw to it
 		if err := s.killPrivileges(ctx, h, &in.Caller, in.Mode&fuse.OPEN_KILL_SUIDGID != 0); err != nil {
 			s.release(h)
-			return status(err)
+			return s.status(err)
 		}
 	}
 	s.refresh(in.NodeId, f)
@@ -72,7 +72,7 @@ func (s *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name stri
 	defer ctx.end()
 	f, err := s.backend.CreateInode(ctx, s.cred(&in.Caller, in.Umask), s.inode(in.NodeId), name, in.Mode&^unix.S_IFMT, in.Flags)
 	if err != nil {
-		return status(err)
+		return s.status(err)
 	}
 	s.created(ctx, f, in.Flags, entry{s.inode(in.NodeId), name}, out)
 	return fuse.OK
@@ -85,7 +85,7 @@ func (s *fileSystem) Tmpfile(cancel <-chan struct{}, in *fuse.CreateIn, out *fus
 	defer ctx.end()
 	f, err := s.backend.CreateUnnamed(ctx, s.cred(&in.Caller, in.Umask), s.inode(in.NodeId), in.Mode&^unix.S_IFMT, in.Flags)
 	if err != nil {
-		return status(err)
+		return s.status(err)
 	}
 	s.created(ctx, f, in.Flags, entry{}, out)
 	return fuse.OK
@@ -147,7 +147,7 @@ func (s *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (
 		})
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, status(err)
+		return nil, s.status(err)
 	}
 	return inPlace(buf[:n]), fuse.OK
 }
@@ -194,7 +194,7 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 		defer s.beginPageWrite(ctx, h, w)()
 	}
 	if err := s.beforeWrite(ctx, h, in, w); err != nil {
-		return 0, status(err)
+		return 0, s.status(err)
 	}
 	n, err := s.writeTo(ctx, h, in, w)
 	s.changes.Add(1)
@@ -205,7 +205,7 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 		err = h.file.FlushData(ctx)
 	}
 	if err != nil {
-		return 0, status(err)
+		return 0, s.status(err)
 	}
 	if in.Flags&unix.O_APPEND != 0 && h.file.Attr().Size != in.Offset+uint64(n) {
 		s.dropLater(in.NodeId) // the kernel takes the bytes to be at its offset

@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/time/rate"
 )
 
 // fileSystem answers the kernel's requests. What it does not answer, the
@@ -20,6 +21,8 @@ type fileSystem struct {
 	backend backend
 	log     *slog.Logger
 	root    proto.InodeID // of the mount: node 1
+
+	ioErrorLog *rate.Limiter
 
 	description string // Options.Description
 	mountpoint  string
@@ -84,6 +87,7 @@ func newFileSystem(b backend, log *slog.Logger) *fileSystem {
 	s := &fileSystem{
 		RawFileSystem:    fuse.NewDefaultRawFileSystem(),
 		log:              log,
+		ioErrorLog:       rate.NewLimiter(rate.Every(time.Second), 10),
 		root:             b.Root(),
 		remounted:        func() {},
 		waits:            func(uint64) {},
@@ -130,12 +134,16 @@ func (s *fileSystem) node(ino proto.InodeID) uint64 {
 	return uint64(ino)
 }
 
-// status is the one place where errors become errnos.
-func status(err error) fuse.Status {
+// status is the one place where errors become errnos. EIO stands for many causes, so it logs them.
+func (s *fileSystem) status(err error) fuse.Status {
 	if err == nil {
 		return fuse.OK
 	}
-	return fuse.Status(proto.KindOf(err).Errno())
+	code := fuse.Status(proto.KindOf(err).Errno())
+	if code == fuse.EIO && s.ioErrorLog.AllowN(s.now(), 1) {
+		s.log.Error("a request failed with EIO", "error", err)
+	}
+	return code
 }
 
 // attrTTL prepares the reply to GETATTR or STATX, and returns its timeout.
@@ -176,7 +184,7 @@ func (s *fileSystem) fillAttr(out *fuse.Attr, attr *client.Attr) {
 // newEntry finishes a handler that made an inode or a name.
 func (s *fileSystem) newEntry(ctx *call, out *fuse.EntryOut, in *fuse.InHeader, name string, attr *client.Attr, err error) fuse.Status {
 	if err != nil {
-		return status(err)
+		return s.status(err)
 	}
 	s.changes.Add(1)
 	s.outdate(in.Pid, in.NodeId)
@@ -190,7 +198,7 @@ func (s *fileSystem) changed(ctx *call, err error, nodes ...uint64) fuse.Status 
 	for _, node := range nodes {
 		s.outdate(ctx.thread, node)
 	}
-	return status(err)
+	return s.status(err)
 }
 
 // outdate is called before a change by a thread is answered, after which the kernel takes attributes of a node to be old. It would

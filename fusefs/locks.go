@@ -83,7 +83,7 @@ func (s *fileSystem) GetLk(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOu
 		other, found, err = h.file.TestLock(ctx, l)
 	}
 	if err != nil {
-		return status(err)
+		return s.status(err)
 	}
 	out.Lk = fuse.FileLock{Start: other.Start, End: other.End, Typ: unix.F_UNLCK, Pid: other.Process}
 	switch {
@@ -123,7 +123,7 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 		seen, err = h.file.SetLock(ctx, l, wait)
 	}
 	if err != nil || l.Mode == client.LockNone {
-		return status(err)
+		return s.status(err)
 	}
 	if seen == client.SeenLeased && !s.nodes.hasStalePages(in.NodeId) {
 		return fuse.OK

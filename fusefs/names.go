@@ -40,11 +40,11 @@ func (s *fileSystem) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name stri
 // absent answers a lookup that found nothing. Under a lease the kernel may keep that.
 func (s *fileSystem) absent(ctx *call, out *fuse.EntryOut, at entry, err error) fuse.Status {
 	if proto.KindOf(err) != proto.NotFound || at == (entry{}) || s.backend.CacheTTL() > 0 {
-		return status(err)
+		return s.status(err)
 	}
 	ttl, _ := s.leaseEntry(ctx, at, 0, false)
 	if ttl == 0 {
-		return status(err)
+		return s.status(err)
 	}
 	*out = fuse.EntryOut{}
 	out.SetEntryTimeout(ttl)
@@ -93,7 +93,7 @@ func (s *fileSystem) Readlink(cancel <-chan struct{}, in *fuse.InHeader) ([]byte
 	defer ctx.end()
 	target, err := s.backend.ReadLink(ctx, s.inode(in.NodeId))
 	if err != nil {
-		return nil, status(err)
+		return nil, s.status(err)
 	}
 	return []byte(target), fuse.OK
 }

@@ -62,5 +62,5 @@ func (s *fileSystem) Lseek(cancel <-chan struct{}, in *fuse.LseekIn, out *fuse.L
 	}
 	at, err := seek(h.file, ctx, int64(in.Offset))
 	out.Offset = uint64(at)
-	return status(err)
+	return s.status(err)
 }

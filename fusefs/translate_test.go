@@ -584,3 +584,15 @@ func TestStatFsAndStatx(t *testing.T) {
 		t.Errorf("%+v", statx)
 	}
 }
+
+func TestCausesOfEIOAreLoggedWithinALimit(t *testing.T) {
+	f, log := newFixture(t), new(strings.Builder)
+	f.log = slog.New(slog.NewTextHandler(log, nil))
+	f.want("a POSIX error", f.status(proto.E(proto.NotFound, "lookup", "name", "")), syscall.ENOENT)
+	for range 100 {
+		f.want("a cluster failure", f.status(proto.E(proto.Timeout, "open", "inode 7", "")), syscall.EIO)
+	}
+	if strings.Count(log.String(), "\n") != 10 || strings.Count(log.String(), "open inode 7: timed out") != 10 {
+		t.Errorf("logged:\n%s", log)
+	}
+}

@@ -35,7 +35,7 @@ func (s *fileSystem) GetXAttr(cancel <-chan struct{}, in *fuse.InHeader, name st
 	defer ctx.end()
 	value, err := s.getXattr(ctx, s.cred(&in.Caller, 0), s.inode(in.NodeId), name)
 	if err != nil {
-		return 0, status(err)
+		return 0, s.status(err)
 	}
 	return fill(dest, string(value))
 }
@@ -46,7 +46,7 @@ func (s *fileSystem) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, dest [
 	defer ctx.end()
 	names, err := s.backend.ListXattr(ctx, s.cred(&in.Caller, 0), s.inode(in.NodeId))
 	if err != nil {
-		return 0, status(err)
+		return 0, s.status(err)
 	}
 	var list strings.Builder
 	for _, name := range names {
