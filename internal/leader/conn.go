@@ -171,12 +171,22 @@ func (c *Conn) await(ctx context.Context) (*route, error) {
 	}
 }
 
-// explain replaces the cancellation that the end of a route causes with Unavailable.
+// explain turns errors that are not a master's reply into Unavailable: the cancellation that the end
+// of a route causes, and a failed handshake once the cluster has been met.
 func (c *Conn) explain(caller context.Context, r *route, err error) error {
+	if status.Code(err) == codes.Unavailable && refusalOf(err) != nil && c.hasMet() {
+		return proto.ToStatus(proto.E(proto.Unavailable, "", "", proto.ToFailure(refusalOf(err)).Detail))
+	}
 	if err == nil || r.ctx.Err() == nil || caller.Err() != nil || c.ctx.Err() != nil || status.Code(err) != codes.Canceled {
 		return err
 	}
 	return proto.ToStatus(proto.E(proto.Unavailable, "", "", "master "+printable(r.member.address)+" is not the leader, or is unreachable"))
+}
+
+func (c *Conn) hasMet() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.met
 }
 
 // stream is a stream that ends with its route.

@@ -8,9 +8,10 @@
 //   - Only the views of open Watch streams count. No epoch is remembered, because a master that is
 //     restarted from another directory may be right with a lower one.
 //   - When a route ends, its calls and streams end with Unavailable. A Conn never repeats a call.
+//   - Once the cluster has answered, a failed handshake is Unavailable, whatever its cause.
 //   - A sole address whose member lists no others is always the route, whether or not it answers.
 //   - Apart from that, a member of another cluster is neither routed to nor learned from.
 //   - Given addresses are never dropped. Learned ones are dropped only while there is a route.
 //
-// Conn.mu is the only lock and is not held across I/O. Calls do not take it while there is a route.
+// Conn.mu is the only lock and is not held across I/O. Calls that succeed do not take it.
 package leader

@@ -60,7 +60,11 @@ func (p *Policy) addCA(trust *pb.TrustRecord, old, next *auth.Authority) error {
 	return err
 }
 
+// usingOlderCA includes this master, because peers that have renewed would refuse its certificate.
 func (s *Service) usingOlderCA(caller *auth.Entry, generation uint32) (names []string) {
+	if own := s.keeper.cfg.Source.Credentials().Peer; own.CA < generation {
+		names = append(names, own.Name)
+	}
 	for _, e := range s.keeper.gate.Admitted() {
 		if e != caller && e.Peer != nil && e.Peer.CA < generation {
 			names = append(names, e.Peer.Name)
