@@ -1,6 +1,8 @@
 package meta_test
 
 import (
+	"slices"
+	"errors"
 	"bytes"
 	"context"
 	"crypto/ed25519"
@@ -89,16 +91,17 @@ func (s *secured) token(admin pb.SecurityClient, req *pb.CreateTokenRequest) aut
 }
 
 func (s *secured) join(token auth.JoinToken, dir string) (*auth.Credentials, error) {
-	return auth.Join(s.t.Context(), auth.JoinOptions{Token: token, Masters: []string{s.address}, Dir: dir})
+	return auth.Join(s.t.Context(), auth.JoinOptions{Token: token, Masters: strings.Split(s.address, ","), Dir: dir})
 }
 
 func (s *secured) soon(what string, try func(context.Context) error) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
-	for err := try(ctx); err != nil; err = try(ctx) {
+	var previous error // the last attempt may report only the deadline
+	for err := try(ctx); err != nil; previous, err = err, try(ctx) {
 		if ctx.Err() != nil {
-			s.t.Fatalf("%s: %v", what, err)
+			s.t.Fatalf("%s: %v; before that: %v", what, err, previous)
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
@@ -247,6 +250,31 @@ func TestMachinesThatWereOffComeBack(t *testing.T) {
 	noError(s.join(oldToken, t.TempDir()))
 }
 
+// A failed handshake is not the master's answer to a call. Taken for one, it discards buffered writes.
+func TestCallsOutlastARefusedHandshake(t *testing.T) {
+	t.Parallel()
+	s := initAndServe(t, 0)
+	conn := s.as(credentialsOf(s.cfg.Dir), auth.RoleAdmin)
+	s.soon("first contact", func(ctx context.Context) error { return errors.Join(conn.Await(ctx), listMasters(conn)(ctx)) })
+	s.master.Close()
+
+	stranger := &secured{t: t, cfg: meta.Config{Dir: t.TempDir()}, address: s.address}
+	stranger.start()
+	s.soon("the cause is named", func(ctx context.Context) error {
+		err := listMasters(conn)(ctx)
+		if proto.KindOf(err) != proto.Unavailable {
+			t.Fatalf("a caller would not retry after: %v", err)
+		}
+		return refusedWith("does not speak TLS", func(context.Context) error { return err })(ctx)
+	})
+	if err := listMasters(s.as(credentialsOf(s.cfg.Dir), auth.RoleAdmin))(t.Context()); proto.KindOf(err) != proto.WrongCluster {
+		t.Errorf("a new connection to the wrong address must fail at once: %v", err)
+	}
+	stranger.master.Close()
+	s.start()
+	s.soon("the master is back", listMasters(conn))
+}
+
 func TestStartNeedsFittingCredentials(t *testing.T) {
 	t.Parallel()
 	s, other := initAndServe(t, 0), initAndServe(t, 0)
@@ -281,7 +309,7 @@ func TestStartNeedsFittingCredentials(t *testing.T) {
 
 func TestConversionOfAGroup(t *testing.T) {
 	t.Parallel()
-	first, ctx := serveOnLoopback(t, meta.Config{Dir: t.TempDir()}), t.Context()
+	first := serveOnLoopback(t, meta.Config{Dir: t.TempDir()})
 	group := []*secured{first}
 	for range 2 {
 		group = append(group, serveOnLoopback(t, meta.Config{Dir: t.TempDir(), Join: first.address}))
@@ -302,21 +330,31 @@ func TestConversionOfAGroup(t *testing.T) {
 		_, err := auth.BeginSecuring(ctx, pb.NewSecurityClient(open), adminDir)
 		return err
 	})
-	_, err := auth.BeginSecuring(ctx, pb.NewSecurityClient(open), t.TempDir())
-	wantText(t, "a second administrator without a token", err, "already has a CA")
-	_, err = pb.NewMastersClient(open).Join(ctx, &pb.JoinMasterRequest{})
-	wantText(t, "a master without credentials", err, "no credentials")
+	first.soon("a second administrator without a token", refusedWith("already has a CA", func(ctx context.Context) error {
+		_, err := auth.BeginSecuring(ctx, pb.NewSecurityClient(open), t.TempDir())
+		return err
+	}))
+	first.soon("a master without credentials", refusedWith("no credentials", func(ctx context.Context) error {
+		_, err := pb.NewMastersClient(open).Join(ctx, &pb.JoinMasterRequest{})
+		return err
+	}))
 
 	// A leader without credentials hands back, because the administrator cannot reach it.
+	lacksCredentials := func(s *secured) bool {
+		_, err := os.Stat(auth.File(credentialsOf(s.cfg.Dir), auth.RoleMaster))
+		return err != nil
+	}
 	before := epoch(open)
 	first.soon("transfer", func(ctx context.Context) error {
 		if epoch(open) != before {
 			return nil
 		}
-		_, err := pb.NewMastersClient(open).Transfer(ctx, &pb.TransferLeaderRequest{Address: group[1].address})
+		_, err := pb.NewMastersClient(open).Transfer(ctx, &pb.TransferLeaderRequest{Address: group[slices.IndexFunc(group, lacksCredentials)].address})
 		return err
 	})
-	admin := pb.NewSecurityClient(first.as(adminDir, auth.RoleAdmin))
+	// Any of them may have led when the conversion began.
+	all := &secured{t: t, address: strings.Join(open.Addresses(), ",")}
+	admin := pb.NewSecurityClient(all.as(adminDir, auth.RoleAdmin))
 	first.soon("the followers are awaited", func(ctx context.Context) error {
 		reply, err := admin.ContinueSecuring(ctx, &pb.ContinueSecuringRequest{Force: true})
 		if err == nil && len(reply.Waiting) != 2 {
@@ -324,14 +362,19 @@ func TestConversionOfAGroup(t *testing.T) {
 		}
 		return err
 	})
-	_, err = admin.CreateToken(ctx, &pb.CreateTokenRequest{Role: "chunkserver", Secret: make([]byte, 16)})
-	wantText(t, "a chunkserver too early", err, "after the masters")
-	for _, s := range group {
-		if _, err := os.Stat(credentialsOf(s.cfg.Dir)); err != nil {
-			noError(first.join(first.token(admin, &pb.CreateTokenRequest{Role: "master"}), credentialsOf(s.cfg.Dir)))
-		}
-	}
+	first.soon("a chunkserver too early", refusedWith("after the masters", func(ctx context.Context) error {
+		_, err := admin.CreateToken(ctx, &pb.CreateTokenRequest{Role: "chunkserver", Secret: make([]byte, 16)})
+		return err
+	}))
 	first.soon("finish", func(ctx context.Context) error {
+		for _, s := range group {
+			// A leader that was deposed while it began the conversion discards its credentials.
+			if lacksCredentials(s) {
+				if _, err := all.join(first.token(admin, &pb.CreateTokenRequest{Role: "master"}), credentialsOf(s.cfg.Dir)); err != nil {
+					return err
+				}
+			}
+		}
 		reply, err := admin.ContinueSecuring(ctx, &pb.ContinueSecuringRequest{})
 		if err == nil && reply.Phase != pb.SecurityPhase_PHASE_SECURE {
 			err = fmt.Errorf("%v", reply)
