@@ -171,6 +171,7 @@ func (s *stage) until(what string, probe func() error) {
 	news := time.Now().Add(healNews)
 	for end := time.Now().Add(healLimit); ; {
 		s.watch()
+		began := time.Now()
 		err := probe()
 		if err == nil {
 			return
@@ -183,7 +184,7 @@ func (s *stage) until(what string, probe func() error) {
 			fmt.Printf("          %v\n", err)
 			news = time.Now().Add(healNews)
 		}
-		time.Sleep(100 * time.Millisecond)
+		cluster.Pace(began)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 // within the last screens of a long run's output.
 const (
 	shownLines  = 40
+	shownErrors = 3
 	shownBytes  = 300 // of a line
 	shownStacks = 12  // of goroutines in our code
 	stackLines  = 13  // of each
@@ -22,6 +23,21 @@ const (
 // own words come last.
 func printLogs(t testing.TB, processes []*Process) {
 	writeLogs(os.Stderr, t.Name(), processes)
+	for _, p := range processes { // these reach the summary of a run
+		if errors := errorLines(p.Output()); errors != "" {
+			t.Logf("the last errors of %s:\n%s", p.Name, lastLines(errors, shownErrors))
+		}
+	}
+}
+
+func errorLines(log string) string {
+	var lines strings.Builder
+	for line := range strings.Lines(log) {
+		if _, message, ok := strings.Cut(line, " level=ERROR "); ok {
+			lines.WriteString(message)
+		}
+	}
+	return lines.String()
 }
 
 func writeLogs(w io.Writer, test string, processes []*Process) {

@@ -56,7 +56,7 @@ func (c *Cluster) dialLeader(ctx context.Context) (*leader.Conn, error) {
 // the leadership may move again at any time.
 func (c *Cluster) Leader(except ...*Process) (found *Process) {
 	c.t.Helper()
-	Until(c.t, StartLimit, "there is a leader", sparingly(func() error {
+	Until(c.t, StartLimit, "there is a leader", func() error {
 		status, err := c.Status()
 		for _, p := range c.Masters {
 			if member(status, p).GetRole() == "leader" && !slices.Contains(except, p) {
@@ -65,7 +65,7 @@ func (c *Cluster) Leader(except ...*Process) (found *Process) {
 			}
 		}
 		return errors.Join(err, fmt.Errorf("the masters are %v", status.GetMasters()))
-	}))
+	})
 	return found
 }
 
@@ -90,7 +90,7 @@ func (c *Cluster) WaitMasters(members ...*Process) {
 	if members == nil {
 		members = c.Others(nil)
 	}
-	Until(c.t, StartLimit, "the group of masters is complete", sparingly(func() error {
+	Until(c.t, StartLimit, "the group of masters is complete", func() error {
 		for _, p := range members {
 			if !p.Running() {
 				c.t.Fatalf("%s ended with exit code %d: %s", p.Name, p.ExitCode(), lastLines(p.Output(), 5))
@@ -109,7 +109,7 @@ func (c *Cluster) WaitMasters(members ...*Process) {
 			}
 		}
 		return nil
-	}))
+	})
 }
 
 // Failover is a way to depose a leader. Strike returns a function that brings it back as a follower.

@@ -34,11 +34,11 @@ func PolicyMet(reply *pb.GetPolicyReply, err error) error {
 // WaitPolicy waits until all committed data at or below a path meets its policy.
 func (c *Cluster) WaitPolicy(limit time.Duration, path string) (usage *pb.PolicyUsage) {
 	c.t.Helper()
-	Until(c.t, limit, path+" meets its policy", sparingly(func() error {
+	Until(c.t, limit, path+" meets its policy", func() error {
 		reply, err := c.Policy(path)
 		usage = reply.GetUsage()
 		return PolicyMet(reply, err)
-	}))
+	})
 	return usage
 }
 

@@ -85,7 +85,7 @@ func (c *Cluster) Join(name string, role auth.Role, export *pb.Export) (dir stri
 	c.t.Helper()
 	token, dir := auth.NewJoinToken(role), c.credentialsDir(name)
 	request := &pb.CreateTokenRequest{Role: string(role), Export: export, TtlSeconds: 3600, Name: name, Secret: token.Secret[:]}
-	Until(c.t, StartLimit, name+" has joined", sparingly(func() error {
+	Until(c.t, StartLimit, name+" has joined", func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), StopLimit)
 		defer cancel()
 		conn, err := c.dialLeader(ctx)
@@ -102,7 +102,7 @@ func (c *Cluster) Join(name string, role auth.Role, export *pb.Export) (dir stri
 			c.t.Fatalf("join %s: %v", name, err)
 		}
 		return err
-	}))
+	})
 	return dir
 }
 

@@ -25,26 +25,22 @@ func Until(t testing.TB, limit time.Duration, what string, probe func() error) {
 	}
 }
 
-// sparingly slows the repetition of a probe that connects to every master.
-func sparingly(probe func() error) func() error {
-	return func() error {
-		err := probe()
-		if err != nil {
-			time.Sleep(50 * time.Millisecond)
-		}
-		return err
-	}
-}
-
 func poll(limit time.Duration, probe func() error) error {
 	deadline := time.Now().Add(limit)
 	for {
+		began := time.Now()
 		err := probe()
 		if err == nil || time.Now().After(deadline) {
 			return err
 		}
-		time.Sleep(10 * time.Millisecond)
+		Pace(began)
 	}
+}
+
+// Pace waits before a probe is repeated. A costly one, such as a TLS handshake with every master,
+// must leave the processors to what it waits for.
+func Pace(probeBegan time.Time) {
+	time.Sleep(min(max(4*time.Since(probeBegan), 10*time.Millisecond), 500*time.Millisecond))
 }
 
 // ports counts those that this process has been given.
