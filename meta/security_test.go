@@ -1,16 +1,16 @@
 package meta_test
 
 import (
-	"slices"
-	"errors"
 	"bytes"
 	"context"
 	"crypto/ed25519"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
