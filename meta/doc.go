@@ -86,7 +86,7 @@
 //  1. the request's slot
 //  2. a reflink announcement; an open that waits for one holds only its slot
 //  3. a lease claim
-//  4. chunk locks, that of a reflinked chunk before that of its copy
+//  4. name locks (names.go), or chunk locks, that of a reflinked chunk before that of its copy
 //  5. the mutex of admin's chunk counts, across a scan
 //
 // The mutexes below are never held while waiting:

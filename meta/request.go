@@ -19,6 +19,7 @@ type requests struct {
 	store    *store.Store
 	sessions *session.Table
 	leases   *coherence.Leases
+	names    nameLocks
 }
 
 // request is one call of a client: its caller and its claim on leases.
@@ -71,17 +72,24 @@ func (s *requests) policyOf(ino proto.InodeID) (p proto.Policy) {
 func (s *requests) mutate(ctx context.Context, r *request, c state.Command, check coherence.Check) (state.Result, error) {
 	var result state.Result
 	var repeated bool
-	err := r.AdmitWrite(ctx, func(st *state.State) proto.Kind {
-		if result, repeated = r.LoggedReply(st); repeated {
-			return result.Kind
+	for names := namesOf(c); ; {
+		err := r.AdmitWrite(ctx, func(st *state.State) proto.Kind {
+			if result, repeated = r.LoggedReply(st); repeated {
+				return result.Kind
+			}
+			return check(st)
+		})
+		if repeated || err != nil {
+			return result, err
 		}
-		return check(st)
-	})
-	if repeated || err != nil {
-		return result, err
+		unlock := s.names.lock(names)
+		if len(names) == 0 || r.StillAdmitted(check) {
+			result, err = s.store.Propose(c)
+			unlock()
+			return result, r.Wrap(err)
+		}
+		unlock()
 	}
-	result, err = s.store.Propose(c)
-	return result, r.Wrap(err)
 }
 
 // mutateInode is mutate for a command that changes one inode and returns its attributes.

@@ -61,15 +61,6 @@ func (t *Table) CachedByOthers(id proto.SessionID, ino proto.InodeID) bool {
 	return t.any(ino, func(l *lease, holder proto.SessionID) bool { return holder != id && !l.has(bitPartial) })
 }
 
-// IsChanging reports whether a claim other than c may be about to change an inode.
-func (t *Table) IsChanging(ino proto.InodeID, c *Claim) bool {
-	p, own := t.points[ino], 0
-	if c.queued && c.CoversScoped(ino, Write, Entries) {
-		own = 1
-	}
-	return p != nil && p.wants[Write]+p.wants[Own] > own
-}
-
 // GrantSearch gives a session a search lease on a directory, if nobody has to wait for that. It
 // reports whether the session has one, or more.
 func (t *Table) GrantSearch(id proto.SessionID, dir proto.InodeID) bool {

@@ -30,7 +30,7 @@ func TestOnlyChangesOfEntriesSpareASearchLease(t *testing.T) {
 	if len(answers(x, 1)) != 0 || len(answers(x, 2)) != 1 || !c.IsGranted() {
 		t.Fatal("a change of entries must recall the shared lease alone")
 	}
-	if !x.GrantSearch(2, 7) || x.Grant(1, 7, Shared) != None || !x.IsChanging(7, &Claim{}) || x.IsChanging(7, c) {
+	if !x.GrantSearch(2, 7) || x.Grant(1, 7, Shared) != None {
 		t.Error("during that change, search leases alone may be granted")
 	}
 	x.Release(c)

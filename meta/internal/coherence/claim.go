@@ -125,6 +125,17 @@ func (c *Claim) AdmitWrite(ctx context.Context, check Check) error {
 	return c.admit(ctx, leases.Write, check)
 }
 
+// StillAdmitted reports whether check still passes, and covers the inodes that were admitted. It
+// does not wait.
+func (c *Claim) StillAdmitted(check Check) (ok bool) {
+	admitted, count := c.inodes, c.count
+	c.leases.cfg.Store.Read(func(st *state.State) {
+		c.count, c.st = 0, st
+		ok = check(st) == proto.OK && slices.Equal(c.covered(), admitted[:count])
+	})
+	return ok
+}
+
 // Acquire runs check, which covers one inode, and recalls whatever prevents a lease on it.
 func (c *Claim) Acquire(ctx context.Context, exclusive bool, check Check) error {
 	c.NeedLength = true
@@ -327,9 +338,7 @@ func (c *Claim) grant(t *leases.Table) {
 			grantable(ino) && t.GrantSearch(id, ino):
 			g = cmp.Or(g, &pb.Grants{Recalls: t.Sent(id)})
 			g.Search = append(g.Search, uint64(ino))
-			// Whoever removes or replaces an entry recalls the inode that it names, unless that request
-			// was admitted before the entry came to be.
-			g.Entry = g.Entry || ino == c.EntryIn && !t.IsChanging(ino, &c.queued)
+			g.Entry = g.Entry || ino == c.EntryIn // whoever removes or replaces it recalls its inode
 		}
 	}
 	pages := []*pb.Entries{c.Listing.Entries}

@@ -1,4 +1,4 @@
-package chunklock
+package syncx
 
 import (
 	"context"
@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-func TestLockExcludesPerChunk(t *testing.T) {
+func TestLockExcludesPerKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var table Table
+		var table LockTable[int]
 		unlock, _ := table.TryLock(1)
 		if _, ok := table.TryLock(1); ok {
 			t.Fatal("locked twice")
 		}
 		if _, ok := table.TryLock(2); !ok {
-			t.Fatal("another chunk is locked too")
+			t.Fatal("another key is locked too")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := table.Lock(ctx, 1); err != context.DeadlineExceeded {
-			t.Fatalf("Lock of a held chunk: %v", err)
+			t.Fatalf("Lock of a held key: %v", err)
 		}
 		began := time.Now()
 		time.AfterFunc(time.Second, unlock)
