@@ -376,6 +376,24 @@ func TestLoneMasterIsChosenDespiteASilentAddress(t *testing.T) {
 	})
 }
 
+func TestListOfTwoClustersIsRefused(t *testing.T) {
+	simulate(t, func(t *testing.T, n *network) {
+		n.group()
+		x := n.start("x")
+		c := n.dial("", "b,x")
+		if c.Err() == nil {
+			t.Fatal("routed before an address outside the group has answered")
+		}
+		x.show(&pb.MasterView{Cluster: "theirs", Serving: true, Epoch: 99, Address: "x", Addresses: []string{"x", "y"}})
+		expectRefusal(t, c, proto.WrongCluster, "b belongs to cluster ours, but x to cluster theirs")
+		expectRoute(t, n.dial("ours", "b,x"), "a")
+
+		x.show(&pb.MasterView{Cluster: "theirs", Serving: true, Address: "x"})
+		n.start("lone").leads(1)
+		expectRefusal(t, n.dial("", "lone,x"), proto.WrongCluster, "list the masters of one cluster")
+	})
+}
+
 func TestWrongAddresses(t *testing.T) {
 	simulate(t, func(t *testing.T, n *network) {
 		a, _, _ := n.group()

@@ -2,6 +2,7 @@ package leader
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,15 +22,18 @@ func (c *Conn) update(change func()) {
 	if c.ctx.Err() != nil {
 		return
 	}
-	leader := c.choose()
+	var leader *member
+	refusal := c.ambiguity()
+	if refusal == nil {
+		leader = c.choose()
+	}
 	if leader != nil && c.cluster == "" {
 		c.cluster = leader.view.Cluster
 	}
 	c.met = c.met || slices.ContainsFunc(c.members, c.trusts)
 	dropped := c.learn(leader)
 
-	var refusal error
-	if leader == nil {
+	if leader == nil && refusal == nil {
 		leader, refusal = c.fallback()
 	}
 	if old := c.route.Load(); old.member != leader || (old.refusal == nil) != (refusal == nil) {
@@ -59,6 +63,35 @@ func (m *member) inGroup() bool {
 	return slices.ContainsFunc(m.view.GetAddresses(), func(a string) bool { return a != m.view.Address })
 }
 
+// ambiguity refuses a list that leads to two clusters, unless the caller knows its own. A lone master
+// does not count beside a group, because it may be a member that was wiped.
+func (c *Conn) ambiguity() error {
+	if c.cluster != "" {
+		return nil
+	}
+	anyGroup := slices.ContainsFunc(c.members, (*member).inGroup)
+	var first *member
+	for _, m := range c.members {
+		switch {
+		case m.view.GetCluster() == "" || m.inGroup() != anyGroup:
+		case first == nil:
+			first = m
+		case m.view.Cluster != first.view.Cluster:
+			return proto.E(proto.WrongCluster, "connect to master", c.given, fmt.Sprintf(
+				"%s belongs to cluster %s, but %s to cluster %s; list the masters of one cluster",
+				printable(first.address), printable(first.view.Cluster), printable(m.address), printable(m.view.Cluster)))
+		}
+	}
+	return nil
+}
+
+// awaitsOutsider reports whether a given address that m does not list may yet reveal another cluster.
+func (c *Conn) awaitsOutsider(m *member) bool {
+	return c.cluster == "" && !c.discovered && slices.ContainsFunc(c.members, func(other *member) bool {
+		return other.given && !other.tried && !slices.Contains(m.view.Addresses, other.address)
+	})
+}
+
 // choose returns the member that serves with the highest epoch, or nil.
 func (c *Conn) choose() (best *member) {
 	// A master that has lost its disk may come back as a new cluster of one. So a lone master of an
@@ -69,7 +102,7 @@ func (c *Conn) choose() (best *member) {
 	})
 	current := c.route.Load().member
 	for _, m := range c.members {
-		if !c.trusts(m) || !m.view.Serving {
+		if !c.trusts(m) || !m.view.Serving || c.awaitsOutsider(m) {
 			continue
 		}
 		vouches := func(other *member) bool { return other.inGroup() && other.view.Cluster == m.view.Cluster }
