@@ -20,9 +20,11 @@ import (
 
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/peer"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
+	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -229,6 +231,27 @@ func TestWipedMasterStepsAsideAndIsReplaced(t *testing.T) {
 		g.start(Config{Advertise: "m3:1", Join: "m3:1,m2:1"})
 		g.wantRoles("m3:1", threeMasters)
 	})
+}
+
+func TestRunningMasterNoticesThatItWasWiped(t *testing.T) {
+	for _, count := range []int{1, 3} {
+		withMasters(t, count, func(g *masters) {
+			m := g.running["m1:1"]
+			for _, entry := range must[[]fs.DirEntry](g.t)(m.cfg.FS.ReadDir("/master")) {
+				if err := m.cfg.FS.Remove("/master/" + entry.Name()); err != nil {
+					g.t.Fatal(err)
+				}
+			}
+			if _, err := m.store.Propose(&state.Make{Parent: proto.RootInode, Name: []byte("file"), Mode: posix.TypeRegular}); err != nil {
+				g.t.Fatal(err)
+			}
+			time.Sleep(2 * time.Second)
+			list, _ := m.List(g.t.Context(), nil)
+			if own := list.Masters[0]; !strings.Contains(own.Fault, "log was deleted") || (own.Role == "leader") != (count == 1) {
+				g.t.Errorf("in a group of %d: %v", count, own)
+			}
+		})
+	}
 }
 
 func TestFollowerTakesScheduledBackups(t *testing.T) {

@@ -1,6 +1,8 @@
 package wal
 
 import (
+	"errors"
+	"io/fs"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
@@ -132,9 +134,21 @@ func (g *Group) writeRecords(records []consensus.Record) error {
 	if err := g.watchDisk(func() error { return g.log.append(g.log.buffer, last) }); err != nil {
 		return err
 	}
+	g.noticeDeletion()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.status.LastIndex = last
 	g.status.Batches++
 	return nil
+}
+
+const deletedFault = "its log was deleted; take a backup, then replace or restore this master"
+
+// noticeDeletion reports a log whose file is gone, although writes to it still succeed. The member
+// keeps running, because its memory may hold the last copy of the state.
+func (g *Group) noticeDeletion() {
+	if _, err := g.opts.FS.Stat(g.log.path); errors.Is(err, fs.ErrNotExist) && !g.deleted.Swap(true) {
+		g.opts.Logger.Error("this master is faulty: "+deletedFault, "file", g.log.path)
+		g.node.ReportFault(deletedFault)
+	}
 }

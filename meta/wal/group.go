@@ -66,6 +66,7 @@ type Group struct {
 	applied     atomic.Uint64               // index; set before the record is answered
 	busySince   atomic.Pointer[time.Time]   // nil unless the appender is waiting for the disk
 	savingSince atomic.Pointer[time.Time]   // likewise for the member file
+	deleted     atomic.Bool                 // the log's file has lost its name
 
 	mu      sync.Mutex // protects the fields below
 	status  Status     // less applied and what segmentLog knows
@@ -173,6 +174,9 @@ func (g *Group) tickAll() {
 }
 
 func (g *Group) fault() string {
+	if g.deleted.Load() {
+		return deletedFault
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.status.Full != nil {

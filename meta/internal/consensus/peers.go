@@ -161,6 +161,13 @@ func (n *Node) report(update func(*pb.MemberReport)) {
 	}
 }
 
+// ReportFault shows a fault at once, also in a group of one, which has no Tick.
+func (n *Node) ReportFault(fault string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.report(func(r *pb.MemberReport) { r.Fault = fault })
+}
+
 // SetWebAddress tells the other members where this one serves its web page.
 func (n *Node) SetWebAddress(address string) {
 	n.mu.Lock()
