@@ -56,7 +56,7 @@ func prepareMember(cfg *Config, source *auth.Source) error {
 	}
 	if err := wal.CheckEmpty(cfg.FS, cfg.Dir); proto.KindOf(err) == proto.Exists {
 		return proto.E(proto.Exists, "join", cfg.Join, fmt.Sprintf(
-			"%s is not empty and may hold another cluster; a master joins with an empty directory", cfg.Dir))
+			"%s is not empty and may hold another cluster; a master joins with an empty directory, and starts on a restored one without --join", cfg.Dir))
 	}
 	return wal.Join(cfg.FS, cfg.Dir, func() (wal.Identity, consensus.Membership, error) { return askToJoin(cfg, conn) })
 }
@@ -129,7 +129,9 @@ func sendJoin(cfg *Config, conn *leader.Conn, req *pb.JoinMasterRequest) (*pb.Jo
 			}
 		}
 		if delays.Wait(ctx) != nil {
-			return nil, proto.E(proto.Unavailable, "", "", fmt.Sprintf("no leader answered in %v; check that this is the address of a running master (%s)", joinTimeout, proto.ToFailure(last).Detail))
+			return nil, proto.E(proto.Unavailable, "", "", fmt.Sprintf(
+				"no leader answered in %v; check that this is the address of a running master, or use 'distrifs restore' if a majority is lost for good (%s)",
+				joinTimeout, proto.ToFailure(last).Detail))
 		}
 	}
 }

@@ -12,10 +12,12 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -44,6 +46,9 @@ distrifs backup --json /backups/monday.backup`,
 			if err != nil {
 				return err
 			}
+			if isOnDistriFS(args[0]) {
+				fmt.Fprintln(os.Stderr, "warning: the backup is stored on DistriFS, and cannot be read while that cluster is down; copy it elsewhere")
+			}
 			if *asJSON {
 				return json.NewEncoder(os.Stdout).Encode(map[string]any{
 					"file": args[0], "bytes": info.Size, "cluster": info.Cluster.String(),
@@ -55,6 +60,16 @@ distrifs backup --json /backups/monday.backup`,
 		})
 	})
 	return c
+}
+
+func isOnDistriFS(path string) bool {
+	var stat unix.Stat_t
+	if unix.Stat(path, &stat) != nil {
+		return false
+	}
+	table, _ := mounts.Read() // only a warning depends on it
+	m, _ := table.Of(fmt.Sprintf("%d:%d", unix.Major(stat.Dev), unix.Minor(stat.Dev)))
+	return m.Type == mountType
 }
 
 func describeBackup(info backup.Info) string {

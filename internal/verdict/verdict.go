@@ -115,7 +115,7 @@ func (j *judge) service() {
 	}
 	if pending := j.Restore.GetPending(); pending != "" {
 		j.add(Critical, "restore_pending", "A restore has not finished: "+pending,
-			"Start the chunkservers that it waits for, or give them up with 'distrifs write-off'.")
+			"Start the chunkservers that it waits for. If they run, their logs say why they do not report. Give up lost ones with 'distrifs write-off'.")
 	}
 	if j.LogFault != "" {
 		j.add(Critical, "log_fault", "The master accepts no changes: "+j.LogFault, "Free space on the master's disk; it then resumes by itself.")

@@ -39,6 +39,9 @@ func TestRestoreRunbook(t *testing.T) {
 	await(filepath.Join(scheduled, "distrifs-"), "status")
 	c.Shell(m.Path, "seq 400000 >kept && echo doomed >doomed && sync kept doomed .")
 
+	run(true, "stored on DistriFS", "backup", filepath.Join(m.Path, "inside.backup"))
+	c.Shell(m.Path, "rm inside.backup && sync .")
+
 	var saved struct{ Bytes int64 }
 	err := json.Unmarshal([]byte(run(true, `"cluster"`, "backup", "--json", file)), &saved)
 	if stat, statErr := os.Stat(file); err != nil || statErr != nil || stat.Mode() != 0o600 || stat.Size() != saved.Bytes {

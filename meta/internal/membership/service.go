@@ -183,7 +183,7 @@ func (s *Service) remove(view consensus.View, member consensus.Member) error {
 	case len(voters) == 0:
 		return proto.E(proto.Busy, "", "", "it is the only master that votes")
 	case !member.Learner && 2*len(missing) >= len(voters):
-		return proto.E(proto.Busy, "", "", fmt.Sprintf("the remaining %d masters would have no quorum without %s; repair or remove that first",
+		return proto.E(proto.Busy, "", "", fmt.Sprintf("the remaining %d masters would have no quorum without %s; repair or remove those first",
 			len(voters), strings.Join(missing, ", ")))
 	case member.ID != view.Self:
 		return s.commit(next, member, "a master has been removed")

@@ -178,7 +178,7 @@ func (r *Reconciler) Status() *pb.RestoreStatus {
 	if status.Waiting = r.waiting(); len(status.Waiting) > 0 {
 		named := strings.Trim(fmt.Sprint(status.Waiting[:min(len(status.Waiting), maxNamedNodes)]), "[]")
 		status.Pending = "the master was restored from a backup and waits for these chunkservers: " + named +
-			"; start them, or use 'distrifs write-off' for those that are gone"
+			"; start them with this master's address, or use 'distrifs write-off' for those that are gone"
 	}
 	return status
 }
