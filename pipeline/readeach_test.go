@@ -66,9 +66,10 @@ func TestReadEachOfABrokenConnection(t *testing.T) {
 		cancel() // most do not fit into the window
 		c.client.Close()
 	}()
-	_, errs, calls := eachOf(ctx, c.client, list, sizes...)
+	data, errs, calls := eachOf(ctx, c.client, list, sizes...)
 	for k := range list {
-		if calls[k] != 1 || errs[k] == nil {
+		overtook := k == 1 && bytes.Equal(data[k], pattern(1, 10)) // reads are served concurrently
+		if calls[k] != 1 || errs[k] == nil && !overtook {
 			t.Errorf("request %d: %d calls of done, %v", k, calls[k], errs[k])
 		}
 	}
