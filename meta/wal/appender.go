@@ -144,8 +144,8 @@ func (g *Group) writeRecords(records []consensus.Record) error {
 
 const deletedFault = "its log was deleted; take a backup, then replace or restore this master"
 
-// noticeDeletion reports a log whose file is gone, although writes to it still succeed. The member
-// keeps running, because its memory may hold the last copy of the state.
+// noticeDeletion reports a log whose file is gone, although writes to it still succeed. It does not
+// fail the log, because the memory of a sole master then holds the last copy of the state.
 func (g *Group) noticeDeletion() {
 	if _, err := g.opts.FS.Stat(g.log.path); errors.Is(err, fs.ErrNotExist) && !g.deleted.Swap(true) {
 		g.opts.Logger.Error("this master is faulty: "+deletedFault, "file", g.log.path)
