@@ -162,7 +162,10 @@ func (s *sessionService) reclaimInode(ctx context.Context, r *request, t *sessio
 	case err != nil:
 		return err
 	case leased && !s.leases.Owns(r.Session.ID, [4]proto.InodeID{ino}):
-		return r.Fail(proto.Stale, "the master cannot grant a lease on it")
+		if s.leases.AtLimit(r.Session.ID) { // waiting would not help: a recovery keeps what it has reclaimed
+			return r.Fail(proto.Stale, "the master cannot grant a lease on it")
+		}
+		return r.Fail(proto.Unavailable, "the master grants no lease on it at present; try again")
 	}
 	locked, kind := s.locks.IsLocked(r.Session, ino)
 	if locked && req.Locked {

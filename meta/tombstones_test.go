@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -31,5 +32,27 @@ func TestUncommittedWorkIsKeptForTheReclaimTime(t *testing.T) {
 		c.crash(1)
 		check(2*time.Minute, 2, 1)
 		check(2*time.Minute, 0, 0)
+	})
+}
+
+// Creating an export or setting a policy pauses all grants. A refusal would discard the client's data.
+func TestReclaimOutlastsAPauseOfGrants(t *testing.T) {
+	inCluster(t, 3, withLeases, func(c *cluster) {
+		a := c.holder()
+		f := a.file("f")
+		a.vanish()
+		time.Sleep(2 * time.Minute)
+		b := c.holder()
+		defer b.vanish()
+		reclaim := func() error {
+			_, err := pb.NewRecoveryClient(c.conn).Reclaim(c.t.Context(), &pb.ReclaimRequest{
+				Caller: b.asks(), Expired: a.welcome.Session, Inode: f.Attr.Inode, Change: f.Attr.Change,
+			})
+			return err
+		}
+		resume := must[func()](c.t)(c.master.term.leases.RevokeAll(c.t.Context(), "test"))
+		wantKind(c.t, reclaim(), proto.Unavailable)
+		resume()
+		wantKind(c.t, reclaim(), proto.OK)
 	})
 }

@@ -143,6 +143,12 @@ func (t *Table) grant(a *account, ino proto.InodeID, mode Mode, limits Limits, c
 	return mode
 }
 
+// AtLimit reports whether a session, or all together, hold as many leases as they may.
+func (t *Table) AtLimit(id proto.SessionID) bool {
+	a := t.accounts[id]
+	return t.held >= t.limits.Held || a != nil && a.held >= t.limits.HeldBySession
+}
+
 // room tells whether one more lease may be granted, and asks for some back if not.
 func (t *Table) room(a *account, limits Limits) bool {
 	if a.held >= limits.HeldBySession {

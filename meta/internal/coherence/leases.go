@@ -164,6 +164,13 @@ func (l *Leases) Owns(id proto.SessionID, inodes [4]proto.InodeID) bool {
 	return true
 }
 
+// AtLimit reports whether a session, or all together, hold as many leases as they may.
+func (l *Leases) AtLimit(id proto.SessionID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.table.AtLimit(id)
+}
+
 // HoldsChunks reports whether a session holds a chunk lease on a file.
 func (l *Leases) HoldsChunks(id proto.SessionID, ino proto.InodeID) bool {
 	l.mu.Lock()
