@@ -115,9 +115,12 @@ type creator struct {
 var createdContent = content{{100, 1}}
 
 func (c *cluster) newCreator(m *mount) (*creator, error) {
-	name := c.uniqueName("dir")
-	dir, err := m.client.Mkdir(context.Background(), root, proto.RootInode, name, 0o777)
-	files := &creator{cluster: c, mount: m, name: name, dir: dir.Inode}
+	files := &creator{cluster: c, mount: m, name: c.uniqueName("dir")}
+	err := c.withSpace(func() error { // another fault may have filled the disk already
+		dir, err := m.client.Mkdir(context.Background(), root, proto.RootInode, files.name, 0o777)
+		files.dir = dir.Inode
+		return err
+	})
 	for i := 0; err == nil && i < 5; i++ { // the first creations go to the master
 		err = files.create()
 	}
