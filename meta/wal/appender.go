@@ -131,10 +131,13 @@ func (g *Group) writeRecords(records []consensus.Record) error {
 		}
 	}
 	g.admitted = 0
-	if err := g.watchDisk(func() error { return g.log.append(g.log.buffer, last) }); err != nil {
+	err := g.watchDisk(func() error {
+		defer g.noticeDeletion() // its stat can hang too
+		return g.log.append(g.log.buffer, last)
+	})
+	if err != nil {
 		return err
 	}
-	g.noticeDeletion()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.status.LastIndex = last
