@@ -222,6 +222,24 @@ func TestBadJoinChangesNothing(t *testing.T) {
 	})
 }
 
+func TestJoinEndsWithItsContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stopped, began, fsys := errors.New("stopped"), time.Now(), disk.NewMem()
+		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, stopped)
+		defer cancel()
+		_, err := OpenContext(ctx, Config{
+			FS: fsys, Dir: "/master", Advertise: "m2:1", Join: "m1:1",
+			Dial: func(context.Context, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED },
+		})
+		if !errors.Is(err, stopped) || time.Since(began) != time.Second {
+			t.Errorf("got %v after %v", err, time.Since(began))
+		}
+		if _, err := fsys.Stat("/master"); !errors.Is(err, fs.ErrNotExist) {
+			t.Error("the interrupted join left a directory")
+		}
+	})
+}
+
 func TestWipedMasterStepsAsideAndIsReplaced(t *testing.T) {
 	withMasters(t, 3, func(g *masters) {
 		g.stop("m3:1")

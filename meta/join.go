@@ -30,7 +30,7 @@ const (
 
 // prepareMember makes an empty directory a member's if the configuration asks to join, and checks
 // the configuration against an existing member's. It changes nothing if it fails.
-func prepareMember(cfg *Config, source *auth.Source) error {
+func prepareMember(ctx context.Context, cfg *Config, source *auth.Source) error {
 	id, address, err := wal.ReadIdentity(cfg.FS, cfg.Dir)
 	switch {
 	case err != nil:
@@ -58,7 +58,7 @@ func prepareMember(cfg *Config, source *auth.Source) error {
 		return proto.E(proto.Exists, "join", cfg.Join, fmt.Sprintf(
 			"%s is not empty and may hold another cluster; a master joins with an empty directory, and starts on a restored one without --join", cfg.Dir))
 	}
-	return wal.Join(cfg.FS, cfg.Dir, func() (wal.Identity, consensus.Membership, error) { return askToJoin(cfg, conn) })
+	return wal.Join(cfg.FS, cfg.Dir, func() (wal.Identity, consensus.Membership, error) { return askToJoin(ctx, cfg, conn) })
 }
 
 // isElsewhere reports whether an address has an IP address that no local interface has.
@@ -82,16 +82,19 @@ func checkSameCluster(cfg *Config, conn *leader.Conn, own proto.ClusterID) error
 		"that is cluster %q, but %s belongs to cluster %v; omit --join, or use an empty directory", reply.Cluster, cfg.Dir, own))
 }
 
-func askToJoin(cfg *Config, conn *leader.Conn) (id wal.Identity, members consensus.Membership, err error) {
+func askToJoin(ctx context.Context, cfg *Config, conn *leader.Conn) (id wal.Identity, members consensus.Membership, err error) {
 	for id.Self <= consensus.Founder || !consensus.ValidID(id.Self) {
 		var random [8]byte
 		_, _ = rand.Read(random[:]) // it never fails
 		id.Self = binary.LittleEndian.Uint64(random[:])
 	}
-	reply, err := sendJoin(cfg, conn, &pb.JoinMasterRequest{
+	reply, err := sendJoin(ctx, cfg, conn, &pb.JoinMasterRequest{
 		Member: id.Self, Address: cfg.Advertise, Levels: proto.SupportedLevels().Wire(),
 		ChunkSize: cfg.ChunkSize, Replicas: cfg.Replicas, MinReplicas: cfg.MinReplicas,
 	})
+	if err != nil && ctx.Err() != nil {
+		return id, members, context.Cause(ctx)
+	}
 	if err != nil {
 		failure := proto.ToFailure(err)
 		if proto.KindOf(err) == proto.NotSupported && failure.Op == "" {
@@ -112,8 +115,8 @@ func askToJoin(cfg *Config, conn *leader.Conn) (id wal.Identity, members consens
 }
 
 // sendJoin repeats the request while there is no leader.
-func sendJoin(cfg *Config, conn *leader.Conn, req *pb.JoinMasterRequest) (*pb.JoinMasterReply, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), joinTimeout)
+func sendJoin(ctx context.Context, cfg *Config, conn *leader.Conn, req *pb.JoinMasterRequest) (*pb.JoinMasterReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	var last error
 	for delays := backoff.Reconnect.Start(); ; {

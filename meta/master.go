@@ -75,7 +75,11 @@ var ErrRemoved error = consensus.ErrRemoved
 // Errors are *proto.Error: InUse if another process has the directory, Damaged or NewerFormat if
 // it cannot be read, and Invalid if the configuration is wrong or contradicts the stored one. The
 // directory of a former member gives a *wal.Retired.
-func Open(cfg Config) (*Master, error) {
+func Open(cfg Config) (*Master, error) { return OpenContext(context.Background(), cfg) }
+
+// OpenContext is Open, except that waiting to join a group ends with ctx and returns its cause. The
+// context has no effect on recovery or on the running master.
+func OpenContext(ctx context.Context, cfg Config) (*Master, error) {
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
@@ -87,7 +91,7 @@ func Open(cfg Config) (*Master, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := prepareMember(&cfg, source); err != nil {
+	if err := prepareMember(ctx, &cfg, source); err != nil {
 		return nil, err
 	}
 	m := &Master{cfg: cfg, source: source, metrics: newInstruments(cfg.Metrics), tasks: task.NewGroup(), termChanged: make(chan struct{})}

@@ -168,7 +168,11 @@ func (o *options) run(ctx context.Context) error {
 	}
 	config := o.config(log)
 	config.Metrics = endpoints.Registry()
-	master, err := meta.Open(config)
+	master, err := meta.OpenContext(ctx, config)
+	if errors.Is(err, cli.ErrInterrupted) {
+		log.Info("stopped before joining")
+		return listener.Close()
+	}
 	if err != nil {
 		return errors.Join(err, listener.Close()) // what is beside it ends with the process
 	}
