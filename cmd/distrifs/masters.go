@@ -300,6 +300,10 @@ func printMasters(w io.Writer, masters []*pb.MasterStatus) error {
 		if m.Fault != "" {
 			fmt.Fprintf(w, "master %s: %s\n", printable(m.Address), printable(m.Fault))
 		}
+		if m.Role == "learner" && !m.Reachable {
+			fmt.Fprintf(w, "master %s: it cannot catch up; check that it runs and that the others reach this address (--listen, --advertise)\n",
+				printable(m.Address))
+		}
 	}
 	return nil
 }

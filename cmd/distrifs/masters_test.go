@@ -89,6 +89,16 @@ func TestRemoveMasterRepeats(t *testing.T) {
 	}
 }
 
+func TestUnreachableLearnerGetsAdvice(t *testing.T) {
+	var out strings.Builder
+	err := printMasters(&out, []*pb.MasterStatus{
+		{Address: "a:1", Role: "follower"}, {Address: "b:1", Role: "learner", Reachable: true}, {Address: "c:1", Role: "learner"},
+	})
+	if text := out.String(); err != nil || strings.Count(text, "--advertise") != 1 || !strings.Contains(text, "master c:1: it cannot catch up") {
+		t.Errorf("printed %s (%v)", text, err)
+	}
+}
+
 func TestMastersWithoutALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn := (&scriptedGroup{noLeader: "no quorum"}).dial(t)
