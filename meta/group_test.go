@@ -331,6 +331,33 @@ func TestRestoreDoesNotDisplaceAWorkingGroup(t *testing.T) {
 	})
 }
 
+// A deposed leader has the longest log, but lacks acknowledged records.
+func TestEpochRanksTheDirectoriesOfSurvivors(t *testing.T) {
+	withMasters(t, 3, func(g *masters) {
+		second, third := g.stop("m2:1"), g.stop("m3:1")
+		var proposals sync.WaitGroup
+		leading, _ := g.running["m1:1"].currentTerm()
+		for range 50 {
+			proposals.Go(func() { _, _ = leading.store.Propose(&state.OpenSession{Client: "never acknowledged"}) })
+		}
+		time.Sleep(5 * time.Second)
+		first := g.stop("m1:1")
+		proposals.Wait()
+		g.start(Config{Advertise: "m2:1", FS: second})
+		g.start(Config{Advertise: "m3:1", FS: third})
+		time.Sleep(5 * time.Second)
+
+		deposed, err1 := backup.Inspect(first, "/master")
+		current, err2 := backup.Inspect(g.stop("m2:1"), "/master")
+		if err := errors.Join(err1, err2); err != nil {
+			t.Fatal(err)
+		}
+		if deposed.Index <= current.Index || deposed.Epoch.Start() >= current.Epoch.Start() {
+			t.Errorf("the deposed leader has %+v, and a current member %+v", deposed, current)
+		}
+	})
+}
+
 func TestDirectoryOfAnotherHostIsRefused(t *testing.T) {
 	withMasters(t, 1, func(g *masters) {
 		g.start(Config{Advertise: "192.0.2.1:1", Join: "m1:1"})

@@ -74,6 +74,9 @@ func isOnDistriFS(path string) bool {
 
 func describeBackup(info backup.Info) string {
 	text := fmt.Sprintf("cluster %v at log record %s", info.Cluster, count(info.Index))
+	if info.Epoch != 0 {
+		text += fmt.Sprintf(" of start #%d", info.Epoch.Start())
+	}
 	if !info.Taken.IsZero() {
 		text += ", taken " + info.Taken.Format(time.DateTime)
 	}
@@ -92,7 +95,8 @@ func restoreCommand() *cobra.Command {
 		Short: "Create a master directory from a backup",
 		Args:  cli.Args(1, 1),
 		Long: `Create a master's directory from SOURCE, which is a backup or a copy of a master's directory.
-SOURCE is not changed and no server is contacted, so this also tests a backup.
+SOURCE is not changed and no server is contacted, so this also tests a backup. The newest
+of several sources is the one with the highest start number, and then the highest log record.
 
 Then stop the old master and all mounts, and start a master on NEWDIR at the same address.
 That LOSES all metadata changes made after SOURCE. The master serves once every chunkserver

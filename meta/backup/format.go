@@ -44,7 +44,13 @@ type Info struct {
 	Index   uint64    // of the last log record that it includes
 	Taken   time.Time // zero for a master's directory
 	Size    int64     // in bytes; likewise
-	Secure  bool      // the cluster has identities; only Inspect and Restore find that out
+
+	// Only Inspect and Restore set the fields below.
+
+	Secure bool // the cluster has identities
+	// Epoch is the last one that the source includes. Of two masters' directories, the newer has the
+	// higher Epoch.Start, or the same and the higher Index.
+	Epoch proto.Epoch
 }
 
 // Write streams a backup of a snapshot, which the caller still has to release.

@@ -84,6 +84,7 @@ func GroupSize(fsys disk.FS, dir string) (int, error) { return wal.GroupSize(fsy
 func readSource(fsys disk.FS, source string) (*state.State, Info, error) {
 	st, info, err := loadSource(fsys, source)
 	if err == nil {
+		info.Epoch = st.Config().Epoch
 		for range st.Records().All() {
 			info.Secure = true
 			break
