@@ -135,7 +135,7 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 		return &File{c: c, h: h}, nil
 	}
 	// A new file gets its first chunk with the reply, so a small one costs only create and commit.
-	ticket, mutation := c.sessions.Ticket(), c.cache.BeginEntryMutation(key)
+	ticket, mutation := c.sessions.Ticket(ctx), c.cache.BeginEntryMutation(key)
 	reply, on, err := session.Mutate(ctx, c.sessions, cred, "create", wire.EntryName(parent, name), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
 		return c.master.Create(ctx, &pb.CreateRequest{
 			Caller: who, Parent: uint64(parent), Name: []byte(name), Mode: mode, Exclusive: flags&syscall.O_EXCL != 0,
@@ -175,7 +175,7 @@ func (c *Client) CreateInode(ctx context.Context, cred Cred, parent proto.InodeI
 // It is deleted when it is closed, unless Link has given it a name.
 func (c *Client) CreateUnnamed(ctx context.Context, cred Cred, parent proto.InodeID, mode, flags uint32) (*File, error) {
 	cred = c.effective(cred)
-	ticket, began := c.sessions.Ticket(), c.cache.Begin()
+	ticket, began := c.sessions.Ticket(ctx), c.cache.Begin()
 	reply, on, err := session.Mutate(ctx, c.sessions, cred, "create", "an unnamed file in "+wire.InodeName(parent), func(ctx context.Context, who *pb.Caller) (*pb.CreateReply, error) {
 		return c.master.CreateUnnamed(ctx, &pb.CreateUnnamedRequest{Caller: who, Parent: uint64(parent), Mode: mode, Flags: hostflags.ToWire(flags)})
 	})

@@ -201,7 +201,7 @@ func (m *Manager) request(ctx context.Context, ino proto.InodeID, l fstypes.Lock
 		if err := delegator.HandOverLocks(ctx, ino); err != nil {
 			return nil, err
 		}
-		hellos, before := sessions.Ticket(), m.cfg.Table.begin(ino, l)
+		hellos, before := sessions.Ticket(ctx), m.cfg.Table.begin(ino, l)
 		reply, s, err := session.Mutate(ctx, sessions, fstypes.Cred{}, "lock", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.SetLockReply, error) {
 			return sessions.Master().SetLock(ctx, &pb.SetLockRequest{Caller: who, Lock: toWire(ino, l), Wait: wait, Ticket: ticket, Keep: offer.Lease != nil})
 		})
@@ -217,7 +217,7 @@ func (m *Manager) request(ctx context.Context, ino proto.InodeID, l fstypes.Lock
 			continue
 		}
 		sessions.WhileCurrent(s, func() { m.cfg.Table.record(ino, l, reply.Queued, nil) })
-		if !s.Expired() && hellos == sessions.Ticket() {
+		if !s.Expired() && !sessions.Overlaps(hellos) {
 			return reply, nil
 		}
 		sessions.WhileCurrent(s, func() { m.cfg.Table.undo(ino, l, before) })

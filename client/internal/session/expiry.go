@@ -88,7 +88,8 @@ func (m *Manager) Reclaim(ctx context.Context, s *Session, req *pb.ReclaimReques
 	req.Caller = s.caller(fstypes.Cred{})
 	ino := proto.InodeID(req.Inode)
 	for delays := retry.Backoff(); ; {
-		ticket := m.beginReclaim(s, ino)
+		ticket := m.Ticket(ctx)
+		m.beginReclaim(s, ino)
 		attempt, cancel := context.WithTimeout(ctx, AttemptTimeout)
 		reply, err := pb.NewRecoveryClient(m.cfg.Conn).Reclaim(attempt, req)
 		cancel()
@@ -105,7 +106,7 @@ func (m *Manager) Reclaim(ctx context.Context, s *Session, req *pb.ReclaimReques
 }
 
 // beginReclaim precedes the request, because a recall may overtake the reply.
-func (m *Manager) beginReclaim(s *Session, ino proto.InodeID) Ticket {
+func (m *Manager) beginReclaim(s *Session, ino proto.InodeID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if s.reclaimed.granted == nil {
@@ -114,7 +115,6 @@ func (m *Manager) beginReclaim(s *Session, ino proto.InodeID) Ticket {
 	if ino != 0 {
 		s.reclaimed.granted[ino] = false
 	}
-	return m.hellos
 }
 
 // endReclaim records a grant. It returns false if a Hello that lacks it was sent meanwhile.

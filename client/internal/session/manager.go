@@ -96,6 +96,8 @@ type Manager struct {
 	welcomes  uint64        // Hellos answered
 	ended     uint64        // sessions that have expired
 
+	helloAnswered chan struct{} // nil unless a Hello is in flight; also closed if its stream breaks
+
 	pingsAsked, pingsDone uint64 // calls of AwaitReturned, and those that an answer has covered
 
 	opens     map[proto.InodeID]uint32 // the counts that the master should have

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/distrifs/distrifs/client/clienttest"
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/session"
@@ -73,7 +75,7 @@ func TestCallsWaitForTheRecovery(t *testing.T) {
 
 func TestOpenThatOverlapsAHelloIsSentAgain(t *testing.T) {
 	run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, s *session.Session) {
-		ticket := m.Ticket()
+		ticket := m.Ticket(t.Context())
 		m.Resync()
 		time.Sleep(time.Second)
 		m.Opened(s, proto.RootInode, ticket)
@@ -84,6 +86,73 @@ func TestOpenThatOverlapsAHelloIsSentAgain(t *testing.T) {
 		m.Closed(proto.RootInode)
 		if n, err := m.Release(t.Context(), nil); n != 1 || err != nil || cluster.Opens(proto.RootInode) != 0 || len(m.OpenCounts()) != 0 {
 			t.Errorf("released %d: %v; left: %v", n, err, m.OpenCounts())
+		}
+	})
+}
+
+// slowHellos delays each Hello on its way to the master, and counts them.
+type slowHellos struct {
+	grpc.ClientStream
+	delay time.Duration
+	count *atomic.Int32
+}
+
+func (s slowHellos) SendMsg(message any) error {
+	if r, ok := message.(*pb.SessionRequest); ok && r.GetHello() != nil {
+		s.count.Add(1)
+		time.Sleep(s.delay)
+	}
+	return s.ClientStream.SendMsg(message)
+}
+
+func runWithSlowHellos(t *testing.T, delay time.Duration, test func(*testing.T, *clienttest.Cluster, *session.Manager, *atomic.Int32)) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, hellos := clienttest.New(t, clienttest.Options{}), new(atomic.Int32)
+		m := session.New(sessiontest.Config(t, cluster, grpc.WithChainStreamInterceptor(
+			func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+				stream, err := open(ctx, desc, conn, method, opts...)
+				return slowHellos{stream, delay, hellos}, err
+			})))
+		sessiontest.Run(t, m, session.Handler{})
+		test(t, cluster, m, hellos)
+	})
+}
+
+func TestCallsThatOvertakeAHelloStayCounted(t *testing.T) {
+	for _, delay := range []time.Duration{100 * time.Millisecond, 3 * time.Second} {
+		runWithSlowHellos(t, delay, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, _ *atomic.Int32) {
+			duringHello := func(want int, call func() error) {
+				m.Resync()
+				synctest.Wait()
+				err := call()
+				if time.Sleep(3 * delay); err != nil || cluster.Opens(proto.RootInode) != want {
+					t.Errorf("delay %v: the master counts %d opens, want %d (%v)", delay, cluster.Opens(proto.RootInode), want, err)
+				}
+			}
+			duringHello(1, func() error {
+				_, err := m.Open(t.Context(), fstypes.Cred{}, proto.RootInode, 0)
+				return err
+			})
+			duringHello(0, func() error {
+				m.Closed(proto.RootInode)
+				_, err := m.Release(t.Context(), nil)
+				return err
+			})
+		})
+	}
+}
+
+func TestSteadyOpensCauseNoFurtherHellos(t *testing.T) {
+	runWithSlowHellos(t, 100*time.Millisecond, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, hellos *atomic.Int32) {
+		m.Resync()
+		for range 100 {
+			time.Sleep(10 * time.Millisecond)
+			if _, err := m.Open(t.Context(), fstypes.Cred{}, proto.RootInode, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if hellos.Load() != 2 || cluster.Opens(proto.RootInode) != 100 {
+			t.Errorf("%d Hellos, and the master counts %d opens", hellos.Load(), cluster.Opens(proto.RootInode))
 		}
 	})
 }

@@ -21,23 +21,46 @@ const (
 
 	openLocations     = 16      // chunk locations that come with the reply to an open
 	maxDelegatedOpens = 1 << 16 // further opens go to the master
+
+	ticketWait = time.Second
 )
 
 // Ticket counts Hellos. A Hello replaces the master's open counts and locks, so it may undo a call
-// that it overlaps. Comparing tickets from before and after the call detects that.
+// that it overlaps. Such a call takes a ticket before it is sent, and checks it after the reply.
 type Ticket uint64
 
-// Ticket returns the number of Hellos so far.
-func (m *Manager) Ticket() Ticket {
+// overlapped differs from every count of Hellos.
+const overlapped = ^Ticket(0)
+
+// Ticket waits briefly for the answer to a Hello in flight, which a call could overtake. Without the
+// wait, a busy client would overlap every Hello and so never stop sending them.
+func (m *Manager) Ticket(ctx context.Context) Ticket {
+	m.mu.Lock()
+	ticket, answered := m.hellos, m.helloAnswered
+	m.mu.Unlock()
+	if answered == nil {
+		return ticket
+	}
+	select {
+	case <-answered:
+		return ticket
+	case <-time.After(ticketWait):
+	case <-ctx.Done():
+	}
+	return overlapped
+}
+
+// Overlaps reports whether a Hello may have undone a call that was sent with the ticket.
+func (m *Manager) Overlaps(ticket Ticket) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.hellos
+	return m.hellos != ticket
 }
 
 // Open has the master count an open with the host's flags of open(2). With O_TRUNC it also empties
 // the file.
 func (m *Manager) Open(ctx context.Context, cred fstypes.Cred, ino proto.InodeID, flags uint32) (*pb.OpenReply, error) {
-	ticket := m.Ticket()
+	ticket := m.Ticket(ctx)
 	send := func(ctx context.Context, who *pb.Caller) (*pb.OpenReply, error) {
 		return m.master.Open(ctx, &pb.OpenRequest{Caller: who, Inode: uint64(ino), Flags: hostflags.ToWire(flags), Locations: openLocations})
 	}
@@ -74,7 +97,7 @@ func (m *Manager) recount(s *Session, ticket Ticket, change func()) bool {
 // Reserve asks the master for inodes that local creates can use. They count as open until Closed
 // is called. It makes one attempt, and does not wait for the barrier.
 func (m *Manager) Reserve(ctx context.Context, request *pb.ReserveRequest) (*pb.ReserveReply, error) {
-	ticket, sent := m.Ticket(), boottime.Now()
+	ticket, sent := m.Ticket(ctx), boottime.Now()
 	s, err := m.Await(ctx, false)
 	if err != nil {
 		return nil, err
@@ -135,8 +158,9 @@ func (m *Manager) ReleaseDue() <-chan struct{} { return m.releases }
 // not overlap.
 func (m *Manager) Release(ctx context.Context, accessed []*pb.Access) (released int, err error) {
 	var batch []*pb.OpenCount
+	ticket := m.Ticket(ctx)
 	m.mu.Lock()
-	s, ticket := m.current, m.hellos
+	s := m.current
 	for ino, n := range m.closed { // empty if s is nil
 		if batch = append(batch, &pb.OpenCount{Inode: uint64(ino), Count: n}); len(batch) == ReleaseBatch {
 			break

@@ -206,8 +206,10 @@ func (s *stream) serve(ctx context.Context) (err error) {
 	if s.rpc, err = s.m.master.Session(ctx, grpc.WaitForReady(false)); err != nil {
 		return proto.FromStatus(err)
 	}
-	hello := s.hello()
+	exclusive, chunks := s.suspend()
 	s.Leases.AwaitInvalidation()
+	hello := s.hello(exclusive, chunks)
+	defer s.m.update(s.m.endHello)
 	s.helloSent = boottime.Now()
 	if err := s.send(&pb.SessionRequest{Request: &pb.SessionRequest_Hello{Hello: hello}}); err != nil {
 		return err
@@ -341,11 +343,23 @@ var softwareVersion = func() string {
 	return ""
 }()
 
-func (s *stream) hello() *pb.Hello {
+// suspend returns the leases that a Hello claims, and stops the use of the others.
+func (s *stream) suspend() (exclusive []uint64, chunks []*pb.ChunkLease) {
+	s.m.mu.Lock()
+	defer s.m.mu.Unlock()
+	if s.m.current == nil {
+		return nil, nil
+	}
+	return s.Leases.Suspend(), s.Leases.ChunkLeases()
+}
+
+// hello must be sent at once, because calls wait for its answer.
+func (s *stream) hello(exclusive []uint64, chunks []*pb.ChunkLease) *pb.Hello {
 	m := s.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.hellos++
+	m.helloAnswered = make(chan struct{})
 	hello := &pb.Hello{
 		Client: m.cfg.Name, Version: softwareVersion, Leases: m.cfg.Leases, Levels: proto.SupportedLevels().Wire(),
 		Cluster: m.cluster, Epoch: m.epoch, LogIndex: m.logIndex,
@@ -355,8 +369,8 @@ func (s *stream) hello() *pb.Hello {
 		for ino, count := range m.opens {
 			hello.Open = append(hello.Open, &pb.OpenCount{Inode: uint64(ino), Count: count})
 		}
-		hello.Exclusive = append(s.Leases.Suspend(), m.current.reclaimed.resume()...)
-		hello.ChunkLeases, hello.Locks = s.Leases.ChunkLeases(), s.Locks.All()
+		hello.Exclusive = append(exclusive, m.current.reclaimed.resume()...)
+		hello.ChunkLeases, hello.Locks = chunks, s.Locks.All()
 		hello.OpenedHere = m.delegated.reportAll()
 		return hello
 	}
@@ -365,6 +379,14 @@ func (s *stream) hello() *pb.Hello {
 	}
 	hello.Opening = &pb.Opening{Nonce: m.nonce, Attempt: uint64(m.hellos)}
 	return hello
+}
+
+// endHello releases the calls that wait in Ticket. It needs m.mu.
+func (m *Manager) endHello() {
+	if m.helloAnswered != nil {
+		close(m.helloAnswered)
+		m.helloAnswered = nil
+	}
 }
 
 // welcome resumes the current session or begins a new one.
@@ -404,6 +426,7 @@ func (s *stream) adopt(w *pb.Welcome) error {
 		m.current = &Session{welcome: w, slots: newSlotTable(w.Slots), gone: make(chan struct{})}
 	}
 	m.welcomes++
+	m.endHello()
 	m.nonce = 0
 	m.lastErr = nil
 	m.broadcast()
