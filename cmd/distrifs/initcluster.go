@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -50,7 +51,7 @@ distrifs init --dir /var/lib/distrifs/restored --rekey`,
 			return err
 		}
 		address := "HOST:9420"
-		if c.Flags().Changed("master") {
+		if c.Flags().Changed("master") && !strings.Contains(*master, ",") { // a list does not tell which is this host
 			address = shellWord(*master)
 		}
 		printFirstSteps(id, dir, address, *rekey, shareAdmin(loginOf(ctx), dir, id))

@@ -224,7 +224,7 @@ func hungUp(err error) bool {
 
 // ErrNoCredentials is the refusal of a peer that has presented no certificate.
 var ErrNoCredentials = proto.E(proto.Unauthenticated, "", "",
-	"this cluster is secure and no credentials were found; pass --credentials DIR, or get some with 'distrifs join'")
+	"this cluster is secure and no credentials were found for this program's role; pass --credentials DIR, or get some with 'distrifs join'")
 
 // verdict refuses a peer for any reason but time. An Unavailable one is cured by a renewal.
 func (g *Gate) verdict(e *Entry) error {

@@ -35,6 +35,7 @@ func TestInitJoinAndRestore(t *testing.T) {
 	u.refused("distrifs init --rekey --dir m", "not the directory of a master")
 	u.ok("distrifs init --dir m", "distrifs-master --dir "+u.path("m"), "distrifs token create", "distrifs join")
 	u.refused("distrifs init --dir m", "already has")
+	u.ok("distrifs init --dir listed --master m1,m2,m3", "--listen HOST:9420")
 	u.ok("distrifs init --dir other", "--credentials "+u.path("other/credentials")) // the default stays the first's
 	master := serve("m")
 	u.refused("distrifs init --dir m", "already holds a cluster")
