@@ -222,6 +222,34 @@ func TestBadJoinChangesNothing(t *testing.T) {
 	})
 }
 
+func TestLearnerWithAWrongAddressIsUnreachable(t *testing.T) {
+	withMasters(t, 3, func(g *masters) {
+		g.start(Config{Advertise: "typo:1", Join: "m1:1"})
+		g.listeners.Delete("typo:1")
+		g.wantRoles("m1:1", threeMasters+" typo:1=learner")
+		list, _ := g.running["m1:1"].List(t.Context(), nil)
+		for _, m := range list.Masters {
+			if m.Reachable != (m.Address != "typo:1") {
+				t.Errorf("got %v", m)
+			}
+		}
+	})
+}
+
+func TestEqualClocksShowNoSkew(t *testing.T) {
+	withMasters(t, 3, func(g *masters) {
+		for range 10 {
+			time.Sleep(130 * time.Millisecond)
+			list, _ := g.running["m1:1"].List(t.Context(), nil)
+			for _, m := range list.Masters {
+				if m.ClockAheadMs < -1 || m.ClockAheadMs > 1 {
+					t.Fatalf("got %v", m)
+				}
+			}
+		}
+	})
+}
+
 func TestJoinEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stopped, began, fsys := errors.New("stopped"), time.Now(), disk.NewMem()

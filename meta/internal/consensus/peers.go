@@ -37,6 +37,9 @@ type peer struct {
 	heard  time.Time // zero: never
 	closed bool      // its connection has ended since
 	report *pb.MemberReport
+
+	reported time.Time // when report arrived
+	spoke    bool      // it has sent a Raft message, which a learner does only in answer to one
 }
 
 // Link holds what is to be sent to one member. Whatever is lost on the way is sent again.
@@ -238,7 +241,7 @@ func (n *Node) hear(hello *pb.PeerHello) bool {
 	case p == nil:
 		p = n.addPeer(hello.From, hello.Address)
 	}
-	p.heard, p.closed = n.cfg.Now(), false
+	p.heard, p.closed, p.spoke = n.cfg.Now(), false, true
 	return true
 }
 
@@ -257,6 +260,7 @@ func (n *Node) receiveReport(from uint64, report *pb.MemberReport) error {
 		return ErrRemoved
 	case p != nil:
 		p.heard, p.closed, p.report = n.cfg.Now(), false, report
+		p.reported = p.heard
 	}
 	n.trim()
 	return n.compareHashes()

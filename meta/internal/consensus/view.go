@@ -34,7 +34,8 @@ type MemberState struct {
 	Match     uint64           // its last durable record, as far as is known
 	Lag       uint64           // committed records that it lacks
 	Report    *pb.MemberReport // nil before its first one; must not be modified
-	Differs   bool             // its latest state hash is not this member's
+	ReportAge time.Duration
+	Differs   bool // its latest state hash is not this member's
 }
 
 // View describes the group.
@@ -57,6 +58,10 @@ func (n *Node) view() View {
 		} else if p != nil && !p.heard.IsZero() {
 			m.Silence, m.Report, m.Differs = now.Sub(p.heard), p.report, differs(n.own, p.report)
 			m.Reachable, m.Match = !p.closed && m.Silence < unreachableAfter, max(matches[member.ID], p.report.GetApplied())
+			m.ReportAge = now.Sub(p.reported)
+			if member.Learner && n.tenure != nil && !p.spoke { // its reports arrive even if its address is wrong
+				m.Reachable = false
+			}
 		} else if p != nil {
 			m.Silence = now.Sub(p.added)
 		}

@@ -42,7 +42,7 @@ func Status(view consensus.View, own string) (masters []*pb.MasterStatus) {
 			WebAddress: m.Report.GetWebAddress(),
 		}
 		if stated := m.Report.GetUnixMs(); stated != 0 && m.Reachable && m.ID != view.Self {
-			status.ClockAheadMs = stated + m.Silence.Milliseconds() - time.Now().UnixMilli()
+			status.ClockAheadMs = stated + m.ReportAge.Milliseconds() - time.Now().UnixMilli()
 		}
 		if m.Learner {
 			status.Role = "learner"
