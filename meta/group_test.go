@@ -336,16 +336,20 @@ func TestLeadersOwnHostWaitsForTheCommit(t *testing.T) {
 	}
 }
 
+func restoreInPlace(t *testing.T, fsys disk.FS) disk.FS {
+	t.Helper()
+	if err := fsys.Rename("/master", "/old"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := backup.Restore(backup.RestoreOptions{FS: fsys, Source: "/old", Dir: "/master", Now: time.Now()}); err != nil {
+		t.Fatal(err)
+	}
+	return fsys
+}
+
 func TestRestoreDoesNotDisplaceAWorkingGroup(t *testing.T) {
 	withMasters(t, 3, func(g *masters) {
-		fsys := g.stop("m3:1")
-		if err := fsys.Rename("/master", "/old"); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := backup.Restore(backup.RestoreOptions{FS: fsys, Source: "/old", Dir: "/master", Now: time.Now()}); err != nil {
-			t.Fatal(err)
-		}
-		g.start(Config{Advertise: "elsewhere:1", FS: fsys})
+		g.start(Config{Advertise: "elsewhere:1", FS: restoreInPlace(t, g.stop("m3:1"))})
 		conn, err := leader.Dial("elsewhere:1,m2:1", peer.DialOptions(g.running["m1:1"].cfg.Dial, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 		if err != nil {
 			t.Fatal(err)
@@ -356,6 +360,34 @@ func TestRestoreDoesNotDisplaceAWorkingGroup(t *testing.T) {
 		}
 		g.start(Config{Advertise: "m3:1", FS: g.stop("elsewhere:1")})
 		wantRefusal(t, <-g.running["m3:1"].served, proto.Busy, `still has a leader at "m1:1"`)
+	})
+}
+
+func TestMastersThatReturnAfterARestoreStop(t *testing.T) {
+	withMasters(t, 3, func(g *masters) {
+		old := map[string]disk.FS{"m1:1": g.stop("m1:1"), "m2:1": g.stop("m2:1")}
+		g.start(Config{Advertise: "m3:1", FS: restoreInPlace(t, g.stop("m3:1"))})
+		time.Sleep(time.Minute)
+		returnAndStop := func() {
+			for address, fsys := range old {
+				g.start(Config{Advertise: address, FS: fsys})
+			}
+			time.Sleep(300 * time.Millisecond) // less than an election takes
+			for address := range old {
+				select {
+				case err := <-g.running[address].served:
+					wantRefusal(t, err, proto.WrongCluster, `the master at "m3:1" has replaced this one`)
+				default:
+					t.Errorf("%s still runs", address)
+				}
+				g.stop(address)
+			}
+		}
+		returnAndStop()
+		g.start(Config{Advertise: "m4:1", Join: "m3:1"})
+		g.wantRoles("m3:1", "m3:1=leader m4:1=follower")
+		returnAndStop()
+		g.wantRoles("m3:1", "m3:1=leader m4:1=follower")
 	})
 }
 

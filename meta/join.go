@@ -152,20 +152,3 @@ func (t *term) admitMaster(req *pb.JoinMasterRequest) error {
 	}
 	return t.levels.Raise(&pb.OperateRequest{FeatureLevel: uint32(level)})
 }
-
-// checkForeign stops a master that would do harm at the address of another group's member: one that
-// is being restored while the old group works, or one whose disk was wiped and that has begun a new
-// cluster. A cluster that has chunkservers or other masters is one in its own right.
-func (m *Master) checkForeign(hello *pb.PeerHello) {
-	if hello.Cluster == m.cluster.String() && hello.Leads && m.store.LastRestore().Pending {
-		m.fail(proto.E(proto.Busy, "restore into", m.cfg.Dir, fmt.Sprintf(
-			"the cluster still has a leader at %q, and a restore would discard its newer data; "+
-				"replace this master with --join and an empty directory, or stop all old masters first", hello.Address)))
-	}
-	if hello.Cluster == m.cluster.String() || m.store.HasChunkservers() || m.store.Group().Identity().Group != 0 {
-		return
-	}
-	m.fail(proto.E(proto.WrongCluster, "serve", m.cfg.Dir, fmt.Sprintf(
-		"the masters of cluster %q expect a member at this address, but the directory was empty and a new cluster was created in it; "+
-			"check that the disk is mounted, or empty the directory and start with --join %q", hello.Cluster, hello.Address)))
-}

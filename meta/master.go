@@ -134,7 +134,8 @@ func (m *Master) start() (err error) {
 	}
 	peers := peer.New(m.tasks.Context(), peer.Config{
 		Group: group, Dial: m.cfg.Dial, Credentials: m.source.DialOption(), Outdated: m.source.Changed,
-		Log: m.cfg.Logger, Foreign: m.checkForeign,
+		Log: m.cfg.Logger, Foreign: m.checkForeign, Replaced: m.stopReplaced,
+		Epoch: func() proto.Epoch { return m.store.Config().Epoch },
 	})
 	d := door{m.security.Gate(), newHandoff()}
 	m.server, m.lobby = newServer(m, d, peers), newLobby(m, d)

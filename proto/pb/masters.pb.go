@@ -675,6 +675,7 @@ type PeerHello struct {
 	To            uint64                 `protobuf:"fixed64,4,opt,name=to,proto3" json:"to,omitempty"`
 	Address       string                 `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"` // of the sender
 	Leads         bool                   `protobuf:"varint,6,opt,name=leads,proto3" json:"leads,omitempty"`    // a majority of its group follows the sender
+	Epoch         uint64                 `protobuf:"varint,7,opt,name=epoch,proto3" json:"epoch,omitempty"`    // the last in the sender's state; 0: it has none yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -749,6 +750,13 @@ func (x *PeerHello) GetLeads() bool {
 		return x.Leads
 	}
 	return false
+}
+
+func (x *PeerHello) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
 }
 
 // MemberReport is what a member tells the others about itself, every second.
@@ -941,14 +949,15 @@ const file_masters_proto_rawDesc = "" +
 	"\x04raft\x18\x02 \x01(\fH\x00R\x04raft\x120\n" +
 	"\x06report\x18\x03 \x01(\v2\x16.distrifs.MemberReportH\x00R\x06report\x12\x16\n" +
 	"\x05state\x18\x04 \x01(\fH\x00R\x05stateB\t\n" +
-	"\amessage\"\x8f\x01\n" +
+	"\amessage\"\xa5\x01\n" +
 	"\tPeerHello\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\x06R\x05group\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\x06R\x04from\x12\x0e\n" +
 	"\x02to\x18\x04 \x01(\x06R\x02to\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x14\n" +
-	"\x05leads\x18\x06 \x01(\bR\x05leads\"\xab\x02\n" +
+	"\x05leads\x18\x06 \x01(\bR\x05leads\x12\x14\n" +
+	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\xab\x02\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12)\n" +
 	"\x10membership_index\x18\x02 \x01(\x04R\x0fmembershipIndex\x12\x1f\n" +

@@ -312,7 +312,8 @@ const (
 // Peers carries Raft between the members. Each member opens one stream to every other.
 type PeersClient interface {
 	// Exchange begins with a hello. It ends with WrongCluster if the receiver is not the member that
-	// the hello names, and with Stale if the sender has been removed from the group.
+	// the hello names, with Stale if the sender has been removed from the group, and with Exists if a
+	// completed restore has replaced the sender's group.
 	Exchange(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[PeerMessage, PeerReply], error)
 	// Install takes a hello, Raft's snapshot message and then the state in pieces.
 	Install(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[PeerMessage, PeerReply], error)
@@ -359,7 +360,8 @@ type Peers_InstallClient = grpc.ClientStreamingClient[PeerMessage, PeerReply]
 // Peers carries Raft between the members. Each member opens one stream to every other.
 type PeersServer interface {
 	// Exchange begins with a hello. It ends with WrongCluster if the receiver is not the member that
-	// the hello names, and with Stale if the sender has been removed from the group.
+	// the hello names, with Stale if the sender has been removed from the group, and with Exists if a
+	// completed restore has replaced the sender's group.
 	Exchange(grpc.ClientStreamingServer[PeerMessage, PeerReply]) error
 	// Install takes a hello, Raft's snapshot message and then the state in pieces.
 	Install(grpc.ClientStreamingServer[PeerMessage, PeerReply]) error

@@ -140,7 +140,10 @@ func (c *cluster) start(m *member) (err error) {
 func (c *cluster) connect(m *member) {
 	ctx, cancel := context.WithCancel(context.Background())
 	transport := New(ctx, Config{
-		Group: m.Group, Log: slog.New(slog.DiscardHandler), Foreign: func(*pb.PeerHello) { m.foreign.Add(1) },
+		Group: m.Group, Log: slog.New(slog.DiscardHandler),
+		Foreign:     func(*pb.PeerHello) bool { m.foreign.Add(1); return false },
+		Epoch:       func() proto.Epoch { return 0 },
+		Replaced:    func(string) { panic("nothing was restored") },
 		Credentials: grpc.WithTransportCredentials(insecure.NewCredentials()),
 		Outdated:    func() <-chan struct{} { return nil },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {

@@ -13,7 +13,10 @@ import (
 
 type incoming = grpc.ClientStreamingServer[pb.PeerMessage, pb.PeerReply]
 
-var errStopping = proto.E(proto.Unavailable, "", "", "the master is being stopped")
+var (
+	errStopping = proto.E(proto.Unavailable, "", "", "the master is being stopped")
+	errReplaced = proto.E(proto.Exists, "", "", "a restore has replaced the sender's group")
+)
 
 // Exchange receives another member's messages.
 func (t *Transport) Exchange(stream incoming) error {
@@ -84,8 +87,8 @@ func (t *Transport) check(hello *pb.PeerHello) error {
 		return proto.E(proto.Malformed, "", "", "the first message must be a valid hello")
 	}
 	id, why := t.cfg.Group.Identity(), ""
-	if id.Group != hello.Group {
-		t.cfg.Foreign(hello)
+	if id.Group != hello.Group && t.cfg.Foreign(hello) {
+		return errReplaced
 	}
 	switch {
 	case id.Group == 0:

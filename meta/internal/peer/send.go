@@ -56,8 +56,13 @@ type Config struct {
 	Log         *slog.Logger
 	// Outdated returns a channel that is closed when the connections should be replaced.
 	Outdated func() <-chan struct{}
-	// Foreign is told when a member of another group takes this master for one of its own.
-	Foreign func(*pb.PeerHello)
+	// Epoch returns the last one in this member's state.
+	Epoch func() proto.Epoch
+	// Foreign is told when a member of another group takes this master for one of its own. It
+	// reports whether a restore has replaced that group.
+	Foreign func(*pb.PeerHello) (replaced bool)
+	// Replaced is told the address of a master that has given that answer to this member.
+	Replaced func(address string)
 }
 
 // Transport connects one member to the others. It implements pb.PeersServer.
@@ -129,6 +134,8 @@ func (t *Transport) connect(ctx context.Context, link *consensus.Link) (again bo
 		t.node.Unreachable(link)
 		if proto.KindOf(err) == consensus.ErrRemoved.Kind {
 			t.cfg.Group.Retire(consensus.ErrRemoved)
+		} else if proto.KindOf(err) == errReplaced.Kind {
+			t.cfg.Replaced(link.Address)
 		} else if ctx.Err() == nil {
 			warn.Do(func() { t.cfg.Log.Warn("cannot reach another master; retrying", "master", link.Address, "error", err) })
 		}
@@ -146,7 +153,7 @@ func (t *Transport) hello(link *consensus.Link) *pb.PeerMessage {
 	id := t.cfg.Group.Identity()
 	return &pb.PeerMessage{Message: &pb.PeerMessage_Hello{Hello: &pb.PeerHello{
 		Cluster: id.Cluster.String(), Group: id.Group, From: id.Self, To: link.ID, Address: t.node.View().Find(id.Self).Address,
-		Leads: t.node.Leadership() != nil,
+		Leads: t.node.Leadership() != nil, Epoch: uint64(t.cfg.Epoch()),
 	}}}
 }
 
