@@ -153,9 +153,9 @@ func TestOpenPassedByAHello(t *testing.T) {
 	f := create(t, c, "/f")
 	cluster.Hook(func(method string, _ any, after bool) error {
 		if method == "Open" && after {
-			ticket := c.sessions.Ticket()
+			ticket := c.sessions.Ticket(t.Context())
 			c.sessions.Resync() // its Hello does not know of this open
-			eventually(t, "the Hello", func() bool { return c.sessions.Ticket() > ticket && cluster.Opens(f.Inode()) == 1 })
+			eventually(t, "the Hello", func() bool { return c.sessions.Ticket(t.Context()) > ticket && cluster.Opens(f.Inode()) == 1 })
 		}
 		return nil
 	})
@@ -303,8 +303,8 @@ func TestSilentMasterIsCalledAgain(t *testing.T) {
 	cluster := clienttest.New(t, clienttest.Options{SessionTimeout: 90 * time.Millisecond})
 	c := connect(t, cluster)
 	cluster.Mute(true)
-	before := c.sessions.Ticket()
-	eventually(t, "another Hello", func() bool { return c.sessions.Ticket() >= before+2 })
+	before := c.sessions.Ticket(t.Context())
+	eventually(t, "another Hello", func() bool { return c.sessions.Ticket(t.Context()) >= before+2 })
 	cluster.Mute(false)
 	if n := cluster.Sessions(); n != 1 {
 		t.Errorf("%d sessions: it must resume", n)

@@ -29,9 +29,6 @@ const (
 // that it overlaps. Such a call takes a ticket before it is sent, and checks it after the reply.
 type Ticket uint64
 
-// overlapped differs from every count of Hellos.
-const overlapped = ^Ticket(0)
-
 // Ticket waits briefly for the answer to a Hello in flight, which a call could overtake. Without the
 // wait, a busy client would overlap every Hello and so never stop sending them.
 func (m *Manager) Ticket(ctx context.Context) Ticket {
@@ -47,7 +44,7 @@ func (m *Manager) Ticket(ctx context.Context) Ticket {
 	case <-time.After(ticketWait):
 	case <-ctx.Done():
 	}
-	return overlapped
+	return ticket - 1 // as if the call had begun before that Hello
 }
 
 // Overlaps reports whether a Hello may have undone a call that was sent with the ticket.
