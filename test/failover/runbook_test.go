@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
@@ -84,6 +85,10 @@ func TestRunbookRestoreAfterLosingTheMajority(t *testing.T) {
 			}
 			restored.Launch()
 			await(t, c, "0 lost", "fsck")
+			// The operator has forgotten to stop the survivor.
+			if code := survivor.Wait(cluster.StartLimit); code == 0 || !strings.Contains(survivor.Output(), "has replaced this one") {
+				t.Errorf("the survivor exited with %d:\n%s", code, survivor.Output())
+			}
 			m.Launch()
 			m.WaitReady()
 			load.Start(m)
@@ -96,7 +101,6 @@ func TestRunbookRestoreAfterLosingTheMajority(t *testing.T) {
 			load.Verify()
 			restored.Launch()
 
-			survivor.Stop()
 			rejoin(t, survivor, c.MasterList())
 			c.WaitMasters()
 			finish(t, c, load)
