@@ -121,6 +121,21 @@ func TestReaderFinishesChainChangeOfPreviousTerm(t *testing.T) {
 	})
 }
 
+// The first chunkserver to register has lost power with the master. The others have every byte.
+func TestUncleanReplicaWaitsForMembersThatHaveNotRegistered(t *testing.T) {
+	powerLoss := func(c *cluster, f *pb.CreateReply) {
+		c.node(1).hold(&pb.ReplicaState{Chunk: f.Chunk.Chunk, Version: 1, Unclean: true, Length: 5}, false)
+	}
+	afterFailover(t, powerLoss, []uint32{2, 3}, func(one *client, f *pb.CreateReply) {
+		c, id := one.c, proto.ChunkID(f.Chunk.Chunk)
+		before, _ := c.master.store.Chunk(id)
+		err := c.master.term.chains.CatchUp(c.t.Context(), before)
+		if after, _ := c.master.store.Chunk(id); err != nil || after.Version != before.Version {
+			c.t.Errorf("the unclean replica was given version %v (%v)", after.Version, err)
+		}
+	})
+}
+
 func TestChunkserverLostWithTheLeaderDelaysNoWriter(t *testing.T) {
 	for _, suspects := range [][]uint32{{2}, nil} { // a location from the old term, and from the new
 		afterFailover(t, nil, []uint32{2}, func(one *client, f *pb.CreateReply) {

@@ -75,10 +75,11 @@ func (m *Manager) resyncLagging(ctx context.Context, c state.Chunk) (state.Chunk
 }
 
 // CatchUp brings the members to the logged version. If all of them may lack acknowledged bytes, it
-// raises the version and resyncs them from the last resort. The caller holds the chunk's lock.
+// raises the version and resyncs them from the last resort, but not while a pending member may have
+// those bytes. The caller holds the chunk's lock.
 func (m *Manager) CatchUp(ctx context.Context, c state.Chunk) (err error) {
 	m.query(ctx, c, nil)
-	if h := m.Health(c); h.MayLoseWrites(c.Chain) {
+	if h := m.Health(c); h.MayLoseWrites(c.Chain) && !slices.Contains(h.Status, health.Pending) {
 		_, err = m.raise(ctx, c, h.Select(func(x registry.Member) bool { return health.Eligible(x, c) }), "power loss")
 	} else {
 		_, err = m.resyncLagging(ctx, c)
