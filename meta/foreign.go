@@ -3,6 +3,7 @@ package meta
 import (
 	"fmt"
 
+	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -20,7 +21,7 @@ func (m *Master) checkForeign(hello *pb.PeerHello) (replaced bool) {
 					"check that the disk is mounted, or empty the directory and start with --join %q", hello.Cluster, hello.Address)))
 		}
 	case !restore.Pending:
-		return hello.Epoch != 0 && proto.Epoch(hello.Epoch) < restore.Epoch
+		return freshness.Abandoned(hello.Epoch, restore.Epoch)
 	case hello.Leads:
 		m.fail(proto.E(proto.Busy, "restore into", m.cfg.Dir, fmt.Sprintf(
 			"the cluster still has a leader at %q, and a restore would discard its newer data; "+

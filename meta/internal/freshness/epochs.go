@@ -95,4 +95,9 @@ func (g *Guard) remembers(epoch uint64) (known bool) {
 }
 
 // abandoned reports whether an epoch precedes the latest restore.
-func (g *Guard) abandoned(epoch uint64) bool { return epoch != 0 && proto.Epoch(epoch) < g.restored }
+func (g *Guard) abandoned(epoch uint64) bool { return Abandoned(epoch, g.restored) }
+
+// Abandoned reports whether a peer's epoch belongs to a history that the restore has replaced.
+func Abandoned(epoch uint64, restore proto.Epoch) bool {
+	return epoch != 0 && proto.Epoch(epoch) < restore
+}
