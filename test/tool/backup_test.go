@@ -65,7 +65,8 @@ func TestRestoreRunbook(t *testing.T) {
 	c.Master.Kill()
 	absent.Kill()
 
-	run(true, " of start #1, taken ", "restore", file, "--dir", fresh)
+	run(true, " of start #1, taken ", "restore", file, "--dir", filepath.Join(c.Dir, "scratch"))
+	run(true, "restored cluster", "restore", file, "--dir", fresh)
 	c.Master.Args[1] = fresh
 	c.Master.Launch()
 	await("NOT SERVING YET", "status")
