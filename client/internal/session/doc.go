@@ -15,8 +15,8 @@
 //   - Call and Mutate pass Config.Barrier first, so no reply lacks an earlier local operation.
 //   - The master counts every open inode, or the client holds a lease on it. The master learns of a
 //     delegated open no later than it gets that lease back.
-//   - A Hello sets the master's open counts. If one overlaps a call that changes them, from its
-//     sending to its answer, another follows.
+//   - A Hello sets the master's open counts. If a call changes them while a Hello is in flight,
+//     another Hello follows.
 //   - After an expiry no call uses the next session until Recovered has been called. A context from
 //     Session.Bind lets a mutation take effect only in that session.
 //
