@@ -9,7 +9,8 @@ import (
 )
 
 // shortageLasts covers gRPC's longest pause between attempts to accept, and a client's reconnection.
-const shortageLasts = 2 * time.Second
+// That may begin with a failed renewal of its certificate, and the delay before the next.
+const shortageLasts = 10 * time.Second
 
 // shortage remembers when the master last could not accept a connection for lack of resources.
 type shortage struct{ last atomic.Pointer[time.Time] }

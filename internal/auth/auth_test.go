@@ -292,6 +292,24 @@ func TestRenewalAtHalfTheLifetimeSurvivesFailures(t *testing.T) {
 	})
 }
 
+func TestRenewalDoesNotWaitForSilentMasters(t *testing.T) {
+	i := newIssuer(newCluster())
+	synctest.Test(t, func(t *testing.T) {
+		began, masters := time.Now(), []string{"m1:1", "m2:1", "m3:1"}
+		dialed := make(chan time.Duration, 100)
+		_, err := i.source(t, RoleClient, began).Renew(t.Context(), masters, func(ctx context.Context, address string) (net.Conn, error) {
+			if address == masters[2] {
+				dialed <- time.Since(began)
+			}
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+		if after := <-dialed; err == nil || after != 2*renewHedge || time.Since(began) != after+renewTimeout {
+			t.Errorf("the last master was asked after %v; error %v after %v", after, err, time.Since(began))
+		}
+	})
+}
+
 func TestAuditIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer

@@ -3,6 +3,7 @@ package auth
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -16,7 +17,8 @@ const (
 	adoptEvery = 250 * time.Millisecond
 	// recheckEvery catches up with a suspend or a clock step, which timers do not notice.
 	recheckEvery = time.Minute
-	renewTimeout = 3 * time.Second // for one master
+	renewTimeout = 3 * time.Second        // for one master
+	renewHedge   = 250 * time.Millisecond // until the next master is asked too
 )
 
 var renewDelay = backoff.Policy{Min: 100 * time.Millisecond, Max: 2 * time.Second, Jitter: 0.2}
@@ -91,18 +93,45 @@ func (s *Source) RenewIfDue(ctx context.Context, masters []string, dial DialFunc
 	}
 }
 
-// Renew asks the masters in turn for a certificate. It needs no leader.
+// Renew asks the masters in turn for a certificate. It needs no leader. The calls overlap, because a
+// dead master must not delay a client that is locked out until it has renewed.
 func (s *Source) Renew(ctx context.Context, masters []string, dial DialFunc) (*pb.Certificate, error) {
-	failed := errors.New("no master is known")
-	for _, address := range masters {
-		var certificate *pb.Certificate
-		failed = callEnrollment(ctx, address, dial, renewTimeout, transport{handshake: s.handshakeMaster}, func(ctx context.Context, master pb.EnrollmentClient) (err error) {
-			certificate, err = master.Renew(ctx, &pb.RenewRequest{})
-			return err
-		})
-		if failed == nil || proto.KindOf(failed) == proto.Unauthenticated {
-			return certificate, failed
+	type answer struct {
+		certificate *pb.Certificate
+		err         error
+	}
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers := make(chan answer, len(masters))
+	last := answer{err: errors.New("no master is known")}
+	for asked, failed := 0, 0; failed < len(masters); {
+		var hedge <-chan time.Time
+		if asked < len(masters) {
+			address := masters[asked]
+			asked, hedge = asked+1, time.After(renewHedge)
+			calls.Go(func() {
+				certificate, err := s.renewAt(ctx, address, dial)
+				answers <- answer{certificate, err}
+			})
+		}
+		select {
+		case last = <-answers:
+			if last.err == nil || proto.KindOf(last.err) == proto.Unauthenticated {
+				return last.certificate, last.err
+			}
+			failed++
+		case <-hedge:
 		}
 	}
-	return nil, failed
+	return nil, last.err
+}
+
+func (s *Source) renewAt(ctx context.Context, address string, dial DialFunc) (certificate *pb.Certificate, err error) {
+	err = callEnrollment(ctx, address, dial, renewTimeout, transport{handshake: s.handshakeMaster}, func(ctx context.Context, master pb.EnrollmentClient) (err error) {
+		certificate, err = master.Renew(ctx, &pb.RenewRequest{})
+		return err
+	})
+	return certificate, err
 }
