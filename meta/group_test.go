@@ -23,6 +23,7 @@ import (
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/peer"
+	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -219,6 +220,24 @@ func TestBadJoinChangesNothing(t *testing.T) {
 		g.start(Config{Advertise: "m3:1", Join: "m1:1", FS: third})
 		wantRefusal(t, g.open(Config{Advertise: "other:1", Join: "m1:1", FS: g.stop("other:1")}), proto.Exists, "not empty")
 		g.wantRoles("m1:1", threeMasters)
+	})
+}
+
+// The process that asked may have been restarted, and have joined under another id since.
+func TestAbandonedJoinReplacesNoRunningMaster(t *testing.T) {
+	withMasters(t, 2, func(g *masters) {
+		ctx, cancel := context.WithCancel(g.t.Context())
+		cancel()
+		for range 20 {
+			err := inTerm(g.running["m1:1"].Master, func(t *term) error {
+				_, err := t.members.Join(ctx, &pb.JoinMasterRequest{Member: 77, Address: "m2:1", Levels: proto.SupportedLevels().Wire()}, wire.Origin{})
+				return err
+			})
+			if err == nil {
+				t.Fatal("it was admitted")
+			}
+		}
+		g.wantRoles("m1:1", "m1:1=leader m2:1=follower")
 	})
 }
 

@@ -139,6 +139,9 @@ func (s *Service) admit(ctx context.Context, req *pb.JoinMasterRequest, from wir
 // replace removes the member whose address a new one has, which is what a wiped master leaves.
 func (s *Service) replace(ctx context.Context, previous consensus.MemberState) error {
 	view := s.poll(ctx)
+	if ctx.Err() != nil { // the poll was cut short, and the request may be older than that member
+		return ctx.Err()
+	}
 	if view.Find(previous.ID).Reachable {
 		return proto.E(proto.Exists, "", "", fmt.Sprintf("a running master has the address %s; give each its own", previous.Address))
 	}
