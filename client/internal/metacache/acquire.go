@@ -18,7 +18,7 @@ const maxShareAttempts = 4
 // refusalDelay paces the requests to a master whose lease table is full.
 var refusalDelay = backoff.Policy{Min: 10 * time.Millisecond, Max: 500 * time.Millisecond}
 
-// acquisition is a request for an exclusive lease that is in flight.
+// acquisition is a request for a lease that is in flight. Only an exclusive lease is pinned.
 type acquisition struct {
 	unpin   func()     // the lease is pinned on arrival, so that each grant serves at least one write
 	partial bool       // it is a chunk lease
@@ -181,12 +181,12 @@ func (c *Cache) acquired(files Refresher, began uint64, reply *pb.AcquireReply) 
 }
 
 // AcquireShared is PageGeneration, but queues for a shared lease if none is held. An ordinary read
-// gets no lease while a writer is waiting.
+// gets no lease while a writer is waiting, or soon after an eviction.
 func (c *Cache) AcquireShared(ctx context.Context, files Refresher, ino proto.InodeID) (fstypes.LeaseGeneration, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for range maxShareAttempts {
-		if !c.Enabled() || c.held[ino] != nil || c.uncacheable.Has(ino) {
+		if !c.Enabled() || c.held[ino] != nil || c.unanswered.Has(ino) {
 			break
 		}
 		if granted, err := c.acquireShared(ctx, files, ino); !granted {
@@ -203,15 +203,20 @@ func (c *Cache) acquireShared(ctx context.Context, files Refresher, ino proto.In
 	var failure error
 	var cancel context.CancelFunc
 	began, done := c.clock, false
+	evicted := c.uncacheable.Has(ino)
+	a := &acquisition{settled: evicted}
+	c.sharing[a] = ino
 	c.unlocked(func() { ctx, cancel = context.WithCancel(ctx) })
 	defer cancel()
 	go func() {
-		got, err := c.cfg.Master.Acquire(ctx, ino, shared)
-		if err == nil {
-			c.acquired(files, began, got)
-		}
+		got, err := c.requestShared(ctx, ino, evicted)
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		if err == nil {
+			a.grants = got.Grants
+			c.unlocked(func() { c.acquired(files, began, got) })
+		}
+		delete(c.sharing, a)
 		reply, failure, done = got, err, true
 		c.changed.Broadcast()
 	}()
@@ -219,4 +224,35 @@ func (c *Cache) acquireShared(ctx context.Context, files Refresher, ino proto.In
 		c.changed.Wait()
 	}
 	return c.held[ino] != nil || reply.GetGrants() != nil, failure
+}
+
+// requestShared needs no lock. After an eviction it waits until the master has processed that.
+func (c *Cache) requestShared(ctx context.Context, ino proto.InodeID, evicted bool) (*pb.AcquireReply, error) {
+	if evicted {
+		if err := c.cfg.Master.AwaitReturned(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return c.cfg.Master.Acquire(ctx, ino, shared)
+}
+
+// vouched reports whether a request that followed every eviction of an inode has brought the grants.
+func (c *Cache) vouched(ino proto.InodeID, g *pb.Grants) bool {
+	for a, wanted := range c.sharing {
+		if wanted == ino && a.vouchesFor(g) {
+			return true
+		}
+	}
+	return c.acquiring[ino].vouchesFor(g)
+}
+
+// noteEviction voids the grants that the master may have sent before it hears of an eviction.
+func (c *Cache) noteEviction(ino proto.InodeID) {
+	c.uncacheable.Add(ino)
+	if a := c.acquiring[ino]; a != nil {
+		a.settled = false
+	}
+	for a, wanted := range c.sharing {
+		a.settled = a.settled && wanted != ino
+	}
 }

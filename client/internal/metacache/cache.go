@@ -138,6 +138,9 @@ type Cache struct {
 
 	// A mutation went unanswered, or the lease was evicted while grants may be in flight.
 	uncacheable expiring.Set[proto.InodeID]
+	// The first of these cases: no recall would precede that change, so no lease covers pages.
+	unanswered expiring.Set[proto.InodeID]
+	sharing    map[*acquisition]proto.InodeID // requests for shared leases
 	// Other clients use the directory, so its exclusive lease is not requested speculatively.
 	contended expiring.Set[proto.InodeID]
 	// Another client changed the directory, so the kernel may not cache its entries. Further
@@ -195,6 +198,8 @@ func New(ctx context.Context, cfg Config) *Cache {
 		chunkLeases: map[proto.InodeID]*chunkLease{},
 		dirs:        dirIndex{unlinking: map[Key]int{}, parents: map[proto.InodeID]proto.InodeID{}},
 		uncacheable: expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
+		unanswered:  expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
+		sharing:     map[*acquisition]proto.InodeID{},
 		contended:   expiring.Set[proto.InodeID]{TTL: contendedTime, Limit: maxHints},
 		interrupted: expiring.Set[proto.InodeID]{TTL: interruptedTime, Limit: maxHints},
 		volatile:    expiring.Set[proto.InodeID]{TTL: volatileTime, Limit: maxHints},
@@ -322,7 +327,7 @@ func (c *Cache) admit(began uint64, g *pb.Grants) {
 
 func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.Grants) {
 	a := c.acquiring[ino]
-	if c.session.recalls.voids(ino, g.Recalls) || c.uncacheable.Has(ino) && !a.vouchesFor(g) {
+	if c.session.recalls.voids(ino, g.Recalls) || c.uncacheable.Has(ino) && !c.vouched(ino, g) {
 		return
 	}
 	l := c.held[ino]

@@ -213,6 +213,38 @@ func TestAWriterGetsTheLeaseOfAnUncacheableInode(t *testing.T) {
 	})
 }
 
+// A recall that a broken stream interrupts ends as an eviction.
+func TestPagesAreLeasedAgainAfterAnEviction(t *testing.T) {
+	run(t, func(f *fixture) {
+		evict := func() {
+			f.Cache.mu.Lock()
+			defer f.Cache.mu.Unlock()
+			f.release(0, noLease, 7)
+		}
+		evict()
+		again := true
+		f.acquire = func(context.Context, proto.InodeID) (*pb.AcquireReply, error) {
+			f.log("acquire")
+			if f.give(shared, file(7)); f.Lease(7) != nil {
+				t.Error("the grant of another reply counts")
+			}
+			if again { // which voids this reply
+				evict()
+			}
+			again = false
+			return &pb.AcquireReply{Attr: &pb.Attr{Inode: 7, Nlink: 1}, Grants: &pb.Grants{Shared: []uint64{7}}}, nil
+		}
+		if lease, err := f.AcquireShared(f.ctx, &f.fakes, 7); lease == 0 || err != nil {
+			t.Errorf("lease %d, error %v", lease, err)
+		}
+		f.BeginMutation(8).End(nil, proto.Timeout)
+		if lease, _ := f.AcquireShared(f.ctx, &f.fakes, 8); lease != 0 {
+			t.Error("pages are leased while a mutation may still be applied")
+		}
+		f.wantCalls("await returned", "acquire", "await returned", "acquire")
+	})
+}
+
 // The master queues an Acquire behind the recall of a lease that another reply has brought.
 func TestARecallDoesNotWaitForAnAcquireInFlight(t *testing.T) {
 	run(t, func(f *fixture) {

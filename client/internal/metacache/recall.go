@@ -214,10 +214,7 @@ func (c *Cache) release(number uint64, keep pb.LeaseMode, inodes ...proto.InodeI
 	for _, ino := range inodes {
 		r.Inodes = append(r.Inodes, uint64(ino))
 		if number == 0 {
-			c.uncacheable.Add(ino)
-			if a := c.acquiring[ino]; a != nil {
-				a.settled = false
-			}
+			c.noteEviction(ino)
 		}
 	}
 	c.cfg.Master.SendReturned()

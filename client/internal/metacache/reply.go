@@ -197,6 +197,7 @@ func (m *Mutation) End(grants *pb.Grants, err error) {
 		}
 		for _, ino := range m.inodes {
 			c.uncacheable.Add(ino)
+			c.unanswered.Add(ino)
 			if l := c.held[ino]; l != nil {
 				c.invalidate(l)
 			}
