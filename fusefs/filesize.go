@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/proto"
 )
 
 // The kernel pads a short READ with zeros, and readers see them wherever i_size says there is data.
@@ -17,14 +16,10 @@ import (
 //
 // Truncation. Only a reply can lower i_size, and any notification or other attributes cancel the
 // replies in flight. So while a file has readers, its size and its pages are reported only under a
-// lease, and a recall waits for those replies. A READ whose short count the kernel would ignore all
-// the same is failed.
+// lease, and a recall waits for those replies. A READ may still find the truncation first
+// (shortread.go).
 
 var kernelPage = os.Getpagesize()
-
-// errTruncated usually fails a read-ahead, and the kernel reads the page again. Otherwise the
-// program gets an error in place of zeros.
-var errTruncated = proto.E(proto.IO, "read", "", "another client truncated the file during the read")
 
 // preparePages makes the page cache fit attributes that are about to be reported. It may replace
 // them with newer ones.
@@ -51,36 +46,72 @@ func (s *fileSystem) leaseAttr(ctx *call, r *pageRequest, attr *client.Attr) {
 	}
 }
 
+// growth is a size that fitPages is about to give the kernel.
+type growth struct {
+	size  uint64
+	since uint64 // the clock when the size was known
+}
+
+// limitGrowth keeps the kernel's size from rising over the padding of a READ that knows better.
+func (p *pageState) limitGrowth(r *pageRequest, end uint64) {
+	for _, g := range p.growths {
+		if r.admittedAt > g.since {
+			g.size = min(g.size, end)
+		}
+	}
+}
+
 // fitPages drops pages without a lease, and grows the file to the size in attr.
 func (s *fileSystem) fitPages(ctx *call, attr *client.Attr) {
-	node, needed := s.node(attr.Inode), false
-	s.nodes.with(node, func(n *nodeState) {
+	node := s.node(attr.Inode)
+	var p *pageState
+	var g *growth
+	s.changeSize(node, attr.Size, func(n *nodeState) {
+		n.mayResize(ctx, attr.Size)
 		// The notifications cancel this reply, too, and with it new permissions or a smaller size.
-		needed = n.inPageCache() && n.access == accessOf(attr) &&
-			(n.growsTo(ctx, attr) || n.pages.dropped < n.pages.stale && attr.Size >= n.maxSize)
+		if n.inPageCache() && n.access == accessOf(attr) &&
+			(n.growsTo(ctx, attr) || n.pages.dropped < n.pages.stale && attr.Size >= n.maxSize) {
+			p, g = n.pages, &growth{size: attr.Size, since: s.nodes.clock.Add(1)}
+			p.growths = append(p.growths, g)
+		}
 	})
-	if !needed {
+	if g == nil {
 		return
 	}
 	ctx.waits()
 	s.awaitUnapplied(ctx, node)
 	s.awaitShrinking(ctx, node)
 	s.dropAll(node)
-	grows := false
+	extended := s.extend(ctx, attr, g)
 	s.nodes.with(node, func(n *nodeState) {
-		if grows = n.growsTo(ctx, attr); grows {
-			n.maxSize = max(n.maxSize, attr.Size)
+		p.growths = slices.DeleteFunc(p.growths, func(other *growth) bool { return other == g })
+		if extended && n.growsTo(ctx, attr) {
+			n.size = max(n.size, g.size)
 		}
 	})
-	if grows {
-		s.kernel.ExtendInode(node, attr.Size)
-		s.notify(node, int64(attr.Size-1), 1) // the empty page that this left
-		s.nodes.with(node, func(n *nodeState) {
-			if n.growsTo(ctx, attr) {
-				n.size = attr.Size
-			}
-		})
+}
+
+// extend raises the kernel's size after the pages were dropped, unless attr is outdated by now.
+func (s *fileSystem) extend(ctx *call, attr *client.Attr, g *growth) bool {
+	node := s.node(attr.Inode)
+	var size uint64
+	var sent *notification
+	s.changeSize(node, anySize, func(n *nodeState) {
+		if !n.growsTo(ctx, attr) || g.size <= n.size {
+			return
+		}
+		size, n.maxSize, sent = g.size, max(n.maxSize, g.size), s.nodes.beginNotification(n)
+		for _, r := range s.nodes.pagesOf(node).requests {
+			r.expected = max(r.expected, size)
+		}
+	})
+	if size == 0 {
+		return false
 	}
+	s.kernel.ExtendInode(node, size)
+	s.nodes.endNotification(sent, span{node: node})
+	s.notify(node, int64(size-1), 1) // the empty page that this left
+	return true
 }
 
 // maxShrinking bounds the replies that are remembered for one truncation.
@@ -127,24 +158,9 @@ func (n *nodeState) growsTo(ctx *call, attr *client.Attr) bool {
 func (n *nodeState) resize(ctx *call, size uint64) {
 	if size < n.maxSize && n.inPageCache() {
 		n.unapplied = &reply{thread: ctx.thread, request: ctx.number}
+		n.pages.formerSize = max(n.pages.formerSize, n.maxSize)
 	}
 	n.size, n.maxSize = size, size
-}
-
-// shortRead records that a READ found the end of the file. It returns false if the kernel may keep
-// a larger size (fuse_read_update_size).
-func (s *fileSystem) shortRead(ctx *call, id, end, expected uint64) bool {
-	t := &s.nodes
-	s.awaitUnapplied(ctx, id)
-	heeded := true
-	t.with(id, func(n *nodeState) {
-		if end < min(expected, n.maxSize) {
-			if heeded = n.notifiedAt <= ctx.began; heeded {
-				n.resize(ctx, end)
-			}
-		}
-	})
-	return heeded
 }
 
 // wrote records that the kernel extends the file to the end of a WRITE.

@@ -104,12 +104,18 @@ func (t *nodeTable) report(ctx *call, id uint64, attr *client.Attr) (cacheable b
 		n.recipient = severalThreads
 	}
 	n.noteShrinking(ctx, attr.Size)
-	if attr.Change >= n.change {
+	n.mayResize(ctx, attr.Size)
+	latest := attr.Change >= n.change
+	if latest {
 		n.change, n.maxSize = attr.Change, max(n.maxSize, attr.Size)
 	}
 	if n.notifiedAt <= ctx.began {
 		n.access, n.unchanged = accessOf(attr), true
-		n.resize(ctx, attr.Size)
+		if n.inPageCache() && (!latest || len(n.pages.notifying) > 0) { // the kernel may yet ignore it
+			n.size, n.maxSize = min(n.size, attr.Size), max(n.maxSize, attr.Size)
+		} else {
+			n.resize(ctx, attr.Size)
+		}
 	}
 	return n.changedAt <= ctx.began
 }

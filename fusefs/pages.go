@@ -21,6 +21,13 @@ type pageState struct {
 	requests    []*pageRequest
 	recentReads []recentRead
 	shrinking   []*reply // whose threads may still be cutting the pages to a smaller size
+	growths     []*growth
+
+	// See shortread.go.
+	notifying  []*notification
+	settled    settledPages
+	short      *shortRead // changes of the size wait for it; may be nil
+	formerSize uint64     // the kernel keeps it if it has ignored the attributes that shrank the file
 
 	// Pages without a lease may exist while dropped is less than stale.
 	stale, dropped uint64
@@ -38,6 +45,9 @@ type pageRequest struct {
 	phase    pagePhase
 	write    *writeSpan    // nil for a READ
 	admitted chan struct{} // closed when it stops being held
+
+	// When a READ began to fetch its data: the clock, and the size that the kernel may have had.
+	admittedAt, expected uint64
 }
 
 func (r *pageRequest) locksPages() bool { return r.end > r.start }
@@ -96,6 +106,9 @@ func (t *nodeTable) endPages(r *pageRequest) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r.pages.requests = slices.DeleteFunc(r.pages.requests, func(other *pageRequest) bool { return other == r })
+	if short := r.pages.short; short != nil && short.failed != nil && short.failed != r && short.failed.overlaps(&r.span) {
+		r.pages.short = nil // this was the retry
+	}
 }
 
 func (t *nodeTable) setPhase(r *pageRequest, phase pagePhase) {
@@ -127,13 +140,12 @@ func (s *fileSystem) readPages(ctx *call, h *fileHandle, in *fuse.ReadIn, buf []
 	r := s.nodes.beginPages(spanOf(in.NodeId, in.Offset, len(buf)), phaseQueued)
 	defer s.nodes.endPages(r)
 	s.nodes.noteRead(r, ctx.thread)
-	var expected uint64 // the size that the kernel may have
 	var lease client.LeaseGeneration
 	fetch := func() {
 		if err = s.nodes.admit(ctx, r); err != nil {
 			return
 		}
-		s.nodes.with(in.NodeId, func(n *nodeState) { expected = n.maxSize })
+		s.nodes.with(in.NodeId, func(n *nodeState) { r.admittedAt, r.expected = s.nodes.clock.Add(1), n.maxSize })
 		if lease, err = s.backend.LeasePages(ctx, s.inode(in.NodeId)); err == nil {
 			n, err = h.file.ReadWithin(ctx, buf, int64(in.Offset), s.kernelWindow)
 		}
@@ -151,8 +163,10 @@ func (s *fileSystem) readPages(ctx *call, h *fileHandle, in *fuse.ReadIn, buf []
 		return 0, err
 	}
 	s.nodes.setPhase(r, phaseReplying)
-	if n < len(buf) && !s.shortRead(ctx, in.NodeId, in.Offset+uint64(n), expected) {
-		return 0, errTruncated
+	if n < len(buf) {
+		if err := s.reachedEnd(ctx, r, in.Offset+uint64(n)); err != nil {
+			return 0, err
+		}
 	}
 	s.bases.filled(r.span, buf[:n], lease)
 	if lease == 0 || h.file.Generation() != lease {
@@ -163,7 +177,16 @@ func (s *fileSystem) readPages(ctx *call, h *fileHandle, in *fuse.ReadIn, buf []
 
 // notify invalidates a node's attributes and a range of its pages; see device.InodeNotify.
 func (s *fileSystem) notify(node uint64, off, length int64) fuse.Status {
-	s.nodes.notified(node)
+	dropped := span{node: node}
+	if off >= 0 {
+		dropped = span{node, uint64(off), anySize}
+		if length > 0 {
+			dropped.end = uint64(off + length)
+		}
+	}
+	var sent *notification
+	s.changeSize(node, anySize, func(n *nodeState) { sent = s.nodes.beginNotification(n) })
+	defer s.nodes.endNotification(sent, dropped)
 	return s.kernel.InodeNotify(node, off, length)
 }
 
