@@ -100,10 +100,8 @@ func (s *fileSystem) extend(ctx *call, attr *client.Attr, g *growth) bool {
 		if !n.growsTo(ctx, attr) || g.size <= n.size {
 			return
 		}
-		size, n.maxSize, sent = g.size, max(n.maxSize, g.size), s.nodes.beginNotification(n)
-		for _, r := range s.nodes.pagesOf(node).requests {
-			r.expected = max(r.expected, size)
-		}
+		size, sent = g.size, s.nodes.beginNotification(n)
+		n.mayReach(size)
 	})
 	if size == 0 {
 		return false
@@ -112,6 +110,16 @@ func (s *fileSystem) extend(ctx *call, attr *client.Attr, g *growth) bool {
 	s.nodes.endNotification(sent, span{node: node})
 	s.notify(node, int64(size-1), 1) // the empty page that this left
 	return true
+}
+
+// mayReach raises the bound on the kernel's size, also for the READs in progress.
+func (n *nodeState) mayReach(size uint64) {
+	n.maxSize = max(n.maxSize, size)
+	if n.pages != nil {
+		for _, r := range n.pages.requests {
+			r.expected = max(r.expected, size)
+		}
+	}
 }
 
 // maxShrinking bounds the replies that are remembered for one truncation.

@@ -155,13 +155,16 @@ func (s *fileSystem) reachedEnd(ctx *call, r *pageRequest, end uint64) error {
 func (t *nodeTable) judgeShortRead(ctx *call, n *nodeState, r *pageRequest, end uint64) *notification {
 	p := r.pages
 	p.limitGrowth(r, end)
+	// A READ beyond the reported size shows that the kernel has kept the former one.
+	if end < p.formerSize && (pageStart(r.end-1) >= n.maxSize || n.notifiedAt > ctx.began) {
+		n.mayReach(p.formerSize)
+	}
 	own := &shortRead{reply: &reply{thread: ctx.thread, request: ctx.number}, end: end}
 	if end >= min(r.expected, n.maxSize) {
 		// Nothing tells whether a notification came before a GETATTR was read. Failing here would
 		// hit every mapping without read-ahead after any truncation, so the count is only guarded.
 		if end < p.formerSize {
-			p.short, p.formerSize = own, end
-			n.maxSize, p.settled.minSize = max(n.maxSize, end), max(p.settled.minSize, end)
+			p.short, p.formerSize, p.settled.minSize = own, end, max(p.settled.minSize, end)
 		}
 		return nil
 	}

@@ -120,6 +120,25 @@ func TestNotificationWaitsForTheFirstShortReadAfterAStat(t *testing.T) { // G5
 	})
 }
 
+// A READ beyond the reported size shows that the kernel has ignored it.
+func TestShortCountsAfterIgnoredAttributes(t *testing.T) { // G5
+	withSharedFile(t, func(f *sharedFile, page uint64) {
+		f.dropAll(f.id)
+		f.resizeElsewhere(100)
+		f.stat()
+		first := f.fixture.nodes.beginPages(spanOf(f.id, 0, kernelPage), phaseReading)
+		first.expected = 100
+		f.notify(f.id, -1, 0)
+		f.readPage(page, unix.EIO)
+		f.readPage(page, 0)
+		ctx := f.begin(nil, new(from(9, f.id)))
+		defer ctx.end()
+		if err := f.reachedEnd(ctx, first, 100); err != errTruncated {
+			t.Errorf("a READ whose count the other has cancelled: %v", err)
+		}
+	})
+}
+
 func TestNotificationOutlastsAReadThatIsNotRepeated(t *testing.T) {
 	withSharedFile(t, func(f *sharedFile, _ uint64) {
 		f.resizeElsewhere(100)
