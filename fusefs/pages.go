@@ -106,8 +106,8 @@ func (t *nodeTable) endPages(r *pageRequest) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r.pages.requests = slices.DeleteFunc(r.pages.requests, func(other *pageRequest) bool { return other == r })
-	if short := r.pages.short; short != nil && short.failed != nil && short.failed != r && short.failed.overlaps(&r.span) {
-		r.pages.short = nil // this was the retry
+	if short := r.pages.short; short != nil && short.repeatedBy(r) {
+		r.pages.short = nil
 	}
 }
 

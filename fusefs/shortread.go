@@ -36,6 +36,11 @@ type shortRead struct {
 	failed *pageRequest // nil if it was answered with its count
 }
 
+// repeatedBy tells whether a request is the kernel's second attempt at a failed READ.
+func (r *shortRead) repeatedBy(other *pageRequest) bool {
+	return r.failed != nil && r.failed != other && r.failed.overlaps(&other.span) && other.end > r.end
+}
+
 // settledPages are those whose READs can lower the kernel's size, while notifiedAt is still at.
 type settledPages struct {
 	span
@@ -131,7 +136,7 @@ func (n *nodeState) mayResize(ctx *call, size uint64) {
 // larger size.
 func (s *fileSystem) reachedEnd(ctx *call, r *pageRequest, end uint64) error {
 	conflicts := func(other *shortRead) bool {
-		return other.failed == nil || other.end < end && !other.failed.overlaps(&r.span)
+		return other.failed == nil || other.end < end && !other.repeatedBy(r)
 	}
 	var sent *notification
 	for again := true; again; {
@@ -173,7 +178,7 @@ func (t *nodeTable) judgeShortRead(ctx *call, n *nodeState, r *pageRequest, end 
 		return t.beginNotification(n)
 	}
 	p.short, p.formerSize = own, 0
-	n.size, n.maxSize, n.notifiedAt, n.unchanged = end, end, t.clock.Add(1), false
+	n.size, n.maxSize, n.notifiedAt, n.unchanged = min(n.size, end), end, t.clock.Add(1), false
 	return nil
 }
 

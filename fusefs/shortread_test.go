@@ -139,6 +139,20 @@ func TestShortCountsAfterIgnoredAttributes(t *testing.T) { // G5
 	})
 }
 
+// Growth must still wait for the thread that cuts the pages to the smaller size.
+func TestShortCountDoesNotCountAsGrowth(t *testing.T) { // G5
+	withSharedFile(t, func(f *sharedFile, _ uint64) {
+		f.resizeElsewhere(100)
+		f.before = func(int64) { f.before = nil; f.stat() } // the kernel may ignore it, or not
+		f.dropAll(f.id)
+		f.resizeElsewhere(200)
+		f.readPage(0, 0)
+		if f.stat(); f.extended != 200 {
+			t.Errorf("the kernel's size was raised to %d, want 200", f.extended)
+		}
+	})
+}
+
 func TestNotificationOutlastsAReadThatIsNotRepeated(t *testing.T) {
 	withSharedFile(t, func(f *sharedFile, _ uint64) {
 		f.resizeElsewhere(100)

@@ -72,6 +72,7 @@ func logByte(off int64) byte { return byte(1 + off%251) }
 func followLog(s *stress, truncate bool) {
 	var size atomic.Int64
 	cuts := make([]atomic.Int64, len(s.dirs)) // by mount; odd during a truncation
+	var anyCut atomic.Int64                   // likewise, for all mounts
 	writers := []struct{ mount, fd int }{
 		{0, s.open(0, unix.O_WRONLY|unix.O_APPEND)}, {0, s.open(0, unix.O_WRONLY)}, {2, s.open(2, unix.O_WRONLY|unix.O_APPEND)},
 	}
@@ -85,6 +86,8 @@ func followLog(s *stress, truncate bool) {
 			size.Store(rand.N(end + 1))
 			cuts[writer.mount].Add(1)
 			defer cuts[writer.mount].Add(1)
+			anyCut.Add(1)
+			defer anyCut.Add(1)
 			return unix.Ftruncate(fd, size.Load())
 		}
 		line := make([]byte, 1+rand.N(1500))
@@ -104,8 +107,11 @@ func followLog(s *stress, truncate bool) {
 		return func() error {
 			written := size.Load()
 			off := max(0, written-rand.Int64N(pageSize))
-			before := cuts[mount].Load()
+			before, anyBefore := cuts[mount].Load(), anyCut.Load()
 			n, err := read(buf, off)
+			if err == unix.EIO && (anyBefore%2 == 1 || anyCut.Load() != anyBefore) {
+				return nil // in place of zeros; see docs/CACHING.md
+			}
 			if err != nil {
 				return err
 			}
