@@ -160,8 +160,9 @@ func (s *fileSystem) reachedEnd(ctx *call, r *pageRequest, end uint64) error {
 func (t *nodeTable) judgeShortRead(ctx *call, n *nodeState, r *pageRequest, end uint64) *notification {
 	p := r.pages
 	p.limitGrowth(r, end)
-	// A READ beyond the reported size shows that the kernel has kept the former one.
-	if end < p.formerSize && (pageStart(r.end-1) >= n.maxSize || n.notifiedAt > ctx.began) {
+	// The kernel has kept the former size if it reads beyond the reported one. That matters, too, if
+	// a notification may be newer than the READ: one that drops its pages is still waiting for them.
+	if end < p.formerSize && (pageStart(r.end-1) >= n.maxSize || n.notifiedAt > ctx.began || len(p.notifying) > 0) {
 		n.mayReach(p.formerSize)
 	}
 	own := &shortRead{reply: &reply{thread: ctx.thread, request: ctx.number}, end: end}

@@ -171,6 +171,7 @@ func TestShortReadDuringANotification(t *testing.T) { // G5
 		withSharedFile(t, func(f *sharedFile, _ uint64) {
 			f.activity = func(thread uint32) threadActivity { return threadActivity{idle: thread == 8, blocked: asleep} }
 			f.resizeElsewhere(100)
+			f.stat() // which the kernel may have ignored
 			f.before = func(off int64) {
 				if off == 0 {
 					f.readPage(0, unix.EIO)
