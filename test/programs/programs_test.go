@@ -33,9 +33,9 @@ func run(t *testing.T, c *cluster.Cluster, dir, script string, args ...string) s
 	return out
 }
 
-var tree = flag.String("tree", "src/cmd", "the folder of Go's own that TestSourceTreeSurvivesEverything copies; src is three times as much")
+var tree = flag.String("tree", "src/cmd/vendor", "the directory of GOROOT that TestSourceTreeSurvivesEverything copies; test/soak uses src")
 
-// A source tree of Go, some thousand files in several hundred folders, goes in by
+// A source tree of Go, hundreds of files in nested directories, goes in by
 // cp and by tar, and is compared again and again: from warm caches, from cold
 // ones, by a new mount, and after every server was killed.
 func TestSourceTreeSurvivesEverything(t *testing.T) { // G1, G2, G8
