@@ -79,7 +79,11 @@ func followLog(s *stress, truncate bool) {
 	s.loop("writer", normalNice, func() error {
 		writer := writers[rand.N(len(writers))]
 		fd, end := writer.fd, size.Load()
-		if at, err := unix.Seek(fd, 0, unix.SEEK_END); at != end {
+		at, err := unix.Seek(fd, 0, unix.SEEK_END)
+		if truncate && at > end { // a READ may have cancelled the attributes, which are then not cached
+			at, err = unix.Seek(fd, 0, unix.SEEK_END)
+		}
+		if at != end {
 			return fmt.Errorf("the end is at %d, not at %d (%v)", at, end, err)
 		}
 		if truncate && rand.N(8) == 0 {
@@ -103,14 +107,15 @@ func followLog(s *stress, truncate bool) {
 		kinds = []func(int) readAt{byRead, byRead, byRead}
 	}
 	s.readers(kinds, func(mount int, read readAt) func() error {
-		buf := make([]byte, 2*pageSize)
+		buf, lastCut := make([]byte, 2*pageSize), int64(0)
 		return func() error {
 			written := size.Load()
 			off := max(0, written-rand.Int64N(pageSize))
-			before, anyBefore := cuts[mount].Load(), anyCut.Load()
+			before, previousCut := cuts[mount].Load(), lastCut
+			lastCut = anyCut.Load()
 			n, err := read(buf, off)
-			if err == unix.EIO && (anyBefore%2 == 1 || anyCut.Load() != anyBefore) {
-				return nil // in place of zeros; see docs/CACHING.md
+			if err == unix.EIO && (previousCut%2 == 1 || anyCut.Load() != previousCut) {
+				return nil // the READ met a truncation before the kernel knew of it; see docs/CACHING.md
 			}
 			if err != nil {
 				return err
