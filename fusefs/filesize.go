@@ -211,6 +211,9 @@ func (t *nodeTable) beginTruncate(ctx *call, id, size uint64) (end func()) {
 			if n.pages != nil && n.pages.used {
 				n.unapplied = &reply{thread: ctx.thread, request: ctx.number}
 			}
+			if n.pages != nil {
+				n.pages.formerSize = 0 // the kernel never ignores this reply
+			}
 			n.maxSize = min(n.maxSize, size)
 			now := t.clock.Add(1)
 			n.size, n.changedAt, n.notifiedAt, n.unchanged = min(n.size, size), now, now, false

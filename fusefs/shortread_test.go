@@ -153,6 +153,15 @@ func TestShortCountDoesNotCountAsGrowth(t *testing.T) { // G5
 	})
 }
 
+func TestShortReadAfterALocalTruncationSucceeds(t *testing.T) {
+	withSharedFile(t, func(f *sharedFile, _ uint64) {
+		in := &fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: from(7, f.id), Valid: fuse.FATTR_SIZE, Size: 100}}
+		f.want("truncate", f.SetAttr(nil, in, &fuse.AttrOut{}), 0)
+		f.before = func(int64) { f.before = nil; f.readPage(0, 0) }
+		f.dropAll(f.id)
+	})
+}
+
 func TestNotificationOutlastsAReadThatIsNotRepeated(t *testing.T) {
 	withSharedFile(t, func(f *sharedFile, _ uint64) {
 		f.resizeElsewhere(100)
