@@ -138,7 +138,7 @@ type Cache struct {
 
 	// A mutation went unanswered, or the lease was evicted while grants may be in flight.
 	uncacheable expiring.Set[proto.InodeID]
-	// The first of these cases: no recall would precede that change, so no lease covers pages.
+	// A mutation went unanswered. It may be applied without a recall, so no lease covers pages.
 	unanswered expiring.Set[proto.InodeID]
 	sharing    map[*acquisition]proto.InodeID // requests for shared leases
 	// Other clients use the directory, so its exclusive lease is not requested speculatively.
