@@ -36,6 +36,7 @@
 //     No reply in flight undoes an invalidation, however late it is applied (replies.go), and a
 //     recall ends only when the pages read under the lease are gone (revoke.go).
 //   - The kernel's size grows only after the zero-padded last page is dropped (filesize.go).
+//   - A buffered write waits for the visible threads that would zero its page for a new size, or fails (cuts.go).
 //   - A READ that ends below the kernel's size fails, unless its count is known to lower that size.
 //     After a reply has reported the smaller size, it fails only on a sign that the kernel ignored that (shortread.go).
 //   - A mapped page that outlived its lease is merged, not written back whole (basepages.go).

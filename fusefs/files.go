@@ -187,9 +187,17 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	if in.WriteFlags&fuse.WRITE_CACHE == 0 {
 		defer s.repairGap(ctx, h, in.NodeId, in.Offset)()
 	}
+	if h.writesDirect(in) && in.WriteFlags&fuse.WRITE_CACHE == 0 {
+		s.awaitCut(ctx, in.NodeId, true)
+	}
 	w := s.writing.begin(in, data)
 	defer s.endWrite(in.Unique, w)
 	buffered := !w.back && !h.writesDirect(in)
+	if buffered {
+		if err := s.nodes.checkUncut(ctx, w); err != nil {
+			return 0, s.status(err)
+		}
+	}
 	if buffered || w.back {
 		defer s.beginPageWrite(ctx, h, w)()
 	}

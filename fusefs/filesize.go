@@ -80,7 +80,7 @@ func (s *fileSystem) fitPages(ctx *call, attr *client.Attr) {
 	}
 	ctx.waits()
 	s.awaitUnapplied(ctx, node)
-	s.awaitShrinking(ctx, node)
+	s.awaitCutters(ctx, node)
 	s.dropAll(node)
 	extended := s.extend(ctx, attr, g)
 	s.nodes.with(node, func(n *nodeState) {
@@ -122,41 +122,6 @@ func (n *nodeState) mayReach(size uint64) {
 	}
 }
 
-// maxShrinking bounds the replies that are remembered for one truncation.
-const maxShrinking = 64
-
-// noteShrinking records a reply that may be the first to bring the kernel a smaller size.
-func (n *nodeState) noteShrinking(ctx *call, size uint64) {
-	if !n.inPageCache() {
-		return
-	}
-	p := n.pages
-	p.shrinking = slices.DeleteFunc(p.shrinking, func(r *reply) bool { return r.thread == ctx.thread })
-	if (size < n.maxSize || len(p.shrinking) > 0) && len(p.shrinking) < maxShrinking {
-		p.shrinking = append(p.shrinking, &reply{thread: ctx.thread, request: ctx.number})
-	}
-}
-
-// awaitShrinking waits for the threads that would zero a page beyond an earlier, smaller size.
-func (s *fileSystem) awaitShrinking(ctx *call, node uint64) {
-	var replies []*reply
-	s.nodes.with(node, func(*nodeState) { replies = slices.Clone(s.nodes.pagesOf(node).shrinking) })
-	for _, r := range replies {
-		if r.thread != ctx.thread && s.visible(r.thread) {
-			s.poll(ctx, func() bool { return !s.handling(r.request) })
-			first := s.activity(r.thread)
-			s.poll(ctx, func() bool {
-				now := s.activity(r.thread)
-				return now.progressedSince(first) && !now.waitsForPage
-			})
-		}
-		s.nodes.with(node, func(*nodeState) {
-			p := s.nodes.pagesOf(node)
-			p.shrinking = slices.DeleteFunc(p.shrinking, func(other *reply) bool { return other == r })
-		})
-	}
-}
-
 // growsTo tells whether attributes have a larger size than the kernel, and are still the latest.
 func (n *nodeState) growsTo(ctx *call, attr *client.Attr) bool {
 	return attr.Size > n.size && attr.Change >= n.change && n.truncations == 0 && n.changedAt <= ctx.began
@@ -175,6 +140,9 @@ func (n *nodeState) resize(ctx *call, size uint64) {
 func (t *nodeTable) wrote(id, end uint64) {
 	t.with(id, func(n *nodeState) {
 		n.maxSize, n.notifiedAt, n.unchanged = max(n.maxSize, end), t.clock.Add(1), false
+		if c := n.pendingCut(); c != nil && end >= c.size {
+			c.passed = true
+		}
 	})
 }
 

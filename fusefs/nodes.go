@@ -39,7 +39,7 @@ type nodeState struct {
 	size, maxSize uint64 // the kernel's i_size is between these
 	truncations   int32  // in progress
 
-	pages *pageState // nil until the file is opened
+	pages *pageState // nil until the file is opened or resized
 }
 
 // access are the attributes that permission checks use.
@@ -103,7 +103,7 @@ func (t *nodeTable) report(ctx *call, id uint64, attr *client.Attr) (cacheable b
 	} else {
 		n.recipient = severalThreads
 	}
-	n.noteShrinking(ctx, attr.Size)
+	t.noteCutter(ctx, id, attr)
 	n.mayResize(ctx, attr.Size)
 	latest := attr.Change >= n.change
 	if latest {

@@ -20,8 +20,11 @@ type pageState struct {
 	read        bool // some of them by a READ
 	requests    []*pageRequest
 	recentReads []recentRead
-	shrinking   []*reply // whose threads may still be cutting the pages to a smaller size
 	growths     []*growth
+
+	// See cuts.go.
+	cutters []*reply // whose threads may still be cutting the pages to a new size
+	cut     *cut     // may be nil
 
 	// See shortread.go.
 	notifying  []*notification

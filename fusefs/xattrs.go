@@ -34,6 +34,9 @@ func (s *fileSystem) GetXAttr(cancel <-chan struct{}, in *fuse.InHeader, name st
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
 	value, err := s.getXattr(ctx, s.cred(&in.Caller, 0), s.inode(in.NodeId), name)
+	if name == proto.CapabilityXattr { // the kernel asks before a buffered write
+		s.awaitCut(ctx, in.NodeId, false)
+	}
 	if err != nil {
 		return 0, s.status(err)
 	}
