@@ -14,6 +14,14 @@ import (
 // that it is committed.
 const commitEvery = 1 << 16
 
+// Pinner is an optional interface of a Machine. A restarted member of a group applies its log only
+// as far as the stored commit index, and the rest once it has a leader. That index is stored before
+// a pinned command is applied, so the command's effect is there at every later start.
+type Pinner interface {
+	// Pinned reports whether electing a leader may depend on commands with this op code.
+	Pinned(op uint8) bool
+}
+
 // applyAll is the applier.
 func (g *Group) applyAll() {
 	for appended := g.appended; ; {
@@ -78,6 +86,9 @@ func (g *Group) apply(r consensus.Record) {
 	var result any
 	switch r.Kind {
 	case consensus.Command:
+		if g.pin(r); g.halted {
+			return
+		}
 		result = g.machine.Apply(stored(r))
 		if err, refused := result.(error); refused && g.opts.Replicated {
 			// Continuing without the record would give this member a state of its own.
@@ -100,6 +111,17 @@ func (g *Group) apply(r consensus.Record) {
 	if l := g.lead.Load(); l != nil && l.tenure.Term == r.Term {
 		err, _ := result.(error)
 		l.queue.applied(r.Index, result, err)
+	}
+}
+
+func (g *Group) pin(r consensus.Record) {
+	pinner, ok := g.machine.(Pinner)
+	if m := g.member.Load(); !ok || m == nil || r.Index <= m.commit || !pinner.Pinned(r.Op) {
+		return
+	}
+	if err := g.updateMember(func(m *memberState) { m.commit = max(m.commit, r.Index) }); err != nil {
+		g.halted = true
+		g.failLog(filepath.Join(g.opts.Dir, memberName), err)
 	}
 }
 

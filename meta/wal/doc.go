@@ -37,6 +37,7 @@
 //   - A refused start changes nothing in the folder.
 //   - Until Found is called, the directory has only formats that the first release reads.
 //   - A vote is durable before it is cast, and a membership before it takes effect (member.go).
+//     So is the commitment of a pinned command (Pinner).
 //   - A member that was removed, rolled back or has diverged never starts again.
 //
 // Nothing acknowledged is lost by a crash at any moment. What a disk loses of the

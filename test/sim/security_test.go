@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"testing"
@@ -11,12 +12,15 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // stageSecure is stage for a cluster that is secure, or is about to be converted.
-func stageSecure(t *testing.T, startsOpen bool, act func(s *scene, r *round)) {
-	shape := shape{chunkservers: layouts[0], security: security{credentials: credentialsDir(t), startsOpen: startsOpen}}
+func stageSecure(t *testing.T, keys security, act func(s *scene, r *round)) {
+	keys.credentials = credentialsDir(t)
+	shape := shape{chunkservers: layouts[0], security: keys}
 	synctest.Test(t, func(t *testing.T) {
 		c := shape.start(1, slog.New(slog.DiscardHandler))
 		defer c.stop()
@@ -28,7 +32,7 @@ func stageSecure(t *testing.T, startsOpen bool, act func(s *scene, r *round)) {
 }
 
 func TestRevokedClientFailsWithoutWaiting(t *testing.T) {
-	stageSecure(t, false, func(s *scene, r *round) {
+	stageSecure(t, security{}, func(s *scene, r *round) {
 		m, identity, err := s.c.guest("outcast", nil)
 		s.must(err)
 		files, err := s.c.newCreator(m)
@@ -61,7 +65,7 @@ func TestRevokedClientFailsWithoutWaiting(t *testing.T) {
 func TestClientThatMissesTheConversionAdoptsCredentials(t *testing.T) {
 	for name, joinsLate := range map[string]bool{"joined before its return": false, "joined after a refusal": true} {
 		t.Run(name, func(t *testing.T) {
-			stageSecure(t, true, func(s *scene, r *round) {
+			stageSecure(t, security{startsOpen: true}, func(s *scene, r *round) {
 				if joinsLate {
 					t.Setenv(auth.SearchVariable, s.c.dirOf("late"))
 				}
@@ -85,6 +89,52 @@ func TestClientThatMissesTheConversionAdoptsCredentials(t *testing.T) {
 				s.must(m.with(files.last, unix.O_RDWR, func(f *client.File) error { return writeSynced(f, run{100, 2}, 0) }))
 				_, err = s.c.mounts[0].client.Lookup(s.Context(), root, files.dir, "not written back")
 				s.must(err)
+			})
+		})
+	}
+}
+
+// Masters need current certificates to elect a leader, so they must get them without one.
+func TestMastersElectALeaderAfterARotationAndARestart(t *testing.T) {
+	const lifetime = 2 * leaseTime
+	for name, c := range map[string]struct {
+		missed bool // the third master is off during the rotation, and the first never returns
+		outage time.Duration
+	}{
+		"every certificate has expired":      {outage: lifetime + time.Second},
+		"one master has missed the rotation": {missed: true},
+		"both":                               {missed: true, outage: lifetime + time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			stageSecure(t, security{lifetime: lifetime}, func(s *scene, r *round) {
+				masters := s.c.group.all[:3]
+				s.c.group.add(masters[1])
+				s.c.group.add(masters[2])
+				s.must(s.c.awaitMasters())
+				down, returning := masters, masters
+				if c.missed {
+					masters[2].kill()
+					down, returning = masters[:2], masters[1:]
+				}
+				s.must(r.rotateCA(fork(s.c.random)))
+				time.Sleep(time.Second)
+				for _, m := range down {
+					m.kill()
+				}
+				time.Sleep(c.outage)
+				for _, m := range returning {
+					m.start()
+				}
+				err := s.c.administer(leaseTime, func(ctx context.Context, conn *leader.Conn) error {
+					_, err := pb.NewMastersClient(conn).List(ctx, &pb.ListMastersRequest{})
+					return err
+				})
+				if err != nil {
+					s.Errorf("no leader: %v", err)
+				}
+				if c.missed {
+					masters[0].start()
+				}
 			})
 		})
 	}

@@ -22,6 +22,7 @@ type machine struct {
 var (
 	_ wal.Machine     = (*machine)(nil)
 	_ wal.Prioritizer = (*machine)(nil)
+	_ wal.Pinner      = (*machine)(nil)
 )
 
 // Apply returns a state.Result, or an error that ends recovery before the disk is changed.
@@ -85,6 +86,10 @@ func (m *machine) Restore(r io.Reader) error {
 	m.publish()
 	return nil
 }
+
+// Pinned names the changes of identities and CAs. A master that had forgotten one could not renew
+// its own certificate or another master's, and without those the masters cannot elect a leader.
+func (*machine) Pinned(op uint8) bool { return state.Op(op) == state.OpPutRecords }
 
 // Essential names the commands that a full log disk does not refuse. Any other command has a
 // caller that can take ENOSPC without losing anything.
