@@ -46,7 +46,8 @@ type cluster struct {
 	mounts   []*mount
 	ghosts   sync.WaitGroup // clients that lost their power
 	anyGhost atomic.Bool
-	vanished sync.Map // client name to time.Time: when its session ended with its files unknown
+	expired  sync.Map // client name to time.Time: when its session expired
+	vanished sync.Map // the same for those whose files the leader does not know
 
 	names       atomic.Int32 // see uniqueName
 	logFull     atomic.Bool  // the master may refuse changes with ENOSPC

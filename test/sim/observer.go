@@ -54,6 +54,10 @@ func (o observer) Handle(ctx context.Context, r slog.Record) error {
 func (o observer) began() {
 	g, h := o.cluster.group, o.cluster.history
 	h.note("%s serves", o.member.name)
+	o.cluster.expired.Range(func(client, at any) bool { // the files of a tombstone are not logged
+		o.cluster.vanished.Store(client, at)
+		return true
+	})
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.serving.name != o.member.name {
@@ -87,13 +91,16 @@ func (o observer) elected(r slog.Record) {
 	}
 }
 
-// sessionEnded notes a client that no leader has heard from since the term in which it worked.
+// sessionEnded notes an expiry. A leader that has never heard from the client does not know its files.
 func (o observer) sessionEnded(r slog.Record) {
 	attrs := map[string]string{}
 	r.Attrs(func(a slog.Attr) bool {
 		attrs[a.Key] = a.Value.String()
 		return true
 	})
+	if attrs["why"] != "goodbye" {
+		o.cluster.expired.Store(attrs["client"], time.Now())
+	}
 	if attrs["why"] == "absent since the master started" {
 		o.cluster.history.note("the session of %s ends with its files unknown", attrs["client"])
 		o.cluster.vanished.Store(attrs["client"], time.Now())
