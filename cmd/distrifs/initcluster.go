@@ -68,6 +68,8 @@ func found(dir string, rekey bool) (proto.ClusterID, error) {
 		return o.Cluster, fmt.Errorf("%s is a cluster of 'distrifs up'; convert it with 'distrifs secure', or choose another --dir", dir)
 	case exists(dir) && !isDirectory(dir):
 		return o.Cluster, fmt.Errorf("%s is not a directory", dir)
+	case !used && exists(filepath.Join(dir, "superblock")):
+		return o.Cluster, fmt.Errorf("%s is a chunkserver's directory; give the master a directory of its own", dir)
 	case rekey && !used:
 		return o.Cluster, fmt.Errorf("--rekey: %s is not the directory of a master that has run or was restored", dir)
 	case rekey:

@@ -46,6 +46,7 @@ func TestInitJoinAndRestore(t *testing.T) {
 	laptop.ok(`distrifs join "$(cat t2)"`, "as laptop")
 	chunkd := store.background(chunkserver)
 	u.eventually("distrifs status | grep 'chunkservers  *1, 0 dead'")
+	u.refused("distrifs init --dir disk", "a chunkserver's directory")
 	laptop.ok("echo hello >file; distrifs cp file :/file; distrifs cat :/file; distrifs df", "hello", "Avail")
 	u.ok("distrifs status >status; distrifs status --json >>status; distrifs token list --json >>status; distrifs backup b; cat status", "secure, 4 identities")
 	u.private("m", 2)
