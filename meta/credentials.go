@@ -69,7 +69,7 @@ func (m *Master) startSecurity() error {
 	m.audit = auth.NewAudit(slog.New(slog.NewMultiHandler(slog.NewJSONHandler(file, nil), m.cfg.Logger.Handler())))
 	m.security = security.NewKeeper(security.KeeperConfig{
 		Store: m.store, Cluster: m.cluster, Source: m.source, Audit: m.audit, Lifetime: m.cfg.CertificateLifetime,
-		Log: m.cfg.Logger, Dial: m.cfg.Dial, Leads: m.leads, Others: m.otherMasters,
+		Log: m.cfg.Logger, Dial: m.cfg.Dial, Leads: m.leads, Others: m.otherMasters, Contacts: m.contacts,
 	})
 	if err := m.security.CheckStart(m.cfg.Dir, len(m.node.View().Members) == 1); err != nil {
 		return err
@@ -89,6 +89,14 @@ func (m *Master) leads() bool {
 func (m *Master) otherMasters() []string {
 	view := m.node.View()
 	return slices.DeleteFunc(membership.Addresses(view), func(address string) bool { return address == view.Find(view.Self).Address })
+}
+
+func (m *Master) contacts() (addresses []string) {
+	for _, link := range m.node.Links() {
+		addresses = append(addresses, link.Address)
+	}
+	slices.Sort(addresses)
+	return addresses
 }
 
 func (t *term) buildSecurity(cfg *Config, keeper *security.Keeper) {

@@ -133,7 +133,7 @@ func (m *Master) start() (err error) {
 		return err
 	}
 	peers := peer.New(m.tasks.Context(), peer.Config{
-		Group: group, Dial: m.cfg.Dial, Credentials: m.source.DialOption(), Outdated: m.source.Changed,
+		Group: group, Dial: m.cfg.Dial, Credentials: m.source.PeerDialOption(m.security.Knows), Outdated: m.source.Changed,
 		Log: m.cfg.Logger, Foreign: m.checkForeign, Replaced: m.stopReplaced,
 		Epoch: func() proto.Epoch { return m.store.Config().Epoch },
 	})

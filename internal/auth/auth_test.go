@@ -269,6 +269,33 @@ func TestFindingCredentials(t *testing.T) {
 	}
 }
 
+func TestOnlyAKnownMasterMayHaveAnOutdatedCertificate(t *testing.T) {
+	cluster := newCluster()
+	current, retired := newIssuer(cluster), newIssuer(cluster)
+	for name, c := range map[string]struct {
+		server          *Source
+		known, accepted bool
+	}{
+		"retired CA":          {retired.source(t, RoleMaster, time.Now()), true, true},
+		"expired":             {current.source(t, RoleMaster, time.Now().Add(-2*time.Hour)), true, true},
+		"retired CA, unknown": {retired.source(t, RoleMaster, time.Now()), false, false},
+		"expired, unknown":    {current.source(t, RoleMaster, time.Now().Add(-2*time.Hour)), false, false},
+		"not a master":        {retired.source(t, RoleChunkserver, time.Now()), true, false},
+		"another cluster":     {newIssuer(newCluster()).source(t, RoleMaster, time.Now()), true, false},
+	} {
+		l := must(net.Listen("tcp", "127.0.0.1:0"))
+		near, far := must(net.Dial("tcp", l.Addr().String())), must(l.Accept())
+		go closedGate(c.server).Examine(far)
+		_, err := current.source(t, RoleMaster, time.Now()).handshake(t.Context(), near, RoleMaster, func(Peer) bool { return c.known })
+		if (err == nil) != c.accepted {
+			t.Errorf("%s: %v", name, err)
+		}
+		near.Close()
+		far.Close()
+		l.Close()
+	}
+}
+
 func TestRenewalAtHalfTheLifetimeSurvivesFailures(t *testing.T) {
 	i := newIssuer(newCluster())
 	synctest.Test(t, func(t *testing.T) {

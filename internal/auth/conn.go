@@ -131,6 +131,12 @@ func checkServer(server Peer, role Role) error {
 // WrongCluster means that the server is not of the credentials' cluster, and Invalid that a clock is
 // wrong. Whether the server accepts the credentials shows only in its replies.
 func (s *Source) Handshake(ctx context.Context, conn net.Conn, role Role) (*Conn, error) {
+	return s.handshake(ctx, conn, role, nil)
+}
+
+// handshake also accepts a server that is known by its key, whatever the CA and the dates of its
+// certificate. known may be nil.
+func (s *Source) handshake(ctx context.Context, conn net.Conn, role Role, known func(Peer) bool) (*Conn, error) {
 	own := s.Credentials()
 	if own == nil {
 		conn.Close()
@@ -139,11 +145,14 @@ func (s *Source) Handshake(ctx context.Context, conn net.Conn, role Role) (*Conn
 	wrong := func(format string, args ...any) error {
 		return proto.E(proto.WrongCluster, "", "", fmt.Sprintf("the credentials in %s are for cluster %v, ", own.Path, own.Peer.Cluster)+fmt.Sprintf(format, args...))
 	}
+	var signed bool
 	c, err := handshakeClient(ctx, conn, own, func(server Peer, chain []*x509.Certificate) error {
-		switch {
+		switch signed = signedBy(chain, own.roots); {
 		case server.Cluster != own.Peer.Cluster:
 			return wrong("but this %s belongs to cluster %v; check the address and --credentials", server.Role, server.Cluster)
-		case !signedBy(chain, own.roots):
+		case known != nil && server.Role == role && known(server):
+			return nil
+		case !signed:
 			return wrong("but do not know the CA of this %s; if the cluster has new keys, join again with --force", server.Role)
 		}
 		return checkServer(server, role)
@@ -151,7 +160,7 @@ func (s *Source) Handshake(ctx context.Context, conn net.Conn, role Role) (*Conn
 	if isPlaintext(err) {
 		return nil, wrong("but this %s is open and does not speak TLS; check the address, or use --credentials none", role)
 	}
-	if err == nil && role == RoleMaster && c.Peer.CA > own.Peer.CA {
+	if err == nil && signed && role == RoleMaster && c.Peer.CA > own.Peer.CA {
 		s.mu.Lock()
 		s.seenCA = max(s.seenCA, c.Peer.CA)
 		s.mu.Unlock()

@@ -42,8 +42,14 @@ func (transport) OverrideServerName(string) error           { return nil }
 
 // DialOption secures gRPC connections to masters, whatever dialer makes them. They are plaintext
 // only while there are no credentials, and are closed when they are outdated.
-func (s *Source) DialOption() grpc.DialOption {
-	return grpc.WithTransportCredentials(transport{handshake: s.connectMaster})
+func (s *Source) DialOption() grpc.DialOption { return s.PeerDialOption(nil) }
+
+// PeerDialOption is DialOption for a master, which knows the keys of the others. It connects to one
+// whose certificate is outdated too, because that may know no live master at which to renew it.
+func (s *Source) PeerDialOption(known func(Peer) bool) grpc.DialOption {
+	return grpc.WithTransportCredentials(transport{func(ctx context.Context, address string, raw net.Conn) (net.Conn, error) {
+		return s.connectMaster(ctx, address, raw, known)
+	}})
 }
 
 func (s *Source) handshakeMaster(ctx context.Context, _ string, conn net.Conn) (net.Conn, error) {
@@ -65,11 +71,11 @@ func (c *masterConn) Close() error {
 	return c.Conn.Close()
 }
 
-func (s *Source) connectMaster(ctx context.Context, address string, raw net.Conn) (_ net.Conn, err error) {
+func (s *Source) connectMaster(ctx context.Context, address string, raw net.Conn, known func(Peer) bool) (_ net.Conn, err error) {
 	changed := s.Changed()
 	secured, _ := raw.(*Conn)
 	if secured == nil && !s.usePlaintext(address) {
-		if secured, err = s.Handshake(ctx, raw, RoleMaster); err != nil {
+		if secured, err = s.handshake(ctx, raw, RoleMaster, known); err != nil {
 			s.handshakeFailed(address)
 			return nil, err
 		}

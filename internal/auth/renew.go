@@ -94,7 +94,8 @@ func (s *Source) RenewIfDue(ctx context.Context, masters []string, dial DialFunc
 }
 
 // Renew asks the masters in turn for a certificate. It needs no leader. The calls overlap, because a
-// dead master must not delay a client that is locked out until it has renewed.
+// dead master must not delay a client that is locked out until it has renewed. A master that has
+// missed a rotation issues outdated certificates, so one of those is returned only if none is better.
 func (s *Source) Renew(ctx context.Context, masters []string, dial DialFunc) (*pb.Certificate, error) {
 	type answer struct {
 		certificate *pb.Certificate
@@ -106,6 +107,7 @@ func (s *Source) Renew(ctx context.Context, masters []string, dial DialFunc) (*p
 	defer cancel()
 	answers := make(chan answer, len(masters))
 	last := answer{err: errors.New("no master is known")}
+	var outdated *pb.Certificate
 	for asked, failed := 0, 0; failed < len(masters); {
 		var hedge <-chan time.Time
 		if asked < len(masters) {
@@ -118,14 +120,31 @@ func (s *Source) Renew(ctx context.Context, masters []string, dial DialFunc) (*p
 		}
 		select {
 		case last = <-answers:
-			if last.err == nil || proto.KindOf(last.err) == proto.Unauthenticated {
+			if last.err == nil && s.isOutdated(last.certificate) {
+				outdated = last.certificate
+			} else if last.err == nil || proto.KindOf(last.err) == proto.Unauthenticated {
 				return last.certificate, last.err
 			}
 			failed++
 		case <-hedge:
 		}
 	}
+	if outdated != nil {
+		return outdated, nil
+	}
 	return nil, last.err
+}
+
+// isOutdated reports whether a certificate is from before a change of the CAs that is known here.
+func (s *Source) isOutdated(certificate *pb.Certificate) bool {
+	s.mu.Lock()
+	own, generation, version := s.Credentials(), s.seenCA, s.announced.GetTrustVersion()
+	s.mu.Unlock()
+	if own == nil {
+		return false
+	}
+	c, err := newCredentials(own.Path, own.key, certificate)
+	return err != nil || c.Peer.CA < generation || certificate.TrustVersion < max(version, own.certificate.TrustVersion)
 }
 
 func (s *Source) renewAt(ctx context.Context, address string, dial DialFunc) (certificate *pb.Certificate, err error) {

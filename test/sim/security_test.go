@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -95,36 +96,45 @@ func TestClientThatMissesTheConversionAdoptsCredentials(t *testing.T) {
 }
 
 // Masters need current certificates to elect a leader, so they must get them without one.
-func TestMastersElectALeaderAfterARotationAndARestart(t *testing.T) {
+func TestMastersElectALeaderAfterARotation(t *testing.T) {
 	const lifetime = 2 * leaseTime
 	for name, c := range map[string]struct {
-		missed bool // the third master is off during the rotation, and the first never returns
-		outage time.Duration
+		size      int
+		off       []int // during the rotation
+		replaced  bool  // meanwhile master 3 takes the place of master 2
+		restarted []int // after it, and after the outage
+		lost      []int
+		outage    time.Duration
 	}{
-		"every certificate has expired":      {outage: lifetime + time.Second},
-		"one master has missed the rotation": {missed: true},
-		"both":                               {missed: true, outage: lifetime + time.Second},
+		"all certificates expire":   {size: 3, restarted: []int{0, 1, 2}, outage: lifetime + time.Second},
+		"one misses it":             {size: 3, off: []int{2}, restarted: []int{1}, lost: []int{0}},
+		"one misses it and expires": {size: 3, off: []int{2}, restarted: []int{1}, lost: []int{0}, outage: lifetime + time.Second},
+		"one misses a join too":     {size: 3, off: []int{1}, replaced: true, lost: []int{0}},
+		"two of five miss it":       {size: 5, off: []int{1, 2}, lost: []int{0, 3}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			stageSecure(t, security{lifetime: lifetime}, func(s *scene, r *round) {
-				masters := s.c.group.all[:3]
-				s.c.group.add(masters[1])
-				s.c.group.add(masters[2])
-				s.must(s.c.awaitMasters())
-				down, returning := masters, masters
-				if c.missed {
-					masters[2].kill()
-					down, returning = masters[:2], masters[1:]
+				masters := s.c.group.all
+				each := func(do func(*machine), lists ...[]int) {
+					for _, i := range slices.Concat(lists...) {
+						do(masters[i].machine)
+					}
+				}
+				for _, m := range masters[1:c.size] {
+					s.c.group.add(m)
+					s.must(s.c.awaitMasters())
+				}
+				each((*machine).kill, c.off)
+				if c.replaced {
+					s.c.group.add(masters[3])
+					time.Sleep(time.Second)
+					s.must(r.remove(masters[2]))
 				}
 				s.must(r.rotateCA(fork(s.c.random)))
 				time.Sleep(time.Second)
-				for _, m := range down {
-					m.kill()
-				}
+				each((*machine).kill, c.restarted, c.lost)
 				time.Sleep(c.outage)
-				for _, m := range returning {
-					m.start()
-				}
+				each((*machine).start, c.restarted, c.off)
 				err := s.c.administer(leaseTime, func(ctx context.Context, conn *leader.Conn) error {
 					_, err := pb.NewMastersClient(conn).List(ctx, &pb.ListMastersRequest{})
 					return err
@@ -132,9 +142,7 @@ func TestMastersElectALeaderAfterARotationAndARestart(t *testing.T) {
 				if err != nil {
 					s.Errorf("no leader: %v", err)
 				}
-				if c.missed {
-					masters[0].start()
-				}
+				each((*machine).start, c.lost)
 			})
 		})
 	}

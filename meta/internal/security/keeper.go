@@ -32,6 +32,8 @@ type KeeperConfig struct {
 	Leads func() bool
 	// Others returns the addresses of the other masters.
 	Others func() []string
+	// Contacts also returns those that have called this one and are not in its log yet.
+	Contacts func() []string
 }
 
 // Keeper follows the security state on one master. It is safe for concurrent use.
@@ -94,6 +96,12 @@ func (k *Keeper) Check(peer auth.Peer) error {
 	return err
 }
 
+// Knows reports whether the log has peer's identity and key, and has not revoked them.
+func (k *Keeper) Knows(peer auth.Peer) bool {
+	_, err := identify(k.Policy(), true, peer)
+	return err == nil
+}
+
 // policyFor reports whether the policy is recent enough to judge peer. One that lacks the identity
 // must have been read after the leadership was confirmed, because a refusal is final.
 func (k *Keeper) policyFor(peer auth.Peer) (p *Policy, current bool) {
@@ -148,7 +156,7 @@ func (k *Keeper) renewOwn(ctx context.Context, generation uint32) (*pb.Certifica
 	if ca, err := k.Policy().signer(); err == nil && ca.Generation() >= generation {
 		return k.Renew(k.cfg.Source.Credentials().Peer)
 	}
-	return k.cfg.Source.Renew(ctx, k.cfg.Others(), k.cfg.Dial)
+	return k.cfg.Source.Renew(ctx, k.cfg.Contacts(), k.cfg.Dial)
 }
 
 // Run applies changes of the log and of the credentials to the connections until ctx ends.
