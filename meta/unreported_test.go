@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -150,6 +151,34 @@ func TestChunkserverLostWithTheLeaderDelaysNoWriter(t *testing.T) {
 			if members := one.file("g").Chunk.Chain; len(members) != 2 {
 				one.c.t.Errorf("a new chunk is on %v", members)
 			}
+		})
+	}
+}
+
+// Members that are only slow to register must not be dropped for one whose disk may be failing.
+func TestNewTermLeavesNoChunkWithOneReplicaInHaste(t *testing.T) {
+	for _, suspected := range []bool{true, false} {
+		inCluster(t, 4, Config{}, func(c *cluster) {
+			t, one := c.t, c.connect(&pb.Hello{})
+			f := one.file("f")
+			one.write(f)
+			members := f.Chunk.Chain
+			one.vanish()
+			c.nextTerm(members[1].Node, members[2].Node)
+			one = one.resume(f)
+			defer one.vanish()
+			req := &pb.ReportChainFailureRequest{Inode: f.Attr.Inode, Chunk: f.Chunk.Chunk, Version: 1}
+			if suspected {
+				req.Failed = []uint32{members[1].Node}
+			}
+			time.Sleep(chain.RegistrationWait)
+			req.Caller = one.asks()
+			if l, err := one.api().ReportChainFailure(t.Context(), req); proto.KindOf(proto.FromStatus(err)) != proto.Unavailable {
+				t.Fatalf("got the chain %v and the error %v, want Unavailable", l, err)
+			}
+			c.node(members[2].Node).start()
+			synctest.Wait()
+			one.wantChain(f, req, fmt.Sprintf("2: %d %d", members[0].Node, members[2].Node))
 		})
 	}
 }

@@ -78,6 +78,24 @@ func TestReportFailureKeepsMinReplicas(t *testing.T) {
 	})
 }
 
+func TestAbsentMembersStayIfTheSoleSourceCannotSync(t *testing.T) {
+	run(t, func(t *testing.T, f fixture) {
+		f.Kill(2)
+		f.Kill(3)
+		time.Sleep(time.Minute)
+		f.Intercept(func(node proto.NodeID, command *pb.NodeCommand) proto.Kind {
+			if order := command.GetSetVersion(); node == 1 && (order.GetSync() || order.GetVersion() > 1) {
+				return proto.IO
+			}
+			return proto.OK
+		})
+		if err := f.report(1, 2); proto.KindOf(err) != proto.Unavailable {
+			t.Errorf("got %v, want Unavailable", err)
+		}
+		f.expect("1: 1 (2) (3)")
+	})
+}
+
 func TestOnlyFullChunkserversCauseNoSpace(t *testing.T) {
 	for others, want := range map[proto.Kind]proto.Kind{proto.NoSpace: proto.NoSpace, proto.Unavailable: proto.Unavailable} {
 		run(t, func(t *testing.T, f fixture) {

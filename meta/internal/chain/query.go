@@ -21,7 +21,7 @@ import (
 
 const (
 	// RegistrationWait is how long a new term expects running chunkservers to need for registering.
-	// After that, a chain is replaced without those that have not.
+	// After that, a chain is replaced without those that have not, if two of its replicas remain.
 	RegistrationWait = 250 * time.Millisecond
 
 	registrationPoll = 5 * time.Millisecond
@@ -74,15 +74,17 @@ func (m *Manager) Check(c state.Chunk) {
 }
 
 // awaitsRegistration reports whether a member may be about to register with a new master, or to
-// report to it. Chunkservers that cannot be queried are of a release that reconnects slowly.
-func (m *Manager) awaitsRegistration(h health.Chain, suspects []proto.NodeID) bool {
+// report to it. Chunkservers that cannot be queried are of a release that reconnects slowly. A
+// member that is only late is not dropped for a single survivor, whose disk may fail next.
+func (m *Manager) awaitsRegistration(h health.Chain, f failure) bool {
 	age := m.cfg.Now().Sub(m.started)
 	if age >= m.cfg.DeadAfter {
 		return false
 	}
-	overdue := age >= RegistrationWait && slices.ContainsFunc(h.Members, func(x registry.Member) bool { return x.Queryable })
+	dispensable := f.unwritten || len(h.Survivors(false, f.suspects, 0)) > 1
+	overdue := age >= RegistrationWait && dispensable && slices.ContainsFunc(h.Members, func(x registry.Member) bool { return x.Queryable })
 	for i, x := range h.Members {
-		if h.Status[i] == health.Pending && !slices.Contains(suspects, x.Node) && (x.Alive || !overdue) {
+		if h.Status[i] == health.Pending && !slices.Contains(f.suspects, x.Node) && (x.Alive || !overdue) {
 			return true
 		}
 	}

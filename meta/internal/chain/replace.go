@@ -162,7 +162,12 @@ func (m *Manager) replace(ctx context.Context, c state.Chunk, f failure) (state.
 		m.cfg.Nodes.Full(f.suspects)
 	} else {
 		m.cfg.Nodes.Suspect(f.suspects)
-		accuser = m.swapAccuser(c, f.suspects)
+		accuser, _ = m.accusers.Peek(c.ID)
+		defer func(failed state.Chunk, suspects []proto.NodeID) {
+			if c.Version != failed.Version { // a report that is repeated after a refusal is no second accusation
+				m.recordAccuser(failed, suspects)
+			}
+		}(c, f.suspects)
 	}
 	ctx, full := command.TrackFull(ctx)
 	suspect := func(nodes []proto.NodeID) {
@@ -218,10 +223,8 @@ func (m *Manager) labeled(nodes []proto.NodeID, rule registry.Rule) []proto.Node
 	return health.Filter(nodes, func(node proto.NodeID) bool { return m.cfg.Nodes.Site(node).Offers(rule.Label) })
 }
 
-// swapAccuser records the predecessor of the first suspect that has one. It returns the member
-// recorded for the chunk's previous failure, or 0.
-func (m *Manager) swapAccuser(c state.Chunk, suspects []proto.NodeID) proto.NodeID {
-	previous, _ := m.accusers.Peek(c.ID)
+// recordAccuser keeps the predecessor of the first suspect that has one, for the chunk's next failure.
+func (m *Manager) recordAccuser(c state.Chunk, suspects []proto.NodeID) {
 	m.accusers.Remove(c.ID)
 	for i := 1; i < len(c.Chain); i++ {
 		if slices.Contains(suspects, c.Chain[i]) {
@@ -229,7 +232,6 @@ func (m *Manager) swapAccuser(c state.Chunk, suspects []proto.NodeID) proto.Node
 			break
 		}
 	}
-	return previous
 }
 
 // fallBack restarts a chain from members that were dropped for others that have since lost their
@@ -275,9 +277,9 @@ func (m *Manager) unconfirmed(ctx context.Context, h health.Chain, survivors, su
 	})
 }
 
-// VerifySoleSource checks every block of a replica that is about to become the only source of a
-// chunk, because members that could return with good data are dropped for it. It returns false if
-// the replica is corrupt or its chunkserver does not answer.
+// VerifySoleSource checks and syncs a replica that is about to become the only source of a chunk,
+// because members that could return with good data are dropped for it. It returns false if the
+// replica is corrupt, its disk fails or its chunkserver does not answer.
 func (m *Manager) VerifySoleSource(ctx context.Context, c state.Chunk, sources []proto.NodeID) bool {
 	if len(sources) != 1 || len(c.Chain) == 1 {
 		return true
@@ -285,12 +287,12 @@ func (m *Manager) VerifySoleSource(ctx context.Context, c state.Chunk, sources [
 	if held := m.cfg.Nodes.Holds(sources[0], c); held.Version != c.Version || !held.Sound() {
 		return true // it is the last resort
 	}
-	return len(m.cfg.Commands.SetVersions(ctx, sources, "verify", c, command.VersionOptions{Verify: true})) == 0
+	return len(m.cfg.Commands.SetVersions(ctx, sources, "verify", c, command.VersionOptions{Verify: true, Sync: true})) == 0
 }
 
 // nextChain chooses the members that stay and those that join.
 func (m *Manager) nextChain(h health.Chain, f failure, accuser proto.NodeID) (survivors, joiners []proto.NodeID, err error) {
-	if m.awaitsRegistration(h, f.suspects) {
+	if m.awaitsRegistration(h, f) {
 		return nil, nil, unavailable("the master has just started and some chunkservers have not registered yet")
 	}
 	survivors = h.Survivors(f.unwritten, f.suspects, accuser)

@@ -83,6 +83,7 @@ type VersionOptions struct {
 	Authoritative bool // accept an unclean replica as it is; otherwise that is an error
 	Unclean       bool // mark the replica unclean: it may differ from others of this version
 	Verify        bool // first compare every block with its checksum
+	Sync          bool // make its bytes durable too; chunkservers below feature level 6 ignore it
 }
 
 // SetVersion has a replica adopt the chunk's version and refuse older ones. It returns the
@@ -94,7 +95,7 @@ func (s *Sender) SetVersion(ctx context.Context, node proto.NodeID, c state.Chun
 	}
 	return s.send(ctx, timeout, node, c.ID, &pb.NodeCommand{Command: &pb.NodeCommand_SetVersion{SetVersion: &pb.SetVersion{
 		Chunk: uint64(c.ID), Version: uint64(c.Version),
-		Create: opts.Create, Stands: opts.Authoritative, Unclean: opts.Unclean, Verify: opts.Verify,
+		Create: opts.Create, Stands: opts.Authoritative, Unclean: opts.Unclean, Verify: opts.Verify, Sync: opts.Sync,
 	}}})
 }
 
