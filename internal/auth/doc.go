@@ -11,8 +11,8 @@
 //   - A Gate admits a peer only with a current certificate of a trusted CA of its own cluster, and
 //     closes the connection at the first Recheck after that trust, or its owner's consent, has gone.
 //     Expiry does not close connections.
-//   - A client accepts a server on the same terms, except that a master also accepts another master
-//     by its logged key.
+//   - A client accepts a server only with a current certificate of a trusted CA of its own cluster.
+//     A master also accepts a master that it dials by its logged key.
 //   - Peers that have not been admitted occupy a bounded table for a bounded time, and cannot keep
 //     others out of it.
 //   - A join token's secret is sent only to a master whose CA the token names.

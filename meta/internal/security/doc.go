@@ -14,8 +14,8 @@
 //   - Every operation may be repeated after an unknown outcome.
 //   - A new CA is signed by its predecessor, and renewal needs only the identity's key, so a rotation
 //     strands no machine that was off.
-//   - A master that restarts knows every change that it had applied, before it has a leader
-//     (wal.Pinner). So it can renew the certificates that an election needs.
+//   - A restarted master recovers every change of identities and CAs that it had applied, without a
+//     leader (wal.Pinner). So it can renew the certificates that an election needs.
 //
 // # Locks
 //

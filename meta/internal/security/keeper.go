@@ -32,7 +32,7 @@ type KeeperConfig struct {
 	Leads func() bool
 	// Others returns the addresses of the other masters.
 	Others func() []string
-	// Contacts also returns those that have called this one and are not in its log yet.
+	// Contacts also returns the masters that have connected to this one and are not in its log yet.
 	Contacts func() []string
 }
 
