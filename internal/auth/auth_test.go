@@ -104,6 +104,27 @@ func TestHandshakeNamesTheCause(t *testing.T) {
 	}
 }
 
+func TestRefusedMasterIsLoggedOnce(t *testing.T) {
+	var log bytes.Buffer
+	client := newIssuer(newCluster()).source(t, RoleChunkserver, time.Now())
+	client.opts.Log = slog.New(slog.NewTextHandler(&log, nil))
+	gate := closedGate(newIssuer(newCluster()).source(t, RoleMaster, time.Now()))
+	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	defer l.Close()
+	for range 2 {
+		near, far := must(net.Dial("tcp", l.Addr().String())), must(l.Accept())
+		done := make(chan struct{})
+		go func() { _, _ = gate.Admit(far); far.Close(); close(done) }()
+		if _, err := client.connectMaster(t.Context(), "m", near, nil); proto.KindOf(err) != proto.WrongCluster {
+			t.Errorf("got %v", err)
+		}
+		<-done
+	}
+	if strings.Count(log.String(), "belongs to cluster") != 1 {
+		t.Errorf("the log has %q", log.String())
+	}
+}
+
 func TestSealedRecordsArriveAndRecheckCloses(t *testing.T) {
 	i, revoked := newIssuer(newCluster()), false
 	gate := NewGate(GateConfig{Source: i.source(t, RoleChunkserver, time.Now()), Open: func() bool { return false }, Check: func(Peer) error {

@@ -76,7 +76,7 @@ func (s *Source) connectMaster(ctx context.Context, address string, raw net.Conn
 	secured, _ := raw.(*Conn)
 	if secured == nil && !s.usePlaintext(address) {
 		if secured, err = s.handshake(ctx, raw, RoleMaster, known); err != nil {
-			s.handshakeFailed(address)
+			s.handshakeFailed(address, err)
 			return nil, err
 		}
 	}
@@ -100,11 +100,17 @@ func (s *Source) mayFallBack() bool {
 	return c != nil && c.Peer.Role == RoleMaster && s.phase() <= pb.SecurityPhase_PHASE_SERVERS
 }
 
-func (s *Source) handshakeFailed(address string) {
+// handshakeFailed arranges the fallback, or logs why the master was refused: gRPC redials by itself,
+// so callers that wait for a connection never see the error.
+func (s *Source) handshakeFailed(address string, err error) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.mayFallBack() {
+	fallsBack := s.mayFallBack()
+	if fallsBack {
 		s.openNext[address] = true
+	}
+	s.mu.Unlock()
+	if kind := proto.KindOf(err); !fallsBack && (kind == proto.WrongCluster || kind == proto.Invalid) {
+		s.warn.Do(func() { s.opts.Log.Warn("refusing to connect to a master", "address", address, "error", err) })
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -28,7 +30,8 @@ type Options struct {
 type Source struct {
 	opts    Options
 	current atomic.Pointer[Credentials]
-	wake    chan struct{} // for Run
+	wake    chan struct{}  // for Run
+	warn    rate.Sometimes // limits the log of refused masters
 
 	mu        sync.Mutex
 	cluster   proto.ClusterID
@@ -58,7 +61,7 @@ func Open(opts Options) (*Source, error) {
 		return nil, err
 	}
 	s := &Source{
-		opts: opts, wake: make(chan struct{}, 1), changed: make(chan struct{}),
+		opts: opts, wake: make(chan struct{}, 1), warn: rate.Sometimes{Interval: time.Minute}, changed: make(chan struct{}),
 		conns: map[*masterConn]struct{}{}, openNext: map[string]bool{},
 	}
 	if s.current.Store(c); c != nil {

@@ -23,6 +23,7 @@ type member struct {
 	// Guarded by Conn.mu.
 	view    *pb.MasterView // nil unless its Watch stream is open
 	refusal error          // why it will not talk to this process; nil while it has a view
+	answer  string         // the error with which it last declined to open the stream, if any
 	tried   bool           // it has answered or failed
 }
 
@@ -43,7 +44,13 @@ func (c *Conn) add(address string, given bool) error {
 func (c *Conn) follow(ctx context.Context, m *member) {
 	defer m.conn.Close()
 	show := func(view *pb.MasterView, err error) {
-		c.update(func() { m.view, m.refusal, m.tried = view, refusalOf(err), true })
+		c.update(func() {
+			m.answer = ""
+			if m.view == nil && len(status.Convert(err).Details()) > 0 { // only a master sends details
+				m.answer = proto.ToFailure(proto.FromStatus(err)).Detail
+			}
+			m.view, m.refusal, m.tried = view, refusalOf(err), true
+		})
 	}
 	delays := backoff.Reconnect.Start()
 	// The first attempt reports a refused connection. Later ones leave the redialing to gRPC.

@@ -208,6 +208,8 @@ func (c *Conn) reason(m *member) string {
 	switch {
 	case m.refusal != nil:
 		return printable(proto.ToFailure(m.refusal).Detail)
+	case m.answer != "":
+		return printable(m.answer)
 	case m.view == nil:
 		return "unreachable"
 	case !c.trusts(m):
