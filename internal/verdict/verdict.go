@@ -267,6 +267,10 @@ func (j *judge) masters() {
 		j.add(Warning, "unreachable_masters", listed(down, "master is unreachable", "masters are unreachable", (*pb.MasterStatus).GetAddress),
 			"Start each one again: the cluster stops without a majority. If one is gone for good, run 'distrifs masters remove ADDR'.")
 	}
+	if voters := filter(j.Masters, func(m *pb.MasterStatus) bool { return m.Role == "leader" || m.Role == "follower" }); len(voters) == 2 {
+		j.add(Warning, "two_masters", "The group has two voting masters, so the loss of either stops the cluster.",
+			"Add a third with 'distrifs-master --join'.")
+	}
 	for _, m := range j.Masters {
 		if m.Reachable && m.Fault != "" {
 			j.add(Warning, "faulty_master", "Master "+m.Address+": "+m.Fault, "Check its disk and its log.")

@@ -68,6 +68,11 @@ func TestVerdicts(t *testing.T) {
 		{func(s *status) { s.Backup = &pb.BackupStatus{Fault: "EIO"} }, Warning, "backup_failed", true},
 		{func(s *status) { s.Refused = []*pb.RefusedNode{{}} }, Warning, "refused_chunkservers", true},
 		{func(s *status) { s.Masters = []*pb.MasterStatus{{}, {Reachable: true, Fault: "x"}} }, Warning, "unreachable_masters faulty_master", true},
+		{func(s *status) {
+			for _, role := range []string{"leader", "follower", "learner"} {
+				s.Masters = append(s.Masters, &pb.MasterStatus{Role: role, Reachable: true})
+			}
+		}, Warning, "two_masters", true},
 		{func(s *status) { s.Security = &pb.SecurityStatus{Mode: "converting", CertificateExpires: 1} }, Critical, "certificate_expired converting", true},
 	} {
 		s := healthy(4)
