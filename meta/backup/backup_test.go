@@ -305,6 +305,13 @@ func TestFailedSaveChangesNothing(t *testing.T) {
 	}
 }
 
+func TestSaveNamesAMissingDirectory(t *testing.T) {
+	_, err := Save(diskWith(t, nil), "/absent/b", writing(nil))
+	if proto.KindOf(err) != proto.NotFound || strings.Contains(err.Error(), partial) {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestSchedule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, st := disk.NewMem(), sample(t, 1, proto.FeatureLevel2)

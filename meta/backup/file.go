@@ -32,6 +32,9 @@ func save(fsys disk.FS, path string, write func(io.Writer) error) (Info, error) 
 	}
 	draft := path + partial + rand.Text()[:8]
 	f, err := fsys.OpenFile(draft, os.O_RDWR|os.O_CREATE|os.O_EXCL, disk.PrivateFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return Info{}, refusal(proto.NotFound, "its directory does not exist")
+	}
 	if err != nil {
 		return Info{}, err
 	}
