@@ -1,7 +1,6 @@
 package meta
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -9,7 +8,6 @@ import (
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/meta/internal/security"
 	"github.com/distrifs/distrifs/meta/state"
@@ -44,8 +42,6 @@ func openCredentials(cfg *Config) (*auth.Source, error) {
 		_, err = newClusterID(source, cfg.Dir)
 	} else if own := source.Credentials(); own.Founding != nil {
 		err = proto.E(proto.Invalid, "join", cfg.Join, own.Path+" is from 'distrifs init', which makes a new cluster; to add a master, use 'distrifs join'")
-	} else if masters, invalid := leader.ParseAddresses(cfg.Join); invalid == nil {
-		source.RenewIfDue(context.Background(), masters, cfg.Dial)
 	}
 	return source, err
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/auth"
@@ -58,6 +59,12 @@ func prepareMember(ctx context.Context, cfg *Config, source *auth.Source) error 
 		return proto.E(proto.Exists, "join", cfg.Join, fmt.Sprintf(
 			"%s is not empty and may hold another cluster; a master joins with an empty directory, and starts on a restored one without --join", cfg.Dir))
 	}
+	// The masters refuse a certificate that has expired or missed a rotation until it is renewed.
+	renewal, stop := context.WithCancel(ctx)
+	var renewer sync.WaitGroup
+	defer renewer.Wait()
+	defer stop()
+	renewer.Go(func() { source.Run(renewal, conn.Addresses, cfg.Dial) })
 	return wal.Join(cfg.FS, cfg.Dir, func() (wal.Identity, consensus.Membership, error) { return askToJoin(ctx, cfg, conn) })
 }
 

@@ -94,6 +94,17 @@ func (s *secured) join(token auth.JoinToken, dir string) (*auth.Credentials, err
 	return auth.Join(s.t.Context(), auth.JoinOptions{Token: token, Masters: strings.Split(s.address, ","), Dir: dir})
 }
 
+func (s *secured) rotate(admin pb.SecurityClient) {
+	req := &pb.RotateCARequest{Force: true}
+	s.soon("rotate", func(ctx context.Context) error {
+		reply, err := admin.RotateCA(ctx, req)
+		if req.Generation = max(req.Generation, reply.GetGeneration()); err == nil && !reply.Done {
+			err = fmt.Errorf("waiting for %v", reply.Waiting)
+		}
+		return err
+	})
+}
+
 func (s *secured) soon(what string, try func(context.Context) error) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
@@ -223,16 +234,8 @@ func TestMachinesThatWereOffComeBack(t *testing.T) {
 	admin, dir := s.admin(), t.TempDir()
 	off := noError(s.join(s.token(admin, &pb.CreateTokenRequest{Role: "client"}), dir))
 	oldToken := s.token(admin, &pb.CreateTokenRequest{Role: "client"})
-	for range 2 {
-		req := &pb.RotateCARequest{Force: true}
-		s.soon("rotate", func(ctx context.Context) error {
-			reply, err := admin.RotateCA(ctx, req)
-			if req.Generation = max(req.Generation, reply.GetGeneration()); err == nil && !reply.Done {
-				err = fmt.Errorf("waiting for %v", reply.Waiting)
-			}
-			return err
-		})
-	}
+	s.rotate(admin)
+	s.rotate(admin)
 	frozen := noError(leader.Dial(s.address, noError(auth.Open(auth.Options{Dir: dir, Roles: auth.Roles})).DialOption()))
 	defer frozen.Close()
 	s.soon("a retired CA is refused", refusedWith("not from a current CA", listMasters(frozen)))
@@ -248,6 +251,37 @@ func TestMachinesThatWereOffComeBack(t *testing.T) {
 		return nil
 	})
 	noError(s.join(oldToken, t.TempDir()))
+}
+
+func TestMasterJoinsWithAnOutdatedCertificate(t *testing.T) {
+	t.Parallel()
+	for _, cause := range []string{"rotation", "expiry"} {
+		t.Run(cause, func(t *testing.T) {
+			t.Parallel()
+			s := initAndServe(t, map[string]time.Duration{"expiry": 4 * time.Second}[cause])
+			admin, dir := s.admin(), t.TempDir()
+			own := noError(s.join(s.token(admin, &pb.CreateTokenRequest{Role: "master"}), credentialsOf(dir)))
+			if cause == "rotation" {
+				s.rotate(admin)
+			} else {
+				time.Sleep(time.Until(own.Peer.Expires) + time.Second)
+			}
+			list := s.address + "," + strings.Replace(s.address, "127.0.0.1", "localhost", 1)
+			frozen := noError(leader.Dial(list, noError(auth.Open(auth.Options{Dir: credentialsOf(dir), Roles: auth.Roles})).DialOption()))
+			defer frozen.Close()
+			s.soon("a list of masters names the cause", refusedWith("must be renewed", listMasters(frozen)))
+
+			serveOnLoopback(t, meta.Config{Dir: dir, Join: s.address})
+			masters := pb.NewMastersClient(s.as(credentialsOf(s.cfg.Dir), auth.RoleAdmin))
+			s.soon("it votes", func(ctx context.Context) error {
+				reply, err := masters.List(ctx, &pb.ListMastersRequest{})
+				if err == nil && (len(reply.Masters) != 2 || reply.Masters[0].Role == "learner" || reply.Masters[1].Role == "learner") {
+					err = fmt.Errorf("the group is %v", reply.Masters)
+				}
+				return err
+			})
+		})
+	}
 }
 
 // A failed handshake is not the master's answer to a call. Taken for one, it discards buffered writes.
@@ -305,6 +339,34 @@ func TestStartNeedsFittingCredentials(t *testing.T) {
 	rekeyed := serveOnLoopback(t, meta.Config{Dir: restored})
 	s.soon("old credentials are void", refusedWith("new keys", listMasters(rekeyed.as(client, auth.RoleClient))))
 	noError(rekeyed.join(rekeyed.token(rekeyed.admin(), &pb.CreateTokenRequest{Role: "chunkserver"}), t.TempDir()))
+}
+
+func TestBackupFromBeforeARotationNeedsNewKeys(t *testing.T) {
+	t.Parallel()
+	s := initAndServe(t, 0)
+	s.token(s.admin(), &pb.CreateTokenRequest{Role: "client"}) // waits until the keys are logged
+	restore := func() (dir string, info backup.Info) {
+		s.master.Close()
+		dir = filepath.Join(t.TempDir(), "restored")
+		return dir, noError(backup.Restore(backup.RestoreOptions{FS: disk.OS, Source: s.cfg.Dir, Dir: dir, Now: time.Now()}))
+	}
+	before, info := restore()
+	s.start()
+	s.rotate(s.admin())
+	s.soon("the master renews", func(context.Context) error {
+		if saved := noError(auth.Load(auth.File(credentialsOf(s.cfg.Dir), auth.RoleMaster))).Peer; saved.CA != 2 {
+			return fmt.Errorf("%+v", saved)
+		}
+		return nil
+	})
+	after, _ := restore()
+
+	_, err := meta.Open(meta.Config{Dir: before, Credentials: credentialsOf(s.cfg.Dir)})
+	wantText(t, "an older CA", err, "init --rekey")
+	serveOnLoopback(t, meta.Config{Dir: after, Credentials: credentialsOf(s.cfg.Dir)})
+	noError(auth.Found(auth.FoundOptions{Cluster: info.Cluster, MasterDir: credentialsOf(before), AdminDir: credentialsOf(before)}))
+	rekeyed := serveOnLoopback(t, meta.Config{Dir: before})
+	rekeyed.soon("the new keys work", listMasters(rekeyed.as(credentialsOf(before), auth.RoleAdmin)))
 }
 
 func TestConversionOfAGroup(t *testing.T) {

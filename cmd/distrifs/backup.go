@@ -86,6 +86,7 @@ func describeBackup(info backup.Info) string {
 const secureRestore = `the cluster is secure, and a backup holds no keys. Before starting the master, either
   copy the master.pem of any of its masters at the time of the backup into %s, or
   run 'distrifs init --rekey --dir %s', after which every machine must join again
+if 'distrifs ca rotate' ran after the backup, use --rekey
 identities and revocations made after the backup are lost: repeat the revocations
 `
 
@@ -104,7 +105,8 @@ has reported or is written off; see 'distrifs status'. Afterwards 'distrifs fsck
 files that lost data.
 
 A secure cluster's master also needs credentials in NEWDIR/credentials: the master.pem of
-any master at the time of the backup, or new ones from 'distrifs init --rekey'.`,
+any master at the time of the backup, or new ones from 'distrifs init --rekey'. A backup
+from before the last 'distrifs ca rotate' needs new ones.`,
 		Example: `distrifs restore /backups/monday.backup --dir /var/lib/distrifs/restored`,
 	}
 	dir := c.Flags().String("dir", "", "new master `directory`, which must be absent or empty (required)")

@@ -222,6 +222,10 @@ func (k *Keeper) CheckStart(dir string, alone bool) error {
 			k.cfg.Cluster, own.Path, own.Peer.Cluster)
 	case p.identities[own.Peer.ID].GetRevoked() != 0:
 		return refuse("the identity in %s was revoked; %s", own.Path, rekey)
+	case p.identities[own.Peer.ID] != nil && k.restoredBefore(own.Peer.CA):
+		// It would serve until its certificate expires, and then nobody could renew.
+		return refuse("it was restored from before the CA of %s was made; restore a backup taken after 'distrifs ca rotate', "+
+			"or run 'distrifs init --rekey --dir %s'", own.Path, dir)
 	case p.identities[own.Peer.ID] != nil:
 		_ = k.refresh() // it may have expired; if the log lags behind it, Run asks the others
 	case own.Founding == nil && alone:
@@ -230,6 +234,14 @@ func (k *Keeper) CheckStart(dir string, alone bool) error {
 		return refuse("new keys need a single master: first run 'distrifs restore %s --dir NEWDIR'", dir)
 	}
 	return nil
+}
+
+// restoredBefore reports whether an unfinished restore has given up that generation of the CA.
+func (k *Keeper) restoredBefore(generation uint32) (before bool) {
+	if ca, err := k.Policy().signer(); err == nil && ca.Generation() < generation {
+		k.cfg.Store.Read(func(st *state.State) { before = st.LastRestore().Pending })
+	}
+	return before
 }
 
 // BeginTerm logs the Founding in this master's credentials, unless a conversion has begun with
