@@ -20,13 +20,14 @@ const (
 	FeatureLevel6                         // policies, erasure coding and space: log op codes 42 to 63, and checkpoint format 11
 	FeatureLevel7                         // search leases and chunk leases
 	FeatureLevel8                         // tombstones: log op codes 64 to 67, and checkpoint format 12
+	FeatureLevel9                         // log op codes from 68, and checkpoint format 13
 )
 
 // LevelRange is the range of feature levels that a program supports, both ends included.
 type LevelRange struct{ Min, Max FeatureLevel }
 
 // SupportedLevels returns the range of this software.
-func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel8} }
+func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel9} }
 
 // LevelRangeOf decodes a peer's range. A peer that states none supports level 1 only.
 func LevelRangeOf(wire *pb.LevelRange) LevelRange {

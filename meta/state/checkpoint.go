@@ -14,7 +14,7 @@ import (
 // A checkpoint is the whole state in a stream of bytes. Parts are written as in
 // codec.go (little-endian, nothing padded); name is u8 length and so many bytes.
 //
-//	header  8 bytes "DFSCHECK", u32 format (12), u64 log index applied last,
+//	header  8 bytes "DFSCHECK", u32 format (13), u64 log index applied last,
 //	        u32 CRC-32C of the 20 bytes before
 //	block   u8 section, u32 length (1 to 2^20), u32 CRC-32C of the 5 bytes before and
 //	        the payload, payload
@@ -72,7 +72,8 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
-// Format 11, of levels 6 and 7, is the same without sections 25 and 26.
+// Format 12, of level 8, is the same without the sections from 27 on.
+// Format 11, of levels 6 and 7, also lacks sections 25 and 26.
 // Format 10 is the same without the sections from 20 on and the inodes' policies, 9 also without
 // those from 17 on and the inodes' volumes, 8 also without sections 15 and 16, 7 also without section
 // 14, and 6 also without the feature level. They are written while the cluster is at level 5 to 1.
@@ -80,7 +81,7 @@ import (
 // without forms 3 and 4 of chunks.
 const (
 	checkpointMagic  = "DFSCHECK"
-	checkpointFormat = 12
+	checkpointFormat = 13
 	checkpointHead   = 8 + 4 + 8 + 4
 	blockHeader      = 1 + 4 + 4
 	maxBlockPayload  = 1 << 20
@@ -94,6 +95,7 @@ const (
 	checkpointFormatLevel4 = 9
 	checkpointFormatLevel5 = 10
 	checkpointFormatLevel6 = 11
+	checkpointFormatLevel8 = 12
 )
 
 const (

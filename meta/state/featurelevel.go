@@ -51,6 +51,8 @@ func checkpointFormatAt(level proto.FeatureLevel) uint32 {
 		return checkpointFormatLevel5
 	case proto.FeatureLevel6, proto.FeatureLevel7:
 		return checkpointFormatLevel6
+	case proto.FeatureLevel8:
+		return checkpointFormatLevel8
 	}
 	return checkpointFormat
 }
