@@ -20,7 +20,8 @@ type StoreOptions struct {
 	Logger *slog.Logger
 
 	// Boot identifies the machine's current boot. If it is the same as at the last start,
-	// everything written then is still there, synced or not. Empty: unknown.
+	// unsynced writes may have survived in the page cache, which each file must then prove.
+	// Empty: unknown.
 	Boot string
 
 	OpenChunks int   // descriptors kept open; 0: 4096

@@ -81,6 +81,12 @@ type File interface {
 	// the bytes, and tells of no error: who reads them will hear of it.
 	ReadAhead(n int64)
 
+	// SetMark sets or clears a mark that is never stored. It lasts across processes for as long as
+	// the kernel keeps the inode in memory, and with it any write-back error that Sync has yet to
+	// report. Where the kernel has no such mark, Marked is always false.
+	SetMark(on bool)
+	Marked() bool
+
 	Name() string // as given to OpenFile
 }
 

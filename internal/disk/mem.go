@@ -43,6 +43,7 @@ type node struct {
 	failures int      // to write it; each open file is told once
 	told     int      // up to which of them somebody was: who opens it later is told of the others only
 	locked   bool
+	marked   bool // see File.SetMark
 }
 
 var _ FS = (*Mem)(nil)

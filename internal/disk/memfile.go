@@ -108,6 +108,7 @@ func (m *Mem) Evict() {
 				n.unsynced.clear(sector)
 			})
 		}
+		n.marked = n.marked && n.told == n.failures // only an evicted inode forgets a failure
 		n.told = n.failures
 	})
 }
@@ -219,6 +220,18 @@ func (f *memFile) Allocate(off, n int64) error {
 
 // ReadAhead has no effect: all is in memory.
 func (f *memFile) ReadAhead(int64) {}
+
+func (f *memFile) SetMark(on bool) {
+	f.mem.mu.Lock()
+	defer f.mem.mu.Unlock()
+	f.node.marked = on
+}
+
+func (f *memFile) Marked() bool {
+	f.mem.mu.Lock()
+	defer f.mem.mu.Unlock()
+	return f.node.marked
+}
 
 func (f *memFile) PunchHole(off, n int64) error {
 	if err := f.begin(OpPunchHole, off < 0 || n < 0 || !f.writable); err != nil {

@@ -127,6 +127,8 @@ func (m *memory) Size() (int64, error)                  { return int64(len(m.byt
 func (m *memory) Allocate(int64, int64) error           { return nil }
 func (m *memory) PunchHole(int64, int64) error          { return nil }
 func (m *memory) ReadAhead(int64)                       {}
+func (m *memory) SetMark(bool)                          {}
+func (m *memory) Marked() bool                          { return false }
 func (m *memory) Name() string                          { return "memory" }
 
 func checkpointOf(t testing.TB, content []byte, index, term uint64) []byte {

@@ -101,6 +101,15 @@ func (m *machine) inject(f disk.Fault) (cure func()) {
 	return m.disk.Inject(f)
 }
 
+// remount is kill, after which the disk loses its page cache as in a power loss. The boot stays.
+func (m *machine) remount(seed uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.downs++
+	m.end()
+	m.disk = m.disk.CrashClone(seed)
+}
+
 // wipeDisk replaces the disk of a machine that is down.
 func (m *machine) wipeDisk() {
 	m.mu.Lock()

@@ -23,6 +23,7 @@ const (
 	flips  fault = "flip"  // bits of replicas flip
 	sick   fault = "sick"  // disks fail calls, until the disk is cured and its chunkserver restarted
 
+	remounts     fault = "remount"   // a filesystem shuts down, and is mounted again without a reboot
 	pauses       fault = "pause"     // a client is unreachable, up to beyond its session timeout
 	fullLogs     fault = "full"      // the master's disk is full
 	staleMasters fault = "stale"     // the master is started from an old copy of its directory
@@ -62,7 +63,7 @@ const (
 
 // takesAway tells whether a fault takes away what was written.
 func (f fault) takesAway() bool {
-	return f == powers || f == flips || f == sick || f == clones || f == rollbacks || f == hosts || f == racks
+	return f == powers || f == remounts || f == flips || f == sick || f == clones || f == rollbacks || f == hosts || f == racks
 }
 
 var (
@@ -81,7 +82,7 @@ func (f fault) needsSecurity() bool { return f == conversions || slices.Contains
 
 var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, kills, powers, flips, sick, blackouts,
-	pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
+	remounts, pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
 }, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
@@ -211,6 +212,11 @@ func (r *round) happen(f fault) {
 		m.lose(r.random.Uint64())
 		random := rand.New(rand.NewPCG(r.random.Uint64(), 0))
 		r.after(lasts, func() { r.history.note("%s has power", m.name); m.power(random) })
+	case remounts:
+		m = oneOf(r.random, r.victims...)
+		r.history.note("the filesystem of %s shuts down, for %v", m.name, lasts)
+		m.remount(r.random.Uint64())
+		r.after(lasts, func() { r.history.note("%s starts", m.name); m.start() })
 	case flips:
 		m = r.victims[r.random.IntN(len(r.victims))]
 		r.history.note("a bit flips on %s, in %q", m.name, m.flipBit(r.random))

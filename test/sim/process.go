@@ -218,6 +218,12 @@ func (f *processFile) Size() (n int64, err error) {
 
 func (f *processFile) Sync() error { return f.process.change(f.Name(), f.File.Sync) }
 
+func (f *processFile) SetMark(on bool) {
+	if f.process.alive() == nil {
+		f.File.SetMark(on)
+	}
+}
+
 func (f *processFile) SyncAll() error { return f.process.run(f.File.SyncAll) }
 
 func (f *processFile) WriteSynced(p []byte, off int64) error {

@@ -127,6 +127,6 @@ func (c *cluster) apart(faults []fault) []fault {
 		if noFlips {
 			return f == flips
 		}
-		return f == powers || f == blackouts || f == clones || f == rollbacks || f == hosts || f == racks
+		return f == powers || f == remounts || f == blackouts || f == clones || f == rollbacks || f == hosts || f == racks
 	})
 }

@@ -12,7 +12,7 @@ import (
 
 // The file "boot" holds one line: the machine's boot ID when the directory was last used. If that
 // is the current boot ID, the last process may have died but the kernel has not, so the page cache
-// still has everything that was written.
+// may still have everything that was written. Package replica checks that for each file.
 //
 // The file is written once every replica that may lack data says so in its own footer. It is
 // removed when a replica is lost: data that a sync failed to write may stay in the page cache,
@@ -34,8 +34,11 @@ func BootID() string {
 	return strings.TrimSpace(string(text))
 }
 
-// Intact reports whether everything written before the last stop is still there, synced or not.
+// Intact reports whether the directory knows of no loss of writes from before the last stop.
 func (d *Dir) Intact() bool { return d.intact }
+
+// StoppedCleanly reports whether the previous process made all its writes durable.
+func (d *Dir) StoppedCleanly() bool { return d.wasClean }
 
 // checkBoot determines whether anything written before the last stop may be missing.
 func (d *Dir) checkBoot(boot string) error {
@@ -47,13 +50,14 @@ func (d *Dir) checkBoot(boot string) error {
 		d.log.Warn("cannot read the previous boot ID", "error", err)
 	}
 	d.boot = strings.TrimSpace(string(text))
-	d.intact = d.sb.Clean || boot != "" && d.boot == boot
+	d.wasClean = d.sb.Clean
+	d.intact = d.wasClean || boot != "" && d.boot == boot
 	return nil
 }
 
-// InCacheOnly reports whether data written before the last stop may be in the page cache without
-// being on the disk or queued for write-back.
-func (d *Dir) InCacheOnly() bool { return !d.intact && d.boot == "" }
+// Rebooted reports whether the machine is known to have stopped while the directory was in use, so
+// that the page cache has nothing that the disk lacks.
+func (d *Dir) Rebooted() bool { return !d.intact && d.boot != "" }
 
 // RecordBoot records that nothing goes missing from now until the machine stops. Without the file,
 // a later start marks more replicas as incomplete than necessary.

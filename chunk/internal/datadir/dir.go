@@ -42,6 +42,7 @@ type Dir struct {
 	allowsCompact atomic.Bool   // the superblock on disk has format 2
 
 	intact     bool                        // see Intact
+	wasClean   bool                        // see StoppedCleanly
 	boot       string                      // boot ID at the directory's last use; empty: unknown
 	distrusted atomic.Bool                 // the next start must not take the directory for intact
 	outdated   atomic.Bool                 // see Outdated

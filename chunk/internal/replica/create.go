@@ -60,6 +60,7 @@ func (s *Set) openTemp(r *Replica) error {
 	if err != nil {
 		return r.volume.Failed("create", r.subject(), err)
 	}
+	file.SetMark(true)
 	r.file, r.table, r.length, r.flags, r.stale = file, nil, 0, chunkfile.FlagWriting|r.ownFlags(), false
 	r.lost.Store(nil) // from an attempt in another volume
 	r.corrupt.clear()

@@ -10,8 +10,8 @@
 //
 // An unclean replica was in a dirty interval when the process or the machine died, or has a version
 // at which other replicas may hold other bytes (AdoptUnclean). It serves no request until it is
-// resynced or the master declares it authoritative. It is complete if only the process died and no
-// disk failed before, because the page cache then still has every acknowledged write.
+// resynced or the master declares it authoritative. It is complete if only the process died and the
+// page cache has provably kept every acknowledged write (pagecache.go).
 //
 // A broken replica applied a write that failed elsewhere in the chain. It is reported, and counts
 // as unclean after a restart.

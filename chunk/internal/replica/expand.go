@@ -39,6 +39,7 @@ func (r *Replica) expandFor(end int64) error {
 	if err != nil {
 		return r.volume.Failed("expand", r.subject(), err)
 	}
+	file.SetMark(true)
 	if err = r.writeExpanded(s, file, data); err == nil {
 		err = r.renameExpanded(temporary)
 	}

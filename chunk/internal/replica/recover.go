@@ -12,7 +12,9 @@ import (
 func (r *Replica) recover() error {
 	r.unclean, r.fresh = true, true
 	r.set.dirty.add(r)
-	if r.incomplete = r.incomplete || !r.volume.Intact(); r.incomplete && r.flags&chunkfile.FlagUnclean == 0 {
+	kept := r.keptWrites()
+	cacheOnly := !kept && !r.volume.Rebooted() // a failed write-back leaves pages that look stored
+	if r.incomplete = r.incomplete || !kept; r.incomplete && r.flags&chunkfile.FlagUnclean == 0 {
 		if err := r.writeFooter(r.flags | chunkfile.FlagUnclean); err != nil { // a later start of this boot must know
 			return err
 		}
@@ -24,7 +26,7 @@ func (r *Replica) recover() error {
 	r.table = chunkfile.DecodeEntries(raw)
 	blocks := max(chunkfile.BlocksOf(r.length), r.table.Used())
 	r.table = r.table[:blocks]
-	torn, end, err := r.rescan(blocks)
+	torn, end, err := r.rescan(blocks, cacheOnly)
 	if err != nil {
 		return err
 	}
@@ -34,7 +36,7 @@ func (r *Replica) recover() error {
 	}
 	if torn > 0 || end > r.length {
 		r.set.log.Warn("chunk has torn writes from the unclean shutdown; keeping the data on disk", "chunk", r.id, "version", r.version, "dir", r.volume.Path(), "blocks", torn)
-	} else if !r.volume.InCacheOnly() {
+	} else if !cacheOnly {
 		return nil
 	}
 	r.length = max(r.length, end)
@@ -43,14 +45,14 @@ func (r *Replica) recover() error {
 
 // rescan gives every block the entry of its bytes. It returns how many had another entry, and the
 // end of the last byte that is not zero.
-func (r *Replica) rescan(blocks int64) (torn int, end int64, err error) {
+func (r *Replica) rescan(blocks int64, redirty bool) (torn int, end int64, err error) {
 	buffer := make([]byte, min(CopyPiece, blocks*chunkfile.BlockSize))
 	for off := int64(0); off < blocks*chunkfile.BlockSize; off += int64(len(buffer)) {
 		buffer = buffer[:min(int64(len(buffer)), blocks*chunkfile.BlockSize-off)]
 		if n, err := r.file.ReadAt(buffer, off); n < len(buffer) {
 			return 0, 0, r.volume.Failed("read", r.path(), err)
 		}
-		if r.volume.InCacheOnly() {
+		if redirty {
 			if err := r.redirty(buffer, off); err != nil {
 				return 0, 0, err
 			}

@@ -113,6 +113,9 @@ func (r *Replica) serves(op string, v proto.Version) error {
 func (r *Replica) lose(cause error) error {
 	if r.lost.CompareAndSwap(nil, &lostCause{cause}) {
 		r.set.log.Error("replica is lost", "chunk", r.id, "version", r.version, "dir", r.volume.Path(), "error", cause)
+		if r.file != nil {
+			r.file.SetMark(false) // unlike Distrust, this needs no working disk
+		}
 		r.volume.Distrust()
 		r.revokeBad()
 		r.set.changes.Note(r.id, true)
@@ -178,6 +181,7 @@ func (r *Replica) open() error {
 		_ = file.Close() // nothing was written
 		return err
 	}
+	file.SetMark(true) // it was synced when it was closed, or has been recovered
 	r.activate()
 	r.file, r.table = file, t
 	r.set.cache.add(r)

@@ -122,6 +122,7 @@ func (r *Replica) inspect() error {
 	if err == nil && r.flags&chunkfile.FlagWriting != 0 {
 		r.file = r.view(file)
 		err = r.recover()
+		file.SetMark(err == nil)
 		r.file, r.table, r.torn = nil, nil, err != nil
 	}
 	return errors.Join(err, file.Close())

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
@@ -20,6 +21,8 @@ type Volume struct {
 	damage    *damageList
 	replicas  atomic.Int64  // that have their final name
 	writeOuts chan *Replica // replicas with a long sequential dirty range; see writeout.go
+
+	flushedOnce func() bool // the result of the first flush
 }
 
 // AddVolume locks a data directory and adds it to the set. It belongs to the start.
@@ -32,6 +35,7 @@ func (s *Set) AddVolume(fsys disk.FS, path string) (*Volume, error) {
 		Dir: dir, set: s, index: index.New(dir), damage: newDamageList(),
 		writeOuts: make(chan *Replica, maxWriteOuts),
 	}
+	vol.flushedOnce = sync.OnceValue(vol.flush)
 	s.volumes = append(s.volumes, vol)
 	return vol, nil
 }

@@ -1,0 +1,36 @@
+package replica
+
+import "errors"
+
+// Writes are acknowledged from the page cache, which outlives a process but can lose them within
+// one boot: the filesystem is shut down and mounted again, or a write-back fails while no process
+// is there to hear of it. The kernel reports such a failure only while it keeps the inode in
+// memory. Every file therefore gets a mark (disk.File.SetMark) before it is written, and the next
+// process trusts its unsynced writes only if the mark is still there and a sync succeeds.
+
+// keptWrites reports whether a replica in a dirty interval still has everything that the previous
+// process wrote. If so, that is durable now. Needs mu for writing, and an open file.
+func (r *Replica) keptWrites() bool {
+	vol := r.volume
+	if vol.StoppedCleanly() {
+		return true
+	}
+	if vol.Intact() && r.file.Marked() && vol.flushedOnce() && r.file.Sync() == nil {
+		return true
+	}
+	r.file.SetMark(false) // the failure is reported only once
+	return false
+}
+
+// flush syncs the filesystem before its replicas are checked. That makes their own syncs cheap, and
+// reports a write-back error that the previous process received as it was killed.
+func (vol *Volume) flush() bool {
+	err := vol.SyncAll()
+	if err == nil || errors.Is(err, errors.ErrUnsupported) {
+		return true
+	}
+	vol.Distrust()
+	vol.DistrustSyncfs()
+	vol.Log().Warn("the disk failed to store some writes before this start", "error", err)
+	return false
+}
