@@ -3,6 +3,7 @@ package meta
 import (
 	"context"
 
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
@@ -26,6 +27,7 @@ type requests struct {
 type request struct {
 	session.Call
 	coherence.Claim
+	changedBlocks *blockset.Run // the part of the block map that the reply needs; nil: all
 }
 
 // requestKind says what a request needs before its handler runs.
@@ -104,7 +106,11 @@ func (s *requests) mutateInode(ctx context.Context, r *request, ino proto.InodeI
 // mutatedReply is inodeReply with the block map that a writer needs.
 func (s *requests) mutatedReply(r *request, ino proto.InodeID, attr state.Attr) *pb.AttrReply {
 	reply := r.inodeReply(ino, attr)
-	s.addBlockMap(r, reply.Attr)
+	if r.changedBlocks != nil {
+		s.addBlockMapPatch(r, reply, *r.changedBlocks)
+	} else {
+		s.addBlockMap(r, reply.Attr)
+	}
 	return reply
 }
 

@@ -35,6 +35,7 @@ func (s *attrService) SetAttr(ctx context.Context, r *request, req *pb.SetAttrRe
 		c.Set |= state.SetOpened
 	}
 	r.NeedLength = req.GetSize() > 0
+	r.patchBlockMap(req.KnowsBlockMap, c.Blocks())
 	reply, err := s.mutateInode(ctx, r, c.Inode, c, r.Exists(c.Inode))
 	if err == nil && req.GetSize() > 0 { // a session that opens from now on sees only the new size
 		reply.ClientLevel = uint32(s.sessions.CommonLevel())

@@ -235,6 +235,7 @@ func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequ
 		c.Mtime = c.Now
 	}
 	r.NeedLength, r.DataPath = true, true
+	r.patchBlockMap(req.KnowsBlockMap, c.Blocks())
 	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
 		r.Cover(c.Inode)
 		return s.mayWrite(st, r, c.Inode)

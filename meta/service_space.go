@@ -54,6 +54,7 @@ func (s *dataService) Fallocate(ctx context.Context, r *request, req *pb.Falloca
 		c.Allocated = blockset.Covering(req.Offset, req.Offset+req.Length)
 	}
 	r.NeedLength = true
+	r.patchBlockMap(req.KnowsBlockMap, c.Blocks())
 	err = s.collector.WithReclaim(ctx, func() (err error) {
 		reply, err = s.mutateInode(ctx, r, c.Inode, c, func(st *state.State) proto.Kind {
 			r.Cover(c.Inode)
@@ -100,12 +101,32 @@ func (s *dataService) checkSpace(st *state.State, ino proto.InodeID, offset, len
 // addBlockMap completes the attributes in a reply that grants the file's exclusive lease, so that
 // the holder can tell what its writes add to st_blocks without asking. attr may be nil.
 func (s *requests) addBlockMap(r *request, attr *pb.Attr) {
+	s.readBlockMap(r, attr, func(st *state.State, ino proto.InodeID) { attr.BlockMap = st.BlockMap(ino) })
+}
+
+// patchBlockMap has the reply to a mutation carry only the changed part of the block map, if the
+// caller knows the rest.
+func (r *request) patchBlockMap(callerKnows bool, changed blockset.Run) {
+	if callerKnows {
+		r.changedBlocks = &changed
+	}
+}
+
+// addBlockMapPatch is addBlockMap for a caller that lacks only the changed blocks.
+func (s *requests) addBlockMapPatch(r *request, reply *pb.AttrReply, changed blockset.Run) {
+	s.readBlockMap(r, reply.Attr, func(st *state.State, ino proto.InodeID) {
+		reply.BlockMapPatch = &pb.BlockMapPatch{Start: changed.Start, End: changed.End, Blocks: st.BlocksWithin(ino, changed).Encode(nil)}
+	})
+}
+
+// readBlockMap calls read if the caller needs the file's block map, and attr is still current.
+func (s *requests) readBlockMap(r *request, attr *pb.Attr, read func(*state.State, proto.InodeID)) {
 	if attr.GetUsedBlocks() == 0 || !slices.Contains(r.Grants.GetExclusive(), attr.Inode) {
 		return
 	}
 	s.store.Read(func(st *state.State) {
 		if ino := proto.InodeID(attr.Inode); changeOf(st, ino) == attr.Change {
-			attr.BlockMap = st.BlockMap(ino)
+			read(st, ino)
 		}
 	})
 }

@@ -8,8 +8,11 @@ import "encoding/binary"
 
 // Encode appends the encoding, which is never empty, to dst. The set must be bounded.
 func (s Set) Encode(dst []byte) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(s)))
-	end := uint64(0)
+	return s.appendRuns(binary.AppendUvarint(dst, uint64(len(s))), 0)
+}
+
+// appendRuns encodes the runs as the successors of one that ends at end.
+func (s Set) appendRuns(dst []byte, end uint64) []byte {
 	for _, r := range s {
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, r.Start-end), r.End-r.Start)
 		end = r.End

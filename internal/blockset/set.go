@@ -89,6 +89,9 @@ func (s Set) Union(other Set) Set {
 		return s
 	}
 	union := make(Set, 0, len(s)+len(other))
+	if len(other) == 1 { // copying is much faster than merging
+		return append(union, s...).Add(other[0])
+	}
 	for len(s) > 0 || len(other) > 0 {
 		if len(s) == 0 || len(other) > 0 && other[0].Start < s[0].Start {
 			s, other = other, s

@@ -2,6 +2,7 @@ package state
 
 import (
 	"github.com/distrifs/distrifs/internal/acl"
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -190,7 +191,7 @@ func (t *tables) setSize(slot uint32, size uint64) {
 
 // truncate sets the size and frees the chunks wholly beyond it.
 func (t *tables) truncate(slot uint32, size uint64) []Chunk {
-	blocks := t.beginBlockChange(slot, size > t.size(t.inodes.get(slot)))
+	blocks := t.beginBlockChange(slot, size > t.size(t.inodes.get(slot)), blockset.Beyond(size))
 	t.setGrowing(slot, false)
 	t.setSize(slot, size)
 	beyond := size / t.config.ChunkSize

@@ -2,6 +2,8 @@ package state
 
 import (
 	"encoding/binary"
+	"slices"
+	"sync"
 
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
@@ -74,6 +76,35 @@ func (s *State) BlockMap(ino proto.InodeID) []byte {
 	return nil
 }
 
+// BlocksWithin returns the blocks within a run that count for a regular file.
+func (s *State) BlocksWithin(ino proto.InodeID, r blockset.Run) blockset.Set {
+	slot, kind := s.regularFile(ino)
+	if kind != proto.OK {
+		return nil
+	}
+	return s.blocksWithin(slot, r)
+}
+
+// mapBuffers hold encoded maps. Allocating one costs more than all else in a small change.
+var mapBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+func (t *tables) blocksWithin(slot uint32, r blockset.Run) blockset.Set {
+	buffer := mapBuffers.Get().(*[]byte)
+	defer mapBuffers.Put(buffer)
+	return t.blocksNear(buffer, slot, r).Runs.Inside(r)
+}
+
+// blocksNear is countedBlocks that may leave out the runs that do not touch r. The result refers to
+// buffer.
+func (t *tables) blocksNear(buffer *[]byte, slot uint32, r blockset.Run) blockset.Excerpt {
+	leaf := t.findBlockMap(slot)
+	if leaf == 0 {
+		return blockset.Excerpt{Runs: t.countedBlocks(slot)}
+	}
+	*buffer = t.arena.blob((*buffer)[:0], t.blockMapBlob(leaf))
+	return blockset.Cut(*buffer, r)
+}
+
 // countedBlocks returns the blocks that count for a file, whether or not it has a map.
 func (t *tables) countedBlocks(slot uint32) blockset.Set {
 	if leaf := t.findBlockMap(slot); leaf != 0 {
@@ -136,19 +167,65 @@ func (t *tables) dropBlockMap(slot uint32) {
 
 // blockChange is a file's counted blocks before a command. The zero value leaves the map alone.
 type blockChange struct {
-	t    *tables
-	slot uint32
-	set  blockset.Set
-	size uint64
+	t      *tables
+	slot   uint32
+	size   uint64
+	set    blockset.Set     // those that the command may change, and perhaps others
+	from   blockset.Excerpt // the map that they were cut from
+	buffer *[]byte          // that it lies in
+	rest   uint64           // number of blocks that count and are not in set
+}
+
+// finish records what has become of b.set.
+func (b blockChange) finish(set blockset.Set) {
+	defer mapBuffers.Put(b.buffer)
+	t, runs := b.t, b.from.Others+len(set)
+	if b.from.Others == 0 || runs < 2 || runs > blockset.MaxRuns { // it may be implied, or too large
+		t.setCountedBlocks(b.slot, b.from.Whole(set))
+		return
+	}
+	if t.dropBlockMap(b.slot); t.room(sparePages / 2) {
+		old := len(*b.buffer)
+		*b.buffer = b.from.Paste(*b.buffer, set)
+		t.addBlockMap(b.slot, (*b.buffer)[old:], (b.rest+set.Count())*blockset.Units)
+	}
 }
 
 // beginBlockChange precedes a command's changes to a file. Unless the file has a map, it is counted
-// only if the command may leave blocks unused inside a chunk, or used outside one.
-func (t *tables) beginBlockChange(slot uint32, mayNeedMap bool) blockChange {
+// only if the command may leave blocks unused inside a chunk, or used outside one. The command must
+// change no block outside affected.
+func (t *tables) beginBlockChange(slot uint32, mayNeedMap bool, affected blockset.Run) blockChange {
 	if t.level < proto.FeatureLevel6 || !mayNeedMap && t.findBlockMap(slot) == 0 {
 		return blockChange{}
 	}
-	return blockChange{t, slot, t.countedBlocks(slot), t.size(t.inodes.get(slot))}
+	buffer := mapBuffers.Get().(*[]byte)
+	x := t.blocksNear(buffer, slot, affected)
+	b := blockChange{t: t, slot: slot, size: t.size(t.inodes.get(slot)), set: slices.Clone(x.Runs), from: x, buffer: buffer}
+	if x.Others > 0 {
+		b.rest = t.usedBlocks(slot)/blockset.Units - x.Runs.Count()
+	}
+	return b
+}
+
+// Blocks returns a run outside which the command leaves the block map alone.
+func (c *Commit) Blocks() blockset.Run {
+	if !c.Exact {
+		return blockset.All
+	}
+	return c.Written.Hull()
+}
+
+// Blocks returns a run outside which the command leaves the block map alone.
+func (c *Fallocate) Blocks() blockset.Run {
+	return blockset.Of(blockset.Covering(c.Offset, c.Offset+c.Length)).Add(c.Allocated).Hull()
+}
+
+// Blocks returns a run outside which the command leaves the block map alone.
+func (c *SetAttr) Blocks() blockset.Run {
+	if c.Set&SetSize == 0 {
+		return blockset.Run{}
+	}
+	return blockset.Beyond(c.Size)
 }
 
 // beginCommitBlocks is beginBlockChange for a commit. An overwrite, which adds neither blocks nor
@@ -161,7 +238,7 @@ func (t *tables) beginCommitBlocks(slot uint32, c *Commit) blockChange {
 	if unchanged {
 		return blockChange{}
 	}
-	return t.beginBlockChange(slot, c.Exact)
+	return t.beginBlockChange(slot, c.Exact, c.Blocks())
 }
 
 // committed follows a commit. One that names no blocks counts its chunks whole, and what a file
@@ -180,7 +257,7 @@ func (b blockChange) committed(c *Commit, wasGrowing bool) {
 			b.set = b.set.Add(blockset.Covering(b.size, b.t.size(n)))
 		}
 	}
-	b.t.setCountedBlocks(b.slot, b.set.Union(c.Written))
+	b.finish(b.set.Union(c.Written))
 }
 
 // truncated follows a change of size. Space allocated beyond the end stays only if the file grew.
@@ -191,7 +268,7 @@ func (b blockChange) truncated(size uint64) {
 	if size <= b.size {
 		b.set = b.set.Without(blockset.Beyond(size))
 	}
-	b.t.setCountedBlocks(b.slot, b.set)
+	b.finish(b.set)
 }
 
 // fallocated follows a Fallocate that removed the chunks at first <= index < end.
@@ -201,7 +278,7 @@ func (b blockChange) fallocated(c *Fallocate, first, end uint64) {
 	}
 	chunk := b.t.config.ChunkSize
 	hole := blockset.Of(blockset.Within(c.Offset, c.Offset+c.Length)).Add(blockset.Covering(first*chunk, min(end*chunk, b.size)))
-	b.t.setCountedBlocks(b.slot, b.set.Minus(hole).Add(c.Allocated))
+	b.finish(b.set.Minus(hole).Add(c.Allocated))
 }
 
 // reflinkedBlocks returns what a CopyChunks adds to the destination: the blocks that count in the
@@ -213,9 +290,14 @@ func (t *tables) reflinkedBlocks(from uint32, c *CopyChunks) blockset.Set {
 	n := t.inodes.get(from)
 	inChunks := t.blocksOfChunks(n, c.FromIndex, c.FromIndex+c.Count)
 	if t.findBlockMap(from) != 0 {
-		inChunks = inChunks.Minus(inChunks.Minus(t.countedBlocks(from)))
+		inChunks = inChunks.Minus(inChunks.Minus(t.blocksWithin(from, inChunks.Hull())))
 	}
 	return inChunks.Moved(t.chunkRun(n, c.FromIndex, c.FromIndex+c.Count), c.ToIndex*(t.config.ChunkSize/proto.BlockSize))
+}
+
+// copiedBlocks returns the blocks of the destination that a CopyChunks replaces.
+func (t *tables) copiedBlocks(c *CopyChunks) blockset.Run {
+	return blockset.Covering(c.ToIndex*t.config.ChunkSize, (c.ToIndex+c.Count)*t.config.ChunkSize)
 }
 
 // reflinked follows a CopyChunks at its destination.
@@ -225,7 +307,7 @@ func (b blockChange) reflinked(c *CopyChunks, added blockset.Set) {
 	}
 	n := b.t.inodes.get(b.slot)
 	kept := b.set.Without(b.t.chunkRun(n, c.ToIndex, c.ToIndex+c.Count))
-	b.t.setCountedBlocks(b.slot, kept.Union(added.Without(blockset.Beyond(b.t.size(n)))))
+	b.finish(kept.Union(added.Without(blockset.Beyond(b.t.size(n)))))
 }
 
 func (t *take) blockSet() blockset.Set {

@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"math/rand/v2"
 	"reflect"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -198,6 +199,36 @@ func TestBlockMapsAreBounded(t *testing.T) {
 	if f.BlockMap(ino) != nil {
 		t.Error("a block map was stored without memory for it")
 	}
+}
+
+// Decoding a map takes 16 bytes for each run, and its encoding here 2.
+func TestSmallChangesDoNotDecodeTheBlockMap(t *testing.T) {
+	const runs = 12000
+	f, ino := newBlockMapFixture(t)
+	fragments := f.commitOf(ino, 0, 2*runs*block)
+	fragments.Written = nil
+	for k := range uint64(runs) {
+		fragments.Written = fragments.Written.Add(blockset.Run{Start: 2 * k, End: 2*k + 1})
+	}
+	f.ok(fragments)
+	for what, c := range map[string]Command{
+		"punch":    &Fallocate{Header: f.header(root), Inode: ino, Offset: runs * block, Length: block},
+		"allocate": &Fallocate{Header: f.header(root), Inode: ino, Allocated: blockset.Run{Start: 101, End: 102}},
+		"write":    f.commitOf(ino, 201*block, 202*block),
+		"truncate": &SetAttr{Header: f.header(root), Inode: ino, Set: SetSize, Size: (2*runs - 2) * block},
+	} {
+		const repeats = 20
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		for range repeats {
+			f.execute(c)
+		}
+		runtime.ReadMemStats(&after)
+		if used := (after.TotalAlloc - before.TotalAlloc) / repeats; used > 8*runs { // the race detector empties pools
+			t.Errorf("%s allocated %d bytes", what, used)
+		}
+	}
+	f.wantBlocks("afterwards", ino, runs)
 }
 
 func TestBlockMapsNeedLevel6(t *testing.T) {

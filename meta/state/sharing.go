@@ -145,7 +145,7 @@ func (s *State) copyChunks(c *CopyChunks) Result {
 	if kind := s.checkCopy(from, to, c); kind != proto.OK {
 		return Result{Kind: kind}
 	}
-	blocks, added := s.beginBlockChange(to, true), s.reflinkedBlocks(from, c)
+	blocks, added := s.beginBlockChange(to, true, s.copiedBlocks(c)), s.reflinkedBlocks(from, c)
 	s.setGrowing(from, false)
 	s.setGrowing(to, false)
 	r := Result{Inode: c.To}

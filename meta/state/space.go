@@ -14,7 +14,7 @@ func (s *State) fallocate(c *Fallocate) Result {
 	case c.Op() == OpFallocateCounted && s.level < proto.FeatureLevel6:
 		return Result{Kind: proto.Invalid}
 	}
-	r, blocks := Result{Inode: c.Inode}, s.beginBlockChange(slot, true)
+	r, blocks := Result{Inode: c.Inode}, s.beginBlockChange(slot, true, c.Blocks())
 	s.setGrowing(slot, false)
 	first, end := s.holeChunks(s.size(s.inodes.get(slot)), c)
 	r.Freed = s.punchChunks(slot, first, end)

@@ -2711,10 +2711,11 @@ type AttrReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attr          *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"`
 	Grants        *Grants                `protobuf:"bytes,2,opt,name=grants,proto3" json:"grants,omitempty"`
-	ParentChange  uint64                 `protobuf:"varint,3,opt,name=parent_change,json=parentChange,proto3" json:"parent_change,omitempty"` // Attr.change of the directory as of which the name is, or is not, in it; 0: unknown
-	First         *ChunkLocation         `protobuf:"bytes,4,opt,name=first,proto3" json:"first,omitempty"`                                    // of index 0, if it was asked for and can be read
-	ClientLevel   uint32                 `protobuf:"varint,5,opt,name=client_level,json=clientLevel,proto3" json:"client_level,omitempty"`    // after a truncation: the highest feature level that all sessions may use
-	Parent        *Attr                  `protobuf:"bytes,6,opt,name=parent,proto3" json:"parent,omitempty"`                                  // after a mutation, as of parent_change
+	ParentChange  uint64                 `protobuf:"varint,3,opt,name=parent_change,json=parentChange,proto3" json:"parent_change,omitempty"`     // Attr.change of the directory as of which the name is, or is not, in it; 0: unknown
+	First         *ChunkLocation         `protobuf:"bytes,4,opt,name=first,proto3" json:"first,omitempty"`                                        // of index 0, if it was asked for and can be read
+	ClientLevel   uint32                 `protobuf:"varint,5,opt,name=client_level,json=clientLevel,proto3" json:"client_level,omitempty"`        // after a truncation: the highest feature level that all sessions may use
+	Parent        *Attr                  `protobuf:"bytes,6,opt,name=parent,proto3" json:"parent,omitempty"`                                      // after a mutation, as of parent_change
+	BlockMapPatch *BlockMapPatch         `protobuf:"bytes,7,opt,name=block_map_patch,json=blockMapPatch,proto3" json:"block_map_patch,omitempty"` // in place of attr.block_map, if the request has knows_block_map
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2791,6 +2792,75 @@ func (x *AttrReply) GetParent() *Attr {
 	return nil
 }
 
+func (x *AttrReply) GetBlockMapPatch() *BlockMapPatch {
+	if x != nil {
+		return x.BlockMapPatch
+	}
+	return nil
+}
+
+// BlockMapPatch turns a file's block map from before a mutation into that after it. The blocks
+// outside the range stay, unless the map had to be coarsened, which Attr.used_blocks reveals.
+type BlockMapPatch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Start         uint64                 `protobuf:"varint,1,opt,name=start,proto3" json:"start,omitempty"` // in blocks
+	End           uint64                 `protobuf:"varint,2,opt,name=end,proto3" json:"end,omitempty"`
+	Blocks        []byte                 `protobuf:"bytes,3,opt,name=blocks,proto3" json:"blocks,omitempty"` // that count within the range (internal/blockset)
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BlockMapPatch) Reset() {
+	*x = BlockMapPatch{}
+	mi := &file_master_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BlockMapPatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BlockMapPatch) ProtoMessage() {}
+
+func (x *BlockMapPatch) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BlockMapPatch.ProtoReflect.Descriptor instead.
+func (*BlockMapPatch) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *BlockMapPatch) GetStart() uint64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *BlockMapPatch) GetEnd() uint64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *BlockMapPatch) GetBlocks() []byte {
+	if x != nil {
+		return x.Blocks
+	}
+	return nil
+}
+
 type SetAttrRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Caller         *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -2803,13 +2873,14 @@ type SetAttrRequest struct {
 	Mtime          *TimeChange            `protobuf:"bytes,8,opt,name=mtime,proto3" json:"mtime,omitempty"`
 	DropSetIds     bool                   `protobuf:"varint,9,opt,name=drop_set_ids,json=dropSetIds,proto3" json:"drop_set_ids,omitempty"`            // the file is about to be written to: no set-id bits any more,
 	DropCapability bool                   `protobuf:"varint,10,opt,name=drop_capability,json=dropCapability,proto3" json:"drop_capability,omitempty"` // and no security.capability
+	KnowsBlockMap  bool                   `protobuf:"varint,11,opt,name=knows_block_map,json=knowsBlockMap,proto3" json:"knows_block_map,omitempty"`  // see AttrReply.block_map_patch
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SetAttrRequest) Reset() {
 	*x = SetAttrRequest{}
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2821,7 +2892,7 @@ func (x *SetAttrRequest) String() string {
 func (*SetAttrRequest) ProtoMessage() {}
 
 func (x *SetAttrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2834,7 +2905,7 @@ func (x *SetAttrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttrRequest.ProtoReflect.Descriptor instead.
 func (*SetAttrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{29}
+	return file_master_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SetAttrRequest) GetCaller() *Caller {
@@ -2907,6 +2978,13 @@ func (x *SetAttrRequest) GetDropCapability() bool {
 	return false
 }
 
+func (x *SetAttrRequest) GetKnowsBlockMap() bool {
+	if x != nil {
+		return x.KnowsBlockMap
+	}
+	return false
+}
+
 type TimeChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Now           bool                   `protobuf:"varint,1,opt,name=now,proto3" json:"now,omitempty"` // the master's clock
@@ -2918,7 +2996,7 @@ type TimeChange struct {
 
 func (x *TimeChange) Reset() {
 	*x = TimeChange{}
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2930,7 +3008,7 @@ func (x *TimeChange) String() string {
 func (*TimeChange) ProtoMessage() {}
 
 func (x *TimeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2943,7 +3021,7 @@ func (x *TimeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeChange.ProtoReflect.Descriptor instead.
 func (*TimeChange) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{30}
+	return file_master_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TimeChange) GetNow() bool {
@@ -2986,7 +3064,7 @@ type ReadDirRequest struct {
 
 func (x *ReadDirRequest) Reset() {
 	*x = ReadDirRequest{}
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2998,7 +3076,7 @@ func (x *ReadDirRequest) String() string {
 func (*ReadDirRequest) ProtoMessage() {}
 
 func (x *ReadDirRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3011,7 +3089,7 @@ func (x *ReadDirRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDirRequest.ProtoReflect.Descriptor instead.
 func (*ReadDirRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{31}
+	return file_master_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReadDirRequest) GetCaller() *Caller {
@@ -3107,7 +3185,7 @@ type ReadDirReply struct {
 
 func (x *ReadDirReply) Reset() {
 	*x = ReadDirReply{}
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3119,7 +3197,7 @@ func (x *ReadDirReply) String() string {
 func (*ReadDirReply) ProtoMessage() {}
 
 func (x *ReadDirReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3132,7 +3210,7 @@ func (x *ReadDirReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDirReply.ProtoReflect.Descriptor instead.
 func (*ReadDirReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{32}
+	return file_master_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ReadDirReply) GetEntries() *Entries {
@@ -3237,7 +3315,7 @@ type Entries struct {
 
 func (x *Entries) Reset() {
 	*x = Entries{}
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3249,7 +3327,7 @@ func (x *Entries) String() string {
 func (*Entries) ProtoMessage() {}
 
 func (x *Entries) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3262,7 +3340,7 @@ func (x *Entries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entries.ProtoReflect.Descriptor instead.
 func (*Entries) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{33}
+	return file_master_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Entries) GetCount() uint32 {
@@ -3506,7 +3584,7 @@ type Chain struct {
 
 func (x *Chain) Reset() {
 	*x = Chain{}
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3518,7 +3596,7 @@ func (x *Chain) String() string {
 func (*Chain) ProtoMessage() {}
 
 func (x *Chain) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3531,7 +3609,7 @@ func (x *Chain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chain.ProtoReflect.Descriptor instead.
 func (*Chain) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{34}
+	return file_master_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Chain) GetReplicas() []*Replica {
@@ -3551,7 +3629,7 @@ type ReadLinkRequest struct {
 
 func (x *ReadLinkRequest) Reset() {
 	*x = ReadLinkRequest{}
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3563,7 +3641,7 @@ func (x *ReadLinkRequest) String() string {
 func (*ReadLinkRequest) ProtoMessage() {}
 
 func (x *ReadLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3576,7 +3654,7 @@ func (x *ReadLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLinkRequest.ProtoReflect.Descriptor instead.
 func (*ReadLinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{35}
+	return file_master_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ReadLinkRequest) GetCaller() *Caller {
@@ -3603,7 +3681,7 @@ type ReadLinkReply struct {
 
 func (x *ReadLinkReply) Reset() {
 	*x = ReadLinkReply{}
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3615,7 +3693,7 @@ func (x *ReadLinkReply) String() string {
 func (*ReadLinkReply) ProtoMessage() {}
 
 func (x *ReadLinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3628,7 +3706,7 @@ func (x *ReadLinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLinkReply.ProtoReflect.Descriptor instead.
 func (*ReadLinkReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{36}
+	return file_master_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReadLinkReply) GetTarget() []byte {
@@ -3662,7 +3740,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3674,7 +3752,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3687,7 +3765,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{37}
+	return file_master_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CreateRequest) GetCaller() *Caller {
@@ -3767,7 +3845,7 @@ type CreateUnnamedRequest struct {
 
 func (x *CreateUnnamedRequest) Reset() {
 	*x = CreateUnnamedRequest{}
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3779,7 +3857,7 @@ func (x *CreateUnnamedRequest) String() string {
 func (*CreateUnnamedRequest) ProtoMessage() {}
 
 func (x *CreateUnnamedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3792,7 +3870,7 @@ func (x *CreateUnnamedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUnnamedRequest.ProtoReflect.Descriptor instead.
 func (*CreateUnnamedRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{38}
+	return file_master_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CreateUnnamedRequest) GetCaller() *Caller {
@@ -3838,7 +3916,7 @@ type CreateReply struct {
 
 func (x *CreateReply) Reset() {
 	*x = CreateReply{}
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3850,7 +3928,7 @@ func (x *CreateReply) String() string {
 func (*CreateReply) ProtoMessage() {}
 
 func (x *CreateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3863,7 +3941,7 @@ func (x *CreateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReply.ProtoReflect.Descriptor instead.
 func (*CreateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{39}
+	return file_master_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CreateReply) GetAttr() *Attr {
@@ -3928,7 +4006,7 @@ type MkdirRequest struct {
 
 func (x *MkdirRequest) Reset() {
 	*x = MkdirRequest{}
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3940,7 +4018,7 @@ func (x *MkdirRequest) String() string {
 func (*MkdirRequest) ProtoMessage() {}
 
 func (x *MkdirRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3953,7 +4031,7 @@ func (x *MkdirRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MkdirRequest.ProtoReflect.Descriptor instead.
 func (*MkdirRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{40}
+	return file_master_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *MkdirRequest) GetCaller() *Caller {
@@ -4004,7 +4082,7 @@ type MknodRequest struct {
 
 func (x *MknodRequest) Reset() {
 	*x = MknodRequest{}
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4016,7 +4094,7 @@ func (x *MknodRequest) String() string {
 func (*MknodRequest) ProtoMessage() {}
 
 func (x *MknodRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4029,7 +4107,7 @@ func (x *MknodRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MknodRequest.ProtoReflect.Descriptor instead.
 func (*MknodRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{41}
+	return file_master_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *MknodRequest) GetCaller() *Caller {
@@ -4079,7 +4157,7 @@ type SymlinkRequest struct {
 
 func (x *SymlinkRequest) Reset() {
 	*x = SymlinkRequest{}
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4091,7 +4169,7 @@ func (x *SymlinkRequest) String() string {
 func (*SymlinkRequest) ProtoMessage() {}
 
 func (x *SymlinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4104,7 +4182,7 @@ func (x *SymlinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymlinkRequest.ProtoReflect.Descriptor instead.
 func (*SymlinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{42}
+	return file_master_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SymlinkRequest) GetCaller() *Caller {
@@ -4147,7 +4225,7 @@ type LinkRequest struct {
 
 func (x *LinkRequest) Reset() {
 	*x = LinkRequest{}
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4159,7 +4237,7 @@ func (x *LinkRequest) String() string {
 func (*LinkRequest) ProtoMessage() {}
 
 func (x *LinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4172,7 +4250,7 @@ func (x *LinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkRequest.ProtoReflect.Descriptor instead.
 func (*LinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{43}
+	return file_master_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *LinkRequest) GetCaller() *Caller {
@@ -4214,7 +4292,7 @@ type UnlinkRequest struct {
 
 func (x *UnlinkRequest) Reset() {
 	*x = UnlinkRequest{}
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4226,7 +4304,7 @@ func (x *UnlinkRequest) String() string {
 func (*UnlinkRequest) ProtoMessage() {}
 
 func (x *UnlinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4239,7 +4317,7 @@ func (x *UnlinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlinkRequest.ProtoReflect.Descriptor instead.
 func (*UnlinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{44}
+	return file_master_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *UnlinkRequest) GetCaller() *Caller {
@@ -4275,7 +4353,7 @@ type UnlinkReply struct {
 
 func (x *UnlinkReply) Reset() {
 	*x = UnlinkReply{}
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4287,7 +4365,7 @@ func (x *UnlinkReply) String() string {
 func (*UnlinkReply) ProtoMessage() {}
 
 func (x *UnlinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4300,7 +4378,7 @@ func (x *UnlinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlinkReply.ProtoReflect.Descriptor instead.
 func (*UnlinkReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{45}
+	return file_master_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UnlinkReply) GetInode() uint64 {
@@ -4349,7 +4427,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4361,7 +4439,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4374,7 +4452,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{46}
+	return file_master_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RenameRequest) GetCaller() *Caller {
@@ -4442,7 +4520,7 @@ type RenameWhiteout struct {
 
 func (x *RenameWhiteout) Reset() {
 	*x = RenameWhiteout{}
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4454,7 +4532,7 @@ func (x *RenameWhiteout) String() string {
 func (*RenameWhiteout) ProtoMessage() {}
 
 func (x *RenameWhiteout) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4467,7 +4545,7 @@ func (x *RenameWhiteout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameWhiteout.ProtoReflect.Descriptor instead.
 func (*RenameWhiteout) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{47}
+	return file_master_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RenameWhiteout) GetNoReplace() bool {
@@ -4491,7 +4569,7 @@ type RenameReply struct {
 
 func (x *RenameReply) Reset() {
 	*x = RenameReply{}
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4503,7 +4581,7 @@ func (x *RenameReply) String() string {
 func (*RenameReply) ProtoMessage() {}
 
 func (x *RenameReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4516,7 +4594,7 @@ func (x *RenameReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameReply.ProtoReflect.Descriptor instead.
 func (*RenameReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{48}
+	return file_master_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RenameReply) GetInode() uint64 {
@@ -4572,7 +4650,7 @@ type GetXattrRequest struct {
 
 func (x *GetXattrRequest) Reset() {
 	*x = GetXattrRequest{}
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4584,7 +4662,7 @@ func (x *GetXattrRequest) String() string {
 func (*GetXattrRequest) ProtoMessage() {}
 
 func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4597,7 +4675,7 @@ func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrRequest.ProtoReflect.Descriptor instead.
 func (*GetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{49}
+	return file_master_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GetXattrRequest) GetCaller() *Caller {
@@ -4630,7 +4708,7 @@ type GetXattrReply struct {
 
 func (x *GetXattrReply) Reset() {
 	*x = GetXattrReply{}
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4642,7 +4720,7 @@ func (x *GetXattrReply) String() string {
 func (*GetXattrReply) ProtoMessage() {}
 
 func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4655,7 +4733,7 @@ func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrReply.ProtoReflect.Descriptor instead.
 func (*GetXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{50}
+	return file_master_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GetXattrReply) GetValue() []byte {
@@ -4674,7 +4752,7 @@ type ListXattrReply struct {
 
 func (x *ListXattrReply) Reset() {
 	*x = ListXattrReply{}
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4686,7 +4764,7 @@ func (x *ListXattrReply) String() string {
 func (*ListXattrReply) ProtoMessage() {}
 
 func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4699,7 +4777,7 @@ func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListXattrReply.ProtoReflect.Descriptor instead.
 func (*ListXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{51}
+	return file_master_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListXattrReply) GetNames() [][]byte {
@@ -4723,7 +4801,7 @@ type SetXattrRequest struct {
 
 func (x *SetXattrRequest) Reset() {
 	*x = SetXattrRequest{}
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4735,7 +4813,7 @@ func (x *SetXattrRequest) String() string {
 func (*SetXattrRequest) ProtoMessage() {}
 
 func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4748,7 +4826,7 @@ func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattrRequest.ProtoReflect.Descriptor instead.
 func (*SetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{52}
+	return file_master_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetXattrRequest) GetCaller() *Caller {
@@ -4804,7 +4882,7 @@ type RemoveXattrRequest struct {
 
 func (x *RemoveXattrRequest) Reset() {
 	*x = RemoveXattrRequest{}
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4816,7 +4894,7 @@ func (x *RemoveXattrRequest) String() string {
 func (*RemoveXattrRequest) ProtoMessage() {}
 
 func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4829,7 +4907,7 @@ func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveXattrRequest.ProtoReflect.Descriptor instead.
 func (*RemoveXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{53}
+	return file_master_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RemoveXattrRequest) GetCaller() *Caller {
@@ -4863,7 +4941,7 @@ type StatFSRequest struct {
 
 func (x *StatFSRequest) Reset() {
 	*x = StatFSRequest{}
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4875,7 +4953,7 @@ func (x *StatFSRequest) String() string {
 func (*StatFSRequest) ProtoMessage() {}
 
 func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4888,7 +4966,7 @@ func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSRequest.ProtoReflect.Descriptor instead.
 func (*StatFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{54}
+	return file_master_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *StatFSRequest) GetCaller() *Caller {
@@ -4918,7 +4996,7 @@ type StatFSReply struct {
 
 func (x *StatFSReply) Reset() {
 	*x = StatFSReply{}
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4930,7 +5008,7 @@ func (x *StatFSReply) String() string {
 func (*StatFSReply) ProtoMessage() {}
 
 func (x *StatFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4943,7 +5021,7 @@ func (x *StatFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSReply.ProtoReflect.Descriptor instead.
 func (*StatFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{55}
+	return file_master_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *StatFSReply) GetTotalBytes() uint64 {
@@ -4986,7 +5064,7 @@ type OpenRequest struct {
 
 func (x *OpenRequest) Reset() {
 	*x = OpenRequest{}
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4998,7 +5076,7 @@ func (x *OpenRequest) String() string {
 func (*OpenRequest) ProtoMessage() {}
 
 func (x *OpenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5011,7 +5089,7 @@ func (x *OpenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenRequest.ProtoReflect.Descriptor instead.
 func (*OpenRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{56}
+	return file_master_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *OpenRequest) GetCaller() *Caller {
@@ -5055,7 +5133,7 @@ type OpenReply struct {
 
 func (x *OpenReply) Reset() {
 	*x = OpenReply{}
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5067,7 +5145,7 @@ func (x *OpenReply) String() string {
 func (*OpenReply) ProtoMessage() {}
 
 func (x *OpenReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5080,7 +5158,7 @@ func (x *OpenReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenReply.ProtoReflect.Descriptor instead.
 func (*OpenReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{57}
+	return file_master_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *OpenReply) GetAttr() *Attr {
@@ -5122,7 +5200,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5134,7 +5212,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5147,7 +5225,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{58}
+	return file_master_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ReleaseRequest) GetCaller() *Caller {
@@ -5185,7 +5263,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5197,7 +5275,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5210,7 +5288,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{59}
+	return file_master_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Access) GetInode() uint64 {
@@ -5249,7 +5327,7 @@ type ReleaseReply struct {
 
 func (x *ReleaseReply) Reset() {
 	*x = ReleaseReply{}
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5261,7 +5339,7 @@ func (x *ReleaseReply) String() string {
 func (*ReleaseReply) ProtoMessage() {}
 
 func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5274,7 +5352,7 @@ func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseReply.ProtoReflect.Descriptor instead.
 func (*ReleaseReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{60}
+	return file_master_proto_rawDescGZIP(), []int{61}
 }
 
 // Lock is a lock on a range of bytes. Locks of flock(2) and of fcntl(2) do not see
@@ -5294,7 +5372,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5306,7 +5384,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5319,7 +5397,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{61}
+	return file_master_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Lock) GetInode() uint64 {
@@ -5388,7 +5466,7 @@ type SetLockRequest struct {
 
 func (x *SetLockRequest) Reset() {
 	*x = SetLockRequest{}
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5400,7 +5478,7 @@ func (x *SetLockRequest) String() string {
 func (*SetLockRequest) ProtoMessage() {}
 
 func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5413,7 +5491,7 @@ func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockRequest.ProtoReflect.Descriptor instead.
 func (*SetLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{62}
+	return file_master_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetLockRequest) GetCaller() *Caller {
@@ -5464,7 +5542,7 @@ type SetLockReply struct {
 
 func (x *SetLockReply) Reset() {
 	*x = SetLockReply{}
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5476,7 +5554,7 @@ func (x *SetLockReply) String() string {
 func (*SetLockReply) ProtoMessage() {}
 
 func (x *SetLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5489,7 +5567,7 @@ func (x *SetLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockReply.ProtoReflect.Descriptor instead.
 func (*SetLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{63}
+	return file_master_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SetLockReply) GetQueued() bool {
@@ -5525,7 +5603,7 @@ type HandLocksRequest struct {
 
 func (x *HandLocksRequest) Reset() {
 	*x = HandLocksRequest{}
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5537,7 +5615,7 @@ func (x *HandLocksRequest) String() string {
 func (*HandLocksRequest) ProtoMessage() {}
 
 func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5550,7 +5628,7 @@ func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksRequest.ProtoReflect.Descriptor instead.
 func (*HandLocksRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{64}
+	return file_master_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *HandLocksRequest) GetCaller() *Caller {
@@ -5575,7 +5653,7 @@ type HandLocksReply struct {
 
 func (x *HandLocksReply) Reset() {
 	*x = HandLocksReply{}
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5587,7 +5665,7 @@ func (x *HandLocksReply) String() string {
 func (*HandLocksReply) ProtoMessage() {}
 
 func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5600,7 +5678,7 @@ func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksReply.ProtoReflect.Descriptor instead.
 func (*HandLocksReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{65}
+	return file_master_proto_rawDescGZIP(), []int{66}
 }
 
 type TestLockRequest struct {
@@ -5613,7 +5691,7 @@ type TestLockRequest struct {
 
 func (x *TestLockRequest) Reset() {
 	*x = TestLockRequest{}
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5625,7 +5703,7 @@ func (x *TestLockRequest) String() string {
 func (*TestLockRequest) ProtoMessage() {}
 
 func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5638,7 +5716,7 @@ func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockRequest.ProtoReflect.Descriptor instead.
 func (*TestLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{66}
+	return file_master_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *TestLockRequest) GetCaller() *Caller {
@@ -5666,7 +5744,7 @@ type TestLockReply struct {
 
 func (x *TestLockReply) Reset() {
 	*x = TestLockReply{}
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5678,7 +5756,7 @@ func (x *TestLockReply) String() string {
 func (*TestLockReply) ProtoMessage() {}
 
 func (x *TestLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5691,7 +5769,7 @@ func (x *TestLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockReply.ProtoReflect.Descriptor instead.
 func (*TestLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{67}
+	return file_master_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *TestLockReply) GetConflict() bool {
@@ -5728,7 +5806,7 @@ type GetChunkLocationRequest struct {
 
 func (x *GetChunkLocationRequest) Reset() {
 	*x = GetChunkLocationRequest{}
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5740,7 +5818,7 @@ func (x *GetChunkLocationRequest) String() string {
 func (*GetChunkLocationRequest) ProtoMessage() {}
 
 func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5753,7 +5831,7 @@ func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetChunkLocationRequest.ProtoReflect.Descriptor instead.
 func (*GetChunkLocationRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{68}
+	return file_master_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *GetChunkLocationRequest) GetCaller() *Caller {
@@ -5802,7 +5880,7 @@ type ChunkLocations struct {
 
 func (x *ChunkLocations) Reset() {
 	*x = ChunkLocations{}
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5814,7 +5892,7 @@ func (x *ChunkLocations) String() string {
 func (*ChunkLocations) ProtoMessage() {}
 
 func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5827,7 +5905,7 @@ func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkLocations.ProtoReflect.Descriptor instead.
 func (*ChunkLocations) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{69}
+	return file_master_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ChunkLocations) GetChunks() []*ChunkLocation {
@@ -5859,7 +5937,7 @@ type AssignChunkRequest struct {
 
 func (x *AssignChunkRequest) Reset() {
 	*x = AssignChunkRequest{}
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5871,7 +5949,7 @@ func (x *AssignChunkRequest) String() string {
 func (*AssignChunkRequest) ProtoMessage() {}
 
 func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5884,7 +5962,7 @@ func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignChunkRequest.ProtoReflect.Descriptor instead.
 func (*AssignChunkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{70}
+	return file_master_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AssignChunkRequest) GetCaller() *Caller {
@@ -5924,15 +6002,16 @@ type CommitRequest struct {
 	Size          uint64                 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`            // 0: unchanged. A commit never shrinks a file.
 	Chunks        []uint64               `protobuf:"varint,4,rep,packed,name=chunks,proto3" json:"chunks,omitempty"` // written to, acknowledged by their whole chains
 	Mtime         *TimeChange            `protobuf:"bytes,5,opt,name=mtime,proto3" json:"mtime,omitempty"`
-	Written       []byte                 `protobuf:"bytes,6,opt,name=written,proto3" json:"written,omitempty"`   // the blocks (internal/blockset); absent: the chunks count whole
-	Modified      *ByteRange             `protobuf:"bytes,7,opt,name=modified,proto3" json:"modified,omitempty"` // covers all writes since the caller's last commit; absent: unknown
+	Written       []byte                 `protobuf:"bytes,6,opt,name=written,proto3" json:"written,omitempty"`                                     // the blocks (internal/blockset); absent: the chunks count whole
+	Modified      *ByteRange             `protobuf:"bytes,7,opt,name=modified,proto3" json:"modified,omitempty"`                                   // covers all writes since the caller's last commit; absent: unknown
+	KnowsBlockMap bool                   `protobuf:"varint,8,opt,name=knows_block_map,json=knowsBlockMap,proto3" json:"knows_block_map,omitempty"` // see AttrReply.block_map_patch
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5944,7 +6023,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5957,7 +6036,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{71}
+	return file_master_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *CommitRequest) GetCaller() *Caller {
@@ -6009,6 +6088,13 @@ func (x *CommitRequest) GetModified() *ByteRange {
 	return nil
 }
 
+func (x *CommitRequest) GetKnowsBlockMap() bool {
+	if x != nil {
+		return x.KnowsBlockMap
+	}
+	return false
+}
+
 // FallocateRequest changes what space a file has. As a hole the range reads zero
 // afterwards: the caller has made the parts of chunks at both its ends zero, and the
 // chunks wholly within it are taken from the file. Otherwise the range is to be
@@ -6021,15 +6107,16 @@ type FallocateRequest struct {
 	Offset        uint64                 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
 	Length        uint64                 `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
 	Hole          bool                   `protobuf:"varint,5,opt,name=hole,proto3" json:"hole,omitempty"`
-	Size          uint64                 `protobuf:"varint,6,opt,name=size,proto3" json:"size,omitempty"`       // the size grows to at least this; 0: unchanged
-	Counted       bool                   `protobuf:"varint,7,opt,name=counted,proto3" json:"counted,omitempty"` // the hole counts in st_blocks, as after FALLOC_FL_ZERO_RANGE
+	Size          uint64                 `protobuf:"varint,6,opt,name=size,proto3" json:"size,omitempty"`                                          // the size grows to at least this; 0: unchanged
+	Counted       bool                   `protobuf:"varint,7,opt,name=counted,proto3" json:"counted,omitempty"`                                    // the hole counts in st_blocks, as after FALLOC_FL_ZERO_RANGE
+	KnowsBlockMap bool                   `protobuf:"varint,8,opt,name=knows_block_map,json=knowsBlockMap,proto3" json:"knows_block_map,omitempty"` // see AttrReply.block_map_patch
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FallocateRequest) Reset() {
 	*x = FallocateRequest{}
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6041,7 +6128,7 @@ func (x *FallocateRequest) String() string {
 func (*FallocateRequest) ProtoMessage() {}
 
 func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6054,7 +6141,7 @@ func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FallocateRequest.ProtoReflect.Descriptor instead.
 func (*FallocateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{72}
+	return file_master_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *FallocateRequest) GetCaller() *Caller {
@@ -6106,6 +6193,13 @@ func (x *FallocateRequest) GetCounted() bool {
 	return false
 }
 
+func (x *FallocateRequest) GetKnowsBlockMap() bool {
+	if x != nil {
+		return x.KnowsBlockMap
+	}
+	return false
+}
+
 // ReportChainFailureRequest asks for a chain that works in place of one that
 // does not. The answer has a higher version, which the survivors know already.
 type ReportChainFailureRequest struct {
@@ -6124,7 +6218,7 @@ type ReportChainFailureRequest struct {
 
 func (x *ReportChainFailureRequest) Reset() {
 	*x = ReportChainFailureRequest{}
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6136,7 +6230,7 @@ func (x *ReportChainFailureRequest) String() string {
 func (*ReportChainFailureRequest) ProtoMessage() {}
 
 func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6149,7 +6243,7 @@ func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportChainFailureRequest.ProtoReflect.Descriptor instead.
 func (*ReportChainFailureRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{73}
+	return file_master_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ReportChainFailureRequest) GetCaller() *Caller {
@@ -6221,7 +6315,7 @@ type ReportCorruptRequest struct {
 
 func (x *ReportCorruptRequest) Reset() {
 	*x = ReportCorruptRequest{}
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6233,7 +6327,7 @@ func (x *ReportCorruptRequest) String() string {
 func (*ReportCorruptRequest) ProtoMessage() {}
 
 func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6246,7 +6340,7 @@ func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptRequest.ProtoReflect.Descriptor instead.
 func (*ReportCorruptRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{74}
+	return file_master_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ReportCorruptRequest) GetCaller() *Caller {
@@ -6292,7 +6386,7 @@ type ReportCorruptReply struct {
 
 func (x *ReportCorruptReply) Reset() {
 	*x = ReportCorruptReply{}
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6304,7 +6398,7 @@ func (x *ReportCorruptReply) String() string {
 func (*ReportCorruptReply) ProtoMessage() {}
 
 func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6317,7 +6411,7 @@ func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptReply.ProtoReflect.Descriptor instead.
 func (*ReportCorruptReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{75}
+	return file_master_proto_rawDescGZIP(), []int{76}
 }
 
 type StatusRequest struct {
@@ -6328,7 +6422,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6340,7 +6434,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6353,7 +6447,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{76}
+	return file_master_proto_rawDescGZIP(), []int{77}
 }
 
 type StatusReply struct {
@@ -6399,7 +6493,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6411,7 +6505,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6424,7 +6518,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{77}
+	return file_master_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *StatusReply) GetCluster() string {
@@ -6685,7 +6779,7 @@ type SecurityStatus struct {
 
 func (x *SecurityStatus) Reset() {
 	*x = SecurityStatus{}
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6697,7 +6791,7 @@ func (x *SecurityStatus) String() string {
 func (*SecurityStatus) ProtoMessage() {}
 
 func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6710,7 +6804,7 @@ func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityStatus.ProtoReflect.Descriptor instead.
 func (*SecurityStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{78}
+	return file_master_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SecurityStatus) GetMode() string {
@@ -6760,7 +6854,7 @@ type MasterStatus struct {
 
 func (x *MasterStatus) Reset() {
 	*x = MasterStatus{}
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6772,7 +6866,7 @@ func (x *MasterStatus) String() string {
 func (*MasterStatus) ProtoMessage() {}
 
 func (x *MasterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6785,7 +6879,7 @@ func (x *MasterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
 func (*MasterStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{79}
+	return file_master_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *MasterStatus) GetAddress() string {
@@ -6871,7 +6965,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6883,7 +6977,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6896,7 +6990,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{80}
+	return file_master_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -6939,7 +7033,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6951,7 +7045,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6964,7 +7058,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{81}
+	return file_master_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -6999,7 +7093,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7011,7 +7105,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7024,7 +7118,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{82}
+	return file_master_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -7059,7 +7153,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7071,7 +7165,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7084,7 +7178,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{83}
+	return file_master_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -7175,7 +7269,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7187,7 +7281,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7200,7 +7294,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -7331,7 +7425,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7343,7 +7437,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7356,7 +7450,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -7383,7 +7477,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7395,7 +7489,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7408,7 +7502,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -7484,7 +7578,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7496,7 +7590,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7509,7 +7603,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -7589,7 +7683,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7601,7 +7695,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7614,7 +7708,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -7663,7 +7757,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7675,7 +7769,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7688,7 +7782,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -7728,7 +7822,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7740,7 +7834,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7753,7 +7847,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -7826,7 +7920,7 @@ type CodingStatus struct {
 
 func (x *CodingStatus) Reset() {
 	*x = CodingStatus{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7838,7 +7932,7 @@ func (x *CodingStatus) String() string {
 func (*CodingStatus) ProtoMessage() {}
 
 func (x *CodingStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7851,7 +7945,7 @@ func (x *CodingStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
 func (*CodingStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *CodingStatus) GetCoded() uint64 {
@@ -7903,7 +7997,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7915,7 +8009,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7928,7 +8022,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -7995,7 +8089,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8007,7 +8101,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8020,7 +8114,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{93}
+	return file_master_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -8143,7 +8237,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8155,7 +8249,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8168,7 +8262,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{94}
+	return file_master_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -8238,7 +8332,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8250,7 +8344,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8263,7 +8357,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{95}
+	return file_master_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -8308,7 +8402,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8320,7 +8414,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8333,7 +8427,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{96}
+	return file_master_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -8422,7 +8516,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8434,7 +8528,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8447,7 +8541,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{97}
+	return file_master_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -8669,14 +8763,19 @@ const file_master_proto_rawDesc = "" +
 	"\x05first\x18\x05 \x01(\bR\x05first\"P\n" +
 	"\x0eGetAttrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
-	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\xf8\x01\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\xb9\x02\n" +
 	"\tAttrReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12(\n" +
 	"\x06grants\x18\x02 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12#\n" +
 	"\rparent_change\x18\x03 \x01(\x04R\fparentChange\x12-\n" +
 	"\x05first\x18\x04 \x01(\v2\x17.distrifs.ChunkLocationR\x05first\x12!\n" +
 	"\fclient_level\x18\x05 \x01(\rR\vclientLevel\x12&\n" +
-	"\x06parent\x18\x06 \x01(\v2\x0e.distrifs.AttrR\x06parent\"\xf5\x02\n" +
+	"\x06parent\x18\x06 \x01(\v2\x0e.distrifs.AttrR\x06parent\x12?\n" +
+	"\x0fblock_map_patch\x18\a \x01(\v2\x17.distrifs.BlockMapPatchR\rblockMapPatch\"O\n" +
+	"\rBlockMapPatch\x12\x14\n" +
+	"\x05start\x18\x01 \x01(\x04R\x05start\x12\x10\n" +
+	"\x03end\x18\x02 \x01(\x04R\x03end\x12\x16\n" +
+	"\x06blocks\x18\x03 \x01(\fR\x06blocks\"\x9d\x03\n" +
 	"\x0eSetAttrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x17\n" +
@@ -8689,7 +8788,8 @@ const file_master_proto_rawDesc = "" +
 	"\fdrop_set_ids\x18\t \x01(\bR\n" +
 	"dropSetIds\x12'\n" +
 	"\x0fdrop_capability\x18\n" +
-	" \x01(\bR\x0edropCapabilityB\a\n" +
+	" \x01(\bR\x0edropCapability\x12&\n" +
+	"\x0fknows_block_map\x18\v \x01(\bR\rknowsBlockMapB\a\n" +
 	"\x05_modeB\x06\n" +
 	"\x04_uidB\x06\n" +
 	"\x04_gidB\a\n" +
@@ -8945,7 +9045,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\x04R\x05first\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\rR\x05count\"\xf2\x01\n" +
+	"\x05count\x18\x04 \x01(\rR\x05count\"\x9a\x02\n" +
 	"\rCommitRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x12\n" +
@@ -8953,7 +9053,8 @@ const file_master_proto_rawDesc = "" +
 	"\x06chunks\x18\x04 \x03(\x04R\x06chunks\x12*\n" +
 	"\x05mtime\x18\x05 \x01(\v2\x14.distrifs.TimeChangeR\x05mtime\x12\x18\n" +
 	"\awritten\x18\x06 \x01(\fR\awritten\x12/\n" +
-	"\bmodified\x18\a \x01(\v2\x13.distrifs.ByteRangeR\bmodified\"\xc4\x01\n" +
+	"\bmodified\x18\a \x01(\v2\x13.distrifs.ByteRangeR\bmodified\x12&\n" +
+	"\x0fknows_block_map\x18\b \x01(\bR\rknowsBlockMap\"\xec\x01\n" +
 	"\x10FallocateRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x16\n" +
@@ -8961,7 +9062,8 @@ const file_master_proto_rawDesc = "" +
 	"\x06length\x18\x04 \x01(\x04R\x06length\x12\x12\n" +
 	"\x04hole\x18\x05 \x01(\bR\x04hole\x12\x12\n" +
 	"\x04size\x18\x06 \x01(\x04R\x04size\x12\x18\n" +
-	"\acounted\x18\a \x01(\bR\acounted\"\xed\x01\n" +
+	"\acounted\x18\a \x01(\bR\acounted\x12&\n" +
+	"\x0fknows_block_map\x18\b \x01(\bR\rknowsBlockMap\"\xed\x01\n" +
 	"\x19ReportChainFailureRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
@@ -9279,7 +9381,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 98)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
 	(LeaseMode)(0),                    // 1: distrifs.LeaseMode
@@ -9316,89 +9418,90 @@ var file_master_proto_goTypes = []any{
 	(*LookupRequest)(nil),             // 32: distrifs.LookupRequest
 	(*GetAttrRequest)(nil),            // 33: distrifs.GetAttrRequest
 	(*AttrReply)(nil),                 // 34: distrifs.AttrReply
-	(*SetAttrRequest)(nil),            // 35: distrifs.SetAttrRequest
-	(*TimeChange)(nil),                // 36: distrifs.TimeChange
-	(*ReadDirRequest)(nil),            // 37: distrifs.ReadDirRequest
-	(*ReadDirReply)(nil),              // 38: distrifs.ReadDirReply
-	(*Entries)(nil),                   // 39: distrifs.Entries
-	(*Chain)(nil),                     // 40: distrifs.Chain
-	(*ReadLinkRequest)(nil),           // 41: distrifs.ReadLinkRequest
-	(*ReadLinkReply)(nil),             // 42: distrifs.ReadLinkReply
-	(*CreateRequest)(nil),             // 43: distrifs.CreateRequest
-	(*CreateUnnamedRequest)(nil),      // 44: distrifs.CreateUnnamedRequest
-	(*CreateReply)(nil),               // 45: distrifs.CreateReply
-	(*MkdirRequest)(nil),              // 46: distrifs.MkdirRequest
-	(*MknodRequest)(nil),              // 47: distrifs.MknodRequest
-	(*SymlinkRequest)(nil),            // 48: distrifs.SymlinkRequest
-	(*LinkRequest)(nil),               // 49: distrifs.LinkRequest
-	(*UnlinkRequest)(nil),             // 50: distrifs.UnlinkRequest
-	(*UnlinkReply)(nil),               // 51: distrifs.UnlinkReply
-	(*RenameRequest)(nil),             // 52: distrifs.RenameRequest
-	(*RenameWhiteout)(nil),            // 53: distrifs.RenameWhiteout
-	(*RenameReply)(nil),               // 54: distrifs.RenameReply
-	(*GetXattrRequest)(nil),           // 55: distrifs.GetXattrRequest
-	(*GetXattrReply)(nil),             // 56: distrifs.GetXattrReply
-	(*ListXattrReply)(nil),            // 57: distrifs.ListXattrReply
-	(*SetXattrRequest)(nil),           // 58: distrifs.SetXattrRequest
-	(*RemoveXattrRequest)(nil),        // 59: distrifs.RemoveXattrRequest
-	(*StatFSRequest)(nil),             // 60: distrifs.StatFSRequest
-	(*StatFSReply)(nil),               // 61: distrifs.StatFSReply
-	(*OpenRequest)(nil),               // 62: distrifs.OpenRequest
-	(*OpenReply)(nil),                 // 63: distrifs.OpenReply
-	(*ReleaseRequest)(nil),            // 64: distrifs.ReleaseRequest
-	(*Access)(nil),                    // 65: distrifs.Access
-	(*ReleaseReply)(nil),              // 66: distrifs.ReleaseReply
-	(*Lock)(nil),                      // 67: distrifs.Lock
-	(*SetLockRequest)(nil),            // 68: distrifs.SetLockRequest
-	(*SetLockReply)(nil),              // 69: distrifs.SetLockReply
-	(*HandLocksRequest)(nil),          // 70: distrifs.HandLocksRequest
-	(*HandLocksReply)(nil),            // 71: distrifs.HandLocksReply
-	(*TestLockRequest)(nil),           // 72: distrifs.TestLockRequest
-	(*TestLockReply)(nil),             // 73: distrifs.TestLockReply
-	(*GetChunkLocationRequest)(nil),   // 74: distrifs.GetChunkLocationRequest
-	(*ChunkLocations)(nil),            // 75: distrifs.ChunkLocations
-	(*AssignChunkRequest)(nil),        // 76: distrifs.AssignChunkRequest
-	(*CommitRequest)(nil),             // 77: distrifs.CommitRequest
-	(*FallocateRequest)(nil),          // 78: distrifs.FallocateRequest
-	(*ReportChainFailureRequest)(nil), // 79: distrifs.ReportChainFailureRequest
-	(*ReportCorruptRequest)(nil),      // 80: distrifs.ReportCorruptRequest
-	(*ReportCorruptReply)(nil),        // 81: distrifs.ReportCorruptReply
-	(*StatusRequest)(nil),             // 82: distrifs.StatusRequest
-	(*StatusReply)(nil),               // 83: distrifs.StatusReply
-	(*SecurityStatus)(nil),            // 84: distrifs.SecurityStatus
-	(*MasterStatus)(nil),              // 85: distrifs.MasterStatus
-	(*BackupStatus)(nil),              // 86: distrifs.BackupStatus
-	(*RestoreStatus)(nil),             // 87: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 88: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 89: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 90: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 91: distrifs.FsckRequest
-	(*FsckFinding)(nil),               // 92: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 93: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 94: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 95: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 96: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 97: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 98: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 99: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 100: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 101: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 102: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 103: distrifs.ReclaimReply
-	(*SecurityState)(nil),             // 104: distrifs.SecurityState
-	(*Export)(nil),                    // 105: distrifs.Export
-	(*Caller)(nil),                    // 106: distrifs.Caller
-	(*Attr)(nil),                      // 107: distrifs.Attr
-	(*ChunkLocation)(nil),             // 108: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 109: distrifs.Replica
-	(*PolicyStatus)(nil),              // 110: distrifs.PolicyStatus
+	(*BlockMapPatch)(nil),             // 35: distrifs.BlockMapPatch
+	(*SetAttrRequest)(nil),            // 36: distrifs.SetAttrRequest
+	(*TimeChange)(nil),                // 37: distrifs.TimeChange
+	(*ReadDirRequest)(nil),            // 38: distrifs.ReadDirRequest
+	(*ReadDirReply)(nil),              // 39: distrifs.ReadDirReply
+	(*Entries)(nil),                   // 40: distrifs.Entries
+	(*Chain)(nil),                     // 41: distrifs.Chain
+	(*ReadLinkRequest)(nil),           // 42: distrifs.ReadLinkRequest
+	(*ReadLinkReply)(nil),             // 43: distrifs.ReadLinkReply
+	(*CreateRequest)(nil),             // 44: distrifs.CreateRequest
+	(*CreateUnnamedRequest)(nil),      // 45: distrifs.CreateUnnamedRequest
+	(*CreateReply)(nil),               // 46: distrifs.CreateReply
+	(*MkdirRequest)(nil),              // 47: distrifs.MkdirRequest
+	(*MknodRequest)(nil),              // 48: distrifs.MknodRequest
+	(*SymlinkRequest)(nil),            // 49: distrifs.SymlinkRequest
+	(*LinkRequest)(nil),               // 50: distrifs.LinkRequest
+	(*UnlinkRequest)(nil),             // 51: distrifs.UnlinkRequest
+	(*UnlinkReply)(nil),               // 52: distrifs.UnlinkReply
+	(*RenameRequest)(nil),             // 53: distrifs.RenameRequest
+	(*RenameWhiteout)(nil),            // 54: distrifs.RenameWhiteout
+	(*RenameReply)(nil),               // 55: distrifs.RenameReply
+	(*GetXattrRequest)(nil),           // 56: distrifs.GetXattrRequest
+	(*GetXattrReply)(nil),             // 57: distrifs.GetXattrReply
+	(*ListXattrReply)(nil),            // 58: distrifs.ListXattrReply
+	(*SetXattrRequest)(nil),           // 59: distrifs.SetXattrRequest
+	(*RemoveXattrRequest)(nil),        // 60: distrifs.RemoveXattrRequest
+	(*StatFSRequest)(nil),             // 61: distrifs.StatFSRequest
+	(*StatFSReply)(nil),               // 62: distrifs.StatFSReply
+	(*OpenRequest)(nil),               // 63: distrifs.OpenRequest
+	(*OpenReply)(nil),                 // 64: distrifs.OpenReply
+	(*ReleaseRequest)(nil),            // 65: distrifs.ReleaseRequest
+	(*Access)(nil),                    // 66: distrifs.Access
+	(*ReleaseReply)(nil),              // 67: distrifs.ReleaseReply
+	(*Lock)(nil),                      // 68: distrifs.Lock
+	(*SetLockRequest)(nil),            // 69: distrifs.SetLockRequest
+	(*SetLockReply)(nil),              // 70: distrifs.SetLockReply
+	(*HandLocksRequest)(nil),          // 71: distrifs.HandLocksRequest
+	(*HandLocksReply)(nil),            // 72: distrifs.HandLocksReply
+	(*TestLockRequest)(nil),           // 73: distrifs.TestLockRequest
+	(*TestLockReply)(nil),             // 74: distrifs.TestLockReply
+	(*GetChunkLocationRequest)(nil),   // 75: distrifs.GetChunkLocationRequest
+	(*ChunkLocations)(nil),            // 76: distrifs.ChunkLocations
+	(*AssignChunkRequest)(nil),        // 77: distrifs.AssignChunkRequest
+	(*CommitRequest)(nil),             // 78: distrifs.CommitRequest
+	(*FallocateRequest)(nil),          // 79: distrifs.FallocateRequest
+	(*ReportChainFailureRequest)(nil), // 80: distrifs.ReportChainFailureRequest
+	(*ReportCorruptRequest)(nil),      // 81: distrifs.ReportCorruptRequest
+	(*ReportCorruptReply)(nil),        // 82: distrifs.ReportCorruptReply
+	(*StatusRequest)(nil),             // 83: distrifs.StatusRequest
+	(*StatusReply)(nil),               // 84: distrifs.StatusReply
+	(*SecurityStatus)(nil),            // 85: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 86: distrifs.MasterStatus
+	(*BackupStatus)(nil),              // 87: distrifs.BackupStatus
+	(*RestoreStatus)(nil),             // 88: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 89: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 90: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 91: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 92: distrifs.FsckRequest
+	(*FsckFinding)(nil),               // 93: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 94: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 95: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 96: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 97: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 98: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 99: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 100: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 101: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 102: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 103: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 104: distrifs.ReclaimReply
+	(*SecurityState)(nil),             // 105: distrifs.SecurityState
+	(*Export)(nil),                    // 106: distrifs.Export
+	(*Caller)(nil),                    // 107: distrifs.Caller
+	(*Attr)(nil),                      // 108: distrifs.Attr
+	(*ChunkLocation)(nil),             // 109: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 110: distrifs.Replica
+	(*PolicyStatus)(nil),              // 111: distrifs.PolicyStatus
 }
 var file_master_proto_depIdxs = []int32{
 	7,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
 	12,  // 1: distrifs.SessionRequest.keep_alive:type_name -> distrifs.KeepAlive
 	24,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
 	11,  // 3: distrifs.Hello.open:type_name -> distrifs.OpenCount
-	67,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
+	68,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
 	9,   // 5: distrifs.Hello.levels:type_name -> distrifs.LevelRange
 	8,   // 6: distrifs.Hello.opening:type_name -> distrifs.Opening
 	19,  // 7: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
@@ -9409,200 +9512,201 @@ var file_master_proto_depIdxs = []int32{
 	17,  // 12: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
 	23,  // 13: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	10,  // 14: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	104, // 15: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	105, // 16: distrifs.Welcome.export:type_name -> distrifs.Export
-	104, // 17: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	105, // 15: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	106, // 16: distrifs.Welcome.export:type_name -> distrifs.Export
+	105, // 17: distrifs.Alive.security:type_name -> distrifs.SecurityState
 	19,  // 18: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
 	21,  // 19: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
 	20,  // 20: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
 	1,   // 21: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	1,   // 22: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
 	11,  // 23: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	106, // 24: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	107, // 24: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	1,   // 25: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
 	19,  // 26: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
 	21,  // 27: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
-	107, // 28: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	108, // 28: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	18,  // 29: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
 	22,  // 30: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	106, // 31: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	108, // 32: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	107, // 31: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	109, // 32: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	18,  // 33: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	30,  // 34: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	5,   // 35: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
-	36,  // 36: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
-	36,  // 37: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
+	37,  // 36: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
+	37,  // 37: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
 	20,  // 38: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	106, // 39: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	106, // 40: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	107, // 41: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	107, // 39: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	107, // 40: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	108, // 41: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	18,  // 42: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	108, // 43: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	107, // 44: distrifs.AttrReply.parent:type_name -> distrifs.Attr
-	106, // 45: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	36,  // 46: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	36,  // 47: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	106, // 48: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	39,  // 49: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	18,  // 50: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	40,  // 51: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	38,  // 52: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	109, // 53: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	106, // 54: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	18,  // 55: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	106, // 56: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	106, // 57: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	107, // 58: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	108, // 59: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	18,  // 60: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	107, // 61: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	106, // 62: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	106, // 63: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	106, // 64: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	106, // 65: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	106, // 66: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	107, // 67: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	106, // 68: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	53,  // 69: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	107, // 70: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	107, // 71: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
-	106, // 72: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	106, // 73: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	106, // 74: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	106, // 75: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	106, // 76: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	107, // 77: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	108, // 78: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 79: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	106, // 80: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	11,  // 81: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	65,  // 82: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	2,   // 83: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	106, // 84: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	67,  // 85: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	107, // 86: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	106, // 87: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	67,  // 88: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	106, // 89: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	67,  // 90: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	67,  // 91: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	106, // 92: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	108, // 93: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 94: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	106, // 95: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	106, // 96: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	36,  // 97: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	20,  // 98: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	106, // 99: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	106, // 100: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	106, // 101: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	90,  // 102: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	96,  // 103: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	98,  // 104: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	89,  // 105: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	88,  // 106: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	9,   // 107: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	86,  // 108: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	87,  // 109: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	85,  // 110: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	84,  // 111: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	110, // 112: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	9,   // 113: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	99,  // 114: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	9,   // 115: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	3,   // 116: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	93,  // 117: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	4,   // 118: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	97,  // 119: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	9,   // 120: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	106, // 121: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	107, // 122: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	107, // 123: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	18,  // 124: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	106, // 125: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	6,   // 126: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	32,  // 127: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	33,  // 128: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	35,  // 129: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	37,  // 130: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	41,  // 131: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	43,  // 132: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	44,  // 133: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	46,  // 134: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	47,  // 135: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	48,  // 136: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	49,  // 137: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	50,  // 138: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	50,  // 139: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	52,  // 140: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	55,  // 141: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	33,  // 142: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	58,  // 143: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	59,  // 144: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	60,  // 145: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	62,  // 146: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	64,  // 147: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	68,  // 148: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	72,  // 149: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	70,  // 150: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	25,  // 151: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	27,  // 152: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	29,  // 153: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	74,  // 154: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	76,  // 155: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	77,  // 156: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	78,  // 157: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	79,  // 158: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	80,  // 159: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	82,  // 160: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	94,  // 161: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	91,  // 162: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	100, // 163: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	102, // 164: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	13,  // 165: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	34,  // 166: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	34,  // 167: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	34,  // 168: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	38,  // 169: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	42,  // 170: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	45,  // 171: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	45,  // 172: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	34,  // 173: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	34,  // 174: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	34,  // 175: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	34,  // 176: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	51,  // 177: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	51,  // 178: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	54,  // 179: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	56,  // 180: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	57,  // 181: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	34,  // 182: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	34,  // 183: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	61,  // 184: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	63,  // 185: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	66,  // 186: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	69,  // 187: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	73,  // 188: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	71,  // 189: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	26,  // 190: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	28,  // 191: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	31,  // 192: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	75,  // 193: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	75,  // 194: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	34,  // 195: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	34,  // 196: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	108, // 197: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	81,  // 198: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	83,  // 199: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	95,  // 200: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	92,  // 201: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	101, // 202: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	103, // 203: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	165, // [165:204] is the sub-list for method output_type
-	126, // [126:165] is the sub-list for method input_type
-	126, // [126:126] is the sub-list for extension type_name
-	126, // [126:126] is the sub-list for extension extendee
-	0,   // [0:126] is the sub-list for field type_name
+	109, // 43: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	108, // 44: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	35,  // 45: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
+	107, // 46: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	37,  // 47: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	37,  // 48: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	107, // 49: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	40,  // 50: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	18,  // 51: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	41,  // 52: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	39,  // 53: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	110, // 54: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	107, // 55: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	18,  // 56: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	107, // 57: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	107, // 58: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	108, // 59: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	109, // 60: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	18,  // 61: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	108, // 62: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	107, // 63: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	107, // 64: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	107, // 65: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	107, // 66: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	107, // 67: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	108, // 68: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	107, // 69: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	54,  // 70: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
+	108, // 71: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	108, // 72: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	107, // 73: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	107, // 74: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	107, // 75: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	107, // 76: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	107, // 77: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	108, // 78: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	109, // 79: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	18,  // 80: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	107, // 81: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	11,  // 82: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	66,  // 83: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	2,   // 84: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	107, // 85: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	68,  // 86: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	108, // 87: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	107, // 88: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	68,  // 89: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	107, // 90: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	68,  // 91: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	68,  // 92: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	107, // 93: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	109, // 94: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	18,  // 95: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	107, // 96: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	107, // 97: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	37,  // 98: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	20,  // 99: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	107, // 100: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	107, // 101: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	107, // 102: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	91,  // 103: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	97,  // 104: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	99,  // 105: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	90,  // 106: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	89,  // 107: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	9,   // 108: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	87,  // 109: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	88,  // 110: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	86,  // 111: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	85,  // 112: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	111, // 113: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	9,   // 114: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	100, // 115: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	9,   // 116: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	3,   // 117: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	94,  // 118: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	4,   // 119: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	98,  // 120: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	9,   // 121: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	107, // 122: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	108, // 123: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	108, // 124: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	18,  // 125: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	107, // 126: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	6,   // 127: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	32,  // 128: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	33,  // 129: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	36,  // 130: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	38,  // 131: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	42,  // 132: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	44,  // 133: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	45,  // 134: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	47,  // 135: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	48,  // 136: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	49,  // 137: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	50,  // 138: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	51,  // 139: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	51,  // 140: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	53,  // 141: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	56,  // 142: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	33,  // 143: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	59,  // 144: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	60,  // 145: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	61,  // 146: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	63,  // 147: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	65,  // 148: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	69,  // 149: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	73,  // 150: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	71,  // 151: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	25,  // 152: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	27,  // 153: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	29,  // 154: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	75,  // 155: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	77,  // 156: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	78,  // 157: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	79,  // 158: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	80,  // 159: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	81,  // 160: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	83,  // 161: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	95,  // 162: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	92,  // 163: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	101, // 164: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	103, // 165: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	13,  // 166: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	34,  // 167: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	34,  // 168: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	34,  // 169: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	39,  // 170: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	43,  // 171: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	46,  // 172: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	46,  // 173: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	34,  // 174: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	34,  // 175: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	34,  // 176: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	34,  // 177: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	52,  // 178: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	52,  // 179: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	55,  // 180: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	57,  // 181: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	58,  // 182: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	34,  // 183: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	34,  // 184: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	62,  // 185: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	64,  // 186: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	67,  // 187: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	70,  // 188: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	74,  // 189: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	72,  // 190: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	26,  // 191: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	28,  // 192: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	31,  // 193: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	76,  // 194: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	76,  // 195: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	34,  // 196: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	34,  // 197: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	109, // 198: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	82,  // 199: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	84,  // 200: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	96,  // 201: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	93,  // 202: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	102, // 203: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	104, // 204: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	166, // [166:205] is the sub-list for method output_type
+	127, // [127:166] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -9627,14 +9731,14 @@ func file_master_proto_init() {
 		(*SessionEvent_Full)(nil),
 	}
 	file_master_proto_msgTypes[21].OneofWrappers = []any{}
-	file_master_proto_msgTypes[29].OneofWrappers = []any{}
+	file_master_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   98,
+			NumMessages:   99,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

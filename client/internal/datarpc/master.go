@@ -79,29 +79,29 @@ func (m *Master) SetAttr(ctx context.Context, cred fstypes.Cred, ino proto.Inode
 	if applied, ok := m.Cache.SetAttr(cred, ino, set); ok {
 		return applied.Attr, applied.Mark, 0, nil
 	}
-	mutation := m.Cache.BeginAttrMutation(ino)
+	blocks, mutation := m.cachedBlocks(ino), m.Cache.BeginAttrMutation(ino)
 	reply, _, err := session.Mutate(ctx, m.Sessions, cred, "setattr", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		return m.Sessions.Master().SetAttr(ctx, &pb.SetAttrRequest{
 			Caller: who, Inode: uint64(ino),
 			Mode: set.Mode, Uid: set.UID, Gid: set.GID, Size: set.Size,
 			Atime: wire.TimeSet(set.Atime), Mtime: wire.TimeSet(set.Mtime),
-			DropSetIds: set.DropSetIDs, DropCapability: set.DropCapability,
+			DropSetIds: set.DropSetIDs, DropCapability: set.DropCapability, KnowsBlockMap: blocks.known,
 		})
 	})
-	attr, err = finish(mutation, reply, err)
+	attr, err = finish(mutation, blocks, reply, err)
 	return attr, mark, proto.FeatureLevel(reply.GetClientLevel()), err
 }
 
 // Commit implements openfile.Master.
 func (m *Master) Commit(ctx context.Context, ino proto.InodeID, req *commit.Request, valid func() error) (fstypes.Attr, error) {
-	mutation := m.Cache.BeginMutation(ino)
+	blocks, mutation := m.cachedBlocks(ino), m.Cache.BeginMutation(ino)
 	reply, _, err := session.Mutate(session.ForCommit(ctx), m.Sessions, req.Writer, "commit", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		if err := valid(); err != nil {
 			return nil, err
 		}
 		return m.Sessions.Master().Commit(ctx, &pb.CommitRequest{
 			Caller: who, Inode: uint64(ino), Size: req.Size, Chunks: req.Chunks, Mtime: wire.Time(req.Mtime),
-			Written: req.Written.Encode(nil), Modified: req.WireModified(0),
+			Written: req.Written.Encode(nil), Modified: req.WireModified(0), KnowsBlockMap: blocks.known,
 		})
 	})
 	if proto.KindOf(err) == proto.SessionExpired {
@@ -110,17 +110,19 @@ func (m *Master) Commit(ctx context.Context, ino proto.InodeID, req *commit.Requ
 		mutation.End(nil, nil)
 		return fstypes.Attr{}, err
 	}
-	return finish(mutation, reply, err)
+	return finish(mutation, blocks, reply, err)
 }
 
 // Fallocate implements openfile.Master.
 func (m *Master) Fallocate(ctx context.Context, cred fstypes.Cred, req *pb.FallocateRequest) (fstypes.Attr, error) {
-	mutation := m.Cache.BeginMutation(proto.InodeID(req.Inode))
+	ino := proto.InodeID(req.Inode)
+	blocks, mutation := m.cachedBlocks(ino), m.Cache.BeginMutation(ino)
+	req.KnowsBlockMap = blocks.known
 	reply, _, err := session.Mutate(ctx, m.Sessions, cred, "fallocate", wire.InodeName(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
 		req.Caller = who
 		return m.Sessions.Master().Fallocate(ctx, req)
 	})
-	return finish(mutation, reply, err)
+	return finish(mutation, blocks, reply, err)
 }
 
 // CopyRange implements openfile.Master.
@@ -140,11 +142,12 @@ func (m *Master) CopyRange(ctx context.Context, cred fstypes.Cred, req *pb.CopyR
 }
 
 // finish ends a mutation and caches the attributes in its reply.
-func finish(mutation *metacache.Mutation, reply *pb.AttrReply, err error) (fstypes.Attr, error) {
+func finish(mutation *metacache.Mutation, blocks blockMap, reply *pb.AttrReply, err error) (fstypes.Attr, error) {
 	if mutation.End(reply.GetGrants(), err); err != nil {
 		return fstypes.Attr{}, err
 	}
 	attr := wire.Attr(reply.Attr)
+	blocks.patch(&attr, reply.BlockMapPatch)
 	mutation.PutAttr(&attr)
 	return attr, nil
 }
