@@ -415,6 +415,9 @@ func writeToACodedChunk(t *testing.T, reflinked bool) {
 				a.t.Errorf("chunkserver %d has %v", r.Node, got)
 			}
 		}
+		if got := a.status().Chunks.Coding; got.Decoded != 1 {
+			a.t.Errorf("the status counts %v", got)
+		}
 		a.await(f, "3 replicas")
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -79,6 +80,7 @@ type Manager struct {
 	fenceLog     rate.Sometimes
 	writers      writers
 	checks       *semaphore.Weighted
+	decoded      atomic.Uint64
 }
 
 // New returns a Manager. Run must be started for dead writers to be fenced.

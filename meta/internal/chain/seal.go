@@ -51,10 +51,20 @@ func (m *Manager) unseal(ctx context.Context, ino proto.InodeID, index uint64, c
 		return proto.E(proto.Unavailable, "", command.Subject(c), "the file has changed meanwhile; try again")
 	}
 	if err == nil { // the writer reports a member that fails, as in any chain
+		m.countDecoded(c)
 		m.Resync(ctx, result.Chunks[0], m.Health(result.Chunks[0]).Lagging())
 	}
 	return err
 }
+
+func (m *Manager) countDecoded(was state.Chunk) {
+	if was.Coded() {
+		m.decoded.Add(1)
+	}
+}
+
+// Decoded returns how many coded chunks writers have had turned into replicas in this term.
+func (m *Manager) Decoded() uint64 { return m.decoded.Load() }
 
 // unsealedChain returns a chain in which some member has the chunk's current version.
 func (m *Manager) unsealedChain(ctx context.Context, c state.Chunk) ([]proto.NodeID, error) {

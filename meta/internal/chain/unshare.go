@@ -86,6 +86,7 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 		return proto.E(proto.Unavailable, "", command.Subject(clone), "the file changed during the copy; try again")
 	}
 	if err == nil {
+		m.countDecoded(shared)
 		m.cfg.Log.Info("shared chunk cloned", "chunk", shared.ID, "clone", clone.ID, "chain", clone.Chain, "inode", ino, "index", index)
 	}
 	return err

@@ -58,7 +58,9 @@ type Manager struct {
 func New(cfg Config) *Manager { return &Manager{cfg: cfg, chunkSize: cfg.Store.Config().ChunkSize} }
 
 // Converted returns how many chunks have been encoded and decoded in this term.
-func (m *Manager) Converted() (encoded, decoded uint64) { return m.encoded.Load(), m.decoded.Load() }
+func (m *Manager) Converted() (encoded, decoded uint64) {
+	return m.encoded.Load(), m.decoded.Load() + m.cfg.Chains.Decoded()
+}
 
 // Applied restarts the idle time of chunks that were written. It runs inside Apply.
 func (m *Manager) Applied(c state.Command) {
