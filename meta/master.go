@@ -146,6 +146,7 @@ func (m *Master) start() (err error) {
 	m.tasks.Go(func(context.Context) { peers.Run() })
 	m.tasks.Go(m.lead)
 	m.tasks.Go(m.schedule.Run)
+	m.tasks.Go(m.reportBackups)
 	m.register()
 	return nil
 }

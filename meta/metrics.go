@@ -131,7 +131,7 @@ func (m *Master) Ready() (err error) {
 
 // collect reports this member, and the whole cluster if it leads.
 func (m *Master) collect(s metrics.Scrape) {
-	leads := m.whileLeading(func(t *term) { t.collect(s) })
+	leads := m.whileLeading(func(t *term) { t.collect(s, m.addOwnStatus) })
 	s.Flag("distrifs_master_leader", "Whether this master is the leader.", leads)
 
 	if own := m.source.Credentials(); own != nil {
@@ -164,6 +164,7 @@ func (m *Master) collect(s metrics.Scrape) {
 
 	if backup := m.schedule.Status(); backup.Dir != "" {
 		s.Flag("distrifs_master_backup_failing", "Whether the last scheduled backup failed.", backup.Fault != "")
+		s.Gauge("distrifs_master_backup_interval_seconds", "Time between scheduled backups.", float64(backup.IntervalSeconds))
 		if backup.File != "" {
 			s.Gauge("distrifs_master_backup_age_seconds", "Age of the newest scheduled backup.", float64(backup.AgeSeconds))
 		}

@@ -2,21 +2,26 @@ package meta
 
 import (
 	"strconv"
+	"time"
 
 	"github.com/distrifs/distrifs/internal/metrics"
+	"github.com/distrifs/distrifs/internal/verdict"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// collect reports the cluster's totals. Its cost depends only on the number of chunkservers.
-func (t *term) collect(s metrics.Scrape) {
+// collect reports the cluster's totals. It takes the counts of chunks from the last repair scan.
+func (t *term) collect(s metrics.Scrape, addOwn func(*pb.StatusReply) *pb.StatusReply) {
 	var stats state.Stats
 	t.store.Read(func(st *state.State) { stats = st.Stats() })
-	for kind, count := range map[string]uint64{"file": stats.Named(), "directory": stats.Directories, "other": stats.Others} {
+	census, _ := t.repairs.Census()
+	status := addOwn(t.completeStatus(t.admin.Summary(census)))
+	collectVerdict(s, verdict.Of(status, time.Now()))
+	for kind, count := range map[string]uint64{"file": status.Files, "directory": status.Directories, "other": status.OtherInodes} {
 		s.With("type", kind).Gauge("distrifs_cluster_inodes", "Files, directories and other inodes.", float64(count))
 	}
 	s.Gauge("distrifs_cluster_file_bytes", "Sum of the sizes of all files.", float64(stats.Bytes))
-	s.Gauge("distrifs_cluster_chunks", "Chunks, each counted once.", float64(stats.Chunks))
+	s.Gauge("distrifs_cluster_chunks", "Chunks that hold file data, each counted once.", float64(status.Chunks.Committed))
 	s.Gauge("distrifs_cluster_sessions", "Client sessions.", float64(stats.Sessions))
 	s.Gauge("distrifs_cluster_feature_level", "The cluster's feature level.", float64(t.store.FeatureLevel()))
 
@@ -35,7 +40,19 @@ func (t *term) collect(s metrics.Scrape) {
 	s.Counter("distrifs_cluster_lease_recalls_total", "Recalls that this leader has sent.", leases.Recalls)
 
 	t.collectRepair(s)
-	t.collectChunkservers(s)
+	collectChunkservers(s, status.Nodes)
+}
+
+// collectVerdict exports what 'distrifs health' says, so that no problem can lack an alert.
+func collectVerdict(s metrics.Scrape, v verdict.Verdict) {
+	s.Gauge("distrifs_cluster_health", "The exit status of 'distrifs health'.", float64(v.Severity))
+	seen := map[string]bool{}
+	for _, p := range v.Problems { // the worst first
+		if !seen[p.Code] {
+			s.With("code", p.Code).Gauge("distrifs_cluster_problem", "The severity of each problem that 'distrifs health' reports.", float64(p.Severity))
+		}
+		seen[p.Code] = true
+	}
 }
 
 func (t *term) collectRepair(s metrics.Scrape) {
@@ -63,10 +80,10 @@ func (t *term) collectRepair(s metrics.Scrape) {
 	s.Gauge("distrifs_cluster_deletions_pending", "Replicas that wait to be deleted.", float64(t.collector.Pending()))
 }
 
-func (t *term) collectChunkservers(s metrics.Scrape) {
-	states := map[string]float64{"alive": 0, "dead": 0, "maintenance": 0, "decommissioned": 0}
+func collectChunkservers(s metrics.Scrape, nodes []*pb.NodeStatus) {
+	states := map[string]float64{"alive": 0, "dead": 0, "awaited": 0, "maintenance": 0, "decommissioned": 0}
 	sick := 0.0
-	for _, n := range t.nodes.Status() {
+	for _, n := range nodes {
 		state := chunkserverState(n)
 		states[state]++
 		if state == "alive" || state == "dead" {
@@ -92,6 +109,8 @@ func chunkserverState(n *pb.NodeStatus) string {
 		return "maintenance"
 	case n.Alive:
 		return "alive"
+	case n.Awaited:
+		return "awaited"
 	}
 	return "dead"
 }

@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/proto"
@@ -203,12 +202,7 @@ func (m *Master) Status(context.Context, *pb.StatusRequest) (reply *pb.StatusRep
 	if err := inTerm(m, func(t *term) error { reply, err = t.Status(); return err }); err != nil {
 		return nil, err
 	}
-	reply.Version, reply.Masters = m.cfg.Version, membership.Status(m.node.View(), m.ownAddress())
-	reply.Security = m.security.Status()
-	if address := m.address.Load(); address != nil {
-		reply.Address = *address
-	}
-	return reply, nil
+	return m.addOwnStatus(reply), nil
 }
 
 // Fsck checks the namespace and the replicas. It sends the findings and then a summary.

@@ -36,15 +36,20 @@ func (s *adminService) Status() (*pb.StatusReply, error) {
 	if s.tasks.Context().Err() != nil { // an interrupted scan would report a healthy cluster
 		return nil, wire.Stopping("status")
 	}
-	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), s.freshness.StaleReason()
 	s.store.Read(func(st *state.State) { reply.Sessions = s.sessions.Status(st) })
 	s.levels.AddStatus(reply)
+	return s.completeStatus(reply), nil
+}
+
+// completeStatus adds what is cheap to find out, and so is also part of every scrape.
+func (s *adminService) completeStatus(reply *pb.StatusReply) *pb.StatusReply {
+	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), s.freshness.StaleReason()
 	reply.Policies.Jobs = s.policies.Jobs()
 	s.reconciler.AddStatus(reply.Nodes)
 	reply.Backup, reply.Restore = s.schedule.Status(), s.reconciler.Status()
 	stats := s.leases.Stats()
 	reply.Leases, reply.Claims, reply.Recalls = uint64(stats.Held), uint64(stats.Waiting), stats.Recalls
-	return reply, nil
+	return reply
 }
 
 func (s *adminService) Operate(_ context.Context, req *pb.OperateRequest) (*pb.OperateReply, error) {

@@ -29,6 +29,8 @@ func RepairText(s *pb.StatusReply) string {
 	case r.GetWaiting()+r.GetActive() > 0:
 	case ChunksToCopy(s) == 0:
 		return "idle"
+	case slices.ContainsFunc(s.Nodes, Awaited):
+		return "waiting: for chunkservers to reach the new leader"
 	case slices.ContainsFunc(s.Nodes, func(n *pb.NodeStatus) bool { return n.Maintenance != 0 }):
 		return "waiting: chunks on chunkservers in maintenance are not re-replicated"
 	case InService(s) < s.Replicas:

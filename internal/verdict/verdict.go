@@ -43,11 +43,12 @@ type Verdict struct {
 	Problems []Problem `json:"problems"` // the worst first
 }
 
-// NoLeader is the verdict on a cluster that gives no status, for the given reason.
+// NoLeader is the verdict on a cluster that gives no status, for the given reason. It claims no
+// outage, because masters that the caller cannot reach may be serving.
 func NoLeader(reason string) Verdict {
-	return Verdict{Critical, "The cluster is unavailable: no master is serving.", []Problem{{
+	return Verdict{Critical, "The state of the cluster is unknown: no master is serving at the addresses tried.", []Problem{{
 		"no_leader", Critical, reason,
-		"Check the address. Start the master, or a majority of a group's masters; 'distrifs masters list' shows what a member knows.",
+		"Give the addresses of all masters. Start the master, or a majority of a group's masters; 'distrifs masters list' shows what a member knows.",
 	}}}
 }
 
@@ -55,11 +56,16 @@ func NoLeader(reason string) Verdict {
 func Of(s *pb.StatusReply, now time.Time) Verdict {
 	j := &judge{s, []Problem{}}
 	j.service()
-	j.chunkservers() // causes before their effects
-	j.chunks()
-	j.writes()
+	j.chunkservers()                    // causes before their effects
+	if !j.has("awaited_chunkservers") { // until then, what seems to be lacking may only be unreported
+		j.chunks()
+		j.writes()
+		j.policies()
+	}
+	j.singleReplicas()
 	j.disks()
 	j.masters()
+	j.backups()
 	j.security(now)
 	j.moves()
 	j.conversions()
@@ -93,17 +99,23 @@ func (j *judge) headline(worst Severity) string {
 		return "Some data is unavailable."
 	case j.has("log_fault", "writes_blocked", "cluster_full"):
 		return "Your data can be read, but writes are failing."
+	case j.has("policy_unwritable"):
+		return "Your data can be read, but some writes are failing."
 	case j.has("under_replicated"):
 		if j.Chunks.GetCoding().GetDegraded() > 0 {
 			return "Your data is available, but some of it has too few replicas or shards."
 		}
 		return "Your data is available, but some of it has too few replicas."
-	case j.has("safe_mode"):
+	case j.has("safe_mode", "awaited_chunkservers"):
 		return "The master is still finding out which replicas exist."
+	case worst > OK && j.hasSingleCopies():
+		return "Your data is available, but the cluster needs attention."
 	case worst > OK:
 		return "Your data is safe, but the cluster needs attention."
-	case j.Replicas == 1:
+	case j.Replicas == 1 && len(j.Policies.GetInUse()) <= 1:
 		return "Everything works, but data has only one replica."
+	case j.hasSingleCopies():
+		return "Everything works, but some data has only one replica."
 	}
 	return "Your data is safe."
 }
@@ -123,9 +135,6 @@ func (j *judge) service() {
 	if j.SafeMode {
 		j.add(Warning, "safe_mode", "Repair and deletion are paused until enough chunks have been reported.",
 			"This ends by itself after a start. Start any chunkserver that is down.")
-	}
-	if fault := j.Backup.GetFault(); fault != "" {
-		j.add(Warning, "backup_failed", "The scheduled backup failed: "+fault, "Make "+j.Backup.Dir+" writable, with enough free space.")
 	}
 }
 
@@ -191,22 +200,28 @@ func (j *judge) repairRemedy(coded bool) string {
 
 func (j *judge) writes() {
 	writable := Writable(j.StatusReply)
-	few := counted(uint64(writable), "chunkserver takes", "chunkservers take") + " new chunks, but "
+	label := j.Policies.GetDefaultPolicy().GetLabel()
+	few := takeChunks(writable, label) + ", but "
 	const more = "Start or add chunkservers, end a maintenance, or free space."
-	switch stay := filter(j.Nodes, staying); {
+	switch stay := filter(offering(j.Nodes, label), staying); {
 	case writable < j.MinReplicas && len(stay) >= int(j.MinReplicas) && slices.ContainsFunc(stay, hasFullDisk):
 		j.add(Critical, "cluster_full", "The cluster is full.", "Delete files, or add disks or chunkservers.")
 		return
 	case writable < j.MinReplicas:
 		j.add(Critical, "writes_blocked", fmt.Sprintf("%sa write needs %d.", few, j.MinReplicas), more)
+		return
 	case writable < j.Replicas:
 		j.add(Warning, "too_few_chunkservers", fmt.Sprintf("%seach chunk should have %d replicas.", few, j.Replicas), more)
 	}
-	if j.FreeBytes < j.TotalBytes/lowSpace {
-		j.add(Warning, "low_space", fmt.Sprintf("Only %s of %s is free.", humanize.IBytes(j.FreeBytes), humanize.IBytes(j.TotalBytes)),
-			"Delete files, or add disks or chunkservers; 'distrifs du' shows what takes the space.")
+	// An older master reports only raw space.
+	if space := cmp.Or(j.Usable, &pb.UsableSpace{TotalBytes: j.TotalBytes, FreeBytes: j.FreeBytes}); isLow(space) {
+		j.add(Warning, "low_space", "Only "+FreeText(space)+" is free.", makeSpace)
 	}
 }
+
+const makeSpace = "Delete files, or add disks or chunkservers; 'distrifs du' shows what takes the space."
+
+func isLow(space *pb.UsableSpace) bool { return space.GetFreeBytes() < space.GetTotalBytes()/lowSpace }
 
 // lowSpace is the fraction (one in so many) of space or inodes below which an operator is warned.
 const lowSpace = 10
@@ -219,6 +234,10 @@ func (j *judge) chunkservers() {
 		}
 		j.add(Warning, "dead_chunkservers", listed(dead, "chunkserver is down", "chunkservers are down", nodeName),
 			"Start each one again. If one is gone for good, "+first+"run 'distrifs decommission NODE'.")
+	}
+	if awaited := filter(j.Nodes, Awaited); len(awaited) > 0 {
+		j.add(Warning, "awaited_chunkservers", listed(awaited, "chunkserver has yet to reach the new leader", "chunkservers have yet to reach the new leader", nodeName),
+			"Check again in a few seconds.")
 	}
 	if len(j.Refused) > 0 {
 		j.add(Warning, "refused_chunkservers", listed(j.Refused, "chunkserver is refused", "chunkservers are refused",
@@ -308,7 +327,7 @@ func (j *judge) moves() {
 
 func (j *judge) conversions() {
 	switch lines := Conversions(j.StatusReply); {
-	case j.Policies.GetBlocked() > 0:
+	case j.Policies.GetBlocked() > 0 && !j.has("awaited_chunkservers"):
 		j.add(Warning, "policy_blocked", "A conversion cannot finish: "+strings.Join(lines, "; ")+".", j.placementRemedy()+" Or set another policy.")
 	case len(lines) > 0:
 		j.add(OK, "policy_conversion", "Converting: "+strings.Join(lines, "; ")+".",

@@ -154,6 +154,8 @@ func stateOf(n *pb.NodeStatus) string {
 	switch {
 	case n.Maintenance != 0 && !n.Alive:
 		return "down for maintenance"
+	case verdict.Awaited(n):
+		return "awaited"
 	case !n.Alive:
 		return "down"
 	case n.Maintenance != 0:

@@ -8,10 +8,13 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
 const maxClients, maxEvents = 25, 50
+
+const maxPolicies = 25
 
 // clusterView is what the page shows, formatted except for times, which need the viewer's zone.
 type clusterView struct {
@@ -21,6 +24,7 @@ type clusterView struct {
 	Charts     []chart     `json:"charts"`
 	Repair     repairView  `json:"repair"`
 	Masters    table       `json:"masters"`
+	Policies   table       `json:"policies"`
 	Storage    storageView `json:"storage"`
 	Clients    table       `json:"clients"`
 	Events     []eventView `json:"events"`
@@ -66,7 +70,7 @@ func newClusterView(s *pb.StatusReply, a *pb.ActivityReply, filter string) *clus
 	v := &clusterView{
 		Title: fmt.Sprintf("cluster %.8s · %s · %s", s.Cluster, cmp.Or(s.Security.GetMode(), "open"), s.Version),
 		Facts: facts(s), Repair: repair(s), Masters: masters(s), Storage: storage(s.Nodes, filter),
-		Clients: clients(s, a), Events: []eventView{},
+		Policies: policies(s), Clients: clients(s, a), Events: []eventView{},
 	}
 	for _, e := range a.Events[:min(len(a.Events), maxEvents)] {
 		v.Events = append(v.Events, eventView{e.UnixMs, e.Level, e.Message, e.Detail, e.Count})
@@ -88,13 +92,68 @@ func facts(s *pb.StatusReply) []fact {
 	if c := s.Chunks.GetCoding(); c.GetCoded() > 0 {
 		chunks = fmt.Sprintf("erasure-coded: %s, degraded: %s, lost: %s", count(c.Coded), count(c.Degraded), count(c.Lost))
 	}
+	space := fact{"Free space", "unknown", "chunkservers are awaited"}
+	if s.Usable != nil {
+		space.Value, space.Note = humanize.IBytes(s.Usable.FreeBytes), "of "+humanize.IBytes(s.Usable.TotalBytes)+" after replication"
+	}
 	return []fact{
-		{"Free space", humanize.IBytes(s.FreeBytes), "of " + humanize.IBytes(s.TotalBytes) + " raw"},
+		space,
 		{"Chunkservers up", count(up) + " of " + count(expected), count(verdict.Writable(s)) + " taking new chunks"},
 		{"Files", count(s.Files), "directories: " + count(s.Directories)},
-		{"Chunks", count(s.Chunks.GetTotal() - min(s.Chunks.GetAssigned(), s.Chunks.GetTotal())), chunks},
+		{"Chunks", count(verdict.Chunks(s)), chunks},
 		{"Clients", count(len(s.Sessions)), "leases: " + count(s.Leases)},
+		newestBackup(s),
 	}
+}
+
+func newestBackup(s *pb.StatusReply) fact {
+	takers := verdict.Backups(s)
+	if len(takers) == 0 {
+		return fact{"Last backup", "none", "none is scheduled"}
+	}
+	var newest *pb.BackupStatus
+	for _, m := range takers {
+		if m.Backup.File != "" && (newest == nil || m.Backup.AgeSeconds < newest.AgeSeconds) {
+			newest = m.Backup
+		}
+	}
+	if newest == nil {
+		return fact{"Last backup", "none yet", "of the metadata"}
+	}
+	return fact{"Last backup", verdict.BackupAge(newest) + " ago", "of the metadata"}
+}
+
+func backupCell(b *pb.BackupStatus) (text string, severity verdict.Severity) {
+	switch {
+	case b.GetDir() == "":
+		return "-", verdict.OK
+	case b.Fault != "":
+		return "failing", verdict.Warning
+	case b.Overdue:
+		return "overdue", verdict.Warning
+	case b.File == "":
+		return "none yet", verdict.OK
+	}
+	return verdict.BackupAge(b) + " ago", verdict.OK
+}
+
+func policies(s *pb.StatusReply) table {
+	t := table{Columns: []string{"Directories", "Policy", "Chunks", "Free space", "State"}, Rows: []row{}}
+	inUse := s.Policies.GetInUse()
+	for _, use := range inUse[:min(len(inUse), maxPolicies)] {
+		free := "unknown"
+		if use.Usable != nil {
+			free = humanize.IBytes(use.Usable.FreeBytes)
+		}
+		state, severity := verdict.PolicyState(s, use)
+		t.Rows = append(t.Rows, row{Severity: severity, Cells: []string{
+			cmp.Or(strings.Join(use.Paths, ", "), "-"), proto.PolicyOf(use.Policy).String(), count(use.Chunks), free, state,
+		}})
+	}
+	if len(inUse) > maxPolicies {
+		t.Note = count(len(inUse)-maxPolicies) + " more; see 'distrifs status'."
+	}
+	return t
 }
 
 func repair(s *pb.StatusReply) repairView {
@@ -107,9 +166,10 @@ func repair(s *pb.StatusReply) repairView {
 }
 
 func masters(s *pb.StatusReply) table {
-	t := table{Columns: []string{"Master", "Role", "State", "Lag", "Version"}, Rows: []row{}}
+	t := table{Columns: []string{"Master", "Role", "State", "Lag", "Backup", "Version"}, Rows: []row{}}
 	for _, m := range s.Masters {
-		r := row{Cells: []string{m.Address, m.Role, cmp.Or(m.Fault, "up"), count(m.Lag), m.Version}}
+		backup, severity := backupCell(m.Backup)
+		r := row{Severity: severity, Cells: []string{m.Address, m.Role, cmp.Or(m.Fault, "up"), count(m.Lag), backup, m.Version}}
 		if !m.Reachable {
 			r.Cells[2] = "unreachable"
 		} else if m.Role != "leader" {

@@ -330,6 +330,21 @@ func TestSaveNamesAMissingDirectory(t *testing.T) {
 	}
 }
 
+func TestBackupThatHangsBecomesOverdue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewSchedule(ScheduleConfig{
+			FS: disk.NewMem(), Dir: "/b", Every: time.Hour, Keep: 2, Log: slog.New(slog.DiscardHandler), Now: time.Now,
+			Write: func(ctx context.Context, _ io.Writer) error { <-ctx.Done(); return ctx.Err() },
+		})
+		go s.Run(t.Context())
+		for _, overdue := range []bool{false, true} {
+			if time.Sleep(90 * time.Minute); s.Status().Overdue != overdue {
+				t.Errorf("at %v: %v", time.Now(), s.Status())
+			}
+		}
+	})
+}
+
 func TestSchedule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, st := disk.NewMem(), sample(t, 1, proto.FeatureLevel2)

@@ -39,8 +39,9 @@ type ScheduleConfig struct {
 
 // Schedule takes backups at intervals and keeps the newest ones.
 type Schedule struct {
-	cfg    ScheduleConfig
-	prefix string
+	cfg     ScheduleConfig
+	prefix  string
+	started time.Time
 
 	mu    sync.Mutex
 	file  string // the newest backup
@@ -50,7 +51,7 @@ type Schedule struct {
 
 // NewSchedule returns a Schedule that does nothing until Run is called.
 func NewSchedule(cfg ScheduleConfig) *Schedule {
-	return &Schedule{cfg: cfg, prefix: fmt.Sprintf("distrifs-%v-", cfg.Cluster)}
+	return &Schedule{cfg: cfg, prefix: fmt.Sprintf("distrifs-%v-", cfg.Cluster), started: cfg.Now()}
 }
 
 // Run takes backups until ctx ends. It continues the schedule that it finds in the directory, so
@@ -171,12 +172,20 @@ func (s *Schedule) record(file string, taken time.Time, fault error) {
 func (s *Schedule) Status() *pb.BackupStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	status := &pb.BackupStatus{Dir: s.cfg.Dir, File: s.file}
+	text := func(s string) string { return strings.ToValidUTF8(s, "\uFFFD") } // as protobuf requires
+	status := &pb.BackupStatus{Dir: text(s.cfg.Dir), File: text(s.file)}
+	now, since := s.cfg.Now(), s.started
 	if s.file != "" {
-		status.AgeSeconds = uint64(max(s.cfg.Now().Sub(s.taken), 0) / time.Second)
+		since = s.taken
+		status.AgeSeconds = uint64(max(now.Sub(s.taken), 0) / time.Second)
+	}
+	if s.cfg.Dir != "" {
+		// An attempt that hangs never fails. A master that was off gets time for its first one.
+		status.Overdue = now.Sub(since) > 2*s.cfg.Every+retryAfter && now.Sub(s.started) > retryAfter
+		status.IntervalSeconds = uint64((s.cfg.Every + time.Second - 1) / time.Second)
 	}
 	if s.fault != nil {
-		status.Fault = s.fault.Error()
+		status.Fault = text(s.fault.Error())
 	}
 	return status
 }

@@ -124,6 +124,7 @@ func (r *Registry) Status() []*pb.NodeStatus {
 			Host: n.hostName(), Rack: n.site.Rack, Labels: n.site.Labels,
 			Decommissioned: n.leaving, Reporting: n.alive && (!n.known || len(n.doubts) > 0),
 		}
+		list[i].Awaited = !n.alive && n.incarnation == 0 && now.Sub(n.heard) < r.opts.DeadAfter
 		if now.Before(n.away) {
 			list[i].Maintenance = n.away.Unix()
 		}

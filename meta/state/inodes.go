@@ -104,7 +104,7 @@ func (t *tables) freeInode(slot uint32, freed []Chunk) []Chunk {
 		t.freeFar(c.atime)
 		t.colds.release(n.cold)
 	}
-	t.counts.orphans--
+	t.counts.countOrphan(n.kind(), -1)
 	t.counts.add(n.kind(), -1)
 	n.mode, n.cold = 0, 0
 	if n.generation++; n.generation == retired {

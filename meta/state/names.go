@@ -249,7 +249,7 @@ func (t *tables) inodeTrie() trie { return trie{&t.arena, inodeSlots{}} }
 
 func (t *tables) addOrphan(slot uint32) {
 	t.orphans = t.inodeTrie().insert(t.orphans, uint64(slot), slot)
-	t.counts.orphans++
+	t.counts.countOrphan(t.inodes.get(slot).kind(), 1)
 }
 
 // EachOrphan calls fn for the orphans in order of slots until it answers false.

@@ -138,6 +138,7 @@ type counts struct {
 	files, dirs, others, orphans, bytes, assigned, references uint64
 
 	coded, shards, committedShards uint64
+	orphanDirs, orphanOthers       uint64 // of the orphans
 }
 
 // add counts an inode of a type; n is 1 or -1.

@@ -6467,6 +6467,7 @@ type StatusReply struct {
 	Chunks          *ChunkStatus           `protobuf:"bytes,13,opt,name=chunks,proto3" json:"chunks,omitempty"`
 	TotalBytes      uint64                 `protobuf:"varint,14,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"` // raw, of live chunkservers
 	FreeBytes       uint64                 `protobuf:"varint,15,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	Usable          *UsableSpace           `protobuf:"bytes,40,opt,name=usable,proto3" json:"usable,omitempty"` // under the default policy; absent while chunkservers are awaited
 	Replicas        uint32                 `protobuf:"varint,16,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	MinReplicas     uint32                 `protobuf:"varint,17,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"`
 	ChunkSize       uint64                 `protobuf:"varint,18,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
@@ -6624,6 +6625,13 @@ func (x *StatusReply) GetFreeBytes() uint64 {
 		return x.FreeBytes
 	}
 	return 0
+}
+
+func (x *StatusReply) GetUsable() *UsableSpace {
+	if x != nil {
+		return x.Usable
+	}
+	return nil
 }
 
 func (x *StatusReply) GetReplicas() uint32 {
@@ -6839,8 +6847,9 @@ func (x *SecurityStatus) GetCertificateExpires() int64 {
 type MasterStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"` // "leader", "follower" or "learner"
-	Lag           uint64                 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`  // log records that it lacks
+	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`      // "leader", "follower" or "learner"
+	Lag           uint64                 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`       // log records that it lacks
+	Backup        *BackupStatus          `protobuf:"bytes,20,opt,name=backup,proto3" json:"backup,omitempty"` // only in StatusReply; absent: it takes none, or is too old to say
 	Reachable     bool                   `protobuf:"varint,4,opt,name=reachable,proto3" json:"reachable,omitempty"`
 	LastHeardMs   uint64                 `protobuf:"varint,5,opt,name=last_heard_ms,json=lastHeardMs,proto3" json:"last_heard_ms,omitempty"`
 	Fault         string                 `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"` // a full or hanging disk, or a state that differs; empty: none
@@ -6903,6 +6912,13 @@ func (x *MasterStatus) GetLag() uint64 {
 	return 0
 }
 
+func (x *MasterStatus) GetBackup() *BackupStatus {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
 func (x *MasterStatus) GetReachable() bool {
 	if x != nil {
 		return x.Reachable
@@ -6954,13 +6970,15 @@ func (x *MasterStatus) GetClockAheadMs() int64 {
 
 // BackupStatus describes the master's scheduled backups.
 type BackupStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Dir           string                 `protobuf:"bytes,1,opt,name=dir,proto3" json:"dir,omitempty"`                                  // empty: none are scheduled
-	File          string                 `protobuf:"bytes,2,opt,name=file,proto3" json:"file,omitempty"`                                // the newest backup; empty: there is none
-	AgeSeconds    uint64                 `protobuf:"varint,3,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"` // of that file
-	Fault         string                 `protobuf:"bytes,4,opt,name=fault,proto3" json:"fault,omitempty"`                              // why the last attempt failed; empty: it did not
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Dir             string                 `protobuf:"bytes,1,opt,name=dir,proto3" json:"dir,omitempty"`                                  // empty: none are scheduled
+	File            string                 `protobuf:"bytes,2,opt,name=file,proto3" json:"file,omitempty"`                                // the newest backup; empty: there is none
+	AgeSeconds      uint64                 `protobuf:"varint,3,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"` // of that file
+	Fault           string                 `protobuf:"bytes,4,opt,name=fault,proto3" json:"fault,omitempty"`                              // why the last attempt failed; empty: it did not
+	IntervalSeconds uint64                 `protobuf:"varint,5,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"`
+	Overdue         bool                   `protobuf:"varint,6,opt,name=overdue,proto3" json:"overdue,omitempty"` // none has been completed for two intervals
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *BackupStatus) Reset() {
@@ -7019,6 +7037,20 @@ func (x *BackupStatus) GetFault() string {
 		return x.Fault
 	}
 	return ""
+}
+
+func (x *BackupStatus) GetIntervalSeconds() uint64 {
+	if x != nil {
+		return x.IntervalSeconds
+	}
+	return 0
+}
+
+func (x *BackupStatus) GetOverdue() bool {
+	if x != nil {
+		return x.Overdue
+	}
+	return false
 }
 
 // RestoreStatus describes the latest restore from a backup.
@@ -7249,6 +7281,7 @@ type NodeStatus struct {
 	Node           uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	Address        string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
 	Alive          bool                   `protobuf:"varint,3,opt,name=alive,proto3" json:"alive,omitempty"`
+	Awaited        bool                   `protobuf:"varint,30,opt,name=awaited,proto3" json:"awaited,omitempty"`                             // not alive, but it still has time to register with a new leader
 	LastHeardMs    uint64                 `protobuf:"varint,4,opt,name=last_heard_ms,json=lastHeardMs,proto3" json:"last_heard_ms,omitempty"` // ago
 	TotalBytes     uint64                 `protobuf:"varint,5,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	FreeBytes      uint64                 `protobuf:"varint,6,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
@@ -7314,6 +7347,13 @@ func (x *NodeStatus) GetAddress() string {
 func (x *NodeStatus) GetAlive() bool {
 	if x != nil {
 		return x.Alive
+	}
+	return false
+}
+
+func (x *NodeStatus) GetAwaited() bool {
+	if x != nil {
+		return x.Awaited
 	}
 	return false
 }
@@ -7750,7 +7790,7 @@ type OperateReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunks        uint64                 `protobuf:"varint,1,opt,name=chunks,proto3" json:"chunks,omitempty"`                        // that the move concerns at present
 	OnlyThere     uint64                 `protobuf:"varint,2,opt,name=only_there,json=onlyThere,proto3" json:"only_there,omitempty"` // maintenance: of these, nobody who stays has a good replica
-	Assigned      uint64                 `protobuf:"varint,3,opt,name=assigned,proto3" json:"assigned,omitempty"`                    // decommission: of these, not committed yet
+	Assigned      uint64                 `protobuf:"varint,3,opt,name=assigned,proto3" json:"assigned,omitempty"`                    // of these, not committed yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7808,7 +7848,8 @@ func (x *OperateReply) GetAssigned() uint64 {
 
 type ChunkStatus struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
-	Total           uint64                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
+	Total           uint64                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`                                            // committed and assigned
+	Committed       uint64                 `protobuf:"varint,20,opt,name=committed,proto3" json:"committed,omitempty"`                                   // those that hold file data, which is what all reports call chunks
 	UnderReplicated uint64                 `protobuf:"varint,2,opt,name=under_replicated,json=underReplicated,proto3" json:"under_replicated,omitempty"` // fewer good replicas than wanted, more than none
 	Missing         uint64                 `protobuf:"varint,3,opt,name=missing,proto3" json:"missing,omitempty"`                                        // no good replica
 	CorruptReplicas uint64                 `protobuf:"varint,4,opt,name=corrupt_replicas,json=corruptReplicas,proto3" json:"corrupt_replicas,omitempty"` // reported and not yet replaced
@@ -7853,6 +7894,13 @@ func (*ChunkStatus) Descriptor() ([]byte, []int) {
 func (x *ChunkStatus) GetTotal() uint64 {
 	if x != nil {
 		return x.Total
+	}
+	return 0
+}
+
+func (x *ChunkStatus) GetCommitted() uint64 {
+	if x != nil {
+		return x.Committed
 	}
 	return 0
 }
@@ -9080,7 +9128,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\x8e\n" +
+	"\rStatusRequest\"\xbd\n" +
 	"\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
@@ -9100,7 +9148,8 @@ const file_master_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\x0e \x01(\x04R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\x0f \x01(\x04R\tfreeBytes\x12\x1a\n" +
+	"free_bytes\x18\x0f \x01(\x04R\tfreeBytes\x12-\n" +
+	"\x06usable\x18( \x01(\v2\x15.distrifs.UsableSpaceR\x06usable\x12\x1a\n" +
 	"\breplicas\x18\x10 \x01(\rR\breplicas\x12!\n" +
 	"\fmin_replicas\x18\x11 \x01(\rR\vminReplicas\x12\x1d\n" +
 	"\n" +
@@ -9128,11 +9177,12 @@ const file_master_proto_rawDesc = "" +
 	"identities\x18\x02 \x01(\rR\n" +
 	"identities\x12\x1a\n" +
 	"\brotating\x18\x03 \x01(\bR\brotating\x12/\n" +
-	"\x13certificate_expires\x18\x04 \x01(\x03R\x12certificateExpires\"\xb5\x02\n" +
+	"\x13certificate_expires\x18\x04 \x01(\x03R\x12certificateExpires\"\xe5\x02\n" +
 	"\fMasterStatus\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x10\n" +
-	"\x03lag\x18\x03 \x01(\x04R\x03lag\x12\x1c\n" +
+	"\x03lag\x18\x03 \x01(\x04R\x03lag\x12.\n" +
+	"\x06backup\x18\x14 \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x12\x1c\n" +
 	"\treachable\x18\x04 \x01(\bR\treachable\x12\"\n" +
 	"\rlast_heard_ms\x18\x05 \x01(\x04R\vlastHeardMs\x12\x14\n" +
 	"\x05fault\x18\x06 \x01(\tR\x05fault\x12\x18\n" +
@@ -9141,13 +9191,15 @@ const file_master_proto_rawDesc = "" +
 	"\vweb_address\x18\t \x01(\tR\n" +
 	"webAddress\x12$\n" +
 	"\x0eclock_ahead_ms\x18\n" +
-	" \x01(\x03R\fclockAheadMs\"k\n" +
+	" \x01(\x03R\fclockAheadMs\"\xb0\x01\n" +
 	"\fBackupStatus\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x12\x1f\n" +
 	"\vage_seconds\x18\x03 \x01(\x04R\n" +
 	"ageSeconds\x12\x14\n" +
-	"\x05fault\x18\x04 \x01(\tR\x05fault\"W\n" +
+	"\x05fault\x18\x04 \x01(\tR\x05fault\x12)\n" +
+	"\x10interval_seconds\x18\x05 \x01(\x04R\x0fintervalSeconds\x12\x18\n" +
+	"\aoverdue\x18\x06 \x01(\bR\aoverdue\"W\n" +
 	"\rRestoreStatus\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x18\n" +
 	"\apending\x18\x02 \x01(\tR\apending\x12\x18\n" +
@@ -9165,12 +9217,13 @@ const file_master_proto_rawDesc = "" +
 	"\x05limit\x18\x06 \x01(\x04R\x05limit\x12\x18\n" +
 	"\astreams\x18\a \x01(\x04R\astreams\x12\x1a\n" +
 	"\brepaired\x18\b \x01(\x04R\brepaired\x12\x16\n" +
-	"\x06moving\x18\t \x01(\x04R\x06moving\"\x81\x04\n" +
+	"\x06moving\x18\t \x01(\x04R\x06moving\"\x9b\x04\n" +
 	"\n" +
 	"NodeStatus\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
-	"\x05alive\x18\x03 \x01(\bR\x05alive\x12\"\n" +
+	"\x05alive\x18\x03 \x01(\bR\x05alive\x12\x18\n" +
+	"\aawaited\x18\x1e \x01(\bR\aawaited\x12\"\n" +
 	"\rlast_heard_ms\x18\x04 \x01(\x04R\vlastHeardMs\x12\x1f\n" +
 	"\vtotal_bytes\x18\x05 \x01(\x04R\n" +
 	"totalBytes\x12\x1d\n" +
@@ -9219,9 +9272,10 @@ const file_master_proto_rawDesc = "" +
 	"\x06chunks\x18\x01 \x01(\x04R\x06chunks\x12\x1d\n" +
 	"\n" +
 	"only_there\x18\x02 \x01(\x04R\tonlyThere\x12\x1a\n" +
-	"\bassigned\x18\x03 \x01(\x04R\bassigned\"\x9a\x02\n" +
+	"\bassigned\x18\x03 \x01(\x04R\bassigned\"\xb8\x02\n" +
 	"\vChunkStatus\x12\x14\n" +
-	"\x05total\x18\x01 \x01(\x04R\x05total\x12)\n" +
+	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x1c\n" +
+	"\tcommitted\x18\x14 \x01(\x04R\tcommitted\x12)\n" +
 	"\x10under_replicated\x18\x02 \x01(\x04R\x0funderReplicated\x12\x18\n" +
 	"\amissing\x18\x03 \x01(\x04R\amissing\x12)\n" +
 	"\x10corrupt_replicas\x18\x04 \x01(\x04R\x0fcorruptReplicas\x12\x1a\n" +
@@ -9494,7 +9548,8 @@ var file_master_proto_goTypes = []any{
 	(*Attr)(nil),                      // 108: distrifs.Attr
 	(*ChunkLocation)(nil),             // 109: distrifs.ChunkLocation
 	(*Replica)(nil),                   // 110: distrifs.Replica
-	(*PolicyStatus)(nil),              // 111: distrifs.PolicyStatus
+	(*UsableSpace)(nil),               // 111: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 112: distrifs.PolicyStatus
 }
 var file_master_proto_depIdxs = []int32{
 	7,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -9602,111 +9657,113 @@ var file_master_proto_depIdxs = []int32{
 	107, // 102: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
 	91,  // 103: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
 	97,  // 104: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	99,  // 105: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	90,  // 106: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	89,  // 107: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	9,   // 108: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	87,  // 109: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	88,  // 110: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	86,  // 111: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	85,  // 112: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	111, // 113: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	9,   // 114: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	100, // 115: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	9,   // 116: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	3,   // 117: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	94,  // 118: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	4,   // 119: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	98,  // 120: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	9,   // 121: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	107, // 122: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	108, // 123: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	108, // 124: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	18,  // 125: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	107, // 126: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	6,   // 127: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	32,  // 128: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	33,  // 129: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	36,  // 130: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	38,  // 131: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	42,  // 132: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	44,  // 133: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	45,  // 134: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	47,  // 135: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	48,  // 136: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	49,  // 137: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	50,  // 138: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	51,  // 139: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	51,  // 140: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	53,  // 141: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	56,  // 142: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	33,  // 143: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	59,  // 144: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	60,  // 145: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	61,  // 146: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	63,  // 147: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	65,  // 148: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	69,  // 149: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	73,  // 150: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	71,  // 151: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	25,  // 152: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	27,  // 153: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	29,  // 154: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	75,  // 155: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	77,  // 156: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	78,  // 157: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	79,  // 158: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	80,  // 159: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	81,  // 160: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	83,  // 161: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	95,  // 162: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	92,  // 163: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	101, // 164: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	103, // 165: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	13,  // 166: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	34,  // 167: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	34,  // 168: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	34,  // 169: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	39,  // 170: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	43,  // 171: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	46,  // 172: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	46,  // 173: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	34,  // 174: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	34,  // 175: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	34,  // 176: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	34,  // 177: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	52,  // 178: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	52,  // 179: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	55,  // 180: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	57,  // 181: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	58,  // 182: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	34,  // 183: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	34,  // 184: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	62,  // 185: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	64,  // 186: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	67,  // 187: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	70,  // 188: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	74,  // 189: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	72,  // 190: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	26,  // 191: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	28,  // 192: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	31,  // 193: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	76,  // 194: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	76,  // 195: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	34,  // 196: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	34,  // 197: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	109, // 198: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	82,  // 199: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	84,  // 200: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	96,  // 201: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	93,  // 202: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	102, // 203: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	104, // 204: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	166, // [166:205] is the sub-list for method output_type
-	127, // [127:166] is the sub-list for method input_type
-	127, // [127:127] is the sub-list for extension type_name
-	127, // [127:127] is the sub-list for extension extendee
-	0,   // [0:127] is the sub-list for field type_name
+	111, // 105: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	99,  // 106: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	90,  // 107: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	89,  // 108: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	9,   // 109: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	87,  // 110: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	88,  // 111: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	86,  // 112: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	85,  // 113: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	112, // 114: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	87,  // 115: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	9,   // 116: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	100, // 117: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	9,   // 118: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	3,   // 119: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	94,  // 120: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	4,   // 121: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	98,  // 122: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	9,   // 123: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	107, // 124: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	108, // 125: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	108, // 126: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	18,  // 127: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	107, // 128: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	6,   // 129: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	32,  // 130: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	33,  // 131: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	36,  // 132: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	38,  // 133: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	42,  // 134: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	44,  // 135: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	45,  // 136: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	47,  // 137: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	48,  // 138: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	49,  // 139: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	50,  // 140: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	51,  // 141: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	51,  // 142: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	53,  // 143: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	56,  // 144: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	33,  // 145: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	59,  // 146: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	60,  // 147: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	61,  // 148: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	63,  // 149: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	65,  // 150: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	69,  // 151: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	73,  // 152: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	71,  // 153: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	25,  // 154: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	27,  // 155: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	29,  // 156: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	75,  // 157: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	77,  // 158: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	78,  // 159: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	79,  // 160: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	80,  // 161: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	81,  // 162: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	83,  // 163: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	95,  // 164: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	92,  // 165: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	101, // 166: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	103, // 167: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	13,  // 168: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	34,  // 169: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	34,  // 170: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	34,  // 171: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	39,  // 172: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	43,  // 173: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	46,  // 174: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	46,  // 175: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	34,  // 176: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	34,  // 177: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	34,  // 178: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	34,  // 179: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	52,  // 180: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	52,  // 181: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	55,  // 182: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	57,  // 183: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	58,  // 184: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	34,  // 185: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	34,  // 186: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	62,  // 187: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	64,  // 188: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	67,  // 189: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	70,  // 190: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	74,  // 191: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	72,  // 192: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	26,  // 193: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	28,  // 194: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	31,  // 195: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	76,  // 196: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	76,  // 197: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	34,  // 198: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	34,  // 199: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	109, // 200: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	82,  // 201: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	84,  // 202: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	96,  // 203: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	93,  // 204: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	102, // 205: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	104, // 206: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	168, // [168:207] is the sub-list for method output_type
+	129, // [129:168] is the sub-list for method input_type
+	129, // [129:129] is the sub-list for extension type_name
+	129, // [129:129] is the sub-list for extension extendee
+	0,   // [0:129] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }

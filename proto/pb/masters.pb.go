@@ -763,6 +763,7 @@ func (x *PeerHello) GetEpoch() uint64 {
 type MemberReport struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Applied         uint64                 `protobuf:"varint,1,opt,name=applied,proto3" json:"applied,omitempty"`
+	Backup          *BackupStatus          `protobuf:"bytes,20,opt,name=backup,proto3" json:"backup,omitempty"` // absent: it takes none
 	MembershipIndex uint64                 `protobuf:"varint,2,opt,name=membership_index,json=membershipIndex,proto3" json:"membership_index,omitempty"`
 	AuditIndex      uint64                 `protobuf:"varint,3,opt,name=audit_index,json=auditIndex,proto3" json:"audit_index,omitempty"` // the latest record at which it has hashed its state
 	AuditHash       uint64                 `protobuf:"fixed64,4,opt,name=audit_hash,json=auditHash,proto3" json:"audit_hash,omitempty"`
@@ -810,6 +811,13 @@ func (x *MemberReport) GetApplied() uint64 {
 		return x.Applied
 	}
 	return 0
+}
+
+func (x *MemberReport) GetBackup() *BackupStatus {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
 }
 
 func (x *MemberReport) GetMembershipIndex() uint64 {
@@ -957,9 +965,10 @@ const file_masters_proto_rawDesc = "" +
 	"\x02to\x18\x04 \x01(\x06R\x02to\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05leads\x18\x06 \x01(\bR\x05leads\x12\x14\n" +
-	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\xab\x02\n" +
+	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\xdb\x02\n" +
 	"\fMemberReport\x12\x18\n" +
-	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12)\n" +
+	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12.\n" +
+	"\x06backup\x18\x14 \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x12)\n" +
 	"\x10membership_index\x18\x02 \x01(\x04R\x0fmembershipIndex\x12\x1f\n" +
 	"\vaudit_index\x18\x03 \x01(\x04R\n" +
 	"auditIndex\x12\x1d\n" +
@@ -1012,32 +1021,34 @@ var file_masters_proto_goTypes = []any{
 	(*PeerReply)(nil),             // 13: distrifs.PeerReply
 	(*MasterStatus)(nil),          // 14: distrifs.MasterStatus
 	(*LevelRange)(nil),            // 15: distrifs.LevelRange
+	(*BackupStatus)(nil),          // 16: distrifs.BackupStatus
 }
 var file_masters_proto_depIdxs = []int32{
 	14, // 0: distrifs.ListMastersReply.masters:type_name -> distrifs.MasterStatus
 	15, // 1: distrifs.JoinMasterRequest.levels:type_name -> distrifs.LevelRange
 	11, // 2: distrifs.PeerMessage.hello:type_name -> distrifs.PeerHello
 	12, // 3: distrifs.PeerMessage.report:type_name -> distrifs.MemberReport
-	15, // 4: distrifs.MemberReport.levels:type_name -> distrifs.LevelRange
-	0,  // 5: distrifs.Masters.Watch:input_type -> distrifs.WatchMastersRequest
-	2,  // 6: distrifs.Masters.List:input_type -> distrifs.ListMastersRequest
-	4,  // 7: distrifs.Masters.Join:input_type -> distrifs.JoinMasterRequest
-	6,  // 8: distrifs.Masters.Remove:input_type -> distrifs.RemoveMasterRequest
-	8,  // 9: distrifs.Masters.Transfer:input_type -> distrifs.TransferLeaderRequest
-	10, // 10: distrifs.Peers.Exchange:input_type -> distrifs.PeerMessage
-	10, // 11: distrifs.Peers.Install:input_type -> distrifs.PeerMessage
-	1,  // 12: distrifs.Masters.Watch:output_type -> distrifs.MasterView
-	3,  // 13: distrifs.Masters.List:output_type -> distrifs.ListMastersReply
-	5,  // 14: distrifs.Masters.Join:output_type -> distrifs.JoinMasterReply
-	7,  // 15: distrifs.Masters.Remove:output_type -> distrifs.RemoveMasterReply
-	9,  // 16: distrifs.Masters.Transfer:output_type -> distrifs.TransferLeaderReply
-	13, // 17: distrifs.Peers.Exchange:output_type -> distrifs.PeerReply
-	13, // 18: distrifs.Peers.Install:output_type -> distrifs.PeerReply
-	12, // [12:19] is the sub-list for method output_type
-	5,  // [5:12] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	16, // 4: distrifs.MemberReport.backup:type_name -> distrifs.BackupStatus
+	15, // 5: distrifs.MemberReport.levels:type_name -> distrifs.LevelRange
+	0,  // 6: distrifs.Masters.Watch:input_type -> distrifs.WatchMastersRequest
+	2,  // 7: distrifs.Masters.List:input_type -> distrifs.ListMastersRequest
+	4,  // 8: distrifs.Masters.Join:input_type -> distrifs.JoinMasterRequest
+	6,  // 9: distrifs.Masters.Remove:input_type -> distrifs.RemoveMasterRequest
+	8,  // 10: distrifs.Masters.Transfer:input_type -> distrifs.TransferLeaderRequest
+	10, // 11: distrifs.Peers.Exchange:input_type -> distrifs.PeerMessage
+	10, // 12: distrifs.Peers.Install:input_type -> distrifs.PeerMessage
+	1,  // 13: distrifs.Masters.Watch:output_type -> distrifs.MasterView
+	3,  // 14: distrifs.Masters.List:output_type -> distrifs.ListMastersReply
+	5,  // 15: distrifs.Masters.Join:output_type -> distrifs.JoinMasterReply
+	7,  // 16: distrifs.Masters.Remove:output_type -> distrifs.RemoveMasterReply
+	9,  // 17: distrifs.Masters.Transfer:output_type -> distrifs.TransferLeaderReply
+	13, // 18: distrifs.Peers.Exchange:output_type -> distrifs.PeerReply
+	13, // 19: distrifs.Peers.Install:output_type -> distrifs.PeerReply
+	13, // [13:20] is the sub-list for method output_type
+	6,  // [6:13] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_masters_proto_init() }

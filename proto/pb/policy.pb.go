@@ -657,10 +657,11 @@ type PolicyStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	DefaultPolicy *Policy                `protobuf:"bytes,1,opt,name=default_policy,json=defaultPolicy,proto3" json:"default_policy,omitempty"`
 	Jobs          []*PolicyJob           `protobuf:"bytes,2,rep,name=jobs,proto3" json:"jobs,omitempty"`
-	Converting    *PolicyAmount          `protobuf:"bytes,3,opt,name=converting,proto3" json:"converting,omitempty"`   // as in PolicyUsage
-	Blocked       uint64                 `protobuf:"varint,4,opt,name=blocked,proto3" json:"blocked,omitempty"`        // chunks of `converting` whose policy cannot be placed now
-	Unplaceable   string                 `protobuf:"bytes,5,opt,name=unplaceable,proto3" json:"unplaceable,omitempty"` // what the cluster lacks for chunks that do not meet their policies
-	Unlabeled     uint64                 `protobuf:"varint,6,opt,name=unlabeled,proto3" json:"unlabeled,omitempty"`    // chunks of ChunkStatus.misplaced on chunkservers without their label
+	Converting    *PolicyAmount          `protobuf:"bytes,3,opt,name=converting,proto3" json:"converting,omitempty"`    // as in PolicyUsage
+	Blocked       uint64                 `protobuf:"varint,4,opt,name=blocked,proto3" json:"blocked,omitempty"`         // chunks of `converting` whose policy cannot be placed now
+	Unplaceable   string                 `protobuf:"bytes,5,opt,name=unplaceable,proto3" json:"unplaceable,omitempty"`  // what the cluster lacks for chunks that do not meet their policies
+	Unlabeled     uint64                 `protobuf:"varint,6,opt,name=unlabeled,proto3" json:"unlabeled,omitempty"`     // chunks of ChunkStatus.misplaced on chunkservers without their label
+	InUse         []*PolicyInUse         `protobuf:"bytes,7,rep,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // the default first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -737,6 +738,143 @@ func (x *PolicyStatus) GetUnlabeled() uint64 {
 	return 0
 }
 
+func (x *PolicyStatus) GetInUse() []*PolicyInUse {
+	if x != nil {
+		return x.InUse
+	}
+	return nil
+}
+
+// PolicyInUse is a policy that some file or directory has.
+type PolicyInUse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Policy        *Policy                `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
+	Paths         []string               `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`             // a few directories that have it; only those near the root are found
+	Chunks        uint64                 `protobuf:"varint,3,opt,name=chunks,proto3" json:"chunks,omitempty"`          // committed
+	Usable        *UsableSpace           `protobuf:"bytes,4,opt,name=usable,proto3" json:"usable,omitempty"`           // absent while its chunkservers are awaited
+	Unplaceable   string                 `protobuf:"bytes,5,opt,name=unplaceable,proto3" json:"unplaceable,omitempty"` // as in GetPolicyReply
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PolicyInUse) Reset() {
+	*x = PolicyInUse{}
+	mi := &file_policy_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PolicyInUse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PolicyInUse) ProtoMessage() {}
+
+func (x *PolicyInUse) ProtoReflect() protoreflect.Message {
+	mi := &file_policy_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PolicyInUse.ProtoReflect.Descriptor instead.
+func (*PolicyInUse) Descriptor() ([]byte, []int) {
+	return file_policy_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *PolicyInUse) GetPolicy() *Policy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *PolicyInUse) GetPaths() []string {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *PolicyInUse) GetChunks() uint64 {
+	if x != nil {
+		return x.Chunks
+	}
+	return 0
+}
+
+func (x *PolicyInUse) GetUsable() *UsableSpace {
+	if x != nil {
+		return x.Usable
+	}
+	return nil
+}
+
+func (x *PolicyInUse) GetUnplaceable() string {
+	if x != nil {
+		return x.Unplaceable
+	}
+	return ""
+}
+
+// UsableSpace is how much file data fits under a policy, as df shows it.
+type UsableSpace struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	TotalBytes    uint64                 `protobuf:"varint,1,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	FreeBytes     uint64                 `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsableSpace) Reset() {
+	*x = UsableSpace{}
+	mi := &file_policy_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsableSpace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsableSpace) ProtoMessage() {}
+
+func (x *UsableSpace) ProtoReflect() protoreflect.Message {
+	mi := &file_policy_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsableSpace.ProtoReflect.Descriptor instead.
+func (*UsableSpace) Descriptor() ([]byte, []int) {
+	return file_policy_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *UsableSpace) GetTotalBytes() uint64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *UsableSpace) GetFreeBytes() uint64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
 var File_policy_proto protoreflect.FileDescriptor
 
 const file_policy_proto_rawDesc = "" +
@@ -798,7 +936,7 @@ const file_policy_proto_rawDesc = "" +
 	"\x04lost\x18\f \x01(\v2\x16.distrifs.PolicyAmountR\x04lost\"<\n" +
 	"\fPolicyAmount\x12\x16\n" +
 	"\x06chunks\x18\x01 \x01(\x04R\x06chunks\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\x82\x02\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xb0\x02\n" +
 	"\fPolicyStatus\x127\n" +
 	"\x0edefault_policy\x18\x01 \x01(\v2\x10.distrifs.PolicyR\rdefaultPolicy\x12'\n" +
 	"\x04jobs\x18\x02 \x03(\v2\x13.distrifs.PolicyJobR\x04jobs\x126\n" +
@@ -807,7 +945,19 @@ const file_policy_proto_rawDesc = "" +
 	"converting\x12\x18\n" +
 	"\ablocked\x18\x04 \x01(\x04R\ablocked\x12 \n" +
 	"\vunplaceable\x18\x05 \x01(\tR\vunplaceable\x12\x1c\n" +
-	"\tunlabeled\x18\x06 \x01(\x04R\tunlabeled2\x90\x01\n" +
+	"\tunlabeled\x18\x06 \x01(\x04R\tunlabeled\x12,\n" +
+	"\x06in_use\x18\a \x03(\v2\x15.distrifs.PolicyInUseR\x05inUse\"\xb6\x01\n" +
+	"\vPolicyInUse\x12(\n" +
+	"\x06policy\x18\x01 \x01(\v2\x10.distrifs.PolicyR\x06policy\x12\x14\n" +
+	"\x05paths\x18\x02 \x03(\tR\x05paths\x12\x16\n" +
+	"\x06chunks\x18\x03 \x01(\x04R\x06chunks\x12-\n" +
+	"\x06usable\x18\x04 \x01(\v2\x15.distrifs.UsableSpaceR\x06usable\x12 \n" +
+	"\vunplaceable\x18\x05 \x01(\tR\vunplaceable\"M\n" +
+	"\vUsableSpace\x12\x1f\n" +
+	"\vtotal_bytes\x18\x01 \x01(\x04R\n" +
+	"totalBytes\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x02 \x01(\x04R\tfreeBytes2\x90\x01\n" +
 	"\bPolicies\x12A\n" +
 	"\tSetPolicy\x12\x1a.distrifs.SetPolicyRequest\x1a\x18.distrifs.SetPolicyReply\x12A\n" +
 	"\tGetPolicy\x12\x1a.distrifs.GetPolicyRequest\x1a\x18.distrifs.GetPolicyReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
@@ -824,7 +974,7 @@ func file_policy_proto_rawDescGZIP() []byte {
 	return file_policy_proto_rawDescData
 }
 
-var file_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_policy_proto_goTypes = []any{
 	(*Policy)(nil),           // 0: distrifs.Policy
 	(*SetPolicyRequest)(nil), // 1: distrifs.SetPolicyRequest
@@ -835,15 +985,17 @@ var file_policy_proto_goTypes = []any{
 	(*PolicyUsage)(nil),      // 6: distrifs.PolicyUsage
 	(*PolicyAmount)(nil),     // 7: distrifs.PolicyAmount
 	(*PolicyStatus)(nil),     // 8: distrifs.PolicyStatus
-	(*Caller)(nil),           // 9: distrifs.Caller
+	(*PolicyInUse)(nil),      // 9: distrifs.PolicyInUse
+	(*UsableSpace)(nil),      // 10: distrifs.UsableSpace
+	(*Caller)(nil),           // 11: distrifs.Caller
 }
 var file_policy_proto_depIdxs = []int32{
-	9,  // 0: distrifs.SetPolicyRequest.caller:type_name -> distrifs.Caller
+	11, // 0: distrifs.SetPolicyRequest.caller:type_name -> distrifs.Caller
 	0,  // 1: distrifs.SetPolicyRequest.policy:type_name -> distrifs.Policy
 	0,  // 2: distrifs.SetPolicyReply.policy:type_name -> distrifs.Policy
 	3,  // 3: distrifs.SetPolicyReply.job:type_name -> distrifs.PolicyJob
 	0,  // 4: distrifs.PolicyJob.policy:type_name -> distrifs.Policy
-	9,  // 5: distrifs.GetPolicyRequest.caller:type_name -> distrifs.Caller
+	11, // 5: distrifs.GetPolicyRequest.caller:type_name -> distrifs.Caller
 	0,  // 6: distrifs.GetPolicyReply.policy:type_name -> distrifs.Policy
 	6,  // 7: distrifs.GetPolicyReply.usage:type_name -> distrifs.PolicyUsage
 	3,  // 8: distrifs.GetPolicyReply.job:type_name -> distrifs.PolicyJob
@@ -858,15 +1010,18 @@ var file_policy_proto_depIdxs = []int32{
 	0,  // 17: distrifs.PolicyStatus.default_policy:type_name -> distrifs.Policy
 	3,  // 18: distrifs.PolicyStatus.jobs:type_name -> distrifs.PolicyJob
 	7,  // 19: distrifs.PolicyStatus.converting:type_name -> distrifs.PolicyAmount
-	1,  // 20: distrifs.Policies.SetPolicy:input_type -> distrifs.SetPolicyRequest
-	4,  // 21: distrifs.Policies.GetPolicy:input_type -> distrifs.GetPolicyRequest
-	2,  // 22: distrifs.Policies.SetPolicy:output_type -> distrifs.SetPolicyReply
-	5,  // 23: distrifs.Policies.GetPolicy:output_type -> distrifs.GetPolicyReply
-	22, // [22:24] is the sub-list for method output_type
-	20, // [20:22] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	9,  // 20: distrifs.PolicyStatus.in_use:type_name -> distrifs.PolicyInUse
+	0,  // 21: distrifs.PolicyInUse.policy:type_name -> distrifs.Policy
+	10, // 22: distrifs.PolicyInUse.usable:type_name -> distrifs.UsableSpace
+	1,  // 23: distrifs.Policies.SetPolicy:input_type -> distrifs.SetPolicyRequest
+	4,  // 24: distrifs.Policies.GetPolicy:input_type -> distrifs.GetPolicyRequest
+	2,  // 25: distrifs.Policies.SetPolicy:output_type -> distrifs.SetPolicyReply
+	5,  // 26: distrifs.Policies.GetPolicy:output_type -> distrifs.GetPolicyReply
+	25, // [25:27] is the sub-list for method output_type
+	23, // [23:25] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_policy_proto_init() }
@@ -881,7 +1036,7 @@ func file_policy_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_policy_proto_rawDesc), len(file_policy_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -89,7 +89,8 @@ func (b *browser) checkNamesStayText() {
 func TestPageFollowsAFailureAndItsRepair(t *testing.T) {
 	t.Parallel()
 	c := cluster.Start(t, cluster.Options{
-		Chunkservers: 4, ChunkSize: 1 << 20, Memory: true, MasterArgs: append(withPage, "--repair-rate", "1MiB"),
+		Chunkservers: 4, ChunkSize: 1 << 20, Memory: true,
+		MasterArgs: append(withPage, "--repair-rate", "1MiB", "--backup-dir", t.TempDir()),
 	})
 	one := dial(t, c, hostile)
 	write(t, one, "/data", 16<<20)
@@ -101,6 +102,8 @@ func TestPageFollowsAFailureAndItsRepair(t *testing.T) {
 	b.sees("#clients", markup)
 	b.until("/read [1-9].*written [1-9]/s.test($('#charts').innerText)", "true")
 	b.sees("#clients", "Commit")
+	b.sees("#masters", " ago")
+	b.sees("#policies", "replicas 3")
 	b.checkNamesStayText()
 	b.check("healthy")
 	tool(t, c, 0, "OK: Your data is safe.", "health")
@@ -182,6 +185,12 @@ func (l large) Status() (*pb.StatusReply, error) {
 		s.Nodes, s.TotalBytes, s.FreeBytes = append(s.Nodes, n), s.TotalBytes+n.TotalBytes, s.FreeBytes+n.FreeBytes
 		s.Sessions = append(s.Sessions, &pb.SessionStatus{Session: uint64(i), Client: l.name})
 	}
+	s.Usable = &pb.UsableSpace{TotalBytes: s.TotalBytes / 3, FreeBytes: s.FreeBytes / 3}
+	s.Masters[0].Backup = &pb.BackupStatus{Dir: l.name, File: l.name, AgeSeconds: 1500}
+	s.Policies = &pb.PolicyStatus{InUse: []*pb.PolicyInUse{
+		{Policy: &pb.Policy{Replicas: 3, MinReplicas: 2}, Paths: []string{"/"}, Chunks: 2e8, Usable: s.Usable},
+		{Policy: &pb.Policy{Replicas: 2, MinReplicas: 1, Label: "ssd"}, Paths: []string{l.name}, Usable: &pb.UsableSpace{}},
+	}}
 	s.Nodes[999].Rack, s.Nodes[999].Address = l.name, l.name
 	return s, nil
 }
@@ -206,6 +215,8 @@ func TestPageOfAThousandChunkservers(t *testing.T) {
 	b.until("$$('.tiles button').length + ' hosts in ' + $$('.rack').length", "1000 hosts in 26")
 	b.sees(".host", "node78")
 	b.sees("#hosts", markup)
+	b.sees("#facts", "25 min ago")
+	b.sees("#policies .critical", markup)
 	b.checkNamesStayText()
 	if b.eval("$$('*').length < 4000 && performance.getEntriesByType('resource').every((r) => r.name.startsWith(origin) && r.transferSize < 50000)") != "true" {
 		t.Error("the page is too large, or loads something from elsewhere")

@@ -51,6 +51,7 @@ function showCluster(c) {
   mostToRepair = c.repair.left && Math.max(mostToRepair, c.repair.left);
   update('facts', c.facts, views.facts);
   update('masters', c.masters, views.table);
+  update('policies', c.policies, views.table);
   update('repair', { ...c.repair, most: mostToRepair }, views.repair);
   update('racks', c.storage.racks, views.racks);
   update('hosts', { hosts: c.storage.hosts, note: c.storage.note }, views.hosts);

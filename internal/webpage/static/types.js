@@ -22,6 +22,7 @@
  * @property {Chart[]} charts
  * @property {Repair} repair
  * @property {Table} masters
+ * @property {Table} policies
  * @property {{racks: Rack[], hosts: Host[], note: string}} storage
  * @property {Table} clients
  * @property {LogEvent[]} events

@@ -115,6 +115,7 @@ func (f *fsck) walk() error {
 		inode proto.InodeID
 		path  string
 	}
+	linked := map[proto.InodeID]bool{} // a file counts once, whatever its number of names
 	for stack := []dir{{proto.RootInode, ""}}; len(stack) > 0; {
 		at := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
@@ -126,7 +127,12 @@ func (f *fsck) walk() error {
 			case posix.TypeDir:
 				stack = append(stack, dir{e.Inode, path})
 			case posix.TypeRegular:
-				f.summary.Files++
+				if !linked[e.Inode] {
+					f.summary.Files++
+				}
+				if attr, _ := f.tree.Attr(e.Inode); attr.Nlink > 1 {
+					linked[e.Inode] = true
+				}
 				err = f.sendFile(e.Inode, path)
 			}
 			return err == nil

@@ -93,7 +93,7 @@ func (s *Service) needed(ctx context.Context, node proto.NodeID) string {
 }
 
 // chunksOn counts the chunks that have the node in their chain. For maintenance it also counts the
-// committed ones that no other available chunkserver can serve; otherwise, the uncommitted ones.
+// committed ones that no other available chunkserver can serve.
 func (s *Service) chunksOn(ctx context.Context, node proto.NodeID, maintenance bool) *pb.OperateReply {
 	reply := &pb.OperateReply{}
 	s.cfg.Store.EachChunk(ctx, func(st *state.State, c state.Chunk) bool {
@@ -103,16 +103,16 @@ func (s *Service) chunksOn(ctx context.Context, node proto.NodeID, maintenance b
 		reply.Chunks++
 		serves := func(m registry.Member) bool { return m.Node != node && !m.Maintenance && m.Good(c.Version) }
 		switch {
-		case !maintenance && !c.Committed:
+		case !c.Committed:
 			reply.Assigned++
-		case maintenance && c.Committed && c.IsShard():
+		case maintenance && c.IsShard():
 			whole, _ := st.Chunk(c.ShardOf)
 			if h := s.cfg.Chains.Shards(whole); h.Count(func(i int) bool {
 				return h.Readable(i) && h.Members[i].Node != node && !h.Members[i].Maintenance
 			}) < int(whole.Coding.Data) {
 				reply.OnlyThere++
 			}
-		case maintenance && c.Committed && !slices.ContainsFunc(s.cfg.Nodes.Members(c), serves):
+		case maintenance && !slices.ContainsFunc(s.cfg.Nodes.Members(c), serves):
 			reply.OnlyThere++
 		}
 		return true

@@ -3,10 +3,8 @@ package admin
 import (
 	"context"
 	"log/slog"
-	"maps"
 	"runtime/metrics"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -53,7 +51,7 @@ type Service struct {
 
 	mu      sync.Mutex // held while counting, so that one scan serves all callers
 	counted time.Time
-	counts  chunkCounts
+	census  repair.Census
 }
 
 // New returns a Service.
@@ -65,28 +63,41 @@ func New(cfg Config) *Service {
 // knows of sessions and peers. Because a canceled scan would leave wrong counts for later callers,
 // term must be the context of the term, not of a request. Discard the result if it has ended.
 func (s *Service) Status(term context.Context) *pb.StatusReply {
+	reply := s.Summary(s.countChunks(term))
+	for _, n := range reply.Nodes {
+		if _, known := s.cfg.Repair.ToMove(proto.NodeID(n.Node)); n.Decommissioned && !known {
+			n.ToMove = s.chunksOn(term, proto.NodeID(n.Node), false).Chunks
+		}
+	}
+	s.findPaths(reply.Policies.InUse)
+	return reply
+}
+
+// Summary is Status from counts that are at hand, and without paths. It scans no chunks or files.
+func (s *Service) Summary(counts repair.Census) *pb.StatusReply {
 	var stats state.Stats
+	var named state.Named
 	var rebalancing bool
-	var policy proto.Policy
-	s.cfg.Store.Read(func(st *state.State) { stats, rebalancing, policy = st.Stats(), st.Rebalancing(), st.DefaultPolicy() })
-	log, counts := s.cfg.Store.Status(), s.countChunks(term, stats.Chunks)
-	total, free := s.cfg.Nodes.Space()
+	var policies []proto.Policy
+	s.cfg.Store.Read(func(st *state.State) {
+		stats, named, rebalancing, policies = st.Stats(), st.Named(), st.Rebalancing(), st.PoliciesInUse()
+	})
+	policy, log, nodes := policies[0], s.cfg.Store.Status(), s.cfg.Nodes.Status()
+	total, free := rawSpace(nodes)
 	encoded, decoded := s.cfg.Repair.Converted()
 	reply := &pb.StatusReply{
 		Cluster: s.cluster.Cluster.String(), Epoch: uint64(s.cluster.Epoch),
 		Replicas: uint32(policy.Replicas), MinReplicas: uint32(policy.MinReplicas), ChunkSize: s.cluster.ChunkSize,
 		LogIndex: log.LastIndex, CheckpointIndex: log.CheckpointIndex,
 		UptimeSeconds: uint64(s.cfg.Now().Sub(s.started).Seconds()), MemoryBytes: liveHeap(),
-		Files: stats.Named(), Directories: stats.Directories, OtherInodes: stats.Others,
-		Nodes: s.cfg.Nodes.Status(), TotalBytes: total, FreeBytes: free,
+		Files: named.Files, Directories: named.Directories, OtherInodes: named.Others,
+		Nodes: nodes, TotalBytes: total, FreeBytes: free,
 		SafeMode: s.cfg.InSafeMode(), Repair: s.cfg.Repair.Status(), Rebalancing: rebalancing,
-		Policies: &pb.PolicyStatus{
-			DefaultPolicy: policy.Wire(), Converting: &pb.PolicyAmount{Chunks: counts.Converting, Bytes: counts.ConvertingBytes},
-			Blocked: counts.blocked, Unplaceable: counts.unplaceable, Unlabeled: counts.unlabeled,
-		},
+		Policies: s.policyStatus(policies, counts),
 		Chunks: &pb.ChunkStatus{
-			Total: stats.Chunks, Assigned: stats.Assigned, ToDelete: s.cfg.Collector.Pending(), Misplaced: counts.Misplaced,
-			UnderReplicated: counts.UnderReplicated, Missing: counts.Missing, CorruptReplicas: counts.corrupt,
+			Total: stats.Chunks, Committed: stats.Chunks - stats.Assigned, Assigned: stats.Assigned,
+			ToDelete: s.cfg.Collector.Pending(), Misplaced: counts.Misplaced,
+			UnderReplicated: counts.UnderReplicated, Missing: counts.Missing, CorruptReplicas: s.countCorrupt(),
 			Coding: &pb.CodingStatus{
 				Coded: counts.Coded.Chunks, Degraded: counts.Coded.Degraded, Lost: counts.Coded.Lost, Encoded: encoded, Decoded: decoded,
 			},
@@ -95,13 +106,26 @@ func (s *Service) Status(term context.Context) *pb.StatusReply {
 	if log.Full != nil {
 		reply.LogFault = log.Full.Error()
 	}
+	reply.Usable = reply.Policies.InUse[0].Usable
 	for _, n := range reply.Nodes {
-		var known bool
-		if n.ToMove, known = s.cfg.Repair.ToMove(proto.NodeID(n.Node)); n.Decommissioned && !known {
-			n.ToMove = s.chunksOn(term, proto.NodeID(n.Node), false).Chunks
-		}
+		n.ToMove, _ = s.cfg.Repair.ToMove(proto.NodeID(n.Node))
 	}
 	return reply
+}
+
+// rawSpace adds up the working disks of live chunkservers. Like df, it counts a filesystem once,
+// however many data directories share it.
+func rawSpace(nodes []*pb.NodeStatus) (total, free uint64) {
+	seen := map[string]bool{}
+	for _, n := range nodes {
+		for _, d := range n.Disks {
+			if n.Alive && (d.Fault == "" || d.Fault == proto.DiskFull) && !seen[d.Filesystem] {
+				total, free = total+d.TotalBytes, free+d.FreeBytes
+				seen[d.Filesystem] = d.Filesystem != ""
+			}
+		}
+	}
+	return total, free
 }
 
 func liveHeap() uint64 {
@@ -110,56 +134,29 @@ func liveHeap() uint64 {
 	return sample[0].Value.Uint64()
 }
 
-// chunkCounts counts committed chunks by condition, and corrupt replicas.
-type chunkCounts struct {
-	repair.Census
-	corrupt            uint64
-	unlabeled, blocked uint64 // as in pb.PolicyStatus
-	unplaceable        string
-}
-
 // Counting scans every chunk, so a large cluster reuses the result for a while.
 const (
 	cacheCountsFrom = 1 << 18 // chunks
 	cacheCountsFor  = 5 * time.Second
 )
 
-func (s *Service) countChunks(ctx context.Context, total uint64) chunkCounts {
+func (s *Service) countChunks(ctx context.Context) repair.Census {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	var total uint64
+	s.cfg.Store.Read(func(st *state.State) { total = st.Stats().Chunks })
 	now := s.cfg.Now()
 	if total >= cacheCountsFrom && now.Sub(s.counted) < cacheCountsFor {
-		return s.counts
+		return s.census
 	}
-	var counts chunkCounts
-	topology, lacks := s.cfg.Nodes.Topology(), map[proto.Policy]string{}
+	var census repair.Census
+	topology := s.cfg.Nodes.Topology()
 	s.cfg.Store.EachChunk(ctx, func(st *state.State, c state.Chunk) bool {
-		verdict := s.cfg.Repair.Count(&counts.Census, topology, st, c, s.cfg.Nodes.Good(c))
-		if verdict == repair.Meets || verdict == repair.Missing || !st.HasPolicies() {
-			return true
-		}
-		if _, known := lacks[c.Policy]; !known {
-			lacks[c.Policy] = topology.Lacks(c.Policy, 0)
-		}
-		if verdict.IsConversion() && lacks[c.Policy] != "" {
-			counts.blocked++
-		}
-		if verdict == repair.Unlabeled {
-			counts.unlabeled++
-		}
+		s.cfg.Repair.Count(&census, topology, st, c, s.cfg.Nodes.Good(c))
 		return true
 	})
-	counts.corrupt, counts.unplaceable = s.countCorrupt(), joinLacks(lacks)
-	s.counts, s.counted = counts, now
-	return counts
-}
-
-// joinLacks names the first few things that policies lack, in a stable order.
-func joinLacks(lacks map[proto.Policy]string) string {
-	const most = 3
-	list := slices.Compact(slices.Sorted(maps.Values(lacks)))
-	list = slices.DeleteFunc(list, func(text string) bool { return text == "" })
-	return strings.Join(list[:min(len(list), most)], "; ")
+	s.census, s.counted = census, now
+	return census
 }
 
 // countCorrupt counts the corrupt replicas that await replacement. One on a failed disk cannot be

@@ -150,7 +150,7 @@ func (r *Reconciler) AddStatus(nodes []*pb.NodeStatus) {
 	defer r.mu.Unlock()
 	for _, n := range nodes {
 		if id := proto.NodeID(n.Node); !n.Alive && r.running(id) && !r.cfg.Nodes.Registered(id) {
-			n.Alive, n.Reporting = true, true
+			n.Alive, n.Reporting, n.Awaited = true, true, false
 		}
 	}
 }

@@ -3,6 +3,7 @@ package repair
 import (
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // Verdict says how a committed chunk stands against its policy. A replica on a chunkserver that is
@@ -55,7 +56,45 @@ func (s *Scheduler) Judge(t *registry.Topology, st *state.State, c state.Chunk, 
 type Census struct {
 	UnderReplicated, Missing, Misplaced uint64
 	Converting, ConvertingBytes         uint64 // these may be under-replicated or misplaced too
+	Unlabeled                           uint64 // of Misplaced
 	Coded                               CodedCensus
+	ByPolicy                            map[proto.Policy]*PolicyCensus
+
+	last *PolicyCensus // spares most chunks a lookup
+}
+
+// PolicyCensus counts the committed chunks of one policy.
+type PolicyCensus struct {
+	Chunks, Converting uint64
+	Unmet              uint64 // readable, but not as the policy asks
+
+	policy proto.Policy
+}
+
+func (n *Census) of(p proto.Policy) *PolicyCensus {
+	if n.last != nil && n.last.policy == p {
+		return n.last
+	}
+	if n.ByPolicy == nil {
+		n.ByPolicy = map[proto.Policy]*PolicyCensus{}
+	}
+	if n.last = n.ByPolicy[p]; n.last == nil {
+		n.last = &PolicyCensus{policy: p}
+		n.ByPolicy[p] = n.last
+	}
+	return n.last
+}
+
+// requested reports whether only a policy explains a chunk's verdict. Writes during an outage also
+// leave chains short, though not below min-replicas, and every move makes one too long.
+func requested(v Verdict, st *state.State, c state.Chunk, good int) bool {
+	switch v {
+	case Short:
+		return len(c.Chain) < int(c.Policy.MinReplicas)
+	case Converting:
+		return c.Coded() || good > replicas(c) || st.WantsShards(c)
+	}
+	return v.IsConversion()
 }
 
 // Count judges a chunk and adds it to a census. It passes over uncommitted chunks and shards.
@@ -65,8 +104,11 @@ func (s *Scheduler) Count(n *Census, t *registry.Topology, st *state.State, c st
 	}
 	v := s.Judge(t, st, c, good)
 	switch v {
-	case Misplaced, Unlabeled:
+	case Misplaced:
 		n.Misplaced++
+	case Unlabeled:
+		n.Misplaced++
+		n.Unlabeled++
 	case Short, Degraded:
 		n.UnderReplicated++
 	case Missing:
@@ -75,7 +117,12 @@ func (s *Scheduler) Count(n *Census, t *registry.Topology, st *state.State, c st
 	if c.Coded() {
 		n.Coded.add(v)
 	}
-	if v.IsConversion() {
+	own := n.of(c.Policy)
+	if own.Chunks++; v != Meets && v != Missing {
+		own.Unmet++
+	}
+	if requested(v, st, c, good) {
+		own.Converting++
 		n.Converting++
 		n.ConvertingBytes += s.Length(st, c)
 	}

@@ -83,7 +83,7 @@ distrifs maintenance 4 off`,
 			if !on {
 				return fmt.Sprintf("chunkserver %d is no longer in maintenance", node)
 			}
-			text := fmt.Sprintf("chunkserver %d (%s) is in maintenance for %s", node, output.Chunks(r.Chunks), proto.FormatDuration(*length))
+			text := fmt.Sprintf("chunkserver %d (%s) is in maintenance for %s", node, output.Chunks(r.Chunks-r.Assigned), proto.FormatDuration(*length))
 			if r.OnlyThere > 0 {
 				text += fmt.Sprintf("\nwarning: do not stop it yet: it has the only available replica of %s; the other replicas are offline or in maintenance", output.Chunks(r.OnlyThere))
 			}

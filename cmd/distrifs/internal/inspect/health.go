@@ -13,9 +13,11 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/internal/verdict"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // HealthCommand returns 'distrifs health'.
@@ -36,7 +38,7 @@ distrifs health --json`,
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
 		var v verdict.Verdict
 		err := control.WithLeader(ctx, *master, func(conn *leader.Conn) error {
-			status, err := control.Status(ctx, conn)
+			status, err := settledStatus(ctx, func() (*pb.StatusReply, error) { return control.Status(ctx, conn) })
 			if err == nil {
 				v = verdict.Of(status, time.Now())
 			}
@@ -50,6 +52,20 @@ distrifs health --json`,
 		return printVerdict(os.Stdout, v, *asJSON)
 	})
 	return c
+}
+
+// settleLimit is how long a new leader may take to hear from the chunkservers before that is
+// reported. Those that run usually need milliseconds.
+const settleLimit = 3 * time.Second
+
+func settledStatus(ctx context.Context, ask func() (*pb.StatusReply, error)) (*pb.StatusReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, settleLimit)
+	defer cancel()
+	for delays := backoff.Reconnect.Start(); ; {
+		if status, err := ask(); err != nil || !verdict.Settling(status) || delays.Wait(ctx) != nil {
+			return status, err
+		}
+	}
 }
 
 // unreadable is the verdict on a cluster whose status could not be read.

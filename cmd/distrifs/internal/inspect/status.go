@@ -8,12 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/render"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -37,8 +36,8 @@ distrifs status --master otherhost:9420 --json`,
 		if err := control.RequireLeader(ctx, *master); err != nil {
 			return err
 		}
-		return remote.Each(ctx, "status", []string{":/"}, *master, func(c *client.Client, _ remote.Location) error {
-			reply, err := c.Status(ctx)
+		return control.WithLeader(ctx, *master, func(conn *leader.Conn) error { // a session would count itself
+			reply, err := control.Status(ctx, conn)
 			if err != nil {
 				return err
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"text/tabwriter"
 
@@ -143,10 +144,21 @@ func (r *policyRun) set(ctx context.Context, c *client.Client, at remote.Locatio
 	} else if _, err := fmt.Fprintf(r.out, "%s: %v\n%s\n", name, proto.PolicyOf(reply.Policy), note); err != nil {
 		return err
 	}
+	if text := redundancyWarning(proto.PolicyOf(reply.Policy)); text != "" {
+		fmt.Fprintf(os.Stderr, "warning: %s: %s\n", name, text)
+	}
 	if reply.Denied > 0 {
 		return fmt.Errorf("%s: permission denied for %s of the files and directories below it, which keep their policy", name, output.Count(reply.Denied))
 	}
 	return nil
+}
+
+// redundancyWarning is empty unless one failure can destroy data that meets the policy.
+func redundancyWarning(p proto.Policy) string {
+	if p.Survives() > 0 {
+		return ""
+	}
+	return "with one replica, data is lost when a disk fails, and unavailable while its chunkserver is down"
 }
 
 func (r *policyRun) get(ctx context.Context, c *client.Client, at remote.Location) error {

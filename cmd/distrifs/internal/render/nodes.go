@@ -41,6 +41,8 @@ func nodeState(n *pb.NodeStatus) string {
 	switch {
 	case verdict.Dead(n):
 		states[0] = "DEAD"
+	case verdict.Awaited(n):
+		states[0] = "awaited"
 	case !n.Alive:
 		states[0] = "offline"
 	case n.Reporting:

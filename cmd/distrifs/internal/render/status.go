@@ -21,13 +21,14 @@ func Status(w io.Writer, s *pb.StatusReply) error {
 	row := func(name, format string, args ...any) {
 		fmt.Fprintf(head, "%s\t%s\n", name, fmt.Sprintf(format, args...))
 	}
-	dead := 0
+	dead, awaited := 0, 0
 	for _, n := range s.Nodes {
 		if verdict.Dead(n) {
 			dead++
+		} else if verdict.Awaited(n) {
+			awaited++
 		}
 	}
-	used := s.TotalBytes - min(s.FreeBytes, s.TotalBytes)
 	row("cluster", "%s", s.Cluster)
 	row("master", "%s, version %s, up %v, start #%d, using %s of memory", s.Address, s.Version,
 		time.Duration(s.UptimeSeconds)*time.Second, proto.Epoch(s.Epoch).Start(), humanize.IBytes(s.MemoryBytes))
@@ -48,25 +49,37 @@ func Status(w io.Writer, s *pb.StatusReply) error {
 	if s.LogFault != "" {
 		row("log", "NOT ACCEPTING CHANGES: %s", s.LogFault)
 	}
-	if s.Backup.GetDir() != "" {
-		row("backup", "%s", backupText(s.Backup))
+	for _, m := range verdict.Backups(s) {
+		if len(s.Masters) > 1 {
+			row("backup", "on %s: %s", output.Printable(m.Address), backupText(m.Backup))
+		} else {
+			row("backup", "%s", backupText(m.Backup))
+		}
 	}
 	if s.SafeMode {
 		row("safe mode", "on: repair and deletion are paused until enough chunks have been reported")
 	}
 	row("chunkservers", "%d, %s", len(s.Nodes), output.Highlight(dead, "dead"))
-	if n := verdict.InService(s); n < s.MinReplicas {
+	if awaited > 0 {
+		row("  awaited", "%d yet to reach the new leader, so the figures below are incomplete", awaited)
+	} else if n := verdict.InService(s); n < s.MinReplicas {
 		row("writes", "BLOCKED: chunkservers in service: %d, but a write needs %d  <---", n, s.MinReplicas)
 	}
-	row("space", "%s raw, %s used (%s), %s free", humanize.IBytes(s.TotalBytes), humanize.IBytes(used), output.Percent(used, s.TotalBytes), humanize.IBytes(s.FreeBytes))
+	if s.Usable != nil {
+		row("space", "%s", spaceText(s.Usable.TotalBytes, s.Usable.FreeBytes))
+	}
+	row("raw disk space", "%s", spaceText(s.TotalBytes, s.FreeBytes))
 	row("files", "%s regular, %s directories, %s other", output.Count(s.Files), output.Count(s.Directories), output.Count(s.OtherInodes))
 	chunks := s.Chunks
 	if chunks == nil {
 		chunks = &pb.ChunkStatus{}
 	}
-	row("chunks", "%s (chunk size %s, replicas %d, minimum %d)", output.Count(chunks.Total), humanize.IBytes(s.ChunkSize), s.Replicas, s.MinReplicas)
+	row("chunks", "%s (chunk size %s, replicas %d, minimum %d)", output.Count(verdict.Chunks(s)), humanize.IBytes(s.ChunkSize), s.Replicas, s.MinReplicas)
 	if p := proto.PolicyOf(s.Policies.GetDefaultPolicy()); !IsPlain(p) {
 		row("  default policy", "%v", p)
+	}
+	for _, use := range verdict.OtherPolicies(s) {
+		row("  other policy", "%s: %s", output.Printable(verdict.PolicyName(use)), output.Chunks(use.Chunks))
 	}
 	few, none := "with too few replicas", "with no valid replica"
 	if c := chunks.Coding; c.GetCoded() > 0 {
@@ -84,7 +97,7 @@ func Status(w io.Writer, s *pb.StatusReply) error {
 	if s.Rebalancing {
 		row("  rebalancing", "in progress; stop it with 'distrifs rebalance --cancel'")
 	}
-	row("  being written", "%s new or preallocated", output.Count(chunks.Assigned))
+	row("  reserved", "%s more, for new data", output.Count(chunks.Assigned))
 	row("  being deleted", "%s", output.Count(chunks.ToDelete))
 	if n := Quarantined(s.Nodes...); n > 0 {
 		row("  quarantined", "%s replicas; see 'distrifs quarantine'", output.Count(n))
@@ -109,6 +122,11 @@ func Status(w io.Writer, s *pb.StatusReply) error {
 	return Sessions(w, s.Sessions)
 }
 
+func spaceText(total, free uint64) string {
+	used := total - min(free, total)
+	return fmt.Sprintf("%s, %s used (%s), %s free", humanize.IBytes(total), humanize.IBytes(used), output.Percent(used, total), humanize.IBytes(free))
+}
+
 func backupText(b *pb.BackupStatus) string {
 	text := "none yet in " + output.Printable(b.Dir)
 	if b.File != "" {
@@ -116,6 +134,8 @@ func backupText(b *pb.BackupStatus) string {
 	}
 	if b.Fault != "" {
 		text += fmt.Sprintf("; FAILED: %s  <---", output.Printable(b.Fault))
+	} else if b.Overdue {
+		text += "; OVERDUE  <---"
 	}
 	return text
 }

@@ -1,0 +1,25 @@
+package consensus
+
+import (
+	protobuf "google.golang.org/protobuf/proto"
+
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// SetBackup describes this member's scheduled backups in its next reports.
+func (n *Node) SetBackup(status *pb.BackupStatus) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.own = protobuf.CloneOf(n.own)
+	n.own.Backup = status
+}
+
+// Backup describes the member's scheduled backups, or returns nil if it has reported none. Its
+// newest one keeps aging while the member is silent.
+func (m MemberState) Backup() *pb.BackupStatus {
+	status := protobuf.CloneOf(m.Report.GetBackup())
+	if status.GetFile() != "" {
+		status.AgeSeconds += uint64(m.ReportAge.Seconds())
+	}
+	return status
+}
