@@ -82,6 +82,9 @@ func (s *Server) collect(scrape metrics.Scrape) {
 			progress = float64(disk.ScrubDone) / float64(disk.ScrubBytes)
 		}
 		d.Gauge("distrifs_chunkserver_scrub_progress_ratio", "The verified share of the current scrub pass.", progress)
+		if began := s.store.Volumes()[i].ScrubStart(); !began.IsZero() {
+			d.Gauge("distrifs_chunkserver_scrub_started_timestamp_seconds", "When the latest scrub pass began.", float64(began.Unix()))
+		}
 		if disk.ScrubFinished != 0 {
 			d.Gauge("distrifs_chunkserver_scrub_finished_timestamp_seconds", "When the last scrub pass ended.", float64(disk.ScrubFinished))
 		}

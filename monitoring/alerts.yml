@@ -66,6 +66,28 @@ groups:
           summary: "{{ $labels.job }} can take only {{ $value }} more files."
           description: "Delete files or add disks. Each replica takes one inode of its disk."
 
+  # Every problem that 'distrifs health' reports has an alert: its own, or one of these.
+  - name: distrifs-health
+    rules:
+      - alert: DistriFSHealthCritical
+        expr: distrifs_cluster_problem{code!~"missing_chunks|log_fault"} == 2
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has the critical problem {{ $labels.code }}."
+          description: "'distrifs health' gives the details and the remedy."
+      - alert: DistriFSHealthWarning
+        expr: >-
+          distrifs_cluster_problem{
+            code!~"under_replicated|misplaced|corrupt_replicas|failed_disks|sick_disks",
+            code!~"backup_failed|backup_overdue"
+          } == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has had the problem {{ $labels.code }} for 30 minutes."
+          description: "'distrifs health' gives the details and the remedy."
+
   - name: distrifs-masters
     rules:
       - alert: DistriFSMasterDown
@@ -112,6 +134,15 @@ groups:
         annotations:
           summary: "Master {{ $labels.instance }} cannot write its scheduled backup."
           description: "Check its --backup-dir. The master's log output gives the reason."
+      - alert: DistriFSBackupOverdue
+        expr: >-
+          distrifs_master_backup_age_seconds > 2 * distrifs_master_backup_interval_seconds + 60
+          or (distrifs_master_backup_interval_seconds unless distrifs_master_backup_age_seconds)
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Master {{ $labels.instance }} has no recent backup."
+          description: "Check that its --backup-dir responds, and that it keeps up with the leader."
 
   - name: distrifs-chunkservers
     rules:
@@ -130,7 +161,8 @@ groups:
           description: "They are repaired from good ones. Check the host's disks and memory."
       - alert: DistriFSScrubOverdue
         expr: >-
-          time() - distrifs_chunkserver_scrub_finished_timestamp_seconds > ignoring (disk)
+          time() - (distrifs_chunkserver_scrub_finished_timestamp_seconds
+          or distrifs_chunkserver_scrub_started_timestamp_seconds) > ignoring (disk)
           group_left 2 * distrifs_chunkserver_scrub_period_seconds
         for: 1h
         labels: {severity: warning}

@@ -136,6 +136,7 @@ func TestPrometheusSeesAChunkserverDie(t *testing.T) {
 		all += await(t, target, "/metrics", 200, "")
 	}
 	victim.Kill()
+	all += await(t, targets[0], "/metrics", 200, `distrifs_cluster_problem{code="dead_chunkservers"} 1`)
 	for _, query := range dashboardQueries(t) {
 		p.await(query)
 	}

@@ -3,6 +3,7 @@ package monitoring
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -28,6 +29,11 @@ var healthy = map[string]string{
 	"distrifs_chunkserver_disk_healthy": "1x120", "distrifs_chunkserver_corrupt_replicas_total": "3x120",
 	"distrifs_chunkserver_scrub_finished_timestamp_seconds{disk='0'}": "0x120", "distrifs_chunkserver_scrub_period_seconds": "4000x120",
 
+	"distrifs_master_backup_age_seconds": "0+60x59 0+60x60", "distrifs_master_backup_interval_seconds": "3600x120",
+
+	// The second disk is in its first pass.
+	firstScrub: "0x120",
+
 	"distrifs_mount_io_errors_total": "3x120", "distrifs_mount_sessions_expired_total": "3x120",
 }
 
@@ -36,6 +42,10 @@ var faults = map[string]struct {
 	series, values string
 	firing         int
 }{
+	"BackupOverdue":  {"distrifs_master_backup_age_seconds", "3600+60x120", 1},
+	"HealthCritical": {"distrifs_cluster_problem{code='policy_unwritable'}", "2x120", 1},
+	"HealthWarning":  {"distrifs_cluster_problem{code='policy_unplaceable'}", "1x120", 1},
+
 	"NoLeader":            {"distrifs_master_leader", "0x120", 1},
 	"ChunksMissing":       {"distrifs_cluster_chunks_missing", "1x120", 1},
 	"NotWritable":         {"distrifs_cluster_writable", "0x120", 1},
@@ -53,7 +63,7 @@ var faults = map[string]struct {
 	"BackupFailing":       {"distrifs_master_backup_failing", "1x120", 1},
 	"DiskUnhealthy":       {"distrifs_chunkserver_disk_healthy", "0x120", 1},
 	"CorruptReplicas":     {"distrifs_chunkserver_corrupt_replicas_total", "0x115 1x5", 1},
-	"ScrubOverdue":        {"distrifs_chunkserver_scrub_period_seconds", "600x120", 1},
+	"ScrubOverdue":        {"distrifs_chunkserver_scrub_period_seconds", "600x120", 2},
 	"MountIOErrors":       {"distrifs_mount_io_errors_total", "0x115 1x5", 1},
 	"SessionExpired":      {"distrifs_mount_sessions_expired_total", "0x115 1x5", 1},
 	"TargetDown":          {"up", "0x120", 1},
@@ -62,15 +72,18 @@ var faults = map[string]struct {
 	"CertificateExpiring": {"distrifs_certificate_expiry_timestamp_seconds", "500000x120", 1},
 }
 
+const firstScrub = "distrifs_chunkserver_scrub_started_timestamp_seconds{disk='1'}"
+
 type object = map[string]any
 
 // ruleTest is a test group for promtool in which expr is true after two hours.
 func ruleTest(changed, changedValues, expr string) object {
 	var input []object
-	for series, values := range healthy {
-		if series == changed {
-			values = changedValues
-		}
+	all := maps.Clone(healthy)
+	if changed != "" {
+		all[changed] = changedValues
+	}
+	for series, values := range all {
 		name, labels, _ := strings.Cut(strings.TrimSuffix(series, "}"), "{")
 		input = append(input, object{"series": name + "{job='distrifs',instance='a'," + labels + "}", "values": values})
 	}
@@ -87,12 +100,24 @@ func TestEveryAlertFiresOnlyForItsFault(t *testing.T) {
 	}
 	for _, alert := range alerts {
 		fault := faults[alert]
-		tests = append(tests, ruleTest(fault.series, fault.values, fmt.Sprintf(
-			`ALERTS{alertname="DistriFS%s", alertstate="firing"} and on () count(ALERTS{alertstate="firing"}) == %d`, alert, fault.firing)))
+		tests = append(tests, ruleTest(fault.series, fault.values, fires(alert, fault.firing)))
 		if !strings.Contains(manual, "`DistriFS"+alert+"`") {
 			t.Errorf("docs/MONITORING.md lacks the alert DistriFS%s", alert)
 		}
 	}
+	tests = append(tests,
+		ruleTest(firstScrub, "-20000x120", fires("ScrubOverdue", 1)),
+		ruleTest("distrifs_master_backup_age_seconds", "_x120", fires("BackupOverdue", 1))) // none was ever completed
+	checkRules(t, tests)
+}
+
+// fires has one result if the alert fires, and so many do in all.
+func fires(alert string, total int) string {
+	return fmt.Sprintf(`count(ALERTS{alertname="DistriFS%s", alertstate="firing"}) and on () count(ALERTS{alertstate="firing"}) == %d`, alert, total)
+}
+
+func checkRules(t *testing.T, tests []object) {
+	t.Helper()
 	rules, err := filepath.Abs("../../monitoring/alerts.yml")
 	must(t, err)
 	text, err := json.Marshal(object{"rule_files": []string{rules}, "evaluation_interval": "5m", "tests": tests})

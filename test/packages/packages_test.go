@@ -113,6 +113,7 @@ func checkCluster(t *testing.T, hosts []*host) {
 			admin.run(t, "curl -sf http://"+h.Name+port+"/metrics | grep -c ^distrifs_")
 		}
 	}
+	admin.run(t, "curl -sf http://"+client.Name+":9432/metrics | grep -c ^distrifs_mount_")
 	link, _, _ := strings.Cut(admin.run(t, "distrifs web login"), "#")
 	if !strings.HasPrefix(link, "https://") {
 		t.Errorf("the link %q is not for a browser on another host", link)

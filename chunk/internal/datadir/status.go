@@ -37,6 +37,7 @@ func (d *Dir) Status() *pb.DiskStatus {
 type scrubProgress struct {
 	done, of int64     // bytes of the pass
 	finished time.Time // end of the last pass; zero: none has ended
+	began    time.Time // of the latest pass
 }
 
 // SetScrubProgress records how many bytes of the current pass are verified, and when the last pass
@@ -44,7 +45,21 @@ type scrubProgress struct {
 func (d *Dir) SetScrubProgress(done, of int64, finished time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.scrub = scrubProgress{done, of, finished}
+	d.scrub.done, d.scrub.of, d.scrub.finished = done, of, finished
+}
+
+// SetScrubStart records when the latest pass began.
+func (d *Dir) SetScrubStart(began time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.scrub.began = began
+}
+
+// ScrubStart returns when the latest pass began, or zero.
+func (d *Dir) ScrubStart() time.Time {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.scrub.began
 }
 
 // CountScrubbed adds to the bytes that the scrub has verified.

@@ -61,6 +61,8 @@ func newScrubber(s Store, vol *replica.Volume, period time.Duration) *scrubber {
 // run makes passes until ctx ends.
 func (sc *scrubber) run(ctx context.Context) {
 	defer sc.save()
+	sc.volume.SetScrubStart(sc.progress.Began)
+	sc.volume.SetScrubProgress(0, 0, sc.progress.Finished)
 	for sc.rest(ctx) {
 		sc.pass(ctx)
 	}
@@ -77,8 +79,10 @@ func (sc *scrubber) rest(ctx context.Context) bool {
 
 // pass verifies all replicas after progress.After.
 func (sc *scrubber) pass(ctx context.Context) {
-	if sc.progress.After == 0 {
-		sc.progress.Began = time.Now()
+	// Restarts must not hide that the first pass never gets anywhere.
+	if p := &sc.progress; p.After == 0 && (p.Began.IsZero() || !p.Finished.IsZero()) {
+		p.Began = time.Now()
+		sc.volume.SetScrubStart(p.Began)
 	}
 	list := sc.volume.List(sc.progress.After)
 	sc.left = 0

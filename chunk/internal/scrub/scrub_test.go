@@ -194,6 +194,34 @@ func TestScrubKeepsItsProgress(t *testing.T) {
 	})
 }
 
+func TestRestartsDoNotHideTheAgeOfAScrub(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := disk.NewMem()
+		s := OpenJoined(t, DirOptions(mem, "/data"))
+		Must(t, Write(s, Chunk(1), 1, 0, bytes.Repeat([]byte{1}, 900_000), true))
+		restart := func(length time.Duration) {
+			Must(t, s.Close())
+			s = Reopen(t, mem)
+			scrubFor(t, s, time.Hour, length)
+		}
+		began := time.Now()
+		if restart(time.Millisecond); s.Disks()[0].ScrubFinished != 0 {
+			t.Fatal("the first pass was not interrupted")
+		}
+		time.Sleep(time.Hour)
+		restart(time.Millisecond)
+		if got := s.Volumes()[0].ScrubStart(); !got.Equal(began) {
+			t.Errorf("the first pass began at %v, not at %v", began, got)
+		}
+		restart(time.Minute)
+		finished := s.Disks()[0].ScrubFinished
+		if restart(time.Second); finished == 0 || s.Disks()[0].ScrubFinished != finished {
+			t.Errorf("the last pass ended at %d, and after a restart: %v", finished, s.Disks()[0])
+		}
+		Must(t, s.Close())
+	})
+}
+
 func TestProgressFormat(t *testing.T) {
 	p := progress{Began: time.Unix(1_700_000_000, 0).UTC(), After: 4711, Finished: time.Unix(1_600_000_000, 0).UTC(), Passes: 3, Damaged: 1}
 	const want = "distrifs scrub, format 1\n" +
