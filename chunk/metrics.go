@@ -62,6 +62,7 @@ func (s *Server) collect(scrape metrics.Scrape) {
 	scrape.Gauge("distrifs_chunkserver_replicas", "Replicas stored.", float64(s.Chunks()))
 	scrape.Gauge("distrifs_chunkserver_requests_in_flight", "Requests that are using a disk.", float64(s.store.InFlight()))
 	scrape.Counter("distrifs_chunkserver_corrupt_replicas_total", "Replicas that a read or the scrub found corrupt.", stats.Corrupt)
+	scrape.Counter("distrifs_chunkserver_moved_replicas_total", "Replicas moved between this server's disks.", stats.Moved)
 	scrape.Counter("distrifs_chunkserver_scrubbed_bytes_total", "Data that the scrub has verified.", scrubbed)
 	scrape.Counter("distrifs_chunkserver_cache_misses_total", "Replica files opened or created.", stats.Opened)
 	scrape.Gauge("distrifs_chunkserver_cache_bytes", "Memory that holds the checksums of open replicas.", float64(stats.TableBytes))

@@ -1051,6 +1051,7 @@ type NodeCommand struct {
 	//	*NodeCommand_DeleteQuarantined
 	//	*NodeCommand_Query
 	//	*NodeCommand_Encode
+	//	*NodeCommand_BalanceDisks
 	Command isNodeCommand_Command `protobuf_oneof:"command"`
 	// For a chunkserver with credentials: on the first command of a stream, and after each change.
 	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
@@ -1210,6 +1211,15 @@ func (x *NodeCommand) GetEncode() *EncodeChunk {
 	return nil
 }
 
+func (x *NodeCommand) GetBalanceDisks() *BalanceDisks {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_BalanceDisks); ok {
+			return x.BalanceDisks
+		}
+	}
+	return nil
+}
+
 func (x *NodeCommand) GetSecurity() *NodeSecurity {
 	if x != nil {
 		return x.Security
@@ -1272,6 +1282,10 @@ type NodeCommand_Encode struct {
 	Encode *EncodeChunk `protobuf:"bytes,15,opt,name=encode,proto3,oneof"` // from feature level 6
 }
 
+type NodeCommand_BalanceDisks struct {
+	BalanceDisks *BalanceDisks `protobuf:"bytes,20,opt,name=balance_disks,json=balanceDisks,proto3,oneof"` // releases up to 0.2.0 answer NotSupported
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -1293,6 +1307,8 @@ func (*NodeCommand_DeleteQuarantined) isNodeCommand_Command() {}
 func (*NodeCommand_Query) isNodeCommand_Command() {}
 
 func (*NodeCommand_Encode) isNodeCommand_Command() {}
+
+func (*NodeCommand_BalanceDisks) isNodeCommand_Command() {}
 
 // QueryReplica changes nothing. Its result has the replica's state, or none if there is no replica.
 type QueryReplica struct {
@@ -1845,6 +1861,52 @@ func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
 	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
+// BalanceDisks moves replicas between the chunkserver's own disks, for some seconds. Busy: it has
+// moved some, and there may be more to do.
+type BalanceDisks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rate          uint64                 `protobuf:"varint,1,opt,name=rate,proto3" json:"rate,omitempty"` // bytes a second at most; 0: as fast as it goes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BalanceDisks) Reset() {
+	*x = BalanceDisks{}
+	mi := &file_node_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BalanceDisks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BalanceDisks) ProtoMessage() {}
+
+func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BalanceDisks.ProtoReflect.Descriptor instead.
+func (*BalanceDisks) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *BalanceDisks) GetRate() uint64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
 type Acknowledge struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	TypicalLatencyUs uint64                 `protobuf:"varint,1,opt,name=typical_latency_us,json=typicalLatencyUs,proto3" json:"typical_latency_us,omitempty"` // what DiskStatus.latency_us is like in this cluster; 0: not known
@@ -1855,7 +1917,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1867,7 +1929,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1880,7 +1942,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -1905,7 +1967,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1917,7 +1979,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1930,7 +1992,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 type CommandResult struct {
@@ -1946,7 +2008,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1958,7 +2020,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1971,7 +2033,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{21}
+	return file_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -2022,7 +2084,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2034,7 +2096,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2047,7 +2109,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{22}
+	return file_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -2095,7 +2157,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2107,7 +2169,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2120,7 +2182,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{23}
+	return file_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -2146,7 +2208,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2158,7 +2220,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2171,7 +2233,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{24}
+	return file_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -2191,7 +2253,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2203,7 +2265,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2243,7 +2305,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2255,7 +2317,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2394,7 +2456,7 @@ const file_node_proto_rawDesc = "" +
 	"\bcomplete\x18\x06 \x01(\bR\bcomplete\x12\x16\n" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
-	"\afailing\x18\t \x01(\bR\afailing\"\xf3\x05\n" +
+	"\afailing\x18\t \x01(\bR\afailing\"\xb2\x06\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -2410,7 +2472,8 @@ const file_node_proto_rawDesc = "" +
 	" \x01(\v2\x15.distrifs.LogPositionH\x00R\bposition\x12L\n" +
 	"\x12delete_quarantined\x18\v \x01(\v2\x1b.distrifs.DeleteQuarantinedH\x00R\x11deleteQuarantined\x12.\n" +
 	"\x05query\x18\f \x01(\v2\x16.distrifs.QueryReplicaH\x00R\x05query\x12/\n" +
-	"\x06encode\x18\x0f \x01(\v2\x15.distrifs.EncodeChunkH\x00R\x06encode\x122\n" +
+	"\x06encode\x18\x0f \x01(\v2\x15.distrifs.EncodeChunkH\x00R\x06encode\x12=\n" +
+	"\rbalance_disks\x18\x14 \x01(\v2\x16.distrifs.BalanceDisksH\x00R\fbalanceDisks\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
 	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phaseB\t\n" +
 	"\acommand\"$\n" +
@@ -2456,7 +2519,9 @@ const file_node_proto_rawDesc = "" +
 	"\x06chunks\x18\x01 \x03(\x04R\x06chunks\x12\x1a\n" +
 	"\bversions\x18\x02 \x03(\x04R\bversions\x12\x18\n" +
 	"\areclaim\x18\x03 \x01(\bR\areclaim\"\x13\n" +
-	"\x11DeleteQuarantined\"`\n" +
+	"\x11DeleteQuarantined\"\"\n" +
+	"\fBalanceDisks\x12\x12\n" +
+	"\x04rate\x18\x01 \x01(\x04R\x04rate\"`\n" +
 	"\vAcknowledge\x12,\n" +
 	"\x12typical_latency_us\x18\x01 \x01(\x04R\x10typicalLatencyUs\x12#\n" +
 	"\rfeature_level\x18\x02 \x01(\rR\ffeatureLevel\"\x0f\n" +
@@ -2496,7 +2561,7 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_node_proto_goTypes = []any{
 	(Reconciliation_Step)(0),        // 0: distrifs.Reconciliation.Step
 	(*RegisterDataNodeRequest)(nil), // 1: distrifs.RegisterDataNodeRequest
@@ -2518,78 +2583,80 @@ var file_node_proto_goTypes = []any{
 	(*DeleteChunk)(nil),             // 17: distrifs.DeleteChunk
 	(*DeleteFreed)(nil),             // 18: distrifs.DeleteFreed
 	(*DeleteQuarantined)(nil),       // 19: distrifs.DeleteQuarantined
-	(*Acknowledge)(nil),             // 20: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 21: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 22: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 23: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 24: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 25: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 26: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 27: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 28: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 29: distrifs.LevelRange
-	(*LogPosition)(nil),             // 30: distrifs.LogPosition
-	(*SecurityState)(nil),           // 31: distrifs.SecurityState
-	(*Coding)(nil),                  // 32: distrifs.Coding
-	(SecurityPhase)(0),              // 33: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 34: distrifs.Replica
-	(*Failure)(nil),                 // 35: distrifs.Failure
+	(*BalanceDisks)(nil),            // 20: distrifs.BalanceDisks
+	(*Acknowledge)(nil),             // 21: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 22: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 23: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 24: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 25: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 26: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 27: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 28: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 29: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 30: distrifs.LevelRange
+	(*LogPosition)(nil),             // 31: distrifs.LogPosition
+	(*SecurityState)(nil),           // 32: distrifs.SecurityState
+	(*Coding)(nil),                  // 33: distrifs.Coding
+	(SecurityPhase)(0),              // 34: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 35: distrifs.Replica
+	(*Failure)(nil),                 // 36: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	28, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	29, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	30, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	29, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	30, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	31, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
 	4,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
 	8,  // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
 	5,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
 	4,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
 	3,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
-	31, // 8: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	26, // 9: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	32, // 8: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	27, // 9: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
 	0,  // 10: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
 	4,  // 11: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
 	7,  // 12: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
-	32, // 13: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	33, // 13: distrifs.FoundShard.coding:type_name -> distrifs.Coding
 	0,  // 14: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
 	10, // 15: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
 	6,  // 16: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
-	28, // 17: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	29, // 17: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
 	10, // 18: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	22, // 19: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	23, // 19: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
 	13, // 20: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
 	14, // 21: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
 	17, // 22: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	20, // 23: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	21, // 24: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	21, // 23: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	22, // 24: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
 	16, // 25: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
 	18, // 26: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	30, // 27: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	31, // 27: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
 	19, // 28: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
 	12, // 29: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
 	15, // 30: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	3,  // 31: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	33, // 32: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	34, // 33: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	32, // 34: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	32, // 35: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	27, // 36: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	35, // 37: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	10, // 38: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	32, // 39: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	24, // 40: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	10, // 41: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	34, // 42: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	1,  // 43: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	9,  // 44: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	23, // 45: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	2,  // 46: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	11, // 47: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	25, // 48: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	46, // [46:49] is the sub-list for method output_type
-	43, // [43:46] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	20, // 31: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
+	3,  // 32: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	34, // 33: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	35, // 34: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	33, // 35: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	33, // 36: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	28, // 37: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	36, // 38: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	10, // 39: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	33, // 40: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	25, // 41: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	10, // 42: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	35, // 43: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	1,  // 44: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	9,  // 45: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	24, // 46: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	2,  // 47: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	11, // 48: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	26, // 49: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	47, // [47:50] is the sub-list for method output_type
+	44, // [44:47] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -2611,6 +2678,7 @@ func file_node_proto_init() {
 		(*NodeCommand_DeleteQuarantined)(nil),
 		(*NodeCommand_Query)(nil),
 		(*NodeCommand_Encode)(nil),
+		(*NodeCommand_BalanceDisks)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2618,7 +2686,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   27,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -65,6 +65,7 @@ type storage interface {
 	Sync(chunk uuid.UUID, v proto.Version) error
 	Delete(id proto.ChunkID, v proto.Version, epoch proto.Epoch) error
 	Reclaim(ctx context.Context) error
+	BalanceDisks(ctx context.Context, rate uint64) error
 	DeleteQuarantined(ctx context.Context) error
 }
 

@@ -46,7 +46,8 @@ func (s *session) answer(result *pb.CommandResult) {
 func (s *session) execute(ctx context.Context, command *pb.NodeCommand) *pb.CommandResult {
 	result := &pb.CommandResult{Id: command.Id}
 	chunk, err := s.dispatch(ctx, command, result)
-	if err != nil && ctx.Err() == nil {
+	unfinished := command.GetBalanceDisks() != nil && proto.KindOf(err) == proto.Busy
+	if err != nil && ctx.Err() == nil && !unfinished {
 		s.Log.Warn("command from the master failed", "order", fmt.Sprintf("%T", command.Command), "chunk", chunk, "error", err)
 	}
 	result.Failure, result.State = proto.ToFailure(err), s.replicas.State(chunk)
@@ -82,6 +83,8 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 		return id, s.store.Reclaim(ctx)
 	case *pb.NodeCommand_DeleteQuarantined:
 		return id, s.store.DeleteQuarantined(ctx)
+	case *pb.NodeCommand_BalanceDisks:
+		return id, s.store.BalanceDisks(ctx, c.BalanceDisks.Rate)
 	case *pb.NodeCommand_Copy:
 		return id, s.copy(ctx, id, c.Copy)
 	case *pb.NodeCommand_Encode:

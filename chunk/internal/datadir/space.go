@@ -23,6 +23,27 @@ func (d *Dir) Available() uint64 {
 	return max(1, d.free-min(d.free, d.placed)) // new replicas seldom reach their full size
 }
 
+// Space returns the disk's size and the bytes that can be written there, as of the last Refresh.
+func (d *Dir) Space() (total, free uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.full {
+		return d.total, 0
+	}
+	return d.total, d.free
+}
+
+// SharesSpaceWith reports whether both directories are known to draw on the same free space.
+func (d *Dir) SharesSpaceWith(other *Dir) bool {
+	id := func(d *Dir) string {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		return d.filesystemID()
+	}
+	mine := id(d)
+	return d == other || mine != "" && mine == id(other)
+}
+
 // NotePlacement charges a new replica of at most n bytes until the next Refresh.
 func (d *Dir) NotePlacement(n int64) {
 	d.mu.Lock()

@@ -28,13 +28,15 @@ type activity struct {
 	replaced  disk.File               // its compact file after an expansion, while that is pinned
 	table     chunkfile.ChecksumTable // while open; correct even when stale
 	charged   int64                   // bytes of the table that the cache counts
-	verifiers int                     // verifications, which rely on writes never being reset
+	verifiers int                     // verifications and moves, which rely on writes never being reset
 
 	stale          bool          // the table or footer on disk lags memory: a write of it failed
 	torn           bool          // recovery has to run when the file is opened
 	fresh          bool          // the name is not known to be durable
 	fence          proto.Version // lower versions are refused: it is being resynced to this one
 	broken         proto.Version // at which a write was applied here and failed elsewhere; 0: none
+	twin           proto.Version // of which a second file may exist, so that writes are refused; 0: none
+	successor      *Replica      // that it has become by a move to another volume
 	writes         uint64        // counts writes
 	synced         uint64        // value of writes at the last sync
 	durableVersion proto.Version // the version that the last sync has made durable; 0: none did
@@ -55,7 +57,7 @@ func (r *Replica) activate() {
 // deactivate frees the activity unless it holds something that matters. Needs mu for writing.
 func (r *Replica) deactivate() {
 	inUse := r.file != nil || r.pins.Load() > 0 || r.verifiers > 0 || r.sequential.waiting
-	if !inUse && r.atRest() && r.fence <= r.version && r.broken != r.version {
+	if !inUse && r.atRest() && r.fence <= r.version && r.broken != r.version && r.twin < max(r.version, 1) {
 		r.activity = noActivity
 	}
 }

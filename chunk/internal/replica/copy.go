@@ -2,9 +2,7 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"sync"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
@@ -107,9 +105,7 @@ func (s *Set) commitCopy(d, old *Replica) error {
 	if old != nil {
 		s.replace(old, d)
 		if old.volume != d.volume {
-			if err := old.volume.FS().Remove(old.path()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				s.log.Warn("cannot remove a replaced replica; the next start will quarantine it", "file", old.path(), "error", err)
-			}
+			defer old.removeFor(d) // once d's name is durable
 		}
 	}
 	s.cache.add(d)

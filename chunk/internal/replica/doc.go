@@ -28,7 +28,8 @@
 //
 // placement.go chooses the volume of every new file. Client writes to an existing replica pass
 // admitWrite, which holds the write fence. Set.commitCopy puts a new file in a replica's place,
-// also on another volume: a Replica never changes its volume once it has its name.
+// also on another volume: a Replica never changes its volume once it has its name. A move (move.go)
+// makes a new one too, and Replica.lock leads those who hold the old one to it.
 //
 // # Lock order
 //
@@ -39,7 +40,7 @@
 //	the mutexes of cache, dirtySet, backlog, damageList and ChangeQueue, which are leaves
 //
 // A replica that is being created or copied is locked before it enters the map. Only then is a
-// second Replica.mu taken, that of the replica it replaces. The cache may try a replica's lock
-// while it holds its own, but never waits for it. Syncs run without Replica.mu, on a pinned file,
-// so that reads and writes continue.
+// second Replica.mu taken, that of the replica it replaces; a write that moves its replica takes
+// them in the other order. The cache may try a replica's lock while it holds its own, but never
+// waits for it. Syncs run without Replica.mu, on a pinned file, so that reads and writes continue.
 package replica

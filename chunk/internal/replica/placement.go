@@ -55,13 +55,15 @@ func (s *Set) acquireVolume(ctx context.Context, old *Replica) (vol *Volume, err
 }
 
 // volumeForCopy prefers the volume of the replica to be replaced, so that the rename replaces its
-// file. If that volume is slow or takes no new files, it picks another.
+// file. If that volume is slow or short of space, it picks the best.
 func (s *Set) volumeForCopy(old *Replica) (*Volume, error) {
 	if old != nil {
 		old.mu.RLock()
 		defer old.mu.RUnlock()
-		if old.state == present && old.volume.Available() > 0 && !old.volume.Is(datadir.Slow) {
-			return old.volume, nil
+		if vol := old.volume; old.state == present && vol.Available() > 0 && vol.Is(datadir.Healthy) {
+			if _, free := vol.Space(); free >= uint64(old.layout()) || s.volumeWithSpace(vol, free) == nil {
+				return vol, nil
+			}
 		}
 	}
 	return s.chooseVolume()

@@ -24,7 +24,7 @@ func (s *Set) Quarantine(id proto.ChunkID, epoch uint64, markUnclean bool) error
 			return err
 		}
 	}
-	r.mu.Lock()
+	r = r.lock()
 	defer r.mu.Unlock()
 	if r.state != present {
 		return nil

@@ -16,7 +16,7 @@ import (
 // Read fills dst with verified bytes from off, and sums with the CRC-32C of each part of them that
 // lies within one block. n < len(dst) means that the replica ends there.
 func (r *Replica) Read(v proto.Version, off uint64, dst []byte, sums []uint32) (n int, err error) {
-	exclusive, err := r.lockForRead("read", v)
+	r, exclusive, err := r.lockForRead("read", v)
 	if err != nil {
 		return 0, err
 	}
@@ -31,7 +31,7 @@ func (r *Replica) Read(v proto.Version, off uint64, dst []byte, sums []uint32) (
 
 // Extent finds the first extent of data within n bytes from the block boundary off.
 func (r *Replica) Extent(v proto.Version, off, n uint64) (start, end uint64, err error) {
-	exclusive, err := r.lockForRead("extent", v)
+	r, exclusive, err := r.lockForRead("extent", v)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -47,7 +47,7 @@ func (r *Replica) Extent(v proto.Version, off, n uint64) (start, end uint64, err
 
 // Sums appends the CRC-32C of each zero-padded block within n bytes from the block boundary off.
 func (r *Replica) Sums(v proto.Version, off, n uint64, dst []uint32) (length uint64, sums []uint32, err error) {
-	exclusive, err := r.lockForRead("sums", v)
+	r, exclusive, err := r.lockForRead("sums", v)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -92,26 +92,26 @@ func (r *Replica) next(data bool, off, limit uint64) (uint64, error) {
 	return limit, nil
 }
 
-// lockForRead opens and locks the replica. The lock is shared, or exclusive if the file had to be
-// opened.
-func (r *Replica) lockForRead(op string, v proto.Version) (exclusive bool, err error) {
-	r.mu.RLock()
+// lockForRead opens, locks and returns the replica, or its successor if it has moved. The lock is
+// shared, or exclusive if the file had to be opened.
+func (r *Replica) lockForRead(op string, v proto.Version) (_ *Replica, exclusive bool, err error) {
+	r = r.rlock()
 	err = r.serves(op, v)
 	if err == nil && r.file != nil {
-		return false, nil
+		return r, false, nil
 	}
 	r.mu.RUnlock()
 	if err != nil {
-		return false, err
+		return r, false, err
 	}
-	r.mu.Lock()
+	r = r.lock()
 	if err = r.serves(op, v); err == nil {
 		err = r.open()
 	}
 	if err != nil {
 		r.mu.Unlock()
 	}
-	return true, err
+	return r, true, err
 }
 
 func (r *Replica) unlock(exclusive bool) {

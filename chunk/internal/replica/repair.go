@@ -59,7 +59,7 @@ func (r *Replica) repairBlock(ctx context.Context, v proto.Version, block int64,
 
 // matches reports whether a block matches its entry. Blocks after the length count as sound.
 func (r *Replica) matches(v proto.Version, block int64) (sound, more bool, err error) {
-	exclusive, err := r.lockForRead("repair", v)
+	r, exclusive, err := r.lockForRead("repair", v)
 	if err != nil {
 		return false, false, err
 	}

@@ -28,7 +28,7 @@ func (s *Set) StateWithin(ctx context.Context, id proto.ChunkID) (state *pb.Repl
 	}
 	if r.mu.TryRLock() {
 		defer r.mu.RUnlock()
-		return r.describeLocked(), false
+		return r.describeLocked(), r.successor != nil
 	}
 	if _, already := s.awaited.LoadOrStore(r, nil); already {
 		return nil, true // it has been locked since an earlier heartbeat
@@ -50,7 +50,7 @@ func (s *Set) StateWithin(ctx context.Context, id proto.ChunkID) (state *pb.Repl
 // describe returns nil for a replica that has no file yet, or none any more. One with an unreadable
 // footer is reported at version 1.
 func (r *Replica) describe() *pb.ReplicaState {
-	r.mu.RLock()
+	r = r.rlock()
 	defer r.mu.RUnlock()
 	return r.describeLocked()
 }
@@ -104,7 +104,7 @@ func (s *Set) Digests(buckets uint32) []uint64 {
 	for number := range buckets {
 		chosen = s.appendBucket(chosen[:0], number, buckets)
 		for _, r := range chosen {
-			r.mu.RLock()
+			r = r.rlock()
 			if r.state == present {
 				r.describeInto(&st)
 				flags := proto.FlagsOf(st.Unclean, st.Corrupt, st.Complete, st.Broken).OnDisk(st.Slow, st.Failing)

@@ -22,6 +22,14 @@ func (s *Set) Resync(ctx context.Context, id proto.ChunkID, v proto.Version, fro
 	case !usable:
 		return s.Copy(ctx, id, v, from.Read)
 	}
+	err := s.resyncInPlace(ctx, r, v, from)
+	if proto.KindOf(err) == proto.NoSpace && s.volumeWithSpace(r.volume, uint64(r.end())) != nil {
+		return s.Copy(ctx, id, v, from.Read)
+	}
+	return err
+}
+
+func (s *Set) resyncInPlace(ctx context.Context, r *Replica, v proto.Version, from Source) error {
 	vol := r.volume
 	if err := vol.AcquireCopySlot(ctx); err != nil {
 		return err
@@ -37,7 +45,7 @@ func (s *Set) Resync(ctx context.Context, id proto.ChunkID, v proto.Version, fro
 	if err != nil {
 		return err
 	}
-	s.changes.Note(id, false)
+	s.changes.Note(r.id, false)
 	if durable {
 		return nil
 	}

@@ -165,8 +165,8 @@ func (r *Replica) adoptFooter(file disk.File) error {
 }
 
 // resolveDuplicate decides between two files of one chunk in different volumes, which an
-// interrupted copy leaves. The newer version serves, and the other goes to quarantine (L2). It
-// decides nothing if a third file has displaced the other meanwhile.
+// interrupted copy or move leaves. The newer version serves, and the other goes to quarantine (L2).
+// It decides nothing if a third file has displaced the other meanwhile.
 func (s *Set) resolveDuplicate(r *Replica) (decided bool, err error) {
 	other := s.Find(r.id)
 	if other == nil {
@@ -182,9 +182,9 @@ func (s *Set) resolveDuplicate(r *Replica) (decided bool, err error) {
 	} else if other.unconfirmed && other.lost.Load() != nil {
 		other.version = 0 // as for any file without a valid footer
 	}
-	loser := r
-	if other.version < r.version || other.version == r.version && (other.lost.Load() != nil || other.unclean && !r.unclean) {
-		loser = other
+	winner, loser := other, r
+	if other.version < r.version || other.version == r.version && other.trust() < r.trust() {
+		winner, loser = r, other
 		s.replace(other, r)
 	}
 	s.dirty.remove(loser)
@@ -192,8 +192,22 @@ func (s *Set) resolveDuplicate(r *Replica) (decided bool, err error) {
 	vol := loser.volume
 	to := vol.QuarantinePath(loser.path(), s.identity.Incarnation())
 	vol.Log().Warn("chunk exists in two data directories; quarantining the older file", "chunk", r.id, "version", loser.version, "file", to)
-	if err := vol.FS().Rename(loser.path(), to); err != nil {
+	if err = vol.FS().Rename(loser.path(), to); err != nil {
 		_ = vol.Failed("quarantine", loser.path(), err) // the directory leaves service and is reported
 	}
+	loser.confirmRemoval(winner, err)
 	return true, nil
+}
+
+// trust ranks two files of one version. A volume that missed a start also missed its writes.
+func (r *Replica) trust() int {
+	switch {
+	case r.lost.Load() != nil:
+		return 0
+	case r.volume.Outdated():
+		return 1
+	case r.unclean:
+		return 2
+	}
+	return 3
 }

@@ -37,6 +37,7 @@ type Set struct {
 	dirty     dirtySet
 	changes   *ChangeQueue
 	corrupted atomic.Uint64 // replicas found corrupt since the start
+	moved     atomic.Uint64 // replicas moved between volumes since the start
 	awaited   sync.Map      // the replicas for whose mu a heartbeat has left a goroutine waiting
 
 	mu   sync.RWMutex // protects byID
@@ -177,7 +178,7 @@ func (s *Set) Delete(id proto.ChunkID, v proto.Version) error {
 	if r == nil {
 		return nil
 	}
-	r.mu.Lock()
+	r = r.lock()
 	defer r.mu.Unlock()
 	if r.state != present {
 		return nil
@@ -229,13 +230,14 @@ func (s *Set) TryVolume(id proto.ChunkID) *Volume {
 // Stats are a set's counters for the metrics.
 type Stats struct {
 	Corrupt    uint64 // replicas found corrupt since the start
+	Moved      uint64 // replicas moved between volumes since the start
 	Opened     uint64 // files opened or created since the start
 	TableBytes int64  // memory that holds checksum tables
 }
 
 // Stats returns the current counters.
 func (s *Set) Stats() Stats {
-	return Stats{Corrupt: s.corrupted.Load(), Opened: s.cache.opened.Load(), TableBytes: s.cache.bytes.Load()}
+	return Stats{Corrupt: s.corrupted.Load(), Moved: s.moved.Load(), Opened: s.cache.opened.Load(), TableBytes: s.cache.bytes.Load()}
 }
 
 // Shutdown ends all dirty intervals, closes all files and updates the indexes. It returns the

@@ -15,7 +15,7 @@ const sealOffset = 16
 // read at version v; package pipeline/loan says what the reader may do with the file.
 func (r *Replica) ShortCircuit(v proto.Version) (loan.File, loan.Geometry, error) {
 	var g loan.Geometry
-	exclusive, err := r.lockForRead("short-circuit read", v)
+	r, exclusive, err := r.lockForRead("short-circuit read", v)
 	if err != nil {
 		return nil, g, err
 	}

@@ -8,7 +8,7 @@ import (
 
 // Sync makes the replica's earlier writes and its name durable, if it has version v.
 func (r *Replica) Sync(v proto.Version) error {
-	exclusive, err := r.lockForRead("sync", v)
+	r, exclusive, err := r.lockForRead("sync", v)
 	if err != nil {
 		return err
 	}
@@ -23,7 +23,7 @@ func (r *Replica) Sync(v proto.Version) error {
 // flush makes the replica durable, and releases mu while the disk works. With endInterval it also
 // ends the dirty interval, unless a write arrived meanwhile.
 func (r *Replica) flush(endInterval bool) error {
-	r.mu.Lock()
+	r = r.lock()
 	if r.state != present || r.lost.Load() != nil {
 		defer r.mu.Unlock()
 		return r.check("sync", r.version)
@@ -51,6 +51,9 @@ func (r *Replica) flush(endInterval bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.unpin()
+	if r.successor != nil { // the move has verified and synced everything
+		return nil
+	}
 	if r.state == gone || r.lost.Load() != nil {
 		return r.check("sync", r.version)
 	}

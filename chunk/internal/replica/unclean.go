@@ -32,7 +32,7 @@ func (s *Set) MarkAllUnclean(vol *Volume) error {
 // MarkUnclean durably marks the replica as unclean and incomplete. One that is lost, or gets lost
 // in the attempt, is replaced anyway.
 func (r *Replica) MarkUnclean() error {
-	r.mu.Lock()
+	r = r.lock()
 	defer r.mu.Unlock()
 	if changed, err := r.confirm(); changed {
 		return err

@@ -98,7 +98,7 @@ func (r *Replica) setVersion(v proto.Version, authoritative bool) error {
 // The master hears of it unless the writer has raised the version by then, and a later start counts
 // the replica as unclean.
 func (r *Replica) NoteBroken(v proto.Version) {
-	r.mu.Lock()
+	r = r.lock()
 	defer r.mu.Unlock()
 	if r.version == v {
 		r.activate()
@@ -112,7 +112,7 @@ func (r *Replica) NoteBroken(v proto.Version) {
 // replica. The fence is not stored, so a restart repeats it and costs a writer one chain change.
 func (s *Set) FenceInherited(mark *pb.RestoreMark) {
 	for _, r := range s.filter(func(id proto.ChunkID) bool { return id.Generation() < mark.GetGeneration() }) {
-		r.mu.Lock()
+		r = r.lock()
 		r.inherited = true
 		r.mu.Unlock()
 	}

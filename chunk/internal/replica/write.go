@@ -47,14 +47,29 @@ func (s *Set) change(op string, id proto.ChunkID, v proto.Version, off, n uint64
 	if err := r.admitWrite(op); err != nil {
 		return err
 	}
-	return r.modify(func() error { return write(r) })
+	if err = r.modify(func() error { return write(r) }); proto.KindOf(err) != proto.NoSpace {
+		return err
+	}
+	moved := s.moveForWrite(r, n)
+	if moved == nil {
+		return err
+	}
+	defer moved.mu.Unlock()
+	if err := moved.admitWrite(op); err != nil {
+		return err
+	}
+	return moved.modify(func() error { return write(moved) })
 }
 
 // admitWrite holds the checks that only a client's write to an existing replica must pass: the
-// write fence after a restore, and a responsive disk. The version was checked before. Needs mu.
+// write fences after a restore or an incomplete move, and a responsive disk. The version was
+// checked before. Needs mu.
 func (r *Replica) admitWrite(op string) error {
 	if r.inherited && proto.Epoch(r.volume.RestoreMark().Epoch).FencesWriters(time.Now()) {
 		return r.fail(proto.WrongVersion, op, "the version must be raised after the master's restore", nil)
+	}
+	if r.twin == r.version {
+		return r.fail(proto.WrongVersion, op, "the version must be raised because another disk may have a copy", nil)
 	}
 	return r.volume.Responsive()
 }
