@@ -73,6 +73,7 @@ func (t *term) collectRepair(s metrics.Scrape) {
 	repair := t.repairs.Status()
 	s.Flag("distrifs_cluster_safe_mode", "Whether repair and deletion wait for block reports.", t.inSafeMode())
 	s.Gauge("distrifs_cluster_repair_waiting", "Chunks that wait to be repaired or moved.", float64(repair.Waiting))
+	s.Gauge("distrifs_cluster_repair_paused", "Chunks whose repair, move or conversion would take the space kept for writers.", float64(repair.Paused))
 	s.Gauge("distrifs_cluster_repair_active", "Chunks that are being repaired or moved.", float64(repair.Active))
 	s.Gauge("distrifs_cluster_repair_remaining_bytes", "Data in the waiting and active chunks.", float64(repair.BytesLeft))
 	s.Gauge("distrifs_cluster_repair_bytes_per_second", "Recent speed of repair.", float64(repair.BytesPerSecond))

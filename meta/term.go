@@ -205,7 +205,7 @@ func (t *term) buildPeers(cfg *Config, cluster state.Config) {
 	t.store.Read(func(st *state.State) {
 		t.nodes = registry.New(registry.Options{
 			Now: clock.Now, DeadAfter: cfg.DeadAfter, Recent: cfg.Quiet, MinRoom: min(cluster.ChunkSize, minRoom),
-			Inherited: t.timeouts.Inherited().DeadAfter,
+			Inherited: t.timeouts.Inherited().DeadAfter, ChunkSize: cluster.ChunkSize,
 		}, st.Nodes())
 		for _, info := range st.Nodes() {
 			t.nodes.SetSite(info.ID, st.Site(info.ID))

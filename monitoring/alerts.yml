@@ -37,6 +37,13 @@ groups:
         annotations:
           summary: "{{ $value }} chunks of {{ $labels.job }} have too few replicas or shards."
           description: "See 'distrifs status'. If repair makes no progress, add a chunkserver or free space."
+      - alert: DistriFSRepairPaused
+        expr: distrifs_cluster_repair_paused > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Copies of {{ $value }} chunks of {{ $labels.job }} are paused to leave the last space to writers."
+          description: "Delete files, or add disks or chunkservers. 'distrifs health' names the chunkservers."
       - alert: DistriFSMisplaced
         expr: distrifs_cluster_chunks_misplaced > 0
         for: 1h
@@ -79,7 +86,7 @@ groups:
       - alert: DistriFSHealthWarning
         expr: >-
           distrifs_cluster_problem{
-            code!~"under_replicated|misplaced|corrupt_replicas|failed_disks|sick_disks",
+            code!~"under_replicated|repair_paused|misplaced|corrupt_replicas|failed_disks|sick_disks",
             code!~"backup_failed|backup_overdue"
           } == 1
         for: 30m

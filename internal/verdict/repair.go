@@ -27,6 +27,8 @@ func RepairText(s *pb.StatusReply) string {
 	r := s.Repair
 	switch {
 	case r.GetWaiting()+r.GetActive() > 0:
+	case r.GetPaused() > 0:
+		return pauseText(r)
 	case ChunksToCopy(s) == 0:
 		return "idle"
 	case slices.ContainsFunc(s.Nodes, Awaited):
@@ -55,6 +57,9 @@ func RepairText(s *pb.StatusReply) string {
 	}
 	if r.SecondsLeft > 0 {
 		text += fmt.Sprintf(", about %v remaining", time.Duration(r.SecondsLeft)*time.Second)
+	}
+	if r.Paused > 0 {
+		text += "; " + pauseText(r)
 	}
 	return text
 }

@@ -60,6 +60,7 @@ func Of(s *pb.StatusReply, now time.Time) Verdict {
 	if !j.has("awaited_chunkservers") { // until then, what seems to be lacking may only be unreported
 		j.chunks()
 		j.writes()
+		j.reserve()
 		j.policies()
 	}
 	j.singleReplicas()
@@ -186,6 +187,8 @@ func (j *judge) repairRemedy(coded bool) string {
 		return fmt.Sprintf("Wait: repair needs about %v more. Stop no chunkserver meanwhile.", time.Duration(r.SecondsLeft)*time.Second)
 	case r.GetWaiting()+r.GetActive() > 0:
 		return "Wait: repair is running. Stop no chunkserver meanwhile."
+	case r.GetPaused() > 0:
+		return freeSpace
 	case slices.ContainsFunc(j.Nodes, func(n *pb.NodeStatus) bool { return n.Maintenance != 0 && !n.Alive }):
 		return "Start the chunkservers in maintenance, or end it with 'distrifs maintenance NODE off' to have their chunks copied."
 	case Writable(j.StatusReply) < j.Replicas:

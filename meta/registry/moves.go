@@ -81,6 +81,7 @@ type Use struct {
 	Node  proto.NodeID
 	Total uint64 // bytes
 	Used  uint64 // bytes
+	Spare uint64 // bytes that it can take and keep its reserve
 }
 
 // Share is the used part of the whole.
@@ -92,8 +93,23 @@ func (r *Registry) Uses() (list []Use) {
 	defer r.mu.Unlock()
 	for _, n := range r.ordered {
 		if total, free := n.space(); r.serves(n) && total > 0 {
-			list = append(list, Use{n.id, total, total - min(free, total)})
+			list = append(list, Use{n.id, total, total - min(free, total), r.spareBytes(n)})
 		}
 	}
 	return list
+}
+
+// UnevenDisks lists the chunkservers in service whose working disks differ in how full they are.
+func (r *Registry) UnevenDisks() []proto.NodeID {
+	now := r.opts.Now()
+	return r.connectedWith(func(n *node) bool {
+		least, most := 1.0, 0.0
+		for _, d := range n.disks {
+			if inService(d) && d.TotalBytes > 0 {
+				free := float64(d.FreeBytes) / float64(d.TotalBytes)
+				least, most = min(least, free), max(most, free)
+			}
+		}
+		return n.stays(now) && most-least > proto.BalanceTolerance
+	})
 }

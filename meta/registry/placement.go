@@ -103,11 +103,18 @@ type Copies struct {
 	// CanWait is set if the chunk lacks no replica. A chunkserver that is in maintenance or has
 	// only just disconnected then counts as busy rather than gone.
 	CanWait bool
+	// UsesReserve allows the copies to take space that is kept for writers.
+	UsesReserve bool
+}
+
+func (req *Copies) admits(n *node) bool {
+	return (req.Rule.Parity > 0 || !slices.Contains(req.Keep, n.id)) && req.Rule.admits(&n.position) && req.Allowed(n.id)
 }
 
 // PlaceCopies chooses the targets of background copies by the rules of Place. A chunkserver with
 // an older replica comes first, because little is copied to it. If the best host has only busy or
-// suspected chunkservers, it returns fewer targets instead of settling for a worse host.
+// suspected chunkservers, it returns fewer targets instead of settling for a worse host. Servers
+// keep their reserve: one that may reach it by copies not yet reported counts as busy.
 func (r *Registry) PlaceCopies(req Copies) []proto.NodeID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -129,16 +136,23 @@ func (r *Registry) PlaceShards(rule Rule, bytes uint64, busy func(proto.NodeID) 
 }
 
 func (r *Registry) candidates(req Copies) (candidates []candidate) {
-	now := r.opts.Now()
+	now, charges := r.opts.Now(), r.charges()
 	for _, n := range r.ordered {
 		absent := req.CanWait && !n.leaving && (now.Before(n.away) || r.awaits(n, now))
-		if !absent && !r.takes(n) || req.Rule.Parity == 0 && slices.Contains(req.Keep, n.id) || !req.Rule.admits(&n.position) || !req.Allowed(n.id) {
+		if !absent && !r.takes(n) || !req.admits(n) {
+			continue
+		}
+		spare, need := r.spare(n), n.need(req.Chunk, req.Bytes)
+		if absent || req.UsesReserve {
+			need = 0
+		}
+		if !spare.holds(need) {
 			continue
 		}
 		c, held := n.candidate(), n.strays[req.Chunk]
 		c.has = held.Version != 0 && !held.Corrupt && !held.Accused && !held.Slow && !held.Failing
 		c.preferred = !absent && slices.Contains(req.Prefer, n.id)
-		c.busy = absent || n.suspect && !c.preferred || req.Busy(n.id)
+		c.busy = absent || n.suspect && !c.preferred || req.Busy(n.id) || !spare.minus(charges.on(n)).holds(need)
 		c.tight = !absent && held.Version == 0 && n.room() <= req.Bytes
 		candidates = append(candidates, c)
 	}

@@ -86,6 +86,7 @@ func (r *Registry) stray(n *node, id proto.ChunkID, now Replica) bool {
 		return true
 	}
 	_, there := n.strays[id]
+	delete(n.lengths, id)
 	switch {
 	case now.Version == 0:
 		if there {

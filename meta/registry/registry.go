@@ -33,6 +33,7 @@ type Options struct {
 	// Inherited is the DeadAfter of earlier terms. No chunkserver is dead before it has run out.
 	Inherited time.Duration
 	MinRoom   uint64        // free bytes that one disk needs to be given a chunk
+	ChunkSize uint64        // bytes, which size the reserve for writers; 0: there is none
 	Recent    time.Duration // how long, to twice as long, a chunk counts as recently written
 }
 
@@ -88,6 +89,9 @@ type node struct {
 
 	placed uint32 // chunks given to it since that heartbeat
 	picked uint64 // Registry.picks when it was last given one
+
+	copies  account                  // background copies to it
+	lengths map[proto.ChunkID]uint64 // of strays that it was queried about
 
 	// What it holds.
 	digests []uint64 // by bucket

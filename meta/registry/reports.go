@@ -16,6 +16,7 @@ func (r *Registry) Heartbeat(s *Stream, req *pb.HeartbeatRequest, view Chunks) (
 	if n == nil || n.stream != s || n.incarnation != req.Incarnation || req.Sequence <= n.heartbeat {
 		return nil, false
 	}
+	n.copies.reported(r.opts.Now())
 	n.heartbeat = req.Sequence
 	n.hear(r.opts.Now())
 	n.disks, n.chunks, n.load, n.placed, n.full, n.suspect = req.Disks, req.Chunks, req.Load, 0, false, false

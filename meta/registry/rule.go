@@ -93,7 +93,7 @@ func (t *Topology) outdated() string {
 
 // CanPlace reports whether every copy of that size could go now where the rule wants it.
 func (t *Topology) CanPlace(rule Rule, bytes uint64) bool {
-	return t.supply(rule, func(s *location) bool { return s.free > bytes }).fitting >= rule.Copies
+	return t.supply(rule, func(s *location) bool { return t.fits(s, bytes) }).fitting >= rule.Copies
 }
 
 // supply scores all the eligible chunkservers that the rule admits.

@@ -105,6 +105,8 @@ type Topology struct {
 	ordered []*location
 	hosts   [][]*location
 	uniform bool // all chunkservers share one host, or none do
+
+	keepsReserve bool // see KeepingReserve
 }
 
 // location is a chunkserver in a Topology.
@@ -114,6 +116,7 @@ type location struct {
 	inService bool   // not decommissioned, alive or not
 	available bool   // in service, and not dead
 	free      uint64 // bytes of the largest replica it can take now
+	spare     uint64 // the same without its reserve
 }
 
 // Topology takes a snapshot.
@@ -130,7 +133,7 @@ func (r *Registry) Topology() *Topology {
 		s := &location{position: n.position, id: n.id, inService: !n.leaving}
 		s.available = s.inService && (n.alive || now.Before(n.away) || r.awaits(n, now))
 		if r.takes(n) {
-			s.free = n.room()
+			s.free, s.spare = n.room(), r.spareBytes(n)
 		}
 		t.byID[n.id], t.ordered, t.hosts[n.host] = s, append(t.ordered, s), append(t.hosts[n.host], s)
 	}
@@ -235,7 +238,7 @@ func (t *Topology) Misplaced(nodes []proto.NodeID, rule Rule) bool {
 
 // Relocatable is how many misplaced copies of that size can move now, each to a better place.
 func (t *Topology) Relocatable(nodes []proto.NodeID, rule Rule, bytes uint64) int {
-	return t.shortfall(nodes, rule, func(s *location) bool { return s.free > bytes })
+	return t.shortfall(nodes, rule, func(s *location) bool { return t.fits(s, bytes) })
 }
 
 // shortfall is how many of the copies would be better placed on eligible chunkservers.

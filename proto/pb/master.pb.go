@@ -7179,6 +7179,8 @@ type RepairStatus struct {
 	Streams        uint64                 `protobuf:"varint,7,opt,name=streams,proto3" json:"streams,omitempty"`                                       // copies for each chunkserver at a time
 	Repaired       uint64                 `protobuf:"varint,8,opt,name=repaired,proto3" json:"repaired,omitempty"`                                     // chunks since the master's start
 	Moving         uint64                 `protobuf:"varint,9,opt,name=moving,proto3" json:"moving,omitempty"`                                         // of the waiting ones: those that move, and lack nothing
+	Paused         uint64                 `protobuf:"varint,20,opt,name=paused,proto3" json:"paused,omitempty"`                                        // further chunks, whose copies would take the space kept for writers
+	PauseReason    string                 `protobuf:"bytes,21,opt,name=pause_reason,json=pauseReason,proto3" json:"pause_reason,omitempty"`            // which work, and on which chunkservers
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -7274,6 +7276,20 @@ func (x *RepairStatus) GetMoving() uint64 {
 		return x.Moving
 	}
 	return 0
+}
+
+func (x *RepairStatus) GetPaused() uint64 {
+	if x != nil {
+		return x.Paused
+	}
+	return 0
+}
+
+func (x *RepairStatus) GetPauseReason() string {
+	if x != nil {
+		return x.PauseReason
+	}
+	return ""
 }
 
 type NodeStatus struct {
@@ -9206,7 +9222,7 @@ const file_master_proto_rawDesc = "" +
 	"\awaiting\x18\x03 \x03(\rR\awaiting\"?\n" +
 	"\vRefusedNode\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x16\n" +
-	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x90\x02\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"\xcb\x02\n" +
 	"\fRepairStatus\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\x04R\awaiting\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\x04R\x06active\x12\x1d\n" +
@@ -9217,7 +9233,9 @@ const file_master_proto_rawDesc = "" +
 	"\x05limit\x18\x06 \x01(\x04R\x05limit\x12\x18\n" +
 	"\astreams\x18\a \x01(\x04R\astreams\x12\x1a\n" +
 	"\brepaired\x18\b \x01(\x04R\brepaired\x12\x16\n" +
-	"\x06moving\x18\t \x01(\x04R\x06moving\"\x9b\x04\n" +
+	"\x06moving\x18\t \x01(\x04R\x06moving\x12\x16\n" +
+	"\x06paused\x18\x14 \x01(\x04R\x06paused\x12!\n" +
+	"\fpause_reason\x18\x15 \x01(\tR\vpauseReason\"\x9b\x04\n" +
 	"\n" +
 	"NodeStatus\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +

@@ -44,6 +44,7 @@ var kinds = []*kind{
 	{"kill all chunkservers", 0, 5 * time.Second, nothing, killAllChunkservers},
 	{"kill all servers", 0, 5 * time.Second, nothing, killAllServers},
 	{"fill a disk", 3 * time.Second, 10 * time.Second, ownDisks, fillDisk},
+	{"nearly fill all disks", 2 * time.Second, 8 * time.Second, ownDisks, crowdDisks},
 	{"flip bits", 0, 0, nothing, damageFiles("flip bits in", flip, true)},
 	{"cut files short", 0, 0, nothing, damageFiles("cut short", cutShort, true)},
 	{"remove files", 0, 0, nothing, damageFiles("remove", remove, false)},

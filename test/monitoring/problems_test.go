@@ -13,6 +13,7 @@ var ownAlerts = map[string]string{
 	"missing_chunks":   "ChunksMissing",
 	"log_fault":        "MasterDiskFull",
 	"under_replicated": "UnderReplicated",
+	"repair_paused":    "RepairPaused",
 	"misplaced":        "Misplaced",
 	"corrupt_replicas": "CorruptReplicas",
 	"failed_disks":     "DiskUnhealthy",

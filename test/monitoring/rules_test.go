@@ -16,6 +16,7 @@ var healthy = map[string]string{
 	"up": "1x120", "distrifs_ready": "1x120", "distrifs_certificate_expiry_timestamp_seconds": "1296000x120",
 
 	"distrifs_cluster_chunks_missing": "0x120", "distrifs_cluster_chunks_under_replicated": "0x50 5x9 0x60",
+	"distrifs_cluster_repair_paused":    "0x50 5x9 0x60",
 	"distrifs_cluster_chunks_misplaced": "0x50 5x50 0x20",
 	"distrifs_cluster_writable":         "1x120", "distrifs_cluster_chunkserver_up": "1x120",
 	"distrifs_cluster_size_bytes": "100x120", "distrifs_cluster_free_bytes": "16x120",
@@ -51,6 +52,7 @@ var faults = map[string]struct {
 	"NotWritable":         {"distrifs_cluster_writable", "0x120", 1},
 	"ChunkserverDown":     {"distrifs_cluster_chunkserver_up", "0x120", 1},
 	"UnderReplicated":     {"distrifs_cluster_chunks_under_replicated", "1x120", 1},
+	"RepairPaused":        {"distrifs_cluster_repair_paused", "1x120", 1},
 	"Misplaced":           {"distrifs_cluster_chunks_misplaced", "1x120", 1},
 	"SpaceLow":            {"distrifs_cluster_free_bytes", "14x120", 1},
 	"SpaceFull":           {"distrifs_cluster_free_bytes", "2x120", 2},

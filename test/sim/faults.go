@@ -24,6 +24,7 @@ const (
 	sick   fault = "sick"  // disks fail calls, until the disk is cured and its chunkserver restarted
 
 	remounts     fault = "remount"   // a filesystem shuts down, and is mounted again without a reboot
+	crowds       fault = "crowd"     // all chunkservers are nearly full
 	pauses       fault = "pause"     // a client is unreachable, up to beyond its session timeout
 	fullLogs     fault = "full"      // the master's disk is full
 	staleMasters fault = "stale"     // the master is started from an old copy of its directory
@@ -82,7 +83,7 @@ func (f fault) needsSecurity() bool { return f == conversions || slices.Contains
 
 var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, kills, powers, flips, sick, blackouts,
-	remounts, pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
+	remounts, crowds, pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
 }, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
@@ -236,6 +237,8 @@ func (r *round) happen(f fault) {
 			m.limits.noDescriptors.Add(1)
 			r.after(lasts, func() { m.limits.noDescriptors.Add(-1) })
 		}
+	case crowds:
+		r.episode(f, r.crowdDisks)
 	case pauses:
 		r.episode(f, r.pauseClient)
 	case fullLogs:

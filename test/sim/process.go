@@ -32,6 +32,7 @@ type process struct {
 type limits struct {
 	noDescriptors atomic.Int32  // faults in force that make every open, dial and accept fail
 	ballast       atomic.Uint64 // percent of the disk that other data takes
+	usable        atomic.Uint64 // bytes of a crowded disk that other data leaves; 0: it is not crowded
 
 	mu    sync.Mutex
 	hooks []*diskHook // replaced, never modified
@@ -176,6 +177,9 @@ func (f *processFS) Stat(name string) (info fs.FileInfo, err error) {
 
 func (f *processFS) Usage(dir string) (total, free uint64, err error) {
 	err = f.process.run(func() error { total, free, err = f.disk.Usage(dir); return err })
+	if usable := f.process.limits.usable.Load(); usable > 0 {
+		return crowdedDisk, usable - min(usable, total-free), err
+	}
 	return total, free - min(free, total/100*f.process.limits.ballast.Load()), err
 }
 

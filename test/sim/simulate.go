@@ -81,6 +81,11 @@ func simulate(c *cluster, calls int, faults []fault) error {
 	if err := c.checkPlacement(load, slices.Contains(faults, rebalances) && c.random.IntN(4) == 0); err != nil {
 		return fmt.Errorf("placement: %w", err)
 	}
+	if slices.Contains(faults, crowds) && !slices.Contains(faults, flips) && c.random.IntN(4) == 0 { // a flip can leave a last copy
+		if _, err := c.checkReserve(operator, fork(c.random)); err != nil {
+			return fmt.Errorf("nearly full: %w", err)
+		}
+	}
 	workers[c.random.IntN(mountCount)].lookAtAll()
 	if err := c.archive.finish(c.random, slices.Contains(faults, flips)); err != nil {
 		return err

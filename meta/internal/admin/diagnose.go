@@ -63,7 +63,7 @@ func (f *fsck) addMisplaced(t *registry.Topology, c state.Chunk) {
 	if unlabeled {
 		remedy = labelRemedy
 	}
-	if f.cfg.Repair.Active(c.ID) || f.cfg.Repair.CanRelocate(t, f.tree, c) {
+	if f.cfg.Repair.Active(c.ID) || f.cfg.Repair.CanRelocate(t.KeepingReserve(), f.tree, c) {
 		remedy = "it is being moved to another " + strings.TrimPrefix(target, "other ") + "; nothing is lost"
 	}
 	f.add(c, pb.FsckKind_FSCK_MISPLACED, fmt.Sprintf("%s (%s)", problem, strings.Join(addresses, ", ")), remedy)
@@ -106,6 +106,8 @@ func (f *fsck) repairRemedy(h health.Chain) string {
 		return "repair does not overwrite the newer replicas, which may hold later writes: " + seeSalvaging
 	case f.waitsForSpace(c, p):
 		return "no chunkserver has space to repair it: delete files or add chunkservers; nothing is lost"
+	case f.cfg.Repair.IsPaused(f.tree, c):
+		return "repair is paused to leave the last space to writers: delete files or add chunkservers; nothing is lost"
 	case p.Needed():
 		return "it is being repaired; nothing is lost"
 	}

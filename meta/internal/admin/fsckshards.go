@@ -32,7 +32,7 @@ func (f *fsck) checkCoded(t *registry.Topology, c state.Chunk) (known bool) {
 	case active:
 	case verdict == repair.Degraded && h.Margin() < 0:
 		f.add(c, pb.FsckKind_FSCK_UNDER_REPLICATED, good, "it cannot be read until the doubted shards have matched their checksums; they are being verified")
-	case verdict == repair.Degraded && f.cfg.Coding.CanRepair(t, h):
+	case verdict == repair.Degraded && (f.cfg.Coding.CanRepair(t.KeepingReserve(), h) || h.Margin() == 0 && f.cfg.Coding.CanRepair(t, h)):
 		f.add(c, pb.FsckKind_FSCK_UNDER_REPLICATED, good, "it is being repaired; nothing is lost")
 	case verdict == repair.Degraded:
 		f.add(c, pb.FsckKind_FSCK_UNDER_REPLICATED, good, "add chunkservers or space, or bring back those that are down; nothing is lost")
@@ -89,7 +89,7 @@ func (f *fsck) addMisplacedShards(t *registry.Topology, h health.Shards, verdict
 	case t.Spread(holders) == len(holders):
 		problem = fmt.Sprintf("more than %d shards share a rack", c.Coding.Parity)
 	}
-	if t.Relocatable(holders, coding.Rule(c), coding.ShardBytes(c)) > 0 {
+	if t.KeepingReserve().Relocatable(holders, coding.Rule(c), coding.ShardBytes(c)) > 0 {
 		remedy = "they are being moved; nothing is lost"
 	}
 	f.add(c, pb.FsckKind_FSCK_MISPLACED, fmt.Sprintf("%s (chunkservers %v)", problem, named), remedy)

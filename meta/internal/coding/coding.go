@@ -90,13 +90,17 @@ type Request struct {
 	Busy  func(proto.NodeID) bool // the chunkserver has no free stream
 	From  proto.NodeID            // if not 0, rebalancing moves a shard from this chunkserver
 	To    []proto.NodeID          // to one of these
+
+	UsesReserve bool // one shard may be rebuilt in space that is kept for writers
 }
 
 // Job is work on one chunk. It takes the locks that it needs. The zero Job means that there is none.
 type Job struct {
 	Run     func(context.Context) (succeeded bool)
 	Nodes   []proto.NodeID // each gives one of its streams
-	Blocked bool           // there is work, but its chunkservers are busy
+	Targets []proto.NodeID // each may get Bytes more data
+	Bytes   uint64
+	Blocked bool // there is work, but its chunkservers are busy
 }
 
 // Plan returns the job that a scan found necessary, if it still is.
@@ -112,6 +116,12 @@ func (m *Manager) Plan(c state.Chunk, req Request) Job {
 		return m.planMove(c, req)
 	}
 	return m.planRepair(c, req)
+}
+
+// storing declares the space that a job takes.
+func (j Job) storing(targets []proto.NodeID, bytes uint64) Job {
+	j.Targets, j.Bytes = targets, bytes
+	return j
 }
 
 // job delays the next attempt after a failure.

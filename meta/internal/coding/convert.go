@@ -55,7 +55,7 @@ func (m *Manager) planEncode(c state.Chunk, req Request) Job {
 			return errChanged
 		}
 		return err
-	})
+	}).storing(targets, req.Bytes/uint64(c.Policy.Data))
 }
 
 // hasChanged reports whether a chunk has been freed, unsealed or given another chain.
@@ -176,7 +176,7 @@ func (m *Manager) planDecode(c state.Chunk, req Request) Job {
 			return errChanged
 		}
 		return m.decode(ctx, c, targets, req.Rate)
-	})
+	}).storing(targets, c.Coding.Length)
 }
 
 func (m *Manager) decode(ctx context.Context, c state.Chunk, targets []proto.NodeID, rate uint64) error {

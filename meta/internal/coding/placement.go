@@ -58,17 +58,19 @@ func (m *Manager) mayStay(h health.Shards, i int) bool {
 
 // hasTarget reports whether placeShard can succeed once chunkservers are free.
 func (m *Manager) hasTarget(t *registry.Topology, h health.Shards, i int) bool {
-	return m.mayStay(h, i) || t.FitsShard(h.Others(i), Rule(h.Chunk), ShardBytes(h.Chunk))
+	inPlace := m.mayStay(h, i) && (!t.KeepsReserve() || h.Members[i].Holds.Reusable())
+	return inPlace || t.FitsShard(h.Others(i), Rule(h.Chunk), ShardBytes(h.Chunk))
 }
 
 // placeShard chooses where a shard goes while the others are on holders. It returns 0 if there is
 // no place now.
 func (m *Manager) placeShard(h health.Shards, holders []proto.NodeID, i int, req Request) proto.NodeID {
-	if m.mayStay(h, i) {
+	id, bytes := h.Chunk.Coding.Shards[i].ID, ShardBytes(h.Chunk)
+	if m.mayStay(h, i) && (req.UsesReserve || m.cfg.Nodes.Affords(holders[i], id, bytes)) {
 		return holders[i]
 	}
 	targets := m.cfg.Nodes.PlaceCopies(registry.Copies{
-		Rule: Rule(h.Chunk), Chunk: h.Chunk.Coding.Shards[i].ID, Bytes: ShardBytes(h.Chunk), Want: 1,
+		Rule: Rule(h.Chunk), Chunk: id, Bytes: bytes, Want: 1, UsesReserve: req.UsesReserve,
 		Keep: slices.Delete(slices.Clone(holders), i, i+1), Busy: req.Busy, CanWait: req.Task == Move,
 		Allowed: func(node proto.NodeID) bool {
 			return node != holders[i] && (req.From == 0 || slices.Contains(req.To, node))

@@ -56,6 +56,7 @@ func (m *Manager) planRepair(c state.Chunk, req Request) Job {
 			continue
 		}
 		holders[i], steps, nodes = target, append(steps, step{i, target}), append(nodes, target)
+		req.UsesReserve = false
 	}
 	if len(steps) == 0 {
 		return Job{Blocked: blocked}
@@ -64,7 +65,7 @@ func (m *Manager) planRepair(c state.Chunk, req Request) Job {
 		errs := make([]error, len(steps))
 		syncx.Each(steps, len(steps), func(i int, s step) { errs[i] = m.putShard(ctx, c, s, req.Rate) })
 		return errors.Join(errs...)
-	})
+	}).storing(nodes, ShardBytes(c))
 }
 
 func (m *Manager) planMove(c state.Chunk, req Request) Job {
@@ -85,7 +86,7 @@ func (m *Manager) planMove(c state.Chunk, req Request) Job {
 	}
 	return m.job(c, "move of a shard", &m.changes, []proto.NodeID{holders[i], target}, func(ctx context.Context) error {
 		return m.putShard(ctx, c, step{i, target}, req.Rate)
-	})
+	}).storing([]proto.NodeID{target}, ShardBytes(c))
 }
 
 // putShard logs the target only when it has the shard. The new version clears an accusation, keeps

@@ -188,3 +188,11 @@ func (s *Sender) DeleteQuarantined(ctx context.Context, node proto.NodeID) error
 	_, err := s.send(ctx, s.CopyTimeout, node, 0, &pb.NodeCommand{Command: command})
 	return err
 }
+
+// BalanceDisks has a node move replicas between its disks for some seconds. Busy: there may be more
+// to move.
+func (s *Sender) BalanceDisks(ctx context.Context, node proto.NodeID, rate uint64) error {
+	command := &pb.NodeCommand_BalanceDisks{BalanceDisks: &pb.BalanceDisks{Rate: rate}}
+	_, err := s.send(ctx, s.copyTimeout(rate), node, 0, &pb.NodeCommand{Command: command})
+	return err
+}

@@ -48,6 +48,7 @@ type Cluster struct {
 type server struct {
 	stream   *registry.Stream
 	sequence uint64
+	disks    []*pb.DiskStatus
 	replicas map[uint64]*pb.ReplicaState
 }
 
@@ -82,7 +83,7 @@ func (c *Cluster) connect(info state.NodeInfo) {
 	c.must(err)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.servers[node] = &server{stream: stream, replicas: map[uint64]*pb.ReplicaState{}}
+	c.servers[node] = &server{stream: stream, disks: disks, replicas: map[uint64]*pb.ReplicaState{}}
 	c.Tasks.Go(func(ctx context.Context) {
 		task.Every(ctx, time.Second/2, nil, func() { c.beat(node, func(*server, *pb.HeartbeatRequest) {}) })
 	})
@@ -110,7 +111,7 @@ func (c *Cluster) beat(node proto.NodeID, fill func(*server, *pb.HeartbeatReques
 	defer c.mu.Unlock()
 	s := c.servers[node]
 	s.sequence++
-	req := &pb.HeartbeatRequest{Node: uint32(node), Incarnation: 1, Sequence: s.sequence, Disks: disks}
+	req := &pb.HeartbeatRequest{Node: uint32(node), Incarnation: 1, Sequence: s.sequence, Disks: s.disks}
 	fill(s, req)
 	c.Store.Read(func(st *state.State) { c.Nodes.Heartbeat(s.stream, req, st) })
 }
@@ -160,6 +161,11 @@ func (c *Cluster) Put(node proto.NodeID, id proto.ChunkID, replica *pb.ReplicaSt
 	c.beat(node, func(s *server, req *pb.HeartbeatRequest) {
 		s.replicas[replica.Chunk], req.Changed = replica, []*pb.ReplicaState{replica}
 	})
+}
+
+// SetDisks changes what a chunkserver reports of its disks.
+func (c *Cluster) SetDisks(node proto.NodeID, disks ...*pb.DiskStatus) {
+	c.beat(node, func(s *server, req *pb.HeartbeatRequest) { s.disks, req.Disks = disks, disks })
 }
 
 // Replica returns what a chunkserver holds of a chunk, or nil.

@@ -28,17 +28,21 @@ func (sc *scan) examineCoding(st *state.State, c state.Chunk) (it item, ok bool)
 	if c.Coded() && need.Task != coding.Decode {
 		it.bytes = coding.ShardBytes(c)
 	}
+	if len(sc.atReserve) > 0 && sc.coding.NeedsReserve(c, need.Task, sc.Length(st, c)) {
+		return it, sc.admit(&it, need.Task == coding.Rebuild && need.Margin == 0)
+	}
 	return it, need.Task != coding.None
 }
 
 func (s *Scheduler) codingJob(c state.Chunk, it item) job {
 	j := s.cfg.Coding.Plan(c, coding.Request{
 		Task: it.task, Bytes: it.bytes, Rate: s.copyRate(false), Busy: s.queue.isBusy, From: it.from, To: it.to,
+		UsesReserve: it.usesReserve,
 	})
 	if j.Run == nil {
 		return job{blocked: j.Blocked}
 	}
-	return job{nodes: j.Nodes, unlocked: true, run: func(ctx context.Context) (copies int) {
+	return job{nodes: j.Nodes, targets: j.Targets, bytes: j.Bytes, unlocked: true, run: func(ctx context.Context) (copies int) {
 		if j.Run(ctx) {
 			return 1
 		}
@@ -98,8 +102,9 @@ func (s *Scheduler) Converted() (encoded, decoded uint64) { return s.cfg.Coding.
 // shardToBalance returns the move of a coded chunk's shard that would help a rebalancing. Its size
 // is 0 if there is none.
 func shardToBalance(t *registry.Topology, c state.Chunk, b imbalance) item {
-	if !b.canMove(t, c.Coding.Nodes(), coding.Rule(c)) {
+	to := b.targets(t, c.Coding.Nodes(), coding.Rule(c))
+	if len(to) == 0 {
 		return item{}
 	}
-	return item{chunk: c.ID, task: coding.Move, bytes: coding.ShardBytes(c), from: b.from, to: b.to}
+	return item{chunk: c.ID, task: coding.Move, bytes: coding.ShardBytes(c), from: b.from, to: to}
 }

@@ -18,8 +18,10 @@ import (
 type job struct {
 	run      func(ctx context.Context) (copies int)
 	nodes    []proto.NodeID // each gives one of its streams
-	unlocked bool           // it runs without the chunk's lock
-	blocked  bool           // there is work, but its chunkservers are busy
+	targets  []proto.NodeID // each may get bytes more data
+	bytes    uint64
+	unlocked bool // it runs without the chunk's lock
+	blocked  bool // there is work, but its chunkservers are busy
 }
 
 // dispatch starts jobs from the queue while chunkservers have free streams.
@@ -64,8 +66,10 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 	}
 	s.queue.begin(it, j.nodes)
 	began := s.cfg.Now()
+	endCharge := s.cfg.Nodes.Charge(j.targets, j.bytes)
 	jobs.Go(func() {
 		copies := j.run(ctx)
+		endCharge()
 		if !j.unlocked {
 			unlock()
 		}
@@ -101,10 +105,13 @@ func (s *Scheduler) repairJob(c state.Chunk, it item) job {
 	if len(targets) == 0 || s.queue.isBusy(sources[0]) {
 		return job{blocked: true}
 	}
+	if j, ok := s.measureJob(c, it, targets); ok {
+		return j
+	}
 	if j, ok := s.precopyJob(c, it, sources, targets); ok {
 		return j
 	}
-	return job{nodes: slices.Concat(sources[:1], targets), run: func(ctx context.Context) int {
+	return job{nodes: slices.Concat(sources[:1], targets), targets: targets, bytes: it.bytes, run: func(ctx context.Context) int {
 		targets := s.withoutNewer(c, targets)
 		members := slices.Concat(p.Keep, targets)
 		if len(targets) == 0 || len(members) < min(int(c.Policy.MinReplicas), len(c.Chain)) || !s.cfg.Chains.VerifySoleSource(ctx, c, sources) {
@@ -121,7 +128,7 @@ func (s *Scheduler) moveJob(c state.Chunk, it item) job {
 	}
 	topology, p := s.cfg.Nodes.Topology(), s.planLeaving(c, it.from)
 	if it.relocate {
-		p = s.planRelocation(topology, c, it.bytes)
+		p = s.planRelocation(topology.KeepingReserve(), c, it.bytes)
 	}
 	if !p.Needed() || s.cfg.InSafeMode() {
 		return job{}
@@ -139,6 +146,9 @@ func (s *Scheduler) moveJob(c state.Chunk, it item) job {
 	if !permitsMove(topology, rule(c), it, p, targets) {
 		return job{}
 	}
+	if j, ok := s.measureJob(c, it, targets); ok {
+		return j
+	}
 	nodes := slices.Concat(sources[:1], targets)
 	if j, ok := s.precopyJob(c, it, sources, targets); ok { // only relocations are ever hot
 		// It counts as a failure until the move is done, so that a bad target is tried rarely.
@@ -146,7 +156,7 @@ func (s *Scheduler) moveJob(c state.Chunk, it item) job {
 		j.nodes = nodes
 		return j
 	}
-	return job{nodes: nodes, run: func(ctx context.Context) int {
+	return job{nodes: nodes, targets: targets, bytes: it.bytes, run: func(ctx context.Context) int {
 		copies := s.move(ctx, c, it, p, targets)
 		if it.relocate {
 			s.relocations.Record(c.ID, copies == len(targets), s.cfg.Now())
@@ -173,7 +183,7 @@ func (s *Scheduler) precopyJob(c state.Chunk, it item, sources, targets []proto.
 	empty := health.Filter(health.Without(targets, c.Chain...), func(node proto.NodeID) bool {
 		return s.cfg.Nodes.Holds(node, c).Version == 0
 	})
-	return job{nodes: slices.Concat(sources[:1], empty), unlocked: true, run: func(ctx context.Context) int {
+	return job{nodes: slices.Concat(sources[:1], empty), targets: empty, bytes: it.bytes, unlocked: true, run: func(ctx context.Context) int {
 		failed := s.cfg.Commands.Precopy(ctx, empty, c, sources, s.copyRate(false))
 		s.cfg.Log.Debug("chunk pre-copied", "chunk", c.ID, "version", c.Version, "to", empty, "failed", failed)
 		syncx.Notify(s.cfg.Wake)
@@ -241,12 +251,20 @@ func (s *Scheduler) copyRate(writersWait bool) uint64 {
 
 // place chooses the targets of a copy, preferring members without a replica.
 func (s *Scheduler) place(c state.Chunk, it item, keep, refill []proto.NodeID, want int) []proto.NodeID {
-	return s.cfg.Nodes.PlaceCopies(registry.Copies{
+	if it.usesReserve { // for no more than the shortest chain that has a second copy
+		want = min(want, max(1, int(c.Policy.MinReplicas)-len(keep)))
+	}
+	return s.cfg.Nodes.PlaceCopies(s.copies(c, it, keep, refill, want))
+}
+
+func (s *Scheduler) copies(c state.Chunk, it item, keep, refill []proto.NodeID, want int) registry.Copies {
+	return registry.Copies{
 		Rule: rule(c), Chunk: c.ID, Bytes: it.bytes, Want: want, Keep: keep, Prefer: refill, Busy: s.queue.isBusy, CanWait: it.leaving,
 		Allowed: func(node proto.NodeID) bool {
 			return slices.Contains(refill, node) || !slices.Contains(c.Chain, node) && (it.from == 0 || slices.Contains(it.to, node))
 		},
-	})
+		UsesReserve: it.usesReserve,
+	}
 }
 
 // withoutNewer drops the targets whose replica is newer than the log: it may hold later writes.

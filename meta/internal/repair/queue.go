@@ -20,6 +20,8 @@ type item struct {
 	hot   bool   // it is being written, so writers wait for the copy
 	short bool   // it has lost nothing, but its policy wants more replicas
 
+	usesReserve bool // it is down to its last copy, and only the reserves have space
+
 	task coding.Task // if not None, package coding plans the job
 
 	leaving     bool           // some members must give it up
@@ -55,6 +57,8 @@ type backlog struct {
 	chunks, moves, bytes uint64
 	toMove               map[proto.NodeID]uint64 // chunks that have to leave each chunkserver
 	census               *Census                 // nil before the first scan
+	paused               pausedWork              // not among the above
+	pauseReason          string
 }
 
 func (b *backlog) add(it item) {
@@ -175,6 +179,7 @@ func (q *queue) status(now time.Time, limit uint64) *pb.RepairStatus {
 	st := &pb.RepairStatus{
 		Waiting: q.backlog.chunks, Moving: q.backlog.moves, Active: uint64(len(q.active)), Repaired: q.repaired,
 		BytesLeft: q.backlog.bytes, BytesPerSecond: q.meter.rate(now), Limit: limit, Streams: uint64(q.streams),
+		Paused: q.backlog.paused.chunks, PauseReason: q.backlog.pauseReason,
 	}
 	for _, it := range q.active {
 		st.BytesLeft += it.bytes

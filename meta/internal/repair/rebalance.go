@@ -11,13 +11,15 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Rebalancing moves replicas from the fullest chunkserver to those below the mean, and ends when
-// all are within the tolerance. A batch is half of the excess. To avoid oscillation, the next batch
-// waits until the old replicas are deleted and heartbeats have reported the result. Hot and
-// under-replicated chunks are waited for, but only while something is still being copied.
+// Rebalancing moves replicas from the fullest chunkserver to those that are emptier than the
+// cluster as a whole, and ends when all are within the tolerance of that. A batch is half of the
+// excess, shared out by what each target lacks. To avoid oscillation, the next batch waits until the
+// old replicas are deleted and heartbeats have reported the result. Hot and under-replicated chunks
+// are waited for, but only while something is still being copied.
 const (
-	tolerance    = 0.05    // of a chunkserver's capacity
+	tolerance    = proto.BalanceTolerance
 	maxBatch     = 1 << 10 // chunks
+	maxTargets   = 16      // that are considered for one chunk, the emptiest first
 	stalledAfter = time.Minute
 )
 
@@ -25,7 +27,8 @@ const (
 type imbalance struct {
 	from   proto.NodeID
 	excess uint64 // bytes to move
-	to     []proto.NodeID
+	to     []registry.Use
+	share  float64 // of from that is used
 }
 
 // findImbalance returns false if the chunkservers are balanced.
@@ -33,10 +36,11 @@ func findImbalance(uses []registry.Use) (b imbalance, ok bool) {
 	if len(uses) < 2 {
 		return imbalance{}, false
 	}
-	var mean float64
+	var all registry.Use
 	for _, use := range uses {
-		mean += use.Share() / float64(len(uses))
+		all.Total, all.Used = all.Total+use.Total, all.Used+use.Used
 	}
+	mean := all.Share()
 	fullest, emptiest := uses[0], uses[0].Share()
 	for _, use := range uses {
 		if use.Share() >= fullest.Share() {
@@ -44,13 +48,14 @@ func findImbalance(uses []registry.Use) (b imbalance, ok bool) {
 		}
 		emptiest = min(emptiest, use.Share())
 		if use.Share() < mean {
-			b.to = append(b.to, use.Node)
+			b.to = append(b.to, use)
 		}
 	}
 	if fullest.Share()-mean <= tolerance && mean-emptiest <= tolerance {
 		return imbalance{}, false
 	}
-	b.from, b.excess = fullest.Node, uint64((fullest.Share()-mean)*float64(fullest.Total)/2)
+	slices.SortStableFunc(b.to, func(a, b registry.Use) int { return cmp.Compare(a.Share(), b.Share()) })
+	b.from, b.share, b.excess = fullest.Node, fullest.Share(), uint64((fullest.Share()-mean)*float64(fullest.Total)/2)
 	return b, true
 }
 
@@ -60,6 +65,7 @@ type rebalancer struct {
 	repaired     uint64         // the queue's count at the last scan
 	lastProgress time.Time      // when that count changed, or rebalancing began
 	pinned       []proto.NodeID // nothing can move from these; the others are still balanced
+	paused       []item         // the next batch, which would take reserves
 }
 
 // rebalanceBatch returns the rest of the current batch, or the next one if it is due.
@@ -68,13 +74,17 @@ func (s *Scheduler) rebalanceBatch(ctx context.Context) []item {
 	s.cfg.Store.Read(func(st *state.State) { on = st.Rebalancing() })
 	if !on {
 		*r = rebalancer{}
+		s.disks.reconsider(true)
 		return nil
 	}
 	now := s.cfg.Now()
 	reported := now.Add(2*s.cfg.Quiet + 2*s.cfg.Heartbeat)
 	repaired, waiting, active := s.queue.snapshot()
 	moving := active > 0 || r.repaired != repaired
-	if r.lastProgress.IsZero() || r.repaired != repaired || s.cfg.InSafeMode() {
+	if moving {
+		s.disks.reconsider(false)
+	}
+	if r.lastProgress.IsZero() || r.repaired != repaired || len(r.paused) > 0 || s.cfg.InSafeMode() {
 		r.repaired, r.lastProgress = repaired, now
 	}
 	switch {
@@ -90,6 +100,7 @@ func (s *Scheduler) rebalanceBatch(ctx context.Context) []item {
 	case now.Before(r.nextBatch):
 		return nil
 	}
+	r.paused = nil
 	uses := slices.DeleteFunc(s.cfg.Nodes.Uses(), func(use registry.Use) bool { return slices.Contains(r.pinned, use.Node) })
 	b, ok := findImbalance(uses)
 	if !ok {
@@ -97,12 +108,16 @@ func (s *Scheduler) rebalanceBatch(ctx context.Context) []item {
 		if len(r.pinned) > 0 {
 			why = "no further chunk can be moved"
 		}
+		r.lastProgress = now
 		s.endRebalance(why)
-		*r = rebalancer{}
 		return nil
 	}
-	batch, more := s.movable(ctx, b)
-	if len(batch) == 0 && !more {
+	candidates, more := s.movable(ctx, b)
+	batch := b.assign(candidates, true)
+	if len(batch) == 0 {
+		r.paused = b.assign(candidates, false)
+	}
+	if len(batch)+len(r.paused) == 0 && !more {
 		r.pinned, r.lastProgress = append(r.pinned, b.from), now
 		return nil
 	}
@@ -110,16 +125,22 @@ func (s *Scheduler) rebalanceBatch(ctx context.Context) []item {
 	return batch
 }
 
+// endRebalance waits for the chunkservers that still even out their disks.
 func (s *Scheduler) endRebalance(why string) {
+	if _, pending := s.disks.due(s.cfg.Nodes.UnevenDisks()); pending {
+		return
+	}
 	if _, err := s.cfg.Store.Propose(&state.Operate{Move: state.Rebalance}); err != nil {
 		s.cfg.Log.Warn("cannot log the end of rebalancing", "error", err)
 		return
 	}
+	s.rebalance = rebalancer{}
+	s.disks.reconsider(true)
 	s.cfg.Log.Info("rebalancing has ended", "why", why)
 }
 
-// movable chooses a batch, largest chunks first so that few have to move. more reports that other
-// chunks may become movable later.
+// movable lists the candidates for a batch, largest chunks first so that few have to move. more
+// reports that other chunks may become movable later.
 func (s *Scheduler) movable(ctx context.Context, b imbalance) (batch []item, more bool) {
 	topology := s.cfg.Nodes.Topology()
 	s.cfg.Store.EachChunk(ctx, func(st *state.State, c state.Chunk) bool {
@@ -141,36 +162,60 @@ func (s *Scheduler) movable(ctx context.Context, b imbalance) (batch []item, mor
 		}
 		return true
 	})
-	batch = largest(batch)
-	left := b.excess
-	for i, it := range batch {
-		if i > 0 && it.bytes > left {
-			return batch[:i], more
+	return largest(batch), more
+}
+
+// assign makes a batch of candidates. It gives each the target that is then the emptiest for its
+// size, provided that this stays emptier than the source was.
+func (b imbalance) assign(candidates []item, keepReserve bool) (batch []item) {
+	targets, left := slices.Clone(b.to), b.excess
+	for _, it := range candidates {
+		if len(batch) > 0 && it.bytes > left {
+			break
 		}
-		left -= min(left, it.bytes)
+		var best *registry.Use
+		lowest := b.share
+		for i, use := range targets {
+			use.Used += it.bytes
+			if use.Share() < lowest && (!keepReserve || use.Spare > it.bytes) && slices.Contains(it.to, use.Node) {
+				best, lowest = &targets[i], use.Share()
+			}
+		}
+		if best == nil {
+			continue
+		}
+		best.Used, best.Spare = best.Used+it.bytes, best.Spare-min(best.Spare, it.bytes)
+		it.to = []proto.NodeID{best.Node}
+		batch, left = append(batch, it), left-min(left, it.bytes)
 	}
-	return batch, more
+	return batch
 }
 
 // replicaToBalance is shardToBalance for a chunk with a chain.
 func (s *Scheduler) replicaToBalance(topology *registry.Topology, st *state.State, c state.Chunk, b imbalance) item {
-	if !c.Committed || !b.canMove(topology, c.Chain, rule(c)) {
+	to := b.targets(topology, c.Chain, rule(c))
+	if !c.Committed || len(to) == 0 {
 		return item{}
 	}
-	return item{chunk: c.ID, good: replicas(c), bytes: s.Length(st, c), from: b.from, to: b.to}
+	return item{chunk: c.ID, good: replicas(c), bytes: s.Length(st, c), from: b.from, to: to}
 }
 
-// canMove reports whether the copy on b.from can go to one of b.to and still follow the rule.
-func (b imbalance) canMove(t *registry.Topology, holders []proto.NodeID, rule registry.Rule) bool {
+// targets lists those of b.to that the copy on b.from can go to and still follow the rule.
+func (b imbalance) targets(t *registry.Topology, holders []proto.NodeID, rule registry.Rule) (nodes []proto.NodeID) {
 	at := slices.Index(holders, b.from)
 	if at < 0 {
-		return false
+		return nil
 	}
 	after := slices.Clone(holders)
-	return slices.ContainsFunc(b.to, func(node proto.NodeID) bool {
-		after[at] = node
-		return !slices.Contains(holders, node) && t.Labeled(after[at:at+1], rule) && t.Preserves(holders, after, rule)
-	})
+	for _, use := range b.to {
+		after[at] = use.Node
+		if !slices.Contains(holders, use.Node) && t.Labeled(after[at:at+1], rule) && t.Preserves(holders, after, rule) {
+			if nodes = append(nodes, use.Node); len(nodes) == maxTargets {
+				break
+			}
+		}
+	}
+	return nodes
 }
 
 func largest(items []item) []item {

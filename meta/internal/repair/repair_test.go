@@ -119,7 +119,9 @@ func TestRebalanceMovesFewChunks(t *testing.T) {
 		}
 		s := newScheduler(c, never)
 		for excess, want := range map[uint64]int{4 << 20: 4, 5<<20 - 1: 4, 1 << 19: 1} {
-			batch, _ := s.movable(t.Context(), imbalance{from: 1, excess: excess, to: []proto.NodeID{2, 3, 4}})
+			b := imbalance{from: 1, share: 1, excess: excess, to: c.Nodes.Uses()[1:]}
+			candidates, _ := s.movable(t.Context(), b)
+			batch := b.assign(candidates, true)
 			if len(batch) != want || slices.ContainsFunc(batch, func(it item) bool { return it.bytes != 1<<20 }) {
 				t.Errorf("for %d bytes: %v", excess, batch)
 			}

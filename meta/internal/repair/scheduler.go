@@ -58,15 +58,17 @@ type Scheduler struct {
 	chunkSize   uint64
 	queue       *queue
 	relocations chain.Backoffs
+	disks       *diskBalancer
 
 	// These belong to the goroutine of Run.
-	hot       hotChunks
-	rebalance rebalancer
+	hot        hotChunks
+	rebalance  rebalancer
+	lastPaused time.Time // when a scan last paused work; zero: it has resumed
 }
 
 // New returns a Scheduler that does nothing until Run is called.
 func New(cfg Config) *Scheduler {
-	return &Scheduler{cfg: cfg, chunkSize: cfg.Store.Config().ChunkSize, queue: newQueue(cfg.Streams)}
+	return &Scheduler{cfg: cfg, chunkSize: cfg.Store.Config().ChunkSize, queue: newQueue(cfg.Streams), disks: newDiskBalancer()}
 }
 
 func replicas(c state.Chunk) int { return int(c.Policy.Replicas) }
@@ -97,6 +99,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 		}
 		if began := s.cfg.Now(); scanDue && !began.Before(restUntil) {
 			s.Scan(ctx)
+			s.balanceDisks(ctx, &jobs)
 			ended := s.cfg.Now()
 			scanDue, restUntil = false, ended.Add(restFactor*ended.Sub(began))
 		}
@@ -112,7 +115,11 @@ func (s *Scheduler) Scan(ctx context.Context) {
 		items = append(items, it)
 		total.add(it)
 	}
+	for _, it := range s.rebalance.paused {
+		total.paused.add(it)
+	}
 	if ctx.Err() == nil { // a partial scan would show a decommissioned chunkserver as empty
+		total.pauseReason = s.explainPause(total.paused)
 		s.queue.replace(items, total)
 	}
 }
@@ -136,6 +143,7 @@ type scan struct {
 	coding     *coding.Scan
 	mayCopy    bool // safe mode is over
 	anyLeaving bool
+	atReserve  []proto.NodeID // a whole chunk would take their reserve
 	patches    int
 	reserved   []proto.InodeID // reserved inodes whose chunks are badly placed
 	total      backlog
@@ -147,6 +155,7 @@ func (s *Scheduler) findWork(ctx context.Context) ([]item, backlog) {
 		Scheduler: s, mayCopy: !s.cfg.InSafeMode(), anyLeaving: s.cfg.Nodes.Leaving(), topology: s.cfg.Nodes.Topology(),
 		total: backlog{toMove: map[proto.NodeID]uint64{}, census: new(Census)},
 	}
+	sc.atReserve = sc.topology.AtReserve(s.chunkSize)
 	sc.coding = s.cfg.Coding.BeginScan(sc.topology, sc.mayCopy)
 	defer sc.coding.Finish()
 	s.hot.beginScan(s.cfg.Now(), hotPeriods*s.cfg.Quiet)
@@ -223,8 +232,9 @@ func (sc *scan) examine(st *state.State, c state.Chunk) (it item, ok bool) {
 		return it, false
 	}
 	copies := true
+	var p health.RepairPlan
 	if !it.isMove() {
-		p := sc.Plan(c)
+		p = sc.Plan(c)
 		if len(p.Patch) > 0 {
 			sc.patches++
 		}
@@ -233,11 +243,13 @@ func (sc *scan) examine(st *state.State, c state.Chunk) (it item, ok bool) {
 		}
 		copies = len(p.Resync)+len(p.Patch) == 0
 	}
+	if it.bytes = sc.Length(st, c); sc.mayCopy && !sc.admitCopies(&it, c, p) {
+		return it, false
+	}
 	it.hot = nodes.Recent(c.ID)
 	if copies && (!sc.mayCopy || it.hot && (it.leaving || sc.hot.postpone(c.ID))) {
 		return it, false
 	}
-	it.bytes = sc.Length(st, c)
 	return it, true
 }
 

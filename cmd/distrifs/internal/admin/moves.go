@@ -97,11 +97,11 @@ distrifs maintenance 4 off`,
 func RebalanceCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "rebalance",
-		Short: "Even out disk usage across chunkservers",
-		Long: `Move chunks from fuller to emptier chunkservers until each is within 5% of the mean usage.
-Rebalancing runs in the background, has lower priority than repair and shares its rate
-limit. New chunks are placed by free space anyway; use this command to move existing data
-after adding chunkservers.`,
+		Short: "Even out disk usage across chunkservers and their disks",
+		Long: `Move chunks from fuller to emptier chunkservers until each is within 5% of the cluster's usage,
+and likewise between the disks of each chunkserver. Rebalancing runs in the background, has lower
+priority than repair and shares its rate limit. New chunks are placed by free space anyway; use
+this command to move existing data after adding chunkservers or disks.`,
 		Example: `distrifs rebalance
 distrifs rebalance --cancel`,
 	}
