@@ -29,7 +29,7 @@
 //  4. A replica's bytes at and after its length are zero.
 //  5. A replica's version only grows (L3), and is durable before it is confirmed.
 //  6. A file gets the name chunk-<uuid> when it is complete, and loses it only at the master's
-//     command (G10, L2). A damaged file stays and is reported.
+//     command (G10, L2), or to a durable copy on another disk. A damaged file stays and is reported.
 //  7. Epochs and incarnations only grow, and are durable before they are used. If no superblock can
 //     be written, the server uses the previous incarnation and takes no data.
 //  8. A write-back error reaches every later sync of its replica.

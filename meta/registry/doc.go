@@ -30,6 +30,7 @@
 //   - A chunkserver is placed upon, and given orders, only while its stream stands.
 //   - Every new replica or shard goes where its Rule is best followed, among the chunkservers that
 //     can take it, and never to one without the rule's label. Topology judges by the same Rule.
+//   - A background copy leaves its target the reserve for writers, unless it asks to use it.
 //
 // # Time
 //

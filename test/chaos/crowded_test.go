@@ -6,7 +6,9 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 
+	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
@@ -36,9 +38,9 @@ func crowdDisks(s *stage, f fault) {
 	for _, m := range s.c.Mounts[:2] {
 		s.c.Shell(s.dir, "sync "+m.Path)
 	}
-	s.until("nothing is being copied", s.atRest(false))
+	s.until("nothing is being copied", s.repairIs(func(r *pb.RepairStatus) bool { return r.Active+r.Waiting == 0 }))
 	for _, p := range s.c.Chunkservers {
-		if err := os.WriteFile(filler(p), make([]byte, max(0, s.freeBytes(p)-reserveBytes-2*chunkSize)), 0o600); err != nil {
+		if err := os.WriteFile(filler(p), make([]byte, max(0, s.freeBytes(p)-reserveBytes-3*chunkSize/2)), 0o600); err != nil {
 			s.t.Fatal(err)
 		}
 	}
@@ -51,8 +53,9 @@ func crowdDisks(s *stage, f fault) {
 		}
 		return err
 	})
+	s.halts = append(s.halts, time.Now())
 	victim.Kill()
-	s.until("repair has paused", s.atRest(true))
+	s.until("repair has paused", s.repairIs(func(r *pb.RepairStatus) bool { return r.Paused > 0 }))
 	s.hold(f.hold)
 	for _, p := range s.c.Chunkservers {
 		if free := s.freeBytes(p); free < reserveBytes-bookkeeping {
@@ -72,11 +75,11 @@ func crowdDisks(s *stage, f fault) {
 	s.launch(victim)
 }
 
-// atRest returns a probe that is nil when no copy is running or queued, and some are paused or not.
-func (s *stage) atRest(paused bool) func() error {
+// repairIs returns a probe that is nil when the status of repair is as wanted.
+func (s *stage) repairIs(wanted func(*pb.RepairStatus) bool) func() error {
 	return func() error {
 		reply, err := s.c.Status()
-		if r := reply.GetRepair(); err == nil && (r.Active+r.Waiting > 0 || paused != (r.Paused > 0)) {
+		if r := reply.GetRepair(); err == nil && !wanted(r) {
 			return errors.New("repair: " + r.String())
 		}
 		return err

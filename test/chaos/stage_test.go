@@ -42,8 +42,9 @@ type stage struct {
 	load    *cluster.Load  // on doomed, and on mounts that are revoked
 	said    time.Time      // when a line was printed last
 
-	conversions int    // of the last worker's files so far
-	mostCoded   uint64 // erasure-coded chunks that were seen at once
+	halts       []time.Time // at which the test itself had the workers stopped, which is no stall
+	conversions int         // of the last worker's files so far
+	mostCoded   uint64      // erasure-coded chunks that were seen at once
 }
 
 // newStage starts everything, and says what cannot be had.
@@ -243,7 +244,8 @@ func (s *stage) progress(since time.Time) (longest call, total progress) {
 		total.Written += p.Written
 		total.Calls += p.Calls
 		for _, c := range p.Slow {
-			if c.Began.Add(c.Took).After(since) && c.Took > longest.Took {
+			halted := func(at time.Time) bool { return c.Began.Before(at) && c.Began.Add(c.Took).After(at) }
+			if c.Began.Add(c.Took).After(since) && !slices.ContainsFunc(s.halts, halted) && c.Took > longest.Took {
 				longest = c
 			}
 		}

@@ -21,7 +21,7 @@
 //   - A move never lowers the number of good replicas, except by one in a chain of the maximum
 //     length. Rebalancing, relocation and trimming never cost a chunk a label, host or rack that it
 //     needs.
-//   - Copies leave every chunkserver its reserve, except one more of a chunk that has only one left.
+//   - Copies leave every chunkserver its reserve, except the second copy of a chunk with only one.
 //   - A sole source is verified before other members are dropped for it.
 //   - A replica newer than the log is never overwritten.
 //
