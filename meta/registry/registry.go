@@ -257,25 +257,25 @@ func (r *Registry) Tick() (died []proto.NodeID) {
 // recent remembers the chunks that were committed, or whose chain changed, a while
 // ago at most. It is bounded; what does not fit counts as old.
 type recent struct {
-	young, old map[proto.ChunkID]struct{}
+	young, old map[proto.ChunkID]bool // false: its last change was a successful repair
 	turned     time.Time
 }
 
 const maxRecent = 1 << 18 // in each of both
 
 func (t *recent) start(now time.Time) {
-	t.young, t.old, t.turned = map[proto.ChunkID]struct{}{}, nil, now
+	t.young, t.old, t.turned = map[proto.ChunkID]bool{}, nil, now
 }
 
 func (t *recent) turn(now time.Time, every time.Duration) {
 	if now.Sub(t.turned) >= every {
-		t.young, t.old, t.turned = map[proto.ChunkID]struct{}{}, t.young, now
+		t.young, t.old, t.turned = map[proto.ChunkID]bool{}, t.young, now
 	}
 }
 
 func (t *recent) add(id proto.ChunkID) {
-	if len(t.young) < maxRecent {
-		t.young[id] = struct{}{}
+	if _, there := t.young[id]; there || len(t.young) < maxRecent {
+		t.young[id] = true
 	}
 }
 
@@ -299,4 +299,22 @@ func (r *Registry) Recent(id proto.ChunkID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.recent.has(id)
+}
+
+// Hot is Recent, unless Cool was called since.
+func (r *Registry) Hot(id proto.ChunkID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.recent.young[id] || r.recent.old[id]
+}
+
+// Cool notes that a chunk's last change was a successful repair, which is no sign of a writer.
+func (r *Registry) Cool(id proto.ChunkID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, set := range []map[proto.ChunkID]bool{r.recent.young, r.recent.old} {
+		if set[id] {
+			set[id] = false
+		}
+	}
 }

@@ -118,6 +118,9 @@ func (s *Scheduler) repairJob(c state.Chunk, it item) job {
 			return 0
 		}
 		_, copies := s.extend(ctx, c, it, members, sources, targets, chain.Repair)
+		if copies == len(targets) && !it.hot { // after a failure it stays hot, which paces the retries
+			s.cfg.Nodes.Cool(c.ID)
+		}
 		return copies
 	}}
 }

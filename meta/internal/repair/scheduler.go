@@ -82,7 +82,8 @@ func (s *Scheduler) Run(ctx context.Context) {
 	ticker := time.NewTicker(s.cfg.ScanEvery)
 	defer ticker.Stop()
 	var restUntil time.Time
-	var logged uint64
+	var rested <-chan time.Time
+	var logged, scanned uint64 // chunks that were repaired at the last log line, and at the last scan
 	for scanDue := false; ; {
 		select {
 		case <-ctx.Done():
@@ -96,8 +97,15 @@ func (s *Scheduler) Run(ctx context.Context) {
 		case <-s.cfg.Wake:
 			scanDue = true
 		case <-s.queue.finished:
+		case <-rested:
 		}
-		if began := s.cfg.Now(); scanDue && !began.Before(restUntil) {
+		// A chunk may need another copy, and a scan queues only so many: idle streams wait for no tick.
+		repaired, waiting, _ := s.queue.snapshot()
+		scanDue = scanDue || repaired > scanned && len(waiting) == 0
+		if began := s.cfg.Now(); scanDue && began.Before(restUntil) {
+			rested = time.After(restUntil.Sub(began))
+		} else if scanDue {
+			scanned = repaired
 			s.Scan(ctx)
 			s.balanceDisks(ctx, &jobs)
 			ended := s.cfg.Now()
@@ -246,7 +254,7 @@ func (sc *scan) examine(st *state.State, c state.Chunk) (it item, ok bool) {
 	if it.bytes = sc.Length(st, c); sc.mayCopy && !sc.admitCopies(&it, c, p) {
 		return it, false
 	}
-	it.hot = nodes.Recent(c.ID)
+	it.hot = nodes.Hot(c.ID)
 	if copies && (!sc.mayCopy || it.hot && (it.leaving || sc.hot.postpone(c.ID))) {
 		return it, false
 	}
