@@ -128,7 +128,7 @@ func (s *Server) Serve(listener net.Listener) error {
 		Lease: s.lease, Source: s.source, Guard: s.guard,
 		Master: s.config.Master, Address: address, Version: s.config.Version, Site: s.config.Site, Dial: s.config.Dial,
 		Network: transfer.Network{Peers: s.client, Writer: s.client, ShortCircuit: s.shortCircuit},
-		Forget:  s.plane.Forget, Log: s.config.Logger,
+		Forget:  s.plane.Forget, Probe: s.probe, Log: s.config.Logger,
 	})
 	run := append(s.scrubs(), s.store.Tasks(s.ctx, s.config.IndexAfter)...)
 	if _, ok := listener.Addr().(*net.TCPAddr); ok { // a simulated network has no other processes on this host

@@ -89,6 +89,7 @@ func collectChunkservers(s metrics.Scrape, nodes []*pb.NodeStatus) {
 		states[state]++
 		if state == "alive" || state == "dead" {
 			s.With("node", strconv.Itoa(int(n.Node))).Flag("distrifs_cluster_chunkserver_up", "Whether a chunkserver that should be in service is alive.", n.Alive)
+			s.With("node", strconv.Itoa(int(n.Node))).Flag("distrifs_cluster_chunkserver_unreachable", "Whether it is alive, but other chunkservers cannot exchange data with it.", n.Unreachable)
 		}
 		for _, disk := range n.Disks {
 			if n.Alive && disk.Sick {

@@ -20,6 +20,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/gc"
 	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/meta/internal/policy"
+	"github.com/distrifs/distrifs/meta/internal/reach"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/internal/security"
@@ -139,7 +140,9 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	t.buildServices(cfg, cluster, p)
 	t.buildSecurity(cfg, p.security)
 
+	prober := reach.New(reach.Config{Nodes: t.nodes, Probe: t.commands.Probe, Log: cfg.Logger, Now: cfg.Now, RepairWake: t.repairWake})
 	st.Observe(t.applied)
+	t.tasks.Go(prober.Run)
 	for _, loop := range []func(context.Context){
 		t.expireSessions, t.datanodes.Run, t.chains.Run, t.collector.Run, t.reaper.Run, t.repairs.Run, t.sampleLoad,
 		t.policies.Run, t.reconciler.Run, t.members.Run, t.security.Run, func(ctx context.Context) { t.timeouts.Run(ctx, t.leases.Any) },

@@ -30,6 +30,13 @@ groups:
         annotations:
           summary: "Chunkserver {{ $labels.node }} of {{ $labels.job }} is dead."
           description: "Start it, or decommission it if it is gone for good. 'distrifs status' has its address."
+      - alert: DistriFSChunkserverUnreachable
+        expr: distrifs_cluster_chunkserver_unreachable == 1
+        for: 10s
+        labels: {severity: warning}
+        annotations:
+          summary: "Chunkserver {{ $labels.node }} of {{ $labels.job }} sends heartbeats but cannot exchange data."
+          description: "Check its MTU, switch port and firewall. 'distrifs status' has its address."
       - alert: DistriFSUnderReplicated
         expr: distrifs_cluster_chunks_under_replicated > 0
         for: 15m

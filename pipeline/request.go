@@ -51,6 +51,9 @@ func newRequest(c *serverConn, h *header) *request {
 
 // class is the part of the budget, and the lane, that r belongs to.
 func (r *request) class() int {
+	if r.isProbe() {
+		return classProbe
+	}
 	if r.kind.onlyReads() {
 		return classRead
 	}

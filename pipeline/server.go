@@ -67,7 +67,8 @@ func (o ServerOptions) withDefaults() ServerOptions {
 // behind, and reads. See "No deadlock" in the package's documentation.
 const (
 	classRead  = MaxChain
-	classCount = classRead + 1
+	classProbe = classRead + 1
+	classCount = classProbe + 1
 )
 
 // Server serves the data plane of one chunkserver.

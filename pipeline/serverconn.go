@@ -91,7 +91,7 @@ func (c *serverConn) read() {
 			c.memory.End()
 			return
 		}
-		if c.negotiate(r) || c.refuse(r) {
+		if c.negotiate(r) || c.refuse(r) || r.answerProbe() {
 			continue
 		}
 		c.awaitNextHop(r)

@@ -20,6 +20,10 @@ func Settling(s *pb.StatusReply) bool {
 	return s.SafeMode || slices.ContainsFunc(s.Nodes, func(n *pb.NodeStatus) bool { return n.Awaited && !Emptied(n) })
 }
 
+// Unreachable reports whether a chunkserver that is expected to serve is alive, but out of reach of
+// the others.
+func Unreachable(n *pb.NodeStatus) bool { return n.Unreachable && n.Maintenance == 0 && !Emptied(n) }
+
 // Emptied reports whether a decommissioned chunkserver has given up all its chunks.
 func Emptied(n *pb.NodeStatus) bool { return n.Decommissioned && n.ToMove == 0 }
 
@@ -34,7 +38,7 @@ func offering(nodes []*pb.NodeStatus, label string) []*pb.NodeStatus {
 
 func writable(s *pb.StatusReply, label string) uint32 {
 	return uint32(len(filter(offering(s.Nodes, label), func(n *pb.NodeStatus) bool {
-		return staying(n) && slices.ContainsFunc(n.Disks, func(d *pb.DiskStatus) bool { return d.Fault == "" })
+		return staying(n) && !n.Unreachable && slices.ContainsFunc(n.Disks, func(d *pb.DiskStatus) bool { return d.Fault == "" })
 	})))
 }
 

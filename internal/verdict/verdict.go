@@ -242,6 +242,10 @@ func (j *judge) chunkservers() {
 		j.add(Warning, "awaited_chunkservers", listed(awaited, "chunkserver has yet to reach the new leader", "chunkservers have yet to reach the new leader", nodeName),
 			"Check again in a few seconds.")
 	}
+	if cut := filter(j.Nodes, Unreachable); len(cut) > 0 {
+		j.add(Warning, "unreachable_chunkservers", listed(cut, "chunkserver sends heartbeats but cannot exchange data", "chunkservers send heartbeats but cannot exchange data", nodeName),
+			"Check each one's MTU, switch port, firewall and advertised address. It is avoided until other chunkservers reach it again.")
+	}
 	if len(j.Refused) > 0 {
 		j.add(Warning, "refused_chunkservers", listed(j.Refused, "chunkserver is refused", "chunkservers are refused",
 			func(r *pb.RefusedNode) string { return r.Address + " (" + r.Reason + ")" }), "Remove the stated cause, or stop the chunkserver.")

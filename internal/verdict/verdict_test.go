@@ -42,6 +42,7 @@ func TestVerdicts(t *testing.T) {
 		{func(*status) {}, OK, "", true},
 		{func(s *status) { s.Replicas, s.MinReplicas = 1, 1 }, OK, "", false},
 		{each(die, 1), Warning, "dead_chunkservers", true},
+		{each(func(n *pb.NodeStatus) { n.Unreachable = true }, 2), Warning, "unreachable_chunkservers too_few_chunkservers", true},
 		{each(die, 2), Warning, "dead_chunkservers too_few_chunkservers", true},
 		{each(die, 4), Critical, "writes_blocked dead_chunkservers", false},
 		{func(s *status) { s.Nodes = nil }, Critical, "writes_blocked", false},

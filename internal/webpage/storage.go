@@ -142,7 +142,7 @@ func usedPercent(total, free uint64) int {
 
 func severityOf(n *pb.NodeStatus) verdict.Severity {
 	switch {
-	case verdict.Dead(n):
+	case verdict.Dead(n), verdict.Unreachable(n):
 		return verdict.Critical
 	case !n.Alive || slices.ContainsFunc(n.Disks, func(d *pb.DiskStatus) bool { return d.Fault != "" || d.Sick }):
 		return verdict.Warning
@@ -158,6 +158,8 @@ func stateOf(n *pb.NodeStatus) string {
 		return "awaited"
 	case !n.Alive:
 		return "down"
+	case n.Unreachable:
+		return "unreachable"
 	case n.Maintenance != 0:
 		return "in maintenance"
 	case verdict.Emptied(n):

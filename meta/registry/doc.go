@@ -19,6 +19,7 @@
 //   - arrival: the registration of a start of a chunkserver. What an earlier start of it has
 //     told a client says nothing of the present one.
 //   - doubt: a replica that counts as held and that a report lacks which may be older.
+//   - unreachable: alive, but other chunkservers cannot exchange data with it (package reach).
 //   - order: a command to a chunkserver that waits for its result.
 //
 // # Invariants

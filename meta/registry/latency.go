@@ -3,38 +3,42 @@ package registry
 import (
 	"slices"
 	"time"
+
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// latency is what disks take as a rule. It is taken anew once in a while only, for
-// every heartbeat is answered with it.
+// latency caches what disks typically take, because every heartbeat is answered with it.
 type latency struct {
-	typical uint64 // microseconds; 0: not known
-	taken   time.Time
+	write, read uint64 // microseconds; 0: not known
+	taken       time.Time
 }
 
 const latencyFor = 3 * time.Second
 
-// TypicalLatency is the median of what the disks of all live chunkservers take for a small
-// write and its sync, in microseconds; the lower one of two. 0: nobody has told.
-func (r *Registry) TypicalLatency() uint64 {
+// TypicalLatency returns the medians over the disks of all live chunkservers, in microseconds, of a
+// small write with its sync and of a read. Of two it is the lower one. 0: no disk has reported it.
+func (r *Registry) TypicalLatency() (write, read uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := r.opts.Now()
-	if !r.latency.taken.IsZero() && now.Sub(r.latency.taken) < latencyFor {
-		return r.latency.typical
+	if now := r.opts.Now(); r.latency.taken.IsZero() || now.Sub(r.latency.taken) >= latencyFor {
+		r.latency = latency{r.median((*pb.DiskStatus).GetLatencyUs), r.median((*pb.DiskStatus).GetReadLatencyUs), now}
 	}
+	return r.latency.write, r.latency.read
+}
+
+// median needs mu.
+func (r *Registry) median(of func(*pb.DiskStatus) uint64) uint64 {
 	var all []uint64
 	for _, n := range r.ordered {
 		for _, d := range n.disks {
-			if n.alive && d.LatencyUs != 0 {
-				all = append(all, d.LatencyUs)
+			if n.alive && of(d) != 0 {
+				all = append(all, of(d))
 			}
 		}
 	}
-	r.latency = latency{taken: now}
-	if len(all) > 0 {
-		slices.Sort(all)
-		r.latency.typical = all[(len(all)-1)/2]
+	if len(all) == 0 {
+		return 0
 	}
-	return r.latency.typical
+	slices.Sort(all)
+	return all[(len(all)-1)/2]
 }

@@ -25,6 +25,9 @@ type Member struct {
 
 	Leaving     bool // it is to give its replica up, for it is decommissioned or the disk is slow
 	Maintenance bool // its silence is expected: it is not given up
+
+	// Unreachable is how long it has been alive but out of reach of other chunkservers; 0: it is not.
+	Unreachable time.Duration
 }
 
 // Good tells whether the member holds a good replica of the version.
@@ -51,8 +54,12 @@ func (r *Registry) Members(c state.Chunk) []Member {
 		}
 		members[i].Queryable, members[i].Presumed = n.queryable, n.presumed(c.ID, members[i].Holds)
 		members[i].Leaving = n.leaving || members[i].Holds.Slow
+		if n.alive && !n.reachable() {
+			members[i].Unreachable = max(1, now.Sub(n.unreachable))
+		}
 		if now.Before(n.away) {
 			members[i].Maintenance, members[i].Silence, members[i].Gone = true, 0, -1
+			members[i].Unreachable = min(members[i].Unreachable, 1) // it is not given up either
 		}
 	}
 	return members
@@ -83,7 +90,7 @@ func (r *Registry) Intact(c *state.Chunk) bool {
 		return false
 	}
 	for _, id := range c.Chain {
-		if n := r.nodes[id]; n == nil || !n.alive {
+		if n := r.nodes[id]; n == nil || !n.alive || !n.reachable() {
 			return false
 		}
 	}
@@ -122,7 +129,7 @@ func (r *Registry) Status() []*pb.NodeStatus {
 			Node: uint32(n.id), Address: n.address, Alive: n.alive, LastHeardMs: uint64(now.Sub(n.heard).Milliseconds()),
 			TotalBytes: total, FreeBytes: free, Chunks: n.chunks, Version: n.version, Disks: n.disks,
 			Host: n.hostName(), Rack: n.site.Rack, Labels: n.site.Labels,
-			Decommissioned: n.leaving, Reporting: n.alive && (!n.known || len(n.doubts) > 0),
+			Unreachable: n.alive && !n.reachable(), Decommissioned: n.leaving, Reporting: n.alive && (!n.known || len(n.doubts) > 0),
 		}
 		list[i].Awaited = !n.alive && n.incarnation == 0 && now.Sub(n.heard) < r.opts.DeadAfter
 		if now.Before(n.away) {
@@ -173,7 +180,7 @@ func (r *Registry) Roomy(id proto.NodeID) bool {
 
 // takes tells whether a chunkserver may be given a chunk.
 func (r *Registry) takes(n *node) bool {
-	return r.serves(n) && n.room() >= r.opts.MinRoom
+	return r.serves(n) && n.reachable() && n.room() >= r.opts.MinRoom
 }
 
 // serves tells whether a chunkserver is there, and is meant to stay.

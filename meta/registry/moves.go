@@ -55,7 +55,7 @@ func (r *Registry) Stay(chain []proto.NodeID) bool {
 	now := r.opts.Now()
 	return !slices.ContainsFunc(chain, func(id proto.NodeID) bool {
 		n := r.nodes[id]
-		return n == nil || !n.alive || n.leaving || now.Before(n.away)
+		return n == nil || !n.alive || !n.reachable() || n.leaving || now.Before(n.away)
 	})
 }
 
@@ -92,7 +92,7 @@ func (r *Registry) Uses() (list []Use) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, n := range r.ordered {
-		if total, free := n.space(); r.serves(n) && total > 0 {
+		if total, free := n.space(); r.serves(n) && n.reachable() && total > 0 {
 			list = append(list, Use{n.id, total, total - min(free, total), r.spareBytes(n)})
 		}
 	}

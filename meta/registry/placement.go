@@ -49,9 +49,9 @@ func (r *Registry) Extend(rule Rule, keep []proto.NodeID, want, least int, exclu
 			fmt.Sprintf("%d of %d live chunkservers have free space and %d are needed; delete files or add chunkservers", len(candidates), connected, least))
 	}
 	if trusted >= least {
-		candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.suspect })
+		candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.distrusted() })
 	}
-	return r.pick(rule, candidates, want, keep, false), nil
+	return r.chooseHead(r.pick(rule, candidates, want, keep, false)), nil
 }
 
 // sample collects candidates domain by domain, so that one large host cannot fill the sample. It
@@ -81,7 +81,7 @@ func (r *Registry) sample(rule Rule, exclude []proto.NodeID) (candidates []candi
 					continue
 				}
 				candidates = append(candidates, n.candidate())
-				if !n.suspect {
+				if !n.distrusted() {
 					trusted++
 				}
 			}

@@ -260,8 +260,8 @@ func (r *Registry) live(view Chunks, id proto.ChunkID) *state.Chunk {
 	return nil
 }
 
-// Good is the number of good replicas of a chunk. One on a disk that has failed counts only
-// if there is no other.
+// Good is the number of good replicas of a chunk. One on a disk that has failed, or on an
+// unreachable chunkserver, counts only if there is no other.
 func (r *Registry) Good(c state.Chunk) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -274,6 +274,10 @@ func (r *Registry) Good(c state.Chunk) int {
 		case mask>>at&1 == 0 && n.strays[c.ID] == Replica{Version: c.Version, Slow: true}:
 			mask |= 1 << at
 		case mask>>at&1 == 0 && n.strays[c.ID].readOnly(c.Version):
+			failing++
+		}
+		if mask>>at&1 != 0 && !n.reachable() {
+			mask &^= 1 << at
 			failing++
 		}
 	}

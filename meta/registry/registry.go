@@ -64,6 +64,7 @@ type node struct {
 	instance string
 	address  string
 	position
+	reach
 
 	// Since it registered with this master; zero before.
 	incarnation uint64
@@ -170,7 +171,7 @@ func (r *Registry) Register(who Identity, disks []*pb.DiskStatus, chunks uint64)
 		n.queried, n.claims = nil, [2]map[proto.ChunkID]struct{}{}
 	}
 	n.close()
-	n.queryable, n.noShards = who.Queryable, who.NoShards
+	n.queryable, n.noShards, n.probes = who.Queryable, who.NoShards, false
 	if who.Site != nil {
 		r.setSite(n, *who.Site)
 	}

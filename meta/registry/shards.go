@@ -22,7 +22,7 @@ func (r *Registry) IntactShards(c state.Chunk) (count int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, s := range c.Coding.Shards {
-		if n := r.nodes[s.Node]; n != nil && n.alive && r.bits(s.ID)&1 != 0 {
+		if n := r.nodes[s.Node]; n != nil && n.alive && n.reachable() && r.bits(s.ID)&1 != 0 {
 			count++
 		}
 	}

@@ -7312,6 +7312,7 @@ type NodeStatus struct {
 	Rack           string                 `protobuf:"bytes,15,opt,name=rack,proto3" json:"rack,omitempty"`                      // empty: it has stated none
 	Host           string                 `protobuf:"bytes,16,opt,name=host,proto3" json:"host,omitempty"`                      // as stated, or that of its address
 	Labels         []string               `protobuf:"bytes,17,rep,name=labels,proto3" json:"labels,omitempty"`
+	Unreachable    bool                   `protobuf:"varint,25,opt,name=unreachable,proto3" json:"unreachable,omitempty"` // its heartbeats arrive, but other chunkservers cannot exchange data with it
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -7470,6 +7471,13 @@ func (x *NodeStatus) GetLabels() []string {
 		return x.Labels
 	}
 	return nil
+}
+
+func (x *NodeStatus) GetUnreachable() bool {
+	if x != nil {
+		return x.Unreachable
+	}
+	return false
 }
 
 type FsckRequest struct {
@@ -8144,9 +8152,10 @@ type DiskStatus struct {
 	Sick          bool                   `protobuf:"varint,9,opt,name=sick,proto3" json:"sick,omitempty"`                                        // slow or failing: its replicas are to be elsewhere
 	TotalInodes   uint64                 `protobuf:"varint,10,opt,name=total_inodes,json=totalInodes,proto3" json:"total_inodes,omitempty"`      // 0: unknown, or the filesystem has no fixed number
 	FreeInodes    uint64                 `protobuf:"varint,11,opt,name=free_inodes,json=freeInodes,proto3" json:"free_inodes,omitempty"`
-	Filesystem    string                 `protobuf:"bytes,12,opt,name=filesystem,proto3" json:"filesystem,omitempty"`                    // equal for data directories that share their free space; empty: unknown
-	CanReclaim    bool                   `protobuf:"varint,13,opt,name=can_reclaim,json=canReclaim,proto3" json:"can_reclaim,omitempty"` // the chunkserver honours DeleteFreed.reclaim
-	Quarantined   uint64                 `protobuf:"varint,14,opt,name=quarantined,proto3" json:"quarantined,omitempty"`                 // files in its quarantine directory
+	Filesystem    string                 `protobuf:"bytes,12,opt,name=filesystem,proto3" json:"filesystem,omitempty"`                               // equal for data directories that share their free space; empty: unknown
+	CanReclaim    bool                   `protobuf:"varint,13,opt,name=can_reclaim,json=canReclaim,proto3" json:"can_reclaim,omitempty"`            // the chunkserver honours DeleteFreed.reclaim
+	Quarantined   uint64                 `protobuf:"varint,14,opt,name=quarantined,proto3" json:"quarantined,omitempty"`                            // files in its quarantine directory
+	ReadLatencyUs uint64                 `protobuf:"varint,25,opt,name=read_latency_us,json=readLatencyUs,proto3" json:"read_latency_us,omitempty"` // how long a read that reaches the disk takes; 0: not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8275,6 +8284,13 @@ func (x *DiskStatus) GetCanReclaim() bool {
 func (x *DiskStatus) GetQuarantined() uint64 {
 	if x != nil {
 		return x.Quarantined
+	}
+	return 0
+}
+
+func (x *DiskStatus) GetReadLatencyUs() uint64 {
+	if x != nil {
+		return x.ReadLatencyUs
 	}
 	return 0
 }
@@ -9235,7 +9251,7 @@ const file_master_proto_rawDesc = "" +
 	"\brepaired\x18\b \x01(\x04R\brepaired\x12\x16\n" +
 	"\x06moving\x18\t \x01(\x04R\x06moving\x12\x16\n" +
 	"\x06paused\x18\x14 \x01(\x04R\x06paused\x12!\n" +
-	"\fpause_reason\x18\x15 \x01(\tR\vpauseReason\"\x9b\x04\n" +
+	"\fpause_reason\x18\x15 \x01(\tR\vpauseReason\"\xbd\x04\n" +
 	"\n" +
 	"NodeStatus\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
@@ -9258,7 +9274,8 @@ const file_master_proto_rawDesc = "" +
 	"\x06levels\x18\x0e \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x12\n" +
 	"\x04rack\x18\x0f \x01(\tR\x04rack\x12\x12\n" +
 	"\x04host\x18\x10 \x01(\tR\x04host\x12\x16\n" +
-	"\x06labels\x18\x11 \x03(\tR\x06labels\"%\n" +
+	"\x06labels\x18\x11 \x03(\tR\x06labels\x12 \n" +
+	"\vunreachable\x18\x19 \x01(\bR\vunreachable\"%\n" +
 	"\vFsckRequest\x12\x16\n" +
 	"\x06repair\x18\x01 \x01(\bR\x06repair\"\xec\x01\n" +
 	"\vFsckFinding\x12\x12\n" +
@@ -9314,7 +9331,7 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"open_files\x18\x04 \x01(\rR\topenFiles\x12,\n" +
 	"\x06levels\x18\x05 \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x1a\n" +
-	"\bidentity\x18\x06 \x01(\tR\bidentity\"\xb7\x03\n" +
+	"\bidentity\x18\x06 \x01(\tR\bidentity\"\xdf\x03\n" +
 	"\n" +
 	"DiskStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -9340,7 +9357,8 @@ const file_master_proto_rawDesc = "" +
 	"filesystem\x12\x1f\n" +
 	"\vcan_reclaim\x18\r \x01(\bR\n" +
 	"canReclaim\x12 \n" +
-	"\vquarantined\x18\x0e \x01(\x04R\vquarantined\"\xe5\x01\n" +
+	"\vquarantined\x18\x0e \x01(\x04R\vquarantined\x12&\n" +
+	"\x0fread_latency_us\x18\x19 \x01(\x04R\rreadLatencyUs\"\xe5\x01\n" +
 	"\x10CopyRangeRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +

@@ -814,6 +814,7 @@ type HeartbeatRequest struct {
 	Results          []*CommandResult       `protobuf:"bytes,9,rep,name=results,proto3" json:"results,omitempty"`
 	SavedIncarnation uint64                 `protobuf:"varint,15,opt,name=saved_incarnation,json=savedIncarnation,proto3" json:"saved_incarnation,omitempty"` // durable in its directories, and advancing while it is written to; 0: not stated
 	UnixMs           int64                  `protobuf:"varint,16,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                               // its clock, for operators; 0: not stated
+	Probes           bool                   `protobuf:"varint,20,opt,name=probes,proto3" json:"probes,omitempty"`                                             // it understands ProbePeer
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -923,6 +924,13 @@ func (x *HeartbeatRequest) GetUnixMs() int64 {
 		return x.UnixMs
 	}
 	return 0
+}
+
+func (x *HeartbeatRequest) GetProbes() bool {
+	if x != nil {
+		return x.Probes
+	}
+	return false
 }
 
 // ReplicaState is one replica as a chunkserver has it.
@@ -1052,6 +1060,7 @@ type NodeCommand struct {
 	//	*NodeCommand_Query
 	//	*NodeCommand_Encode
 	//	*NodeCommand_BalanceDisks
+	//	*NodeCommand_Probe
 	Command isNodeCommand_Command `protobuf_oneof:"command"`
 	// For a chunkserver with credentials: on the first command of a stream, and after each change.
 	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
@@ -1220,6 +1229,15 @@ func (x *NodeCommand) GetBalanceDisks() *BalanceDisks {
 	return nil
 }
 
+func (x *NodeCommand) GetProbe() *ProbePeer {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_Probe); ok {
+			return x.Probe
+		}
+	}
+	return nil
+}
+
 func (x *NodeCommand) GetSecurity() *NodeSecurity {
 	if x != nil {
 		return x.Security
@@ -1286,6 +1304,10 @@ type NodeCommand_BalanceDisks struct {
 	BalanceDisks *BalanceDisks `protobuf:"bytes,20,opt,name=balance_disks,json=balanceDisks,proto3,oneof"` // releases up to 0.2.0 answer NotSupported
 }
 
+type NodeCommand_Probe struct {
+	Probe *ProbePeer `protobuf:"bytes,25,opt,name=probe,proto3,oneof"` // only if its heartbeats offer it
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -1309,6 +1331,8 @@ func (*NodeCommand_Query) isNodeCommand_Command() {}
 func (*NodeCommand_Encode) isNodeCommand_Command() {}
 
 func (*NodeCommand_BalanceDisks) isNodeCommand_Command() {}
+
+func (*NodeCommand_Probe) isNodeCommand_Command() {}
 
 // QueryReplica changes nothing. Its result has the replica's state, or none if there is no replica.
 type QueryReplica struct {
@@ -1355,6 +1379,60 @@ func (x *QueryReplica) GetChunk() uint64 {
 	return 0
 }
 
+// ProbePeer has a chunkserver send a large frame to another's data port and fetch one, on new TCP
+// connections. It touches no disk. Timeout: that failed, for whatever reason, or took too long.
+type ProbePeer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Peer          *Replica               `protobuf:"bytes,1,opt,name=peer,proto3" json:"peer,omitempty"`
+	TimeoutMs     uint32                 `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbePeer) Reset() {
+	*x = ProbePeer{}
+	mi := &file_node_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbePeer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbePeer) ProtoMessage() {}
+
+func (x *ProbePeer) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbePeer.ProtoReflect.Descriptor instead.
+func (*ProbePeer) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ProbePeer) GetPeer() *Replica {
+	if x != nil {
+		return x.Peer
+	}
+	return nil
+}
+
+func (x *ProbePeer) GetTimeoutMs() uint32 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
 // SetVersion fences the replica: from now on requests of other versions are refused.
 type SetVersion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1371,7 +1449,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1383,7 +1461,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1396,7 +1474,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{12}
+	return file_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -1474,7 +1552,7 @@ type CopyChunk struct {
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1486,7 +1564,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1499,7 +1577,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{13}
+	return file_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -1581,7 +1659,7 @@ type EncodeChunk struct {
 
 func (x *EncodeChunk) Reset() {
 	*x = EncodeChunk{}
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1593,7 +1671,7 @@ func (x *EncodeChunk) String() string {
 func (*EncodeChunk) ProtoMessage() {}
 
 func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1606,7 +1684,7 @@ func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncodeChunk.ProtoReflect.Descriptor instead.
 func (*EncodeChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{14}
+	return file_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *EncodeChunk) GetChunk() uint64 {
@@ -1650,7 +1728,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1662,7 +1740,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1675,7 +1753,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{15}
+	return file_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -1711,7 +1789,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +1801,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +1814,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{16}
+	return file_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -1775,7 +1853,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1787,7 +1865,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1800,7 +1878,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{17}
+	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -1833,7 +1911,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1845,7 +1923,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1858,7 +1936,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{19}
 }
 
 // BalanceDisks moves replicas between the chunkserver's own disks, for some seconds. Busy: it has
@@ -1872,7 +1950,7 @@ type BalanceDisks struct {
 
 func (x *BalanceDisks) Reset() {
 	*x = BalanceDisks{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1884,7 +1962,7 @@ func (x *BalanceDisks) String() string {
 func (*BalanceDisks) ProtoMessage() {}
 
 func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1897,7 +1975,7 @@ func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BalanceDisks.ProtoReflect.Descriptor instead.
 func (*BalanceDisks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BalanceDisks) GetRate() uint64 {
@@ -1908,16 +1986,17 @@ func (x *BalanceDisks) GetRate() uint64 {
 }
 
 type Acknowledge struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	TypicalLatencyUs uint64                 `protobuf:"varint,1,opt,name=typical_latency_us,json=typicalLatencyUs,proto3" json:"typical_latency_us,omitempty"` // what DiskStatus.latency_us is like in this cluster; 0: not known
-	FeatureLevel     uint32                 `protobuf:"varint,2,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`               // of the cluster; 0: not stated
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	state                protoimpl.MessageState `protogen:"open.v1"`
+	TypicalLatencyUs     uint64                 `protobuf:"varint,1,opt,name=typical_latency_us,json=typicalLatencyUs,proto3" json:"typical_latency_us,omitempty"`                // what DiskStatus.latency_us is like in this cluster; 0: not known
+	FeatureLevel         uint32                 `protobuf:"varint,2,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`                              // of the cluster; 0: not stated
+	TypicalReadLatencyUs uint64                 `protobuf:"varint,10,opt,name=typical_read_latency_us,json=typicalReadLatencyUs,proto3" json:"typical_read_latency_us,omitempty"` // likewise for DiskStatus.read_latency_us
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1929,7 +2008,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1942,7 +2021,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -1959,6 +2038,13 @@ func (x *Acknowledge) GetFeatureLevel() uint32 {
 	return 0
 }
 
+func (x *Acknowledge) GetTypicalReadLatencyUs() uint64 {
+	if x != nil {
+		return x.TypicalReadLatencyUs
+	}
+	return 0
+}
+
 type RegisterAgain struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1967,7 +2053,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1979,7 +2065,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1992,7 +2078,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{21}
+	return file_node_proto_rawDescGZIP(), []int{22}
 }
 
 type CommandResult struct {
@@ -2008,7 +2094,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2020,7 +2106,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2033,7 +2119,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{22}
+	return file_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -2084,7 +2170,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2096,7 +2182,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2109,7 +2195,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{23}
+	return file_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -2157,7 +2243,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2169,7 +2255,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2182,7 +2268,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{24}
+	return file_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -2208,7 +2294,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2306,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2319,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{25}
+	return file_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -2253,7 +2339,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2265,7 +2351,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2305,7 +2391,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2317,7 +2403,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2330,7 +2416,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{15, 0}
+	return file_node_proto_rawDescGZIP(), []int{16, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -2434,7 +2520,7 @@ const file_node_proto_rawDesc = "" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x122\n" +
 	"\breplicas\x18\x03 \x03(\v2\x16.distrifs.ReplicaStateR\breplicas\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\bR\x04last\x12,\n" +
-	"\x06shards\x18\x05 \x03(\v2\x14.distrifs.FoundShardR\x06shards\"\x81\x03\n" +
+	"\x06shards\x18\x05 \x03(\v2\x14.distrifs.FoundShardR\x06shards\"\x99\x03\n" +
 	"\x10HeartbeatRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -2446,7 +2532,8 @@ const file_node_proto_rawDesc = "" +
 	"\aremoved\x18\b \x03(\x04R\aremoved\x121\n" +
 	"\aresults\x18\t \x03(\v2\x17.distrifs.CommandResultR\aresults\x12+\n" +
 	"\x11saved_incarnation\x18\x0f \x01(\x04R\x10savedIncarnation\x12\x17\n" +
-	"\aunix_ms\x18\x10 \x01(\x03R\x06unixMs\"\xec\x01\n" +
+	"\aunix_ms\x18\x10 \x01(\x03R\x06unixMs\x12\x16\n" +
+	"\x06probes\x18\x14 \x01(\bR\x06probes\"\xec\x01\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -2456,7 +2543,7 @@ const file_node_proto_rawDesc = "" +
 	"\bcomplete\x18\x06 \x01(\bR\bcomplete\x12\x16\n" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
-	"\afailing\x18\t \x01(\bR\afailing\"\xb2\x06\n" +
+	"\afailing\x18\t \x01(\bR\afailing\"\xdf\x06\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -2473,12 +2560,17 @@ const file_node_proto_rawDesc = "" +
 	"\x12delete_quarantined\x18\v \x01(\v2\x1b.distrifs.DeleteQuarantinedH\x00R\x11deleteQuarantined\x12.\n" +
 	"\x05query\x18\f \x01(\v2\x16.distrifs.QueryReplicaH\x00R\x05query\x12/\n" +
 	"\x06encode\x18\x0f \x01(\v2\x15.distrifs.EncodeChunkH\x00R\x06encode\x12=\n" +
-	"\rbalance_disks\x18\x14 \x01(\v2\x16.distrifs.BalanceDisksH\x00R\fbalanceDisks\x122\n" +
+	"\rbalance_disks\x18\x14 \x01(\v2\x16.distrifs.BalanceDisksH\x00R\fbalanceDisks\x12+\n" +
+	"\x05probe\x18\x19 \x01(\v2\x13.distrifs.ProbePeerH\x00R\x05probe\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
 	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phaseB\t\n" +
 	"\acommand\"$\n" +
 	"\fQueryReplica\x12\x14\n" +
-	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"\xb2\x01\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\"Q\n" +
+	"\tProbePeer\x12%\n" +
+	"\x04peer\x18\x01 \x01(\v2\x11.distrifs.ReplicaR\x04peer\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x02 \x01(\rR\ttimeoutMs\"\xb2\x01\n" +
 	"\n" +
 	"SetVersion\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -2521,10 +2613,12 @@ const file_node_proto_rawDesc = "" +
 	"\areclaim\x18\x03 \x01(\bR\areclaim\"\x13\n" +
 	"\x11DeleteQuarantined\"\"\n" +
 	"\fBalanceDisks\x12\x12\n" +
-	"\x04rate\x18\x01 \x01(\x04R\x04rate\"`\n" +
+	"\x04rate\x18\x01 \x01(\x04R\x04rate\"\x97\x01\n" +
 	"\vAcknowledge\x12,\n" +
 	"\x12typical_latency_us\x18\x01 \x01(\x04R\x10typicalLatencyUs\x12#\n" +
-	"\rfeature_level\x18\x02 \x01(\rR\ffeatureLevel\"\x0f\n" +
+	"\rfeature_level\x18\x02 \x01(\rR\ffeatureLevel\x125\n" +
+	"\x17typical_read_latency_us\x18\n" +
+	" \x01(\x04R\x14typicalReadLatencyUs\"\x0f\n" +
 	"\rRegisterAgain\"\xc9\x01\n" +
 	"\rCommandResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
@@ -2561,7 +2655,7 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_node_proto_goTypes = []any{
 	(Reconciliation_Step)(0),        // 0: distrifs.Reconciliation.Step
 	(*RegisterDataNodeRequest)(nil), // 1: distrifs.RegisterDataNodeRequest
@@ -2576,87 +2670,90 @@ var file_node_proto_goTypes = []any{
 	(*ReplicaState)(nil),            // 10: distrifs.ReplicaState
 	(*NodeCommand)(nil),             // 11: distrifs.NodeCommand
 	(*QueryReplica)(nil),            // 12: distrifs.QueryReplica
-	(*SetVersion)(nil),              // 13: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 14: distrifs.CopyChunk
-	(*EncodeChunk)(nil),             // 15: distrifs.EncodeChunk
-	(*MendChunk)(nil),               // 16: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 17: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 18: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 19: distrifs.DeleteQuarantined
-	(*BalanceDisks)(nil),            // 20: distrifs.BalanceDisks
-	(*Acknowledge)(nil),             // 21: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 22: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 23: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 24: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 25: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 26: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 27: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 28: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 29: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 30: distrifs.LevelRange
-	(*LogPosition)(nil),             // 31: distrifs.LogPosition
-	(*SecurityState)(nil),           // 32: distrifs.SecurityState
-	(*Coding)(nil),                  // 33: distrifs.Coding
-	(SecurityPhase)(0),              // 34: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 35: distrifs.Replica
-	(*Failure)(nil),                 // 36: distrifs.Failure
+	(*ProbePeer)(nil),               // 13: distrifs.ProbePeer
+	(*SetVersion)(nil),              // 14: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 15: distrifs.CopyChunk
+	(*EncodeChunk)(nil),             // 16: distrifs.EncodeChunk
+	(*MendChunk)(nil),               // 17: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 18: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 19: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 20: distrifs.DeleteQuarantined
+	(*BalanceDisks)(nil),            // 21: distrifs.BalanceDisks
+	(*Acknowledge)(nil),             // 22: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 23: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 24: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 25: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 26: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 27: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 28: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 29: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 30: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 31: distrifs.LevelRange
+	(*LogPosition)(nil),             // 32: distrifs.LogPosition
+	(*SecurityState)(nil),           // 33: distrifs.SecurityState
+	(*Coding)(nil),                  // 34: distrifs.Coding
+	(SecurityPhase)(0),              // 35: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 36: distrifs.Replica
+	(*Failure)(nil),                 // 37: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	29, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	30, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	31, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	30, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	31, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	32, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
 	4,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
 	8,  // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
 	5,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
 	4,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
 	3,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
-	32, // 8: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	27, // 9: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	33, // 8: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	28, // 9: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
 	0,  // 10: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
 	4,  // 11: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
 	7,  // 12: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
-	33, // 13: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	34, // 13: distrifs.FoundShard.coding:type_name -> distrifs.Coding
 	0,  // 14: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
 	10, // 15: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
 	6,  // 16: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
-	29, // 17: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	30, // 17: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
 	10, // 18: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	23, // 19: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	13, // 20: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	14, // 21: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	17, // 22: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	21, // 23: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	22, // 24: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	16, // 25: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	18, // 26: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	31, // 27: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	19, // 28: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	24, // 19: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	14, // 20: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	15, // 21: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	18, // 22: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	22, // 23: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	23, // 24: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	17, // 25: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	19, // 26: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	32, // 27: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	20, // 28: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
 	12, // 29: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	15, // 30: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	20, // 31: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
-	3,  // 32: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	34, // 33: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	35, // 34: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	33, // 35: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	33, // 36: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	28, // 37: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	36, // 38: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	10, // 39: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	33, // 40: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	25, // 41: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	10, // 42: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	35, // 43: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	1,  // 44: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	9,  // 45: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	24, // 46: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	2,  // 47: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	11, // 48: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	26, // 49: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	47, // [47:50] is the sub-list for method output_type
-	44, // [44:47] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	16, // 30: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	21, // 31: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
+	13, // 32: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
+	3,  // 33: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	35, // 34: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	36, // 35: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	36, // 36: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	34, // 37: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	34, // 38: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	29, // 39: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	37, // 40: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	10, // 41: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	34, // 42: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	26, // 43: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	10, // 44: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	36, // 45: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	1,  // 46: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	9,  // 47: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	25, // 48: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	2,  // 49: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	11, // 50: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	27, // 51: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	49, // [49:52] is the sub-list for method output_type
+	46, // [46:49] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -2679,6 +2776,7 @@ func file_node_proto_init() {
 		(*NodeCommand_Query)(nil),
 		(*NodeCommand_Encode)(nil),
 		(*NodeCommand_BalanceDisks)(nil),
+		(*NodeCommand_Probe)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2686,7 +2784,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

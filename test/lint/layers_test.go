@@ -42,7 +42,7 @@ var layers = map[string][][]string{
 		{"consensus"},
 		{"activity", "task", "wire", "store", "peer", "health", "chunklock", "command"},
 		{"access"},
-		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "nodetest"},
+		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "reach", "nodetest"},
 		{"coding"},
 		{"coherence", "writeback", "repair"},
 		{"admin", "policy"},

@@ -19,6 +19,8 @@ var healthy = map[string]string{
 	"distrifs_cluster_repair_paused":    "0x50 5x9 0x60",
 	"distrifs_cluster_chunks_misplaced": "0x50 5x50 0x20",
 	"distrifs_cluster_writable":         "1x120", "distrifs_cluster_chunkserver_up": "1x120",
+	"distrifs_cluster_chunkserver_unreachable": "0x120",
+
 	"distrifs_cluster_size_bytes": "100x120", "distrifs_cluster_free_bytes": "16x120",
 	"distrifs_cluster_inodes{type='file'}": "100x120", "distrifs_cluster_free_inodes": "11x120",
 
@@ -46,6 +48,8 @@ var faults = map[string]struct {
 	"BackupOverdue":  {"distrifs_master_backup_age_seconds", "3600+60x120", 1},
 	"HealthCritical": {"distrifs_cluster_problem{code='policy_unwritable'}", "2x120", 1},
 	"HealthWarning":  {"distrifs_cluster_problem{code='policy_unplaceable'}", "1x120", 1},
+
+	"ChunkserverUnreachable": {"distrifs_cluster_chunkserver_unreachable", "1x120", 1},
 
 	"NoLeader":            {"distrifs_master_leader", "0x120", 1},
 	"ChunksMissing":       {"distrifs_cluster_chunks_missing", "1x120", 1},

@@ -21,6 +21,7 @@ import (
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -47,6 +48,9 @@ type Options struct {
 	Source  *auth.Source          // nil: there are no credentials
 	Guard   *dataauth.Guard       // set together with Source
 	Log     *slog.Logger
+
+	// Probe tests the network path to another chunkserver; nil: the master is not offered that.
+	Probe func(context.Context, pipeline.Hop) error
 }
 
 // storage is what the agent needs of the store: its disks, and the commands on single replicas.
@@ -54,6 +58,7 @@ type storage interface {
 	InFlight() int64
 	Disks() []*pb.DiskStatus
 	SetTypicalLatency(typical time.Duration)
+	SetTypicalReadLatency(typical time.Duration)
 	RestoreMark() *pb.RestoreMark
 	SetRestoreMark(mark *pb.RestoreMark)
 	HandleRollback(newest uint64) error

@@ -3,12 +3,14 @@ package agent
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
+	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -45,6 +47,10 @@ func (s *session) answer(result *pb.CommandResult) {
 
 func (s *session) execute(ctx context.Context, command *pb.NodeCommand) *pb.CommandResult {
 	result := &pb.CommandResult{Id: command.Id}
+	if probe := command.GetProbe(); probe != nil && s.Probe != nil {
+		result.Failure = proto.ToFailure(s.probe(ctx, probe))
+		return result
+	}
 	chunk, err := s.dispatch(ctx, command, result)
 	unfinished := command.GetBalanceDisks() != nil && proto.KindOf(err) == proto.Busy
 	if err != nil && ctx.Err() == nil && !unfinished {
@@ -52,6 +58,16 @@ func (s *session) execute(ctx context.Context, command *pb.NodeCommand) *pb.Comm
 	}
 	result.Failure, result.State = proto.ToFailure(err), s.replicas.State(chunk)
 	return result
+}
+
+// probe changes nothing, so it is safe under any epoch. The master judges and logs the result.
+func (s *session) probe(ctx context.Context, cmd *pb.ProbePeer) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(cmd.TimeoutMs)*time.Millisecond)
+	defer cancel()
+	if err := s.Probe(ctx, pipeline.Hop{Node: proto.NodeID(cmd.Peer.GetNode()), Address: cmd.Peer.GetAddress()}); err != nil {
+		return &proto.Error{Kind: proto.Timeout, Op: "probe", Subject: cmd.Peer.GetAddress(), Err: err}
+	}
+	return nil
 }
 
 // dispatch executes one command, unless a master of a later epoch has sent commands already.

@@ -116,6 +116,7 @@ func (s *session) compose(ctx context.Context) (request *pb.HeartbeatRequest, mo
 		UnixMs:      time.Now().UnixMilli(),
 		Chunks:      uint64(s.replicas.Count()),
 		Load:        uint32(s.store.InFlight()),
+		Probes:      s.Probe != nil,
 
 		SavedIncarnation: s.identity.SavedIncarnation(),
 	}
@@ -159,6 +160,7 @@ func (s *session) receive(ctx context.Context) error {
 		case *pb.NodeCommand_Acknowledge:
 			s.acknowledged()
 			s.store.SetTypicalLatency(time.Duration(c.Acknowledge.TypicalLatencyUs) * time.Microsecond)
+			s.store.SetTypicalReadLatency(time.Duration(c.Acknowledge.TypicalReadLatencyUs) * time.Microsecond)
 			if s.identity.LearnLevel(proto.FeatureLevel(c.Acknowledge.FeatureLevel)) {
 				s.background.Go(s.identity.StoreLevel) // a disk may hang
 			}

@@ -52,6 +52,7 @@ type Dir struct {
 	quarantined atomic.Uint64 // files in quarantine
 	scrubbed    atomic.Uint64 // bytes verified since the start
 	condition   atomic.Uint32 // a Condition; stored with mu held
+	readTimes   readTimes
 
 	commands, copies *semaphore.Weighted // see slots.go
 	unlinks          unlinkQueue
@@ -72,6 +73,7 @@ type Dir struct {
 	fault    error       // why the disk takes no writes; nil: it has not failed
 	hangs    bool        // a probe is overdue, so no new work may wait for the disk
 	latency  slowDetector
+	reads    readDetector
 	scrub    scrubProgress
 	absences int // consecutive checks that did not find the superblock
 }

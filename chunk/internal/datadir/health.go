@@ -27,7 +27,7 @@ func (d *Dir) updateCondition() {
 	switch {
 	case d.fault != nil:
 		now = Failing
-	case d.latency.slow, d.hangs:
+	case d.latency.slow, d.reads.slow, d.hangs:
 		now = Slow
 	}
 	d.condition.Store(uint32(now))

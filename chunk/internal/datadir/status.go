@@ -15,7 +15,7 @@ func (d *Dir) Status() *pb.DiskStatus {
 		Path: d.path, TotalBytes: d.total, FreeBytes: d.free, ScrubDone: uint64(d.scrub.done), ScrubBytes: uint64(d.scrub.of),
 		LatencyUs: uint64(d.latency.median().Microseconds()), Sick: !d.Is(Healthy),
 		TotalInodes: d.info.Inodes, FreeInodes: d.info.FreeInodes, Filesystem: d.filesystemID(), CanReclaim: true,
-		Quarantined: d.quarantined.Load(),
+		Quarantined: d.quarantined.Load(), ReadLatencyUs: uint64(d.reads.last.Microseconds()),
 	}
 	if !d.scrub.finished.IsZero() {
 		st.ScrubFinished = d.scrub.finished.Unix()
@@ -27,6 +27,8 @@ func (d *Dir) Status() *pb.DiskStatus {
 		st.Fault, st.FreeBytes = "hangs: a 4KiB write and sync did not complete", 0
 	case d.latency.slow:
 		st.Fault, st.FreeBytes = d.latency.reason(), 0
+	case d.reads.slow:
+		st.Fault, st.FreeBytes = d.reads.reason(), 0
 	case d.full:
 		st.Fault, st.FreeBytes = proto.DiskFull, 0
 	}

@@ -198,7 +198,9 @@ func (r *Replica) readBlocks(dst []byte, off int64) error {
 	n, err := r.file.ReadAt(dst, off)
 	switch {
 	case n == len(dst):
-		r.waits.Took(time.Since(began), n, r.file, r.length)
+		took := time.Since(began)
+		r.volume.ReadTook(took, n)
+		r.waits.Took(took, n, r.file, r.length)
 		return nil
 	case errors.Is(err, io.EOF):
 		return r.lose(chunkfile.Damaged("file ends at %d", off+int64(n)))

@@ -4,6 +4,7 @@ import (
 	"os"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
+	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/pipeline/loan"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -22,6 +23,9 @@ func (r *Replica) ShortCircuit(v proto.Version) (loan.File, loan.Geometry, error
 	defer r.unlock(exclusive)
 	if r.stale || r.corrupt.Load() || r.broken == r.version {
 		return nil, g, r.fail(proto.Unavailable, "short-circuit read", "the chunk file is not in a readable state", nil)
+	}
+	if r.volume.Is(datadir.Slow) { // nothing would hedge the reads
+		return nil, g, r.fail(proto.Unavailable, "short-circuit read", "the disk is slow", nil)
 	}
 	r.used.Store(true)
 	file, err := r.openRaw(os.O_RDONLY)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/internal/disk"
@@ -160,10 +161,12 @@ func (v *verification) piece(span []byte, off int64) error {
 			return err
 		}
 	}
+	began := time.Now()
 	if n, err := v.file.ReadAt(span, off); n < len(span) {
 		block := (off + int64(n)) / chunkfile.BlockSize
 		return v.unreadable("read", block, fmt.Errorf("block %d: %w", block, err))
 	}
+	v.volume.ReadTook(time.Since(began), len(span))
 	for block := off / chunkfile.BlockSize; len(span) > 0; block, span = block+1, span[chunkfile.BlockSize:] {
 		if _, ok := v.read.Verify(block, span[:chunkfile.BlockSize]); !ok {
 			return v.mismatch(block)

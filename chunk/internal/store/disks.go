@@ -86,6 +86,13 @@ func (s *Store) SetTypicalLatency(typical time.Duration) {
 	}
 }
 
+// SetTypicalReadLatency sets how long a read takes on the cluster's other disks.
+func (s *Store) SetTypicalReadLatency(typical time.Duration) {
+	for _, vol := range s.volumes {
+		vol.SetTypicalReadLatency(typical)
+	}
+}
+
 // CheckPresence gives up the replicas of the volumes whose disks are gone.
 func (s *Store) CheckPresence() {
 	for _, vol := range s.volumes {

@@ -159,6 +159,7 @@ func (s *Store) Tasks(ctx context.Context, indexAfter time.Duration) (tasks []fu
 	for _, vol := range s.volumes {
 		tasks = append(tasks,
 			func() { vol.RunProbes(ctx) },
+			func() { vol.WatchReads(ctx) },
 			func() { vol.RunUnlinks(ctx, s) },
 			func() { vol.RunWriteOuts(ctx) },
 			func() { vol.MaintainIndex(ctx, indexAfter) },

@@ -74,6 +74,9 @@ func (m *Manager) ReportFailure(ctx context.Context, req *pb.ReportChainFailureR
 		for _, node := range req.Failed {
 			f.suspects = append(f.suspects, proto.NodeID(node))
 		}
+		if !f.full {
+			m.cfg.Nodes.ChainFailed(c.Chain, f.suspects)
+		}
 	}
 	err = m.detach(ctx, busy, func(ctx context.Context) (err error) {
 		defer unlock()

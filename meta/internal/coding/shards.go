@@ -20,6 +20,7 @@ func (m *Manager) repairOf(h health.Shards, i int) Task {
 	member := h.Members[i]
 	inPlace := member.Connected && !member.Holds.Failing
 	awaited := member.Silence < m.cfg.DeadAfter+m.cfg.Delay && member.Gone < m.cfg.Delay && !(member.Connected && member.Known)
+	awaited = awaited || member.Unreachable > 0 && member.Unreachable < m.cfg.DeadAfter+m.cfg.Delay
 	switch {
 	case inPlace && (h.Verifiable(i) || h.Readable(i) && member.Holds.Version < h.Chunk.Coding.Shards[i].Version):
 		return Verify

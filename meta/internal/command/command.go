@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -137,9 +138,7 @@ func (s *Sender) Clone(ctx context.Context, node proto.NodeID, clone, original s
 }
 
 func (s *Sender) copy(ctx context.Context, node proto.NodeID, sources []proto.NodeID, command *pb.CopyChunk) error {
-	for _, source := range sources {
-		command.Sources = append(command.Sources, s.replica(source))
-	}
+	command.Sources = s.Nodes.Sources(proto.ChunkID(cmp.Or(command.OfChunk, command.Chunk)), sources)
 	_, err := s.send(ctx, s.copyTimeout(command.Rate), node, proto.ChunkID(command.Chunk), &pb.NodeCommand{Command: &pb.NodeCommand_Copy{Copy: command}})
 	return err
 }

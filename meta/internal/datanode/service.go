@@ -174,7 +174,8 @@ func (s *Service) acknowledge(conn *registry.Stream, beat *pb.HeartbeatRequest, 
 	if !current {
 		s.cfg.Log.Debug("ignoring an outdated heartbeat", "node", beat.Node, "sequence", beat.Sequence)
 	}
-	ack := &pb.Acknowledge{TypicalLatencyUs: s.cfg.Nodes.TypicalLatency(), FeatureLevel: uint32(s.cfg.Store.FeatureLevel())}
+	ack := &pb.Acknowledge{FeatureLevel: uint32(s.cfg.Store.FeatureLevel())}
+	ack.TypicalLatencyUs, ack.TypicalReadLatencyUs = s.cfg.Nodes.TypicalLatency()
 	return &pb.NodeCommand{Epoch: uint64(s.cluster.Epoch), Command: &pb.NodeCommand_Acknowledge{Acknowledge: ack}}
 }
 

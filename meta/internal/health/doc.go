@@ -13,6 +13,9 @@
 //   - Lost if it is dead or holds anything else. A replica on a failed disk is lost too, provided
 //     that a good one exists elsewhere.
 //
+// While a good replica can be reached, a member that other chunkservers cannot reach is treated like
+// a disconnected one: it is pending, and then lost.
+//
 // If all members are lost, the last resort is the first replica in chain order that has the current
 // version, or else the previous one, and is not corrupt. After a power loss on all members, that
 // makes the head authoritative. The age of the next version tells clients that acknowledged bytes

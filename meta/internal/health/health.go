@@ -37,12 +37,12 @@ type Chain struct {
 // Assess classifies the members of a chunk's chain. A member is lost after giveUp of silence.
 func Assess(c state.Chunk, members []registry.Member, giveUp time.Duration) Chain {
 	status := make([]Status, len(members))
-	healthy := false // there is a good replica on a working disk
+	healthy := false // there is a good replica on a working disk that others can reach
 	for i, m := range members {
 		switch {
 		case m.Good(c.Version):
 			status[i] = Good
-			healthy = healthy || !m.Holds.Failing
+			healthy = healthy || !m.Holds.Failing && m.Unreachable == 0
 		case m.Alive && UpToDate(m.Holds, c) && m.Holds.Whole() && (m.Known || !m.Holds.Unclean):
 			status[i] = Lagging
 		case m.Silence < giveUp && !(m.Connected && m.Known):
@@ -51,10 +51,14 @@ func Assess(c state.Chunk, members []registry.Member, giveUp time.Duration) Chai
 			status[i] = Lost
 		}
 	}
-	// No write should wait for a failed disk, but the last good replica is never given up.
-	for i := range members {
-		if healthy && status[i] == Good && members[i].Holds.Failing {
+	// No write should wait for a failed disk or network, but the last good replica is never given up.
+	for i, m := range members {
+		switch {
+		case !healthy:
+		case status[i] == Good && m.Holds.Failing, m.Unreachable >= giveUp:
 			status[i] = Lost
+		case m.Unreachable > 0 && status[i] != Lost:
+			status[i] = Pending
 		}
 	}
 	return Chain{c, members, status}
@@ -154,8 +158,9 @@ func (h Chain) Recoverable() bool {
 // replicas yet: its first write creates them.
 func (h Chain) Readable() []bool {
 	c, ok := &h.Chunk, make([]bool, len(h.Members))
+	anyReachable := slices.ContainsFunc(h.Members, func(m registry.Member) bool { return m.Alive && m.Unreachable == 0 })
 	for i, m := range h.Members {
-		fresh := !c.Committed && c.Version == FirstVersion && m.Alive && m.Holds.Version == 0
+		fresh := !c.Committed && c.Version == FirstVersion && m.Alive && m.Holds.Version == 0 && (m.Unreachable == 0 || !anyReachable)
 		ok[i] = h.Status[i] == Good || fresh
 	}
 	if i := h.lastResort(); i >= 0 && h.Members[i].Holds.Version == c.Version {
@@ -207,7 +212,7 @@ func (h Chain) Survivors(unwritten bool, suspects []proto.NodeID, accuser proto.
 func (h Chain) Refillable(unwritten bool, suspects []proto.NodeID) (nodes []proto.NodeID) {
 	usable := h.usable(unwritten)
 	for i, m := range h.Members {
-		if h.Status[i] == Lost && !usable[i] && m.Connected && m.Known && !slices.Contains(suspects, m.Node) {
+		if h.Status[i] == Lost && !usable[i] && m.Connected && m.Known && m.Unreachable == 0 && !slices.Contains(suspects, m.Node) {
 			nodes = append(nodes, m.Node)
 		}
 	}
@@ -215,8 +220,8 @@ func (h Chain) Refillable(unwritten bool, suspects []proto.NodeID) (nodes []prot
 }
 
 // ResyncSource chooses the member that the others are resynced from: one that already has the
-// version, or else the most trusted of nodes. Among equals it avoids slow disks, because all others
-// wait for the source. It returns the zero Member if none of nodes is connected.
+// version, or else the most trusted of nodes. Among equals it avoids slow disks and networks,
+// because all others wait for the source. It returns the zero Member if none of nodes is connected.
 func (h Chain) ResyncSource(nodes []proto.NodeID) registry.Member {
 	c := h.Chunk
 	given := func(m registry.Member) bool { return m.Connected && slices.Contains(nodes, m.Node) }
@@ -228,7 +233,7 @@ func (h Chain) ResyncSource(nodes []proto.NodeID) registry.Member {
 		func(m registry.Member) bool { return given(m) && UpToDate(m.Holds, c) },
 		given,
 	} {
-		if i := slices.IndexFunc(h.Members, func(m registry.Member) bool { return fits(m) && !m.Holds.Slow }); i >= 0 {
+		if i := slices.IndexFunc(h.Members, func(m registry.Member) bool { return fits(m) && !m.Holds.Slow && m.Unreachable == 0 }); i >= 0 {
 			return h.Members[i]
 		}
 		if i := slices.IndexFunc(h.Members, fits); i >= 0 {

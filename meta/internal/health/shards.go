@@ -16,8 +16,14 @@ type Shards struct {
 	Members []registry.Member // the holder of each shard
 }
 
-// Readable reports whether a shard is known to be sound and can be read.
+// Readable reports whether a shard is known to be sound and can be read. One on an unreachable
+// chunkserver counts only if the others are too few.
 func (s Shards) Readable(i int) bool {
+	reachable := func(i int) bool { return s.sound(i) && s.Members[i].Unreachable == 0 }
+	return reachable(i) || s.sound(i) && s.Count(reachable) < int(s.Chunk.Coding.Data)
+}
+
+func (s Shards) sound(i int) bool {
 	m := s.Members[i]
 	return m.Alive && m.Holds.Version != 0 && m.Holds.Version <= s.Chunk.Coding.Shards[i].Version && m.Holds.Sound()
 }

@@ -43,7 +43,7 @@ func (s *Scheduler) planRelocation(t *registry.Topology, c state.Chunk, bytes ui
 		if !member.Good(c.Version) {
 			continue
 		}
-		if !member.Connected || member.Maintenance || member.Leaving || member.Holds.Failing {
+		if !member.Connected || member.Maintenance || member.Leaving || member.Holds.Failing || member.Unreachable > 0 {
 			return health.MovePlan{} // drop no replica in favor of one that may be about to go
 		}
 		holders = append(holders, member.Node)

@@ -280,8 +280,8 @@ func (s *Scheduler) Plan(c state.Chunk) health.RepairPlan {
 	if len(p.Patch) > 0 && !s.cfg.Chains.PatchDue(c.ID) {
 		return health.RepairPlan{}
 	}
-	// A member that has just disconnected counts as good, but cannot be a source.
-	p.Sources = health.Filter(p.Sources, s.cfg.Nodes.Connected)
+	// A member that has just disconnected, or is unreachable, may count as good but is no source.
+	p.Sources = health.Filter(p.Sources, s.cfg.Nodes.Reachable)
 	refill := health.Filter(p.Refill, func(node proto.NodeID) bool {
 		return s.cfg.Nodes.Roomy(node) && s.cfg.Nodes.Site(node).Offers(c.Policy.Label)
 	})

@@ -45,6 +45,8 @@ func nodeState(n *pb.NodeStatus) string {
 		states[0] = "awaited"
 	case !n.Alive:
 		states[0] = "offline"
+	case n.Unreachable:
+		states[0] = "UNREACHABLE"
 	case n.Reporting:
 		states = append(states, "reporting chunks")
 	}
