@@ -27,6 +27,7 @@ type need int
 const (
 	nothing      need = iota
 	hosts             // network namespaces
+	firewall          // those, and nftables
 	ownDisks          // file systems of their own
 	group             // several masters
 	groupOnHosts      // both
@@ -52,6 +53,7 @@ var kinds = []*kind{
 	{"part a chunkserver from the clients", 4 * time.Second, 20 * time.Second, hosts, partFromClients},
 	{"part a chunkserver from another", 4 * time.Second, 20 * time.Second, hosts, partFromPeer},
 	{"part a chunkserver from everybody", 4 * time.Second, 20 * time.Second, hosts, partFromAll},
+	{"drop a chunkserver's large packets", 10 * time.Second, 30 * time.Second, firewall, dropLargePackets},
 	{"part a client from the master", 2 * time.Second, 4 * time.Second, hosts, partClientFromMaster},
 	{"stop a follower", 2 * time.Second, 15 * time.Second, group, stopFollower},
 	{"kill a majority of the masters", 0, 5 * time.Second, group, killMajority},

@@ -68,3 +68,12 @@ func (s *stage) part(f fault, one *cluster.Host, whom string, others ...*cluster
 	s.say("the network is mended")
 	each(func(from, to *cluster.Host) { s.network.Mend(s.t, from, to) })
 }
+
+func dropLargePackets(s *stage, f fault) {
+	p := s.alone(f)
+	s.say("%s loses large packets %s, for %v", p.Name, map[way]string{bothWays: "both ways", outwards: "on the way out", inwards: "on the way in"}[f.way], f.hold)
+	mend := s.network.DropLarge(s.t, p.Host, f.way != outwards, f.way != inwards)
+	s.hold(f.hold)
+	s.say("the network is mended")
+	mend()
+}

@@ -61,7 +61,9 @@ func newStage(t *testing.T, seed uint64) *stage {
 	if s.network, err = cluster.NewNetwork(t); err != nil {
 		s.say("nobody is parted: %v", err)
 	}
-	o.Network = s.network
+	if o.Network = s.network; !s.has(firewall) {
+		s.say("no large packets are dropped: that needs root and nftables")
+	}
 	if os.Geteuid() == 0 {
 		o.DiskBytes = diskBytes
 	} else {
@@ -96,6 +98,8 @@ func (s *stage) has(n need) bool {
 	switch n {
 	case hosts:
 		return s.network != nil
+	case firewall:
+		return s.network.CanDropLarge()
 	case ownDisks:
 		return os.Geteuid() == 0
 	case group:
@@ -207,6 +211,9 @@ func (s *stage) whole() error {
 	for _, node := range reply.Nodes {
 		if !node.Alive {
 			return fmt.Errorf("%s is not alive for the master", node.Address)
+		}
+		if node.Unreachable {
+			return fmt.Errorf("%s is unreachable for the other chunkservers", node.Address)
 		}
 		for _, disk := range node.Disks {
 			if disk.Fault != "" {

@@ -66,10 +66,11 @@ func (s *stream) deliver() {
 	if _, carries := s.network.carries(s.link); !carries {
 		return
 	}
+	largest := s.network.largest(s.link)
 	s.mu.Lock()
 	now := time.Now()
 	refused := false
-	for len(s.flight) > 0 && !s.flight[0].at.After(now) {
+	for len(s.flight) > 0 && !s.flight[0].at.After(now) && len(s.flight[0].data) <= largest {
 		g := s.flight[0]
 		s.flight = s.flight[1:]
 		if s.deaf {

@@ -18,6 +18,7 @@ const (
 	breaks fault = "break" // connections break, with what is on its way
 	slows  fault = "slow"  // messages are late
 	parts  fault = "part"  // hosts cannot reach each other, in one direction or both
+	mtus   fault = "mtu"   // a chunkserver loses large packets, in one direction or both
 	kills  fault = "kill"  // processes die
 	powers fault = "power" // machines lose their power
 	flips  fault = "flip"  // bits of replicas flip
@@ -82,7 +83,7 @@ func (f fault) hitsMasters() bool {
 func (f fault) needsSecurity() bool { return f == conversions || slices.Contains(securityFaults, f) }
 
 var allFaults = slices.Concat([]fault{
-	breaks, slows, parts, kills, powers, flips, sick, blackouts,
+	breaks, slows, parts, mtus, kills, powers, flips, sick, blackouts,
 	remounts, crowds, pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
 }, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
@@ -239,6 +240,8 @@ func (r *round) happen(f fault) {
 		}
 	case crowds:
 		r.episode(f, r.crowdDisks)
+	case mtus:
+		r.episode(f, r.wrongMTU)
 	case pauses:
 		r.episode(f, r.pauseClient)
 	case fullLogs:
@@ -359,7 +362,7 @@ func (c *cluster) healed(operator *mount, losses bool) error {
 		s := status.Chunks
 		alive := 0
 		for _, n := range status.Nodes {
-			if n.Alive && !n.Reporting && time.Duration(n.LastHeardMs)*time.Millisecond < time.Since(began) {
+			if n.Alive && !n.Unreachable && !n.Reporting && time.Duration(n.LastHeardMs)*time.Millisecond < time.Since(began) {
 				alive++
 			}
 		}

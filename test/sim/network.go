@@ -32,6 +32,7 @@ type network struct {
 	parted    map[link]bool
 	cuts      map[link]int           // like parted, for faults that must not end each other
 	slow      map[link]time.Duration // added to each delay
+	narrow    map[link]int           // faults that drop large packets
 	dials     map[link]int
 	throttled map[string]chan struct{} // see throttle; closed and replaced when the endpoint listens
 	streams   map[*stream]struct{}     // that are open
@@ -44,7 +45,7 @@ type link struct{ from, to string }
 func newNetwork(seed uint64) *network {
 	return &network{
 		seed: seed, listeners: map[string]*listener{}, dark: map[string]int{}, parted: map[link]bool{}, cuts: map[link]int{},
-		slow: map[link]time.Duration{}, dials: map[link]int{}, throttled: map[string]chan struct{}{},
+		slow: map[link]time.Duration{}, narrow: map[link]int{}, dials: map[link]int{}, throttled: map[string]chan struct{}{},
 		streams: map[*stream]struct{}{},
 	}
 }
@@ -208,12 +209,15 @@ func (n *network) carries(l link) (later time.Duration, carries bool) {
 func (n *network) blocked(l link) bool { return n.parted[l] || n.cuts[l] > 0 }
 
 // cut parts links until mend is called, which may be repeated.
-func (n *network) cut(links ...link) (mend func()) {
+func (n *network) cut(links ...link) (mend func()) { return n.hit(n.cuts, links) }
+
+// hit counts a fault on links until mend is called.
+func (n *network) hit(faults map[link]int, links []link) (mend func()) {
 	add := func(count int) {
 		n.change(func() {
 			for _, l := range links {
-				if n.cuts[l] += count; n.cuts[l] == 0 {
-					delete(n.cuts, l)
+				if faults[l] += count; faults[l] == 0 {
+					delete(faults, l)
 				}
 			}
 		})

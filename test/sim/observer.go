@@ -13,6 +13,7 @@ var counted = map[string]string{
 	"handing over the leadership":                                      "handovers",
 	"a master has been removed":                                        "members removed",
 	"a master has caught up and now votes":                             "members promoted",
+	"chunkserver is unreachable":                                       "chunkservers unreachable",
 	"the log has failed":                                               "logs failed",
 	"the log's disk is full: changes are refused until space is freed": "logs full",
 }
