@@ -63,7 +63,10 @@ func (m *Master) authorizeUnary(ctx context.Context, req any, info *grpc.UnarySe
 }
 
 func (m *Master) auditCall(ctx context.Context, method string, req, reply any, err error) {
-	if m.security.Policy().State == nil || proto.KindOf(err) == proto.Unavailable { // the caller repeats it
+	if proto.KindOf(err) == proto.Unavailable { // the caller repeats it
+		return
+	}
+	if m.recordAction(ctx, method, req, reply, err); m.security.Policy().State == nil {
 		return
 	}
 	details := []any{"request", withoutBytes(req.(protobuf.Message))}

@@ -49,7 +49,7 @@ func (m *Master) beginTerm() error {
 	}
 	watchdog := time.AfterFunc(beginTimeout, func() { m.node.HandOver(0) })
 	defer watchdog.Stop()
-	t, err := newTerm(st, &m.cfg, process{m.schedule, m.ownAddress, &m.shortage, m.security})
+	t, err := newTerm(st, &m.cfg, process{m.schedule, m.ownAddress, &m.shortage, m.security, &m.events})
 	if err != nil {
 		if st.Leadership().Confirm() {
 			return err

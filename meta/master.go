@@ -19,6 +19,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/webpage"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/activity"
 	"github.com/distrifs/distrifs/meta/internal/consensus"
@@ -52,6 +53,7 @@ type Master struct {
 	shortage shortage
 	metrics  *instruments
 	events   activity.Events
+	logins   webpage.Logins
 	page     atomic.Pointer[servedPage] // nil: there is none
 
 	tasks    *task.Group     // canceled when Close has handed over
@@ -122,6 +124,7 @@ func (m *Master) start() (err error) {
 	} else if stored := m.store.Config(); stored.ChunkSize != 0 {
 		err = m.cfg.checkAgainst(stored)
 	}
+	m.events.NameSelf(m.name)
 	m.schedule = newSchedule(m, m.cluster)
 	if err == nil {
 		err = m.startSecurity()
@@ -134,7 +137,7 @@ func (m *Master) start() (err error) {
 	}
 	peers := peer.New(m.tasks.Context(), peer.Config{
 		Group: group, Dial: m.cfg.Dial, Credentials: m.source.PeerDialOption(m.security.Knows), Outdated: m.source.Changed,
-		Log: m.cfg.Logger, Foreign: m.checkForeign, Replaced: m.stopReplaced,
+		Log: m.cfg.Logger, Foreign: m.checkForeign, Replaced: m.stopReplaced, Beside: m.follow,
 		Epoch: func() proto.Epoch { return m.store.Config().Epoch },
 	})
 	d := door{m.security.Gate(), newHandoff()}

@@ -19,6 +19,7 @@ type rule struct {
 
 var (
 	fileRoles  = []auth.Role{auth.RoleClient, auth.RoleAdmin}
+	viewRoles  = []auth.Role{auth.RoleAdmin, auth.RoleViewer}
 	adminRole  = []auth.Role{auth.RoleAdmin}
 	keyRoles   = []auth.Role{auth.RoleAdmin, auth.RoleMaster} // a master has the CA's key anyway
 	masterRole = []auth.Role{auth.RoleMaster}
@@ -35,7 +36,7 @@ const (
 var (
 	forAll       = rule{auth.Roles, untilSecure, false}
 	forFiles     = rule{fileRoles, untilSecure, false}
-	forReports   = rule{adminRole, untilSecure, false}
+	forReports   = rule{viewRoles, untilSecure, false}
 	forOperators = rule{adminRole, untilSecure, true}
 )
 
@@ -87,7 +88,7 @@ var rules = map[string]rule{
 	pb.Master_Operate_FullMethodName:          forOperators,
 	pb.Master_Fsck_FullMethodName:             forOperators,
 	pb.Monitor_EndSession_FullMethodName:      forOperators,
-	pb.Monitor_WebLogin_FullMethodName:        forOperators,
+	pb.Monitor_WebLogin_FullMethodName:        {viewRoles, untilSecure, true},
 	pb.Backups_Backup_FullMethodName:          forOperators,
 	pb.Backups_WriteOff_FullMethodName:        forOperators,
 	pb.Backups_PurgeQuarantine_FullMethodName: forOperators,
@@ -99,6 +100,8 @@ var rules = map[string]rule{
 	pb.Masters_Join_FullMethodName:   {masterRole, untilCA, true},
 	pb.Peers_Exchange_FullMethodName: {masterRole, untilSecure, false},
 	pb.Peers_Install_FullMethodName:  {masterRole, untilSecure, false},
+
+	pb.Handover_Follow_FullMethodName: {masterRole, untilSecure, false},
 
 	pb.DataNodes_RegisterDataNode_FullMethodName: {nodeRole, untilClients, false},
 	pb.DataNodes_Heartbeat_FullMethodName:        {nodeRole, untilSecure, false},

@@ -44,6 +44,7 @@ func newServer(m *Master, d door, peers pb.PeersServer) *grpc.Server {
 	pb.RegisterMonitorServer(server, monitorServer{master: m})
 	pb.RegisterEnrollmentServer(server, enrollmentServer{master: m})
 	pb.RegisterSecurityServer(server, securityServer{master: m})
+	pb.RegisterHandoverServer(server, handoverServer{master: m})
 	pb.RegisterPeersServer(server, peers)
 	return server
 }

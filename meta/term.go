@@ -102,6 +102,7 @@ type process struct {
 	address  func() string
 	shortage *shortage
 	security *security.Keeper
+	events   *activity.Events
 }
 
 // newTerm logs a new epoch, rebuilds the soft state and starts the background loops.
@@ -134,6 +135,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 		Address: p.address, Admit: t.admitMaster, AuditEvery: cfg.AuditEvery,
 	})
 	t.buildPeers(cfg, cluster)
+	p.events.NameNodes(t.nodes.Name)
 	t.buildChunks(cfg, cluster)
 	t.buildCoherence(cfg)
 	t.buildMaintenance(cfg)

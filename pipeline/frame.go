@@ -55,7 +55,7 @@ package pipeline
 // over TCP, and follow a TLS handshake on a unix socket (package dataauth).
 //
 // The reply to a request comes after its last byte was received.
-// A connection may start with a handshake: see handshake.go. Writes and reads of the nil chunk are
+// A connection may start with a handshake: see handshake.go. Requests for version 0 of the nil chunk are
 // probes: see probe.go.
 
 import (

@@ -10,7 +10,7 @@ import (
 )
 
 // A probe tests the network path to a server with frames that need many full-sized packets. It is
-// a write and a read of the nil chunk, without further hops. The server discards the one and answers
+// a write and a read of the nil chunk at version 0. The server discards the one and answers
 // the other with zeros, without its store and within a budget of their own, so a probe waits for no
 // disk. An older server refuses both, which still tests the way there.
 const probeSize = 64 << 10
@@ -38,7 +38,7 @@ func (c *Client) Probe(ctx context.Context, to Hop) error {
 }
 
 func (h *header) isProbe() bool {
-	return h.chunk == uuid.Nil && h.id != handshakeID && h.hops == 0 && (h.kind == kindWrite || h.kind == kindRead)
+	return h.chunk == uuid.Nil && h.version == 0 && h.id != handshakeID && h.hops == 0 && (h.kind == kindWrite || h.kind == kindRead)
 }
 
 // answerProbe answers r if it is a probe, and reports whether it did.

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -58,9 +59,16 @@ func (b *budget) take(allowed bool, who, what string) []any {
 	return attrs
 }
 
+// Undecided wraps the error of a server that cannot judge a peer yet. That is no refusal: the peer
+// tries again, or elsewhere.
+type Undecided struct{ Err error }
+
+func (u Undecided) Error() string { return u.Err.Error() }
+func (u Undecided) Unwrap() error { return u.Err }
+
 // Refused records that a peer was denied something.
 func (a *Audit) Refused(who, what string, why error) {
-	if a == nil {
+	if _, undecided := errors.AsType[Undecided](why); a == nil || undecided {
 		return
 	}
 	who, what = clip(who), clip(what)

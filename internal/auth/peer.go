@@ -23,15 +23,16 @@ const (
 	RoleChunkserver Role = "chunkserver"
 	RoleClient      Role = "client"
 	RoleAdmin       Role = "admin"
+	RoleViewer      Role = "viewer" // sees the status and the web page, and no file
 )
 
 // Roles lists all roles.
-var Roles = []Role{RoleMaster, RoleChunkserver, RoleClient, RoleAdmin}
+var Roles = []Role{RoleMaster, RoleChunkserver, RoleClient, RoleAdmin, RoleViewer}
 
 // ParseRole accepts the name of a role.
 func ParseRole(text string) (Role, error) {
 	if !slices.Contains(Roles, Role(text)) {
-		return "", proto.E(proto.Invalid, "", "", fmt.Sprintf("unknown role %.40q: expected master, chunkserver, client or admin", text))
+		return "", proto.E(proto.Invalid, "", "", fmt.Sprintf("unknown role %.40q: expected master, chunkserver, client, admin or viewer", text))
 	}
 	return Role(text), nil
 }

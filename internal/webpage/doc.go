@@ -8,7 +8,8 @@
 //     inline scripts and, with Trusted Types, the parsing of strings as HTML. Charts hold only numbers.
 //   - A secure cluster reveals its state only to a browser that has logged in, over TLS or
 //     loopback, while the identity that issued the login is valid. Only hashes of codes and tokens
-//     are kept, in memory. A token is no cookie, so no other port or site can make use of it.
+//     are kept, in memory, and the masters share those of tokens.
+//   - A token is no cookie, so no other port or site can make use of it.
 //   - A reply lists every host in brief, but a bounded number of servers, clients and events.
 //   - However many browsers poll, the status scan takes at most about a tenth of one core.
 //

@@ -50,7 +50,8 @@ type Activity struct {
 type Page struct {
 	cluster Cluster
 	mux     *http.ServeMux
-	logins  logins
+	codes   Logins
+	tokens  *Logins
 
 	scanning chan struct{} // full while held; protects the fields below
 	status   *pb.StatusReply
@@ -59,14 +60,17 @@ type Page struct {
 }
 
 // New returns the page of a cluster.
-func New(cluster Cluster) *Page {
-	p := &Page{cluster: cluster, mux: http.NewServeMux(), scanning: make(chan struct{}, 1)}
+func New(cluster Cluster) *Page { return NewShared(cluster, &Logins{}) }
+
+// NewShared is New for a master that shares the tokens of its logins with others.
+func NewShared(cluster Cluster, tokens *Logins) *Page {
+	p := &Page{cluster: cluster, tokens: tokens, mux: http.NewServeMux(), scanning: make(chan struct{}, 1)}
 	files, _ := fs.Sub(static, "static") // the name is valid
 	p.mux.Handle("GET /", http.FileServerFS(files))
 	p.mux.HandleFunc("GET /api/state", p.serveState)
 	p.mux.HandleFunc("POST /api/login", p.serveLogin)
 	p.mux.HandleFunc("POST /api/logout", func(w http.ResponseWriter, r *http.Request) {
-		p.logins.take(kindToken, bearer(r))
+		p.tokens.find(bearer(r), true)
 		w.WriteHeader(http.StatusNoContent)
 	})
 	return p
@@ -108,7 +112,7 @@ type state struct {
 func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
 	activity, err := p.cluster.Activity()
 	if err == nil && !p.cluster.IsOpen() {
-		if holder, ok := p.logins.find(kindToken, bearer(r)); !ok || p.cluster.Check(holder) != nil {
+		if holder, ok := p.tokens.find(bearer(r), false); !ok || p.cluster.Check(holder) != nil {
 			unauthorized(w, "log in with 'distrifs web login'")
 			return
 		}

@@ -95,7 +95,7 @@ func TestLogin(t *testing.T) {
 		for range 2 * maxLogins {
 			p.NewCode(auth.Peer{ID: 1})
 		}
-		want(len(p.logins.list) == maxLogins, "logins are not bounded")
+		want(len(p.codes.list) == maxLogins, "logins are not bounded")
 	})
 }
 
@@ -175,5 +175,22 @@ func TestChartsOfAnyHistory(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestMastersShareLoginsAndLogouts(t *testing.T) {
+	c := &fakeCluster{secure: true}
+	one, other := New(c), New(c)
+	code := one.NewCode(auth.Peer{ID: 1})
+	token := logIn(one, one.NewCode(auth.Peer{ID: 1}))
+	loggedIn, _ := one.tokens.Share()
+	if other.tokens.Learn(loggedIn); !sees(other, token) || logIn(other, code) != "" {
+		t.Error("a token does not work at another master, or a code does")
+	}
+	ask(other, "POST", "https://m/api/logout", token, "")
+	other.tokens.Learn(loggedIn) // from a master that has not heard of the logout
+	loggedOut, _ := other.tokens.Share()
+	if one.tokens.Learn(loggedOut); sees(one, token) || sees(other, token) {
+		t.Error("a token works after logging out")
 	}
 }

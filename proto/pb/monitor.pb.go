@@ -23,6 +23,248 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type FollowRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         uint64                 `protobuf:"fixed64,1,opt,name=group,proto3" json:"group,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FollowRequest) Reset() {
+	*x = FollowRequest{}
+	mi := &file_monitor_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FollowRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FollowRequest) ProtoMessage() {}
+
+func (x *FollowRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_monitor_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FollowRequest.ProtoReflect.Descriptor instead.
+func (*FollowRequest) Descriptor() ([]byte, []int) {
+	return file_monitor_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *FollowRequest) GetGroup() uint64 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+type FollowReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Events        []*SharedEvent         `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"` // the oldest first
+	Logins        []*SharedLogin         `protobuf:"bytes,2,rep,name=logins,proto3" json:"logins,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FollowReply) Reset() {
+	*x = FollowReply{}
+	mi := &file_monitor_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FollowReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FollowReply) ProtoMessage() {}
+
+func (x *FollowReply) ProtoReflect() protoreflect.Message {
+	mi := &file_monitor_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FollowReply.ProtoReflect.Descriptor instead.
+func (*FollowReply) Descriptor() ([]byte, []int) {
+	return file_monitor_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *FollowReply) GetEvents() []*SharedEvent {
+	if x != nil {
+		return x.Events
+	}
+	return nil
+}
+
+func (x *FollowReply) GetLogins() []*SharedLogin {
+	if x != nil {
+		return x.Logins
+	}
+	return nil
+}
+
+type SharedEvent struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"` // random; of two with the same id, the higher count is newer
+	Event         *Event                 `protobuf:"bytes,2,opt,name=event,proto3" json:"event,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SharedEvent) Reset() {
+	*x = SharedEvent{}
+	mi := &file_monitor_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SharedEvent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SharedEvent) ProtoMessage() {}
+
+func (x *SharedEvent) ProtoReflect() protoreflect.Message {
+	mi := &file_monitor_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SharedEvent.ProtoReflect.Descriptor instead.
+func (*SharedEvent) Descriptor() ([]byte, []int) {
+	return file_monitor_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SharedEvent) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *SharedEvent) GetEvent() *Event {
+	if x != nil {
+		return x.Event
+	}
+	return nil
+}
+
+// SharedLogin is a browser's login to the web page.
+type SharedLogin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          []byte                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"` // of its token
+	ExpiresUnixMs int64                  `protobuf:"varint,2,opt,name=expires_unix_ms,json=expiresUnixMs,proto3" json:"expires_unix_ms,omitempty"`
+	Ended         bool                   `protobuf:"varint,3,opt,name=ended,proto3" json:"ended,omitempty"` // by a logout
+	// The identity that issued it.
+	Identity      uint64 `protobuf:"fixed64,4,opt,name=identity,proto3" json:"identity,omitempty"`
+	Name          string `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
+	Role          string `protobuf:"bytes,6,opt,name=role,proto3" json:"role,omitempty"`
+	PublicKey     []byte `protobuf:"bytes,7,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SharedLogin) Reset() {
+	*x = SharedLogin{}
+	mi := &file_monitor_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SharedLogin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SharedLogin) ProtoMessage() {}
+
+func (x *SharedLogin) ProtoReflect() protoreflect.Message {
+	mi := &file_monitor_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SharedLogin.ProtoReflect.Descriptor instead.
+func (*SharedLogin) Descriptor() ([]byte, []int) {
+	return file_monitor_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SharedLogin) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+func (x *SharedLogin) GetExpiresUnixMs() int64 {
+	if x != nil {
+		return x.ExpiresUnixMs
+	}
+	return 0
+}
+
+func (x *SharedLogin) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
+func (x *SharedLogin) GetIdentity() uint64 {
+	if x != nil {
+		return x.Identity
+	}
+	return 0
+}
+
+func (x *SharedLogin) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SharedLogin) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *SharedLogin) GetPublicKey() []byte {
+	if x != nil {
+		return x.PublicKey
+	}
+	return nil
+}
+
 type ActivityRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -31,7 +273,7 @@ type ActivityRequest struct {
 
 func (x *ActivityRequest) Reset() {
 	*x = ActivityRequest{}
-	mi := &file_monitor_proto_msgTypes[0]
+	mi := &file_monitor_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -43,7 +285,7 @@ func (x *ActivityRequest) String() string {
 func (*ActivityRequest) ProtoMessage() {}
 
 func (x *ActivityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_monitor_proto_msgTypes[0]
+	mi := &file_monitor_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -56,7 +298,7 @@ func (x *ActivityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivityRequest.ProtoReflect.Descriptor instead.
 func (*ActivityRequest) Descriptor() ([]byte, []int) {
-	return file_monitor_proto_rawDescGZIP(), []int{0}
+	return file_monitor_proto_rawDescGZIP(), []int{4}
 }
 
 type ActivityReply struct {
@@ -72,7 +314,7 @@ type ActivityReply struct {
 
 func (x *ActivityReply) Reset() {
 	*x = ActivityReply{}
-	mi := &file_monitor_proto_msgTypes[1]
+	mi := &file_monitor_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -84,7 +326,7 @@ func (x *ActivityReply) String() string {
 func (*ActivityReply) ProtoMessage() {}
 
 func (x *ActivityReply) ProtoReflect() protoreflect.Message {
-	mi := &file_monitor_proto_msgTypes[1]
+	mi := &file_monitor_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -97,7 +339,7 @@ func (x *ActivityReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivityReply.ProtoReflect.Descriptor instead.
 func (*ActivityReply) Descriptor() ([]byte, []int) {
-	return file_monitor_proto_rawDescGZIP(), []int{1}
+	return file_monitor_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ActivityReply) GetUnixMs() int64 {
@@ -150,7 +392,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_monitor_proto_msgTypes[2]
+	mi := &file_monitor_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -162,7 +404,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_monitor_proto_msgTypes[2]
+	mi := &file_monitor_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -175,7 +417,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_monitor_proto_rawDescGZIP(), []int{2}
+	return file_monitor_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Load) GetOperations() float64 {
@@ -230,7 +472,7 @@ type OperationRate struct {
 
 func (x *OperationRate) Reset() {
 	*x = OperationRate{}
-	mi := &file_monitor_proto_msgTypes[3]
+	mi := &file_monitor_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -242,7 +484,7 @@ func (x *OperationRate) String() string {
 func (*OperationRate) ProtoMessage() {}
 
 func (x *OperationRate) ProtoReflect() protoreflect.Message {
-	mi := &file_monitor_proto_msgTypes[3]
+	mi := &file_monitor_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -255,7 +497,7 @@ func (x *OperationRate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationRate.ProtoReflect.Descriptor instead.
 func (*OperationRate) Descriptor() ([]byte, []int) {
-	return file_monitor_proto_rawDescGZIP(), []int{3}
+	return file_monitor_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *OperationRate) GetName() string {
@@ -283,7 +525,7 @@ type SessionLoad struct {
 
 func (x *SessionLoad) Reset() {
 	*x = SessionLoad{}
-	mi := &file_monitor_proto_msgTypes[4]
+	mi := &file_monitor_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -295,7 +537,7 @@ func (x *SessionLoad) String() string {
 func (*SessionLoad) ProtoMessage() {}
 
 func (x *SessionLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_monitor_proto_msgTypes[4]
+	mi := &file_monitor_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -308,7 +550,7 @@ func (x *SessionLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionLoad.ProtoReflect.Descriptor instead.
 func (*SessionLoad) Descriptor() ([]byte, []int) {
-	return file_monitor_proto_rawDescGZIP(), []int{4}
+	return file_monitor_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SessionLoad) GetSession() uint64 {
@@ -332,13 +574,13 @@ func (x *SessionLoad) GetLoad() *Load {
 	return nil
 }
 
-// Event is a notable line of the master's log.
+// Event is something notable that happened at one of the masters.
 type Event struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	UnixMs        int64                  `protobuf:"varint,1,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // of the last repetition
 	Level         string                 `protobuf:"bytes,2,opt,name=level,proto3" json:"level,omitempty"`                  // "info", "warning" or "error"
-	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	Detail        string                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
+	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`              // what kind of thing happened
+	Detail        string                 `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`                // a sentence that names whom it concerns
 	Count         uint64                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -346,7 +588,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_monitor_proto_msgTypes[5]
+	mi := &file_monitor_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -358,7 +600,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_monitor_proto_msgTypes[5]
+	mi := &file_monitor_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -371,7 +613,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_monitor_proto_rawDescGZIP(), []int{5}
+	return file_monitor_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Event) GetUnixMs() int64 {
@@ -419,7 +661,7 @@ type ClockOffset struct {
 
 func (x *ClockOffset) Reset() {
 	*x = ClockOffset{}
-	mi := &file_monitor_proto_msgTypes[6]
+	mi := &file_monitor_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -431,7 +673,7 @@ func (x *ClockOffset) String() string {
 func (*ClockOffset) ProtoMessage() {}
 
 func (x *ClockOffset) ProtoReflect() protoreflect.Message {
-	mi := &file_monitor_proto_msgTypes[6]
+	mi := &file_monitor_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -444,7 +686,7 @@ func (x *ClockOffset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockOffset.ProtoReflect.Descriptor instead.
 func (*ClockOffset) Descriptor() ([]byte, []int) {
-	return file_monitor_proto_rawDescGZIP(), []int{6}
+	return file_monitor_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ClockOffset) GetNode() uint32 {
@@ -470,7 +712,7 @@ type EndSessionRequest struct {
 
 func (x *EndSessionRequest) Reset() {
 	*x = EndSessionRequest{}
-	mi := &file_monitor_proto_msgTypes[7]
+	mi := &file_monitor_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -482,7 +724,7 @@ func (x *EndSessionRequest) String() string {
 func (*EndSessionRequest) ProtoMessage() {}
 
 func (x *EndSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_monitor_proto_msgTypes[7]
+	mi := &file_monitor_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -495,7 +737,7 @@ func (x *EndSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSessionRequest.ProtoReflect.Descriptor instead.
 func (*EndSessionRequest) Descriptor() ([]byte, []int) {
-	return file_monitor_proto_rawDescGZIP(), []int{7}
+	return file_monitor_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *EndSessionRequest) GetSession() uint64 {
@@ -513,7 +755,7 @@ type EndSessionReply struct {
 
 func (x *EndSessionReply) Reset() {
 	*x = EndSessionReply{}
-	mi := &file_monitor_proto_msgTypes[8]
+	mi := &file_monitor_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -525,7 +767,7 @@ func (x *EndSessionReply) String() string {
 func (*EndSessionReply) ProtoMessage() {}
 
 func (x *EndSessionReply) ProtoReflect() protoreflect.Message {
-	mi := &file_monitor_proto_msgTypes[8]
+	mi := &file_monitor_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -538,7 +780,7 @@ func (x *EndSessionReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndSessionReply.ProtoReflect.Descriptor instead.
 func (*EndSessionReply) Descriptor() ([]byte, []int) {
-	return file_monitor_proto_rawDescGZIP(), []int{8}
+	return file_monitor_proto_rawDescGZIP(), []int{12}
 }
 
 type WebLoginRequest struct {
@@ -549,7 +791,7 @@ type WebLoginRequest struct {
 
 func (x *WebLoginRequest) Reset() {
 	*x = WebLoginRequest{}
-	mi := &file_monitor_proto_msgTypes[9]
+	mi := &file_monitor_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -561,7 +803,7 @@ func (x *WebLoginRequest) String() string {
 func (*WebLoginRequest) ProtoMessage() {}
 
 func (x *WebLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_monitor_proto_msgTypes[9]
+	mi := &file_monitor_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -574,7 +816,7 @@ func (x *WebLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WebLoginRequest.ProtoReflect.Descriptor instead.
 func (*WebLoginRequest) Descriptor() ([]byte, []int) {
-	return file_monitor_proto_rawDescGZIP(), []int{9}
+	return file_monitor_proto_rawDescGZIP(), []int{13}
 }
 
 type WebLoginReply struct {
@@ -589,7 +831,7 @@ type WebLoginReply struct {
 
 func (x *WebLoginReply) Reset() {
 	*x = WebLoginReply{}
-	mi := &file_monitor_proto_msgTypes[10]
+	mi := &file_monitor_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -601,7 +843,7 @@ func (x *WebLoginReply) String() string {
 func (*WebLoginReply) ProtoMessage() {}
 
 func (x *WebLoginReply) ProtoReflect() protoreflect.Message {
-	mi := &file_monitor_proto_msgTypes[10]
+	mi := &file_monitor_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -614,7 +856,7 @@ func (x *WebLoginReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WebLoginReply.ProtoReflect.Descriptor instead.
 func (*WebLoginReply) Descriptor() ([]byte, []int) {
-	return file_monitor_proto_rawDescGZIP(), []int{10}
+	return file_monitor_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *WebLoginReply) GetUrl() string {
@@ -649,7 +891,24 @@ var File_monitor_proto protoreflect.FileDescriptor
 
 const file_monitor_proto_rawDesc = "" +
 	"\n" +
-	"\rmonitor.proto\x12\bdistrifs\"\x11\n" +
+	"\rmonitor.proto\x12\bdistrifs\"%\n" +
+	"\rFollowRequest\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\x06R\x05group\"k\n" +
+	"\vFollowReply\x12-\n" +
+	"\x06events\x18\x01 \x03(\v2\x15.distrifs.SharedEventR\x06events\x12-\n" +
+	"\x06logins\x18\x02 \x03(\v2\x15.distrifs.SharedLoginR\x06logins\"D\n" +
+	"\vSharedEvent\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12%\n" +
+	"\x05event\x18\x02 \x01(\v2\x0f.distrifs.EventR\x05event\"\xc2\x01\n" +
+	"\vSharedLogin\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\x12&\n" +
+	"\x0fexpires_unix_ms\x18\x02 \x01(\x03R\rexpiresUnixMs\x12\x14\n" +
+	"\x05ended\x18\x03 \x01(\bR\x05ended\x12\x1a\n" +
+	"\bidentity\x18\x04 \x01(\x06R\bidentity\x12\x12\n" +
+	"\x04name\x18\x05 \x01(\tR\x04name\x12\x12\n" +
+	"\x04role\x18\x06 \x01(\tR\x04role\x12\x1d\n" +
+	"\n" +
+	"public_key\x18\a \x01(\fR\tpublicKey\"\x11\n" +
 	"\x0fActivityRequest\"\xd7\x01\n" +
 	"\rActivityReply\x12\x17\n" +
 	"\aunix_ms\x18\x01 \x01(\x03R\x06unixMs\x12\"\n" +
@@ -697,7 +956,9 @@ const file_monitor_proto_rawDesc = "" +
 	"\bActivity\x12\x19.distrifs.ActivityRequest\x1a\x17.distrifs.ActivityReply\x12D\n" +
 	"\n" +
 	"EndSession\x12\x1b.distrifs.EndSessionRequest\x1a\x19.distrifs.EndSessionReply\x12>\n" +
-	"\bWebLogin\x12\x19.distrifs.WebLoginRequest\x1a\x17.distrifs.WebLoginReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
+	"\bWebLogin\x12\x19.distrifs.WebLoginRequest\x1a\x17.distrifs.WebLoginReply2F\n" +
+	"\bHandover\x12:\n" +
+	"\x06Follow\x12\x17.distrifs.FollowRequest\x1a\x15.distrifs.FollowReply0\x01B'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
 
 var (
 	file_monitor_proto_rawDescOnce sync.Once
@@ -711,38 +972,47 @@ func file_monitor_proto_rawDescGZIP() []byte {
 	return file_monitor_proto_rawDescData
 }
 
-var file_monitor_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_monitor_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_monitor_proto_goTypes = []any{
-	(*ActivityRequest)(nil),   // 0: distrifs.ActivityRequest
-	(*ActivityReply)(nil),     // 1: distrifs.ActivityReply
-	(*Load)(nil),              // 2: distrifs.Load
-	(*OperationRate)(nil),     // 3: distrifs.OperationRate
-	(*SessionLoad)(nil),       // 4: distrifs.SessionLoad
-	(*Event)(nil),             // 5: distrifs.Event
-	(*ClockOffset)(nil),       // 6: distrifs.ClockOffset
-	(*EndSessionRequest)(nil), // 7: distrifs.EndSessionRequest
-	(*EndSessionReply)(nil),   // 8: distrifs.EndSessionReply
-	(*WebLoginRequest)(nil),   // 9: distrifs.WebLoginRequest
-	(*WebLoginReply)(nil),     // 10: distrifs.WebLoginReply
+	(*FollowRequest)(nil),     // 0: distrifs.FollowRequest
+	(*FollowReply)(nil),       // 1: distrifs.FollowReply
+	(*SharedEvent)(nil),       // 2: distrifs.SharedEvent
+	(*SharedLogin)(nil),       // 3: distrifs.SharedLogin
+	(*ActivityRequest)(nil),   // 4: distrifs.ActivityRequest
+	(*ActivityReply)(nil),     // 5: distrifs.ActivityReply
+	(*Load)(nil),              // 6: distrifs.Load
+	(*OperationRate)(nil),     // 7: distrifs.OperationRate
+	(*SessionLoad)(nil),       // 8: distrifs.SessionLoad
+	(*Event)(nil),             // 9: distrifs.Event
+	(*ClockOffset)(nil),       // 10: distrifs.ClockOffset
+	(*EndSessionRequest)(nil), // 11: distrifs.EndSessionRequest
+	(*EndSessionReply)(nil),   // 12: distrifs.EndSessionReply
+	(*WebLoginRequest)(nil),   // 13: distrifs.WebLoginRequest
+	(*WebLoginReply)(nil),     // 14: distrifs.WebLoginReply
 }
 var file_monitor_proto_depIdxs = []int32{
-	2,  // 0: distrifs.ActivityReply.load:type_name -> distrifs.Load
-	4,  // 1: distrifs.ActivityReply.sessions:type_name -> distrifs.SessionLoad
-	5,  // 2: distrifs.ActivityReply.events:type_name -> distrifs.Event
-	6,  // 3: distrifs.ActivityReply.clocks:type_name -> distrifs.ClockOffset
-	3,  // 4: distrifs.Load.by_operation:type_name -> distrifs.OperationRate
-	2,  // 5: distrifs.SessionLoad.load:type_name -> distrifs.Load
-	0,  // 6: distrifs.Monitor.Activity:input_type -> distrifs.ActivityRequest
-	7,  // 7: distrifs.Monitor.EndSession:input_type -> distrifs.EndSessionRequest
-	9,  // 8: distrifs.Monitor.WebLogin:input_type -> distrifs.WebLoginRequest
-	1,  // 9: distrifs.Monitor.Activity:output_type -> distrifs.ActivityReply
-	8,  // 10: distrifs.Monitor.EndSession:output_type -> distrifs.EndSessionReply
-	10, // 11: distrifs.Monitor.WebLogin:output_type -> distrifs.WebLoginReply
-	9,  // [9:12] is the sub-list for method output_type
-	6,  // [6:9] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	2,  // 0: distrifs.FollowReply.events:type_name -> distrifs.SharedEvent
+	3,  // 1: distrifs.FollowReply.logins:type_name -> distrifs.SharedLogin
+	9,  // 2: distrifs.SharedEvent.event:type_name -> distrifs.Event
+	6,  // 3: distrifs.ActivityReply.load:type_name -> distrifs.Load
+	8,  // 4: distrifs.ActivityReply.sessions:type_name -> distrifs.SessionLoad
+	9,  // 5: distrifs.ActivityReply.events:type_name -> distrifs.Event
+	10, // 6: distrifs.ActivityReply.clocks:type_name -> distrifs.ClockOffset
+	7,  // 7: distrifs.Load.by_operation:type_name -> distrifs.OperationRate
+	6,  // 8: distrifs.SessionLoad.load:type_name -> distrifs.Load
+	4,  // 9: distrifs.Monitor.Activity:input_type -> distrifs.ActivityRequest
+	11, // 10: distrifs.Monitor.EndSession:input_type -> distrifs.EndSessionRequest
+	13, // 11: distrifs.Monitor.WebLogin:input_type -> distrifs.WebLoginRequest
+	0,  // 12: distrifs.Handover.Follow:input_type -> distrifs.FollowRequest
+	5,  // 13: distrifs.Monitor.Activity:output_type -> distrifs.ActivityReply
+	12, // 14: distrifs.Monitor.EndSession:output_type -> distrifs.EndSessionReply
+	14, // 15: distrifs.Monitor.WebLogin:output_type -> distrifs.WebLoginReply
+	1,  // 16: distrifs.Handover.Follow:output_type -> distrifs.FollowReply
+	13, // [13:17] is the sub-list for method output_type
+	9,  // [9:13] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_monitor_proto_init() }
@@ -756,9 +1026,9 @@ func file_monitor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_monitor_proto_rawDesc), len(file_monitor_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   15,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_monitor_proto_goTypes,
 		DependencyIndexes: file_monitor_proto_depIdxs,

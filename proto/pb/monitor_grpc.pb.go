@@ -209,3 +209,116 @@ var Monitor_ServiceDesc = grpc.ServiceDesc{
 	Streams:  []grpc.StreamDesc{},
 	Metadata: "monitor.proto",
 }
+
+const (
+	Handover_Follow_FullMethodName = "/distrifs.Handover/Follow"
+)
+
+// HandoverClient is the client API for Handover service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Handover is served by every master to the others, so that a new leader has what operators could
+// see and use before. None of it is logged.
+type HandoverClient interface {
+	// Follow sends all that this master knows, and then its changes. WrongCluster: it is in another group.
+	Follow(ctx context.Context, in *FollowRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FollowReply], error)
+}
+
+type handoverClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewHandoverClient(cc grpc.ClientConnInterface) HandoverClient {
+	return &handoverClient{cc}
+}
+
+func (c *handoverClient) Follow(ctx context.Context, in *FollowRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FollowReply], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Handover_ServiceDesc.Streams[0], Handover_Follow_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[FollowRequest, FollowReply]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Handover_FollowClient = grpc.ServerStreamingClient[FollowReply]
+
+// HandoverServer is the server API for Handover service.
+// All implementations must embed UnimplementedHandoverServer
+// for forward compatibility.
+//
+// Handover is served by every master to the others, so that a new leader has what operators could
+// see and use before. None of it is logged.
+type HandoverServer interface {
+	// Follow sends all that this master knows, and then its changes. WrongCluster: it is in another group.
+	Follow(*FollowRequest, grpc.ServerStreamingServer[FollowReply]) error
+	mustEmbedUnimplementedHandoverServer()
+}
+
+// UnimplementedHandoverServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedHandoverServer struct{}
+
+func (UnimplementedHandoverServer) Follow(*FollowRequest, grpc.ServerStreamingServer[FollowReply]) error {
+	return status.Error(codes.Unimplemented, "method Follow not implemented")
+}
+func (UnimplementedHandoverServer) mustEmbedUnimplementedHandoverServer() {}
+func (UnimplementedHandoverServer) testEmbeddedByValue()                  {}
+
+// UnsafeHandoverServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to HandoverServer will
+// result in compilation errors.
+type UnsafeHandoverServer interface {
+	mustEmbedUnimplementedHandoverServer()
+}
+
+func RegisterHandoverServer(s grpc.ServiceRegistrar, srv HandoverServer) {
+	// If the following call panics, it indicates UnimplementedHandoverServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Handover_ServiceDesc, srv)
+}
+
+func _Handover_Follow_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(FollowRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(HandoverServer).Follow(m, &grpc.GenericServerStream[FollowRequest, FollowReply]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Handover_FollowServer = grpc.ServerStreamingServer[FollowReply]
+
+// Handover_ServiceDesc is the grpc.ServiceDesc for Handover service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Handover_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "distrifs.Handover",
+	HandlerType: (*HandoverServer)(nil),
+	Methods:     []grpc.MethodDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Follow",
+			Handler:       _Handover_Follow_Handler,
+			ServerStreams: true,
+		},
+	},
+	Metadata: "monitor.proto",
+}

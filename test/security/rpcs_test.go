@@ -34,14 +34,15 @@ var rpcTable = map[string]string{
 		Master/Reserve Master/ChangeBehind Master/GetChunkLocation Master/AssignChunk Master/Commit
 		Master/Fallocate Master/ReportChainFailure Master/ReportCorrupt Master/CopyRange Recovery/Reclaim
 		Policies/SetPolicy Policies/GetPolicy`,
-	"admin": `Master/Status Master/Operate Master/Fsck Masters/Remove Masters/Transfer
-		Backups/Backup Backups/WriteOff Backups/PurgeQuarantine Monitor/Activity Monitor/EndSession Monitor/WebLogin`,
+	"admin viewer": `Master/Status Monitor/Activity Monitor/WebLogin`,
+	"admin": `Master/Operate Master/Fsck Masters/Remove Masters/Transfer
+		Backups/Backup Backups/WriteOff Backups/PurgeQuarantine Monitor/EndSession`,
 	"admin master": `Security/CreateToken Security/ListTokens Security/RevokeToken Security/ListIdentities
 		Security/RevokeIdentity Security/RotateCA Security/ContinueSecuring`,
-	"master":                          `Masters/Join Peers/Exchange Peers/Install`,
-	"chunkserver":                     `DataNodes/RegisterDataNode DataNodes/Heartbeat DataNodes/BlockReport`,
-	"client admin master chunkserver": `Masters/Watch Masters/List Enrollment/Renew`,
-	"client admin master chunkserver anonymous revoked foreign": `Enrollment/Enroll`,
+	"master":                                 `Masters/Join Peers/Exchange Peers/Install Handover/Follow`,
+	"chunkserver":                            `DataNodes/RegisterDataNode DataNodes/Heartbeat DataNodes/BlockReport`,
+	"client admin master chunkserver viewer": `Masters/Watch Masters/List Enrollment/Renew`,
+	"client admin master chunkserver viewer anonymous revoked foreign": `Enrollment/Enroll`,
 	"": `Security/BeginSecuring`,
 }
 

@@ -2,6 +2,7 @@ package web
 
 import (
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"strings"
@@ -53,4 +54,31 @@ func TestSecureClusterAsksForALogin(t *testing.T) {
 	if strings.Contains(c.Master.Output(), login.Code) {
 		t.Error("the master has logged a code")
 	}
+}
+
+// A viewer's login outlives the leader that issued it, and the viewer can change nothing.
+func TestViewersLoginSurvivesAFailover(t *testing.T) {
+	t.Parallel()
+	b := newBrowser(t)
+	c := cluster.Start(t, cluster.Options{Secure: true, Masters: 3, Chunkservers: 1, Memory: true, MasterArgs: withPage})
+	viewer := c.Join("wall", auth.RoleViewer, nil)
+	tool(t, c, 0, "has joined as wall, with the role viewer", "events", "--credentials", viewer)
+	tool(t, c, 1, "admin", "maintenance", "1", "on", "--credentials", viewer)
+	b.open(strings.Fields(tool(t, c, 0, "#code=", "web", "login", "--credentials", viewer))[0])
+	const followLeader = "($('#verdict a')?.click(), $('#masters')?.innerText)"
+	b.until(followLeader, "leader")
+	issuer := b.eval("location.host")
+	cluster.Until(t, limit, "another master leads", func() error {
+		status, err := c.Status()
+		for _, m := range status.GetMasters() {
+			if m.Role == "leader" && m.WebAddress != issuer {
+				return nil
+			} else if m.Role == "follower" && m.WebAddress != issuer {
+				_, _ = c.Tool("masters", "transfer", m.Address).Wait(limit) // the next poll shows the result
+				break
+			}
+		}
+		return errors.Join(err, errors.New("not yet"))
+	})
+	b.until("($('#verdict a')?.click(), location.host != '"+issuer+"' && !location.hash && $('#events')?.innerText)", "wall@")
 }

@@ -152,14 +152,37 @@ async function logIn(text) {
 
 /** A login link has its code in the fragment, which browsers do not send to servers or proxies. */
 function start() {
-  const text = new URLSearchParams(location.hash.slice(1)).get('code');
-  if (!text) {
-    return poll();
+  const fragment = new URLSearchParams(location.hash.slice(1));
+  const [text, token] = [fragment.get('code'), fragment.get('token')];
+  if (text || token) {
+    history.replaceState(null, '', location.pathname);
   }
-  history.replaceState(null, '', location.pathname);
-  return logIn(text);
+  if (token) {
+    localStorage.setItem(tokenKey, token);
+  }
+  return text ? logIn(text) : poll();
 }
 
+/**
+ * Takes the login along to another master's page, which has a storage of its own.
+ * @param {MouseEvent} event
+ */
+function openMaster(event) {
+  const token = localStorage.getItem(tokenKey);
+  if (!token || !(event.target instanceof HTMLAnchorElement)) {
+    return;
+  }
+  const url = new URL(event.target.href);
+  if (location.protocol === 'https:' || !/^(127(\.\d+){3}|\[::1\])$/.test(url.hostname)) {
+    url.protocol = 'https:'; // a page that came in plaintext could be anybody's
+  }
+  url.hash = new URLSearchParams({ token }).toString();
+  event.preventDefault();
+  location.assign(url);
+}
+
+byId('verdict').addEventListener('click', openMaster);
+byId('masters').addEventListener('click', openMaster);
 byId('login').addEventListener('submit', (event) => {
   event.preventDefault();
   logIn(code.value);

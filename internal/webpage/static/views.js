@@ -149,5 +149,5 @@ const eventTime = new Intl.DateTimeFormat(undefined, {
 /** @param {LogEvent[]} list */
 export function events(list) {
   return list.map((e) => div(`event ${e.level}`, span(eventTime.format(e.unix_ms), 'note'), span(e.level, 'mark'),
-    div('', span(e.message), e.count > 1 ? ` (${e.count.toLocaleString()} times) ` : ' ', span(e.detail, 'note'))));
+    div('', span(e.detail ? `${e.message}: ${e.detail}` : e.message), e.count > 1 ? span(` (${e.count.toLocaleString()} times)`, 'note') : '')));
 }

@@ -2,13 +2,10 @@ package activity
 
 import (
 	"fmt"
-	"log/slog"
 	"math"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
-	"unicode/utf8"
 
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -92,44 +89,4 @@ func TestMeterIsBounded(t *testing.T) {
 			t.Errorf("%d samples", n)
 		}
 	})
-}
-
-func TestOrdersAreNotMerged(t *testing.T) {
-	var e Events
-	log := e.Logger(slog.New(slog.DiscardHandler))
-	for _, on := range []bool{true, false, true} {
-		log.Info("operator request", "move", "maintenance", "node", 1, "on", on)
-	}
-	if list := e.List(); len(list) != 3 {
-		t.Errorf("events %v", list)
-	}
-}
-
-func TestEvents(t *testing.T) {
-	var e Events
-	log := e.Logger(slog.New(slog.DiscardHandler))
-	log.Warn("chunkserver is dead", "node", 1)
-	log.With("node", 2).Warn("chunkserver is dead")
-	log.Debug("noise")
-	log.Info("session opened", "session", 1)
-	log.Info("session ended", "session", 1, "why", "goodbye")
-	log.Info("session ended", "session", 2, "client", "a\x1b[2J\xff", "why", "silent")
-	for chunk := range 1000 {
-		log.Info("shared chunk cloned", "chunk", chunk)
-		log.Error("copy failed", "chunk", chunk)
-	}
-	var got []string
-	for _, v := range e.List() {
-		got = append(got, fmt.Sprint(v.Level, " ", v.Count, " ", v.Detail))
-	}
-	const want = `error 1000 chunk=999|info 1 session=2 client="a\x1b[2J\xff" why=silent|warning 1 node=2|warning 1 node=1`
-	if strings.Join(got, "|") != want {
-		t.Errorf("events %q", got)
-	}
-	for node := range 2 * maxEvents {
-		log.Warn("refused", "node", node, "error", strings.Repeat("é", maxDetail))
-	}
-	if list := e.List(); len(list) != maxEvents || len(list[0].Detail) > maxDetail || !utf8.ValidString(list[0].Detail) {
-		t.Errorf("%d events, the newest %v", len(list), list[0])
-	}
 }

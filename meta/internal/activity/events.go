@@ -1,113 +1,165 @@
 package activity
 
 import (
-	"context"
-	"log/slog"
+	"math/rand/v2"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
 const (
 	maxEvents = 200
-	maxDetail = 400 // bytes
-	// A line that repeats within mergeWithin is merged with the earlier one, so that a flood does
-	// not push out its own cause.
+	maxDetail = 600 // bytes
+	// An event that repeats within mergeWithin is counted with the earlier one.
 	mergeWithin = time.Minute
+	// self stands for this master's address in a detail. The first events precede its listener.
+	self = "\x00"
 )
 
-// Events keeps the notable lines of a master's log. The zero value is ready.
+// Events keeps the recent events of all masters. The zero value is ready.
 type Events struct {
-	mu   sync.Mutex
-	list []event // the oldest first
+	mu      sync.Mutex
+	list    []event       // the oldest first
+	stamp   uint64        // counts this master's own events
+	changed chan struct{} // closed at the next of them; nil: nobody waits
+	address func() string
+	node    func(proto.NodeID) string
 }
 
 type event struct {
-	at                            time.Time
-	level, message, topic, detail string
-	count                         uint64
-	ordered                       bool // an operator's order, whose place among the others matters
+	id                     uint64
+	stamp                  uint64 // Events.stamp at its last repetition; 0: it is another master's
+	at                     time.Time
+	level, message, detail string
+	count                  uint64
 }
 
-// Logger returns a logger that writes to log and to e, whatever the level of log.
-func (e *Events) Logger(log *slog.Logger) *slog.Logger {
-	return slog.New(slog.NewMultiHandler(log.Handler(), recorder{events: e}))
+// NameSelf sets how events name this master.
+func (e *Events) NameSelf(address func() string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.address = address
+}
+
+// NameNodes sets how events name chunkservers. name must not log.
+func (e *Events) NameNodes(name func(proto.NodeID) string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.node = name
+}
+
+// The messages of operators' actions.
+const (
+	actionDone   = "operator action"
+	actionFailed = "operator action failed"
+)
+
+// Action records what an operator has done or, with an error, tried to do.
+func (e *Events) Action(sentence string, err error) {
+	v := event{at: time.Now(), level: "info", message: actionDone, detail: printable(sentence)}
+	if err != nil {
+		v.level, v.message, v.detail = "warning", actionFailed, v.detail+": "+printable(err.Error())
+	}
+	e.add(v)
+}
+
+// add merges v only with an identical event. Actions stay apart, because their order matters.
+func (e *Events) add(v event) {
+	v.id, v.count, v.detail = rand.Uint64(), 1, clip(v.detail)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if i := slices.IndexFunc(e.list, func(old event) bool {
+		return old.stamp != 0 && v.message != actionDone && v.at.Sub(old.at) <= mergeWithin &&
+			old.level == v.level && old.message == v.message && old.detail == v.detail
+	}); i >= 0 {
+		v.id, v.count = e.list[i].id, e.list[i].count+1
+		e.list = slices.Delete(e.list, i, i+1)
+	}
+	e.stamp++
+	v.stamp = e.stamp
+	e.insert(len(e.list), v)
+	if e.changed != nil {
+		close(e.changed)
+		e.changed = nil
+	}
+}
+
+// insert makes room at the cost of the most numerous message, so that a flood pushes out neither its
+// own cause nor anything else. It needs mu.
+func (e *Events) insert(at int, v event) {
+	if e.list = slices.Insert(e.list, at, v); len(e.list) <= maxEvents {
+		return
+	}
+	counts, most := map[string]int{}, 0
+	for _, v := range e.list {
+		counts[v.message]++
+		most = max(most, counts[v.message])
+	}
+	oldest := slices.IndexFunc(e.list, func(v event) bool { return counts[v.message] == most })
+	e.list = slices.Delete(e.list, oldest, oldest+1)
 }
 
 // List returns the events, the newest first.
 func (e *Events) List() (list []*pb.Event) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for _, v := range slices.Backward(e.list) {
-		list = append(list, &pb.Event{UnixMs: v.at.UnixMilli(), Level: v.level, Message: v.message, Detail: v.detail, Count: v.count})
+	shared, _, _ := e.Since(0)
+	for _, s := range slices.Backward(shared) {
+		list = append(list, s.Event)
 	}
 	return list
 }
 
-func (e *Events) add(v event) {
+// Since returns this master's events after a cursor, or those of all masters for 0, the oldest
+// first. changed is closed when there are more after next.
+func (e *Events) Since(cursor uint64) (events []*pb.SharedEvent, next uint64, changed <-chan struct{}) {
+	e.mu.Lock()
+	if e.changed == nil {
+		e.changed = make(chan struct{})
+	}
+	list, name := slices.Clone(e.list), e.address
+	next, changed = e.stamp+1, e.changed
+	e.mu.Unlock()
+	address := "?"
+	if name != nil {
+		address = name()
+	}
+	for _, v := range list {
+		if v.stamp >= cursor {
+			events = append(events, &pb.SharedEvent{Id: v.id, Event: &pb.Event{
+				UnixMs: v.at.UnixMilli(), Level: v.level, Message: v.message, Detail: strings.ReplaceAll(v.detail, self, address), Count: v.count,
+			}})
+		}
+	}
+	return events, next, changed
+}
+
+// Learn takes in the events of another master.
+func (e *Events) Learn(events []*pb.SharedEvent) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for i, old := range slices.Backward(e.list) {
-		if v.ordered || v.at.Sub(old.at) > mergeWithin {
-			break
+	for _, s := range events {
+		w := s.Event
+		v := event{
+			id: s.Id, at: time.UnixMilli(w.GetUnixMs()), count: w.GetCount(),
+			level: clip(w.GetLevel()), message: clip(w.GetMessage()), detail: clip(printable(w.GetDetail())),
 		}
-		if old.message == v.message && old.topic == v.topic {
-			v.count += old.count
+		if i := slices.IndexFunc(e.list, func(old event) bool { return old.id == v.id }); i >= 0 {
+			if e.list[i].count >= v.count {
+				continue
+			}
 			e.list = slices.Delete(e.list, i, i+1)
-			break
 		}
-	}
-	e.list = append(e.list[max(0, len(e.list)+1-maxEvents):], v)
-}
-
-type recorder struct {
-	events *Events
-	attrs  []slog.Attr
-}
-
-func (recorder) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }
-func (r recorder) WithGroup(string) slog.Handler                  { return r }
-
-func (r recorder) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return recorder{r.events, slices.Concat(r.attrs, attrs)}
-}
-
-func (r recorder) Handle(_ context.Context, record slog.Record) error {
-	attrs := slices.AppendSeq(slices.Clone(r.attrs), record.Attrs)
-	if record.Level < slog.LevelWarn && isRoutine(record.Message, attrs) {
-		return nil
-	}
-	v := event{at: record.Time, level: "info", message: record.Message, count: 1}
-	if record.Level >= slog.LevelError {
-		v.level = "error"
-	} else if record.Level >= slog.LevelWarn {
-		v.level = "warning"
-	}
-	var parts []string
-	for _, a := range attrs {
-		value := a.Value.Resolve().String()
-		if quoted := strconv.Quote(value); len(quoted) != len(value)+2 || strings.Contains(value, " ") {
-			value = quoted
+		at := len(e.list)
+		for at > 0 && e.list[at-1].at.UnixMilli() > v.at.UnixMilli() {
+			at--
 		}
-		parts = append(parts, a.Key+"="+value)
-		v.ordered = v.ordered || a.Key == "move"
-		if slices.Contains([]string{"node", "address", "master", "leader", "session", "what", "identity"}, a.Key) {
-			v.topic += " " + value
-		}
+		e.insert(at, v)
 	}
-	detail := strings.Join(parts, " ")
-	v.detail = strings.ToValidUTF8(strings.Clone(detail[:min(len(detail), maxDetail)]), "")
-	r.events.add(v)
-	return nil
 }
 
-// isRoutine reports whether an informational line belongs to the normal running of a cluster.
-func isRoutine(message string, attrs []slog.Attr) bool {
-	return message == "session opened" || message == "checkpoint taken" || slices.ContainsFunc(attrs, func(a slog.Attr) bool {
-		return a.Key == "chunk" || a.Key == "why" && a.Value.String() == "goodbye"
-	})
+func clip(text string) string {
+	return strings.ToValidUTF8(strings.Clone(text[:min(len(text), maxDetail)]), "")
 }

@@ -247,7 +247,7 @@ func (s *Service) probe(ctx context.Context, node proto.NodeID, incarnation uint
 		}
 	}
 	if s.cfg.Nodes.Bury(node, incarnation) {
-		s.cfg.Log.Warn("chunkserver is dead: its stream broke and its port refuses connections", "node", node, "address", address)
+		s.cfg.Log.Warn("chunkserver is dead", "node", node, "address", address, "why", "its stream broke and its port refuses connections")
 		syncx.Notify(s.cfg.RepairWake)
 	}
 }

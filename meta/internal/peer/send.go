@@ -63,6 +63,8 @@ type Config struct {
 	Foreign func(*pb.PeerHello) (replaced bool)
 	// Replaced is told the address of a master that has given that answer to this member.
 	Replaced func(address string)
+	// Beside makes further calls on the connection to another member, until ctx ends. It may be nil.
+	Beside func(ctx context.Context, conn *grpc.ClientConn)
 }
 
 // Transport connects one member to the others. It implements pb.PeersServer.
@@ -123,6 +125,9 @@ func (t *Transport) connect(ctx context.Context, link *consensus.Link) (again bo
 	defer snapshots.Wait()
 	defer cancel()
 	snapshots.Go(func() { t.sendSnapshots(ctx, client, link) })
+	if t.cfg.Beside != nil {
+		snapshots.Go(func() { t.cfg.Beside(ctx, conn) })
+	}
 
 	delays, warn := backoff.Reconnect.Start(), rate.Sometimes{Interval: time.Minute}
 	for ctx.Err() == nil {

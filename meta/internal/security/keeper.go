@@ -121,7 +121,7 @@ func identify(p *Policy, current bool, peer auth.Peer) (*pb.IdentityRecord, erro
 	const remedy = "; get a new token and run 'distrifs join --force'"
 	switch id := p.identities[peer.ID]; {
 	case !current:
-		return nil, refuse(proto.Unavailable, "is not known to this follower")
+		return nil, auth.Undecided{Err: refuse(proto.Unavailable, "is not known to this follower")}
 	case id == nil || !peer.Key.Equal(publicKey(id.PublicKey)) || id.Role != string(peer.Role) || id.Name != peer.Name:
 		return nil, refuse(proto.Unauthenticated, "is not known to this cluster, which may have been restored from before it joined"+remedy)
 	case id.Revoked != 0:

@@ -21,9 +21,9 @@ func EventsCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "events",
 		Short: "Show what has happened recently",
-		Long: `Show the last 200 notable lines of the leader's log, the oldest first: chunkservers that came
-and went, expired sessions, elections, operators' requests, warnings and errors. They are kept
-in memory since that master started.`,
+		Long: `Show up to 200 recent events of all masters, the oldest first: chunkservers that came and
+went, expired sessions, elections, operators' actions, warnings and errors. They survive a
+failover, but not a restart of all masters at once.`,
 		Example: "distrifs events",
 	}
 	asJSON := output.JSONFlag(c)
@@ -38,7 +38,10 @@ in memory since that master started.`,
 				return output.WriteJSON(os.Stdout, map[string]any{"events": output.Object(activity.ProtoReflect())["events"]})
 			}
 			for _, e := range activity.Events {
-				line := fmt.Sprintf("%s %-7s %s  %s", time.UnixMilli(e.UnixMs).Format(time.DateTime), output.Printable(e.Level), output.Printable(e.Message), output.Printable(e.Detail))
+				line := fmt.Sprintf("%s %-7s %s", time.UnixMilli(e.UnixMs).Format(time.DateTime), output.Printable(e.Level), output.Printable(e.Message))
+				if e.Detail != "" {
+					line += ": " + output.Printable(e.Detail)
+				}
 				if e.Count > 1 {
 					line += fmt.Sprintf(" (%s times)", output.Count(e.Count))
 				}

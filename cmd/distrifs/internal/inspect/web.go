@@ -23,9 +23,10 @@ func WebCommand(master *string) *cobra.Command {
 		Args:  cli.Args(1, 1),
 		Long: `Print the link to the leader's read-only web page.
 
-For a secure cluster the link holds a code that logs in one browser. It needs an administrator's
-credentials, and must be used within 10 minutes. The login lasts for 12 hours, and ends earlier
-if that master restarts or the administrator's identity is revoked.`,
+For a secure cluster the link holds a code that logs in one browser. It must be used within 10
+minutes. It needs the role admin, or the role viewer, which can change nothing and sees no files.
+The login lasts for 12 hours at every master, unless that identity is revoked or all masters
+restart at once.`,
 		Example: "distrifs web login",
 	}
 	asJSON := output.JSONFlag(c)

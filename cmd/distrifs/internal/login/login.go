@@ -12,7 +12,7 @@ import (
 
 // The roles that a command uses, by preference, when a directory holds several.
 var (
-	AdminRoles = []auth.Role{auth.RoleAdmin, auth.RoleMaster, auth.RoleClient}
+	AdminRoles = []auth.Role{auth.RoleAdmin, auth.RoleMaster, auth.RoleViewer, auth.RoleClient}
 	FileRoles  = []auth.Role{auth.RoleClient, auth.RoleAdmin}
 )
 

@@ -41,7 +41,8 @@ password until it is used.
   list    show the tokens that can still be used, without their secrets
   revoke  withdraw a token, given by its id or in full; identities that joined with it stay
 
-The roles are master, chunkserver, client (files only) and admin (files and administration).
+The roles are master, chunkserver, client (files only), admin (files and administration) and
+viewer (status, health, events and the web page only).
 The servers enforce a client's --export, --read-only and --root-squash.`,
 		Example: `distrifs token create --role chunkserver --uses 3
 distrifs token create --role client --export /projects/a --root-squash --name build-1
@@ -49,7 +50,7 @@ distrifs token list`,
 	}
 	var o tokenOptions
 	flags := c.Flags()
-	flags.StringVar(&o.role, "role", "", "`role` of the identity: master, chunkserver, client or admin (required)")
+	flags.StringVar(&o.role, "role", "", "`role` of the identity: master, chunkserver, client, admin or viewer (required)")
 	flags.StringVar(&o.export, "export", "", "limit a client to this existing `directory` of the cluster")
 	flags.BoolVar(&o.readOnly, "read-only", false, "let a client change nothing")
 	flags.BoolVar(&o.rootSquash, "root-squash", false, "treat a client's root as the user nobody")
