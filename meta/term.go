@@ -71,6 +71,7 @@ type term struct {
 	capacity   *datanode.Capacity
 	repairWake chan struct{}
 	collector  *gc.Collector
+	prober     *reach.Prober
 	chains     *chain.Manager
 	datanodes  *datanode.Service
 	leases     *coherence.Leases
@@ -142,9 +143,8 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	t.buildServices(cfg, cluster, p)
 	t.buildSecurity(cfg, p.security)
 
-	prober := reach.New(reach.Config{Nodes: t.nodes, Probe: t.commands.Probe, Log: cfg.Logger, Now: cfg.Now, RepairWake: t.repairWake})
 	st.Observe(t.applied)
-	t.tasks.Go(prober.Run)
+	t.tasks.Go(t.prober.Run)
 	for _, loop := range []func(context.Context){
 		t.expireSessions, t.datanodes.Run, t.chains.Run, t.collector.Run, t.reaper.Run, t.repairs.Run, t.sampleLoad,
 		t.policies.Run, t.reconciler.Run, t.members.Run, t.security.Run, func(ctx context.Context) { t.timeouts.Run(ctx, t.leases.Any) },
@@ -235,10 +235,11 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 		Log: cfg.Logger, Done: t.tasks.Done(), InSafeMode: t.inSafeMode, Confirmed: t.freshness.IsConfirmed,
 		UpdateCapacity: t.capacity.Update, SurplusEvery: cfg.RepairEvery,
 	})
+	t.prober = reach.New(reach.Config{Nodes: t.nodes, Probe: t.commands.Probe, Log: cfg.Logger, Now: cfg.Now, RepairWake: t.repairWake})
 	t.chains = chain.New(chain.Config{
 		Store: t.store, Tasks: t.tasks, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks,
 		Sessions: t.sessions, Reclaimer: t.collector, Log: cfg.Logger, Now: cfg.Now,
-		RepairWake: t.repairWake, RecoveryOrigin: t.tombstones.RecoveryOrigin,
+		RepairWake: t.repairWake, RecoveryOrigin: t.tombstones.RecoveryOrigin, Expose: t.prober.Expose,
 		DeadAfter: cfg.DeadAfter, RepairDelay: cfg.RepairDelay, RetryEvery: cfg.RepairEvery,
 	})
 	// The previous term may not have fenced the writes of expired sessions, and a restore ends

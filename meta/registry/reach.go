@@ -13,7 +13,7 @@ import (
 // of them: they are small, and the chunkserver opens their connection.
 type reach struct {
 	probes      bool      // it understands ProbePeer
-	doubted     bool      // a chain with it has failed since the last call of Peers
+	failures    uint64    // of chains with it
 	unreachable time.Time // since when other chunkservers cannot reach it; zero: they can
 	notHead     time.Time // until then, a client's complaint keeps it from the head of new chains
 }
@@ -41,7 +41,7 @@ type Peer struct {
 	Host        int // equal for the chunkservers of one host
 	Heard       time.Time
 	CanProbe    bool
-	Doubted     bool // a chain with it has failed since the last call
+	Failures    uint64 // of chains with it
 	Unreachable bool
 }
 
@@ -54,9 +54,8 @@ func (r *Registry) Peers() (peers []Peer) {
 		if n.alive {
 			peers = append(peers, Peer{
 				Node: n.id, Address: n.address, Host: n.host, Heard: n.heard,
-				CanProbe: n.probes && n.takesOrders(), Doubted: n.doubted, Unreachable: !n.reachable(),
+				CanProbe: n.probes && n.takesOrders(), Failures: n.failures, Unreachable: !n.reachable(),
 			})
-			n.doubted = false
 		}
 	}
 	return peers
@@ -99,7 +98,7 @@ func (r *Registry) ChainFailed(chain, blamed []proto.NodeID) {
 	defer r.mu.Unlock()
 	for i, id := range chain {
 		if n := r.nodes[id]; n != nil && len(blamed) > 0 {
-			if n.doubted = true; i == 0 && slices.Contains(blamed, id) {
+			if n.failures++; i == 0 && slices.Contains(blamed, id) {
 				n.notHead = r.opts.Now().Add(notHeadFor)
 			}
 		}

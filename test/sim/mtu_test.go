@@ -114,3 +114,27 @@ func TestChunkserverThatOnlyAClientMisses(t *testing.T) {
 		}
 	})
 }
+
+// A member that cannot send large packets blames its successor, and then each target of a copy (L4).
+func TestFaultyAccuserDoesNotKeepTheChunk(t *testing.T) {
+	for _, victim := range layouts[0] { // each position in the chain
+		t.Run(victim, func(t *testing.T) {
+			stage(t, func(s *scene) {
+				m := s.mount()
+				f, err := m.client.Create(s.Context(), "/f")
+				s.must(err)
+				s.write(f, 'a', payload, 0)
+				s.must(f.Sync(s.Context()))
+				time.Sleep(7 * time.Second) // past the first routine probes
+				defer s.c.network.dropLarge(oneWay([]string{victim}, s.c.dataPeers(victim))...)()
+				began := time.Now()
+				s.write(f, 'b', payload, payload)
+				if s.must(f.Sync(s.Context())); time.Since(began) > 20*time.Second {
+					s.Errorf("the sync took %v", time.Since(began))
+				}
+				s.want(s.open(s.mount(), f.Inode()), fmt.Sprintf("%da %[1]db", payload))
+				s.writeFiles(m, "/new", 10)
+			})
+		})
+	}
+}

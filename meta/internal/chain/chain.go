@@ -46,7 +46,7 @@ type Reclaimer interface {
 	Deleted() uint64
 }
 
-// Config holds the dependencies and settings of a Manager. All fields are required.
+// Config holds the dependencies and settings of a Manager. All but Expose are required.
 type Config struct {
 	Store      *store.Store
 	Tasks      *task.Group
@@ -61,6 +61,8 @@ type Config struct {
 	// RecoveryOrigin returns the origin under which the recovery of a file's length is logged below
 	// feature level 8.
 	RecoveryOrigin func(proto.InodeID) state.Origin
+	// Expose probes a chunkserver, and reports whether it has just been found unreachable.
+	Expose func(context.Context, proto.NodeID) bool
 
 	DeadAfter   time.Duration // silence after which a chunkserver is dead
 	RepairDelay time.Duration // from its death to the first copy

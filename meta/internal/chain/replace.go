@@ -194,6 +194,16 @@ func (m *Manager) replace(ctx context.Context, c state.Chunk, f failure) (state.
 			suspect(silent)
 			continue
 		}
+		if m.accuserIsFaulty(ctx, h, survivors) {
+			f.suspects, accuser = nil, 0
+			if c, err = m.resyncLagging(ctx, c); err != nil {
+				return c, err
+			}
+			continue
+		}
+		if f.unwritten && !c.Committed && stranded(h, survivors) && m.othersHaveNoData(c.ID) {
+			return c, m.discard(c, "is only on an unreachable chunkserver")
+		}
 		if !m.VerifySoleSource(ctx, c, survivors) {
 			return c, unavailable("the only remaining replica failed verification; try again, others may return")
 		}
@@ -217,6 +227,19 @@ func (m *Manager) replace(ctx context.Context, c state.Chunk, f failure) (state.
 		suspect(failed)
 	}
 	return c, unavailable("the chunkservers did not confirm the new chain; try again")
+}
+
+// accuserIsFaulty probes a sole survivor for which live members are about to be dropped. One that
+// cannot send large packets makes each of them fail in turn, and nobody could copy from it (L4).
+func (m *Manager) accuserIsFaulty(ctx context.Context, h health.Chain, survivors []proto.NodeID) bool {
+	return len(survivors) == 1 && m.cfg.Expose != nil &&
+		len(health.Without(slices.Concat(h.Sources(), h.Lagging()), survivors...)) > 0 && m.cfg.Expose(ctx, survivors[0])
+}
+
+// stranded reports whether the survivors have replicas that nobody can copy.
+func stranded(h health.Chain, survivors []proto.NodeID) bool {
+	cutOff := h.Select(func(x registry.Member) bool { return x.Unreachable > 0 && x.Holds.Version != 0 })
+	return len(health.Without(survivors, cutOff...)) == 0
 }
 
 func minReplicas(c state.Chunk) int { return int(c.Policy.MinReplicas) }

@@ -94,11 +94,16 @@ func (m *Manager) hasUnfencedWriter(chunk proto.ChunkID) bool {
 }
 
 // holdsOnlyDeadWrites reports whether an uncommitted chunk should be dropped, given that the writer
-// who reports it has no data in it. Other writers with leases committed theirs when it got its own.
+// who reports it has no data in it.
 func (m *Manager) holdsOnlyDeadWrites(chunk proto.ChunkID) bool {
+	return m.hasUnfencedWriter(chunk) && m.othersHaveNoData(chunk)
+}
+
+// othersHaveNoData reports whether no live writer but the one who reports an uncommitted chunk can
+// have data in it. Other writers with leases committed theirs when it got its own.
+func (m *Manager) othersHaveNoData(chunk proto.ChunkID) bool {
 	mayHaveData := func(s proto.SessionID) bool { return m.cfg.Sessions.IsLive(s) && !m.cfg.Sessions.UsesLeases(s) }
-	return m.hasUnfencedWriter(chunk) && m.cfg.Sessions.GraceOver() &&
-		!slices.ContainsFunc(m.writers.get(chunk).sessions, mayHaveData)
+	return m.cfg.Sessions.GraceOver() && !slices.ContainsFunc(m.writers.get(chunk).sessions, mayHaveData)
 }
 
 // Applied keeps the writers and the registry in step with the log. It must run inside Apply, so

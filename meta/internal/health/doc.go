@@ -14,7 +14,7 @@
 //     that a good one exists elsewhere.
 //
 // While a good replica can be reached, a member that other chunkservers cannot reach is treated like
-// a disconnected one: it is pending, and then lost.
+// a disconnected one: it is pending, and then lost. While only lagging ones can, it stays pending.
 //
 // If all members are lost, the last resort is the first replica in chain order that has the current
 // version, or else the previous one, and is not corrupt. After a power loss on all members, that

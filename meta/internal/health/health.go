@@ -38,6 +38,7 @@ type Chain struct {
 func Assess(c state.Chunk, members []registry.Member, giveUp time.Duration) Chain {
 	status := make([]Status, len(members))
 	healthy := false // there is a good replica on a working disk that others can reach
+	lagging := false // or one that a resync at the next version makes good
 	for i, m := range members {
 		switch {
 		case m.Good(c.Version):
@@ -45,6 +46,7 @@ func Assess(c state.Chunk, members []registry.Member, giveUp time.Duration) Chai
 			healthy = healthy || !m.Holds.Failing && m.Unreachable == 0
 		case m.Alive && UpToDate(m.Holds, c) && m.Holds.Whole() && (m.Known || !m.Holds.Unclean):
 			status[i] = Lagging
+			lagging = lagging || m.Unreachable == 0 && m.Connected && !m.Holds.Failing
 		case m.Silence < giveUp && !(m.Connected && m.Known):
 			status[i] = Pending
 		default:
@@ -54,6 +56,8 @@ func Assess(c state.Chunk, members []registry.Member, giveUp time.Duration) Chai
 	// No write should wait for a failed disk or network, but the last good replica is never given up.
 	for i, m := range members {
 		switch {
+		case !healthy && lagging && m.Unreachable > 0 && status[i] != Lost:
+			status[i] = Pending
 		case !healthy:
 		case status[i] == Good && m.Holds.Failing, m.Unreachable >= giveUp:
 			status[i] = Lost

@@ -15,5 +15,5 @@
 //
 // # Locks and blocking
 //
-// There are no locks. The state belongs to the goroutine of Run, the only function that blocks.
+// There are no locks. The records belong to the goroutine of Run. Expose blocks for one round.
 package reach

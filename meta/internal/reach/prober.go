@@ -37,7 +37,7 @@ type Config struct {
 type Prober struct {
 	cfg     Config
 	records map[proto.NodeID]*record
-	turn    int // rotates the witnesses
+	turn    atomic.Uint32 // rotates the witnesses
 }
 
 // New returns a Prober that does nothing until Run is called.
@@ -84,7 +84,8 @@ func (p *Prober) due(peers []registry.Peer, limit int) (due []registry.Peer) {
 			r = &record{due: now.Add(firstAfter)}
 			p.records[peer.Node] = r
 		}
-		if r.doubted = r.doubted || peer.Doubted; r.isDue(now) {
+		r.doubted, r.failures = r.doubted || peer.Unreachable || peer.Failures != r.failures, peer.Failures
+		if r.isDue(now) {
 			due = append(due, peer)
 		}
 	}
@@ -95,11 +96,11 @@ func (p *Prober) due(peers []registry.Peer, limit int) (due []registry.Peer) {
 // witnesses chooses them on distinct hosts other than the target's, because the chunkservers of one
 // host share its network. Only if that gives fewer than two does it take any.
 func (p *Prober) witnesses(peers []registry.Peer, target registry.Peer) []proto.NodeID {
-	p.turn++
+	turn := int(p.turn.Add(1) % uint32(len(peers)))
 	var apart, others []proto.NodeID
 	hosts := []int{target.Host}
 	for i := 0; i < len(peers) && len(apart) < maxWitnesses; i++ {
-		switch w := peers[(p.turn+i)%len(peers)]; {
+		switch w := peers[(turn+i)%len(peers)]; {
 		case w.Node == target.Node || !w.CanProbe || w.Unreachable:
 		case slices.Contains(hosts, w.Host):
 			others = append(others, w.Node)
@@ -120,29 +121,54 @@ func (p *Prober) examine(ctx context.Context, target proto.NodeID, witnesses []p
 	}
 	theTarget := func(int) proto.NodeID { return target }
 	if routine {
-		if passed, _ := p.ask(ctx, witnesses[:1], theTarget, probeLimit); passed > 0 {
+		if passed, _ := p.ask(ctx, witnesses[:1], theTarget, probeLimit, 1); passed > 0 {
 			return reached
 		}
 	}
-	switch passed, failed := p.ask(ctx, witnesses, theTarget, probeLimit); {
+	switch passed, failed := p.ask(ctx, witnesses, theTarget, probeLimit, maxWitnesses); {
 	case passed > failed:
 		return reached
 	case passed > 0 || failed < 2:
 		return unknown
 	}
-	theNext := func(i int) proto.NodeID { return witnesses[(i+1)%len(witnesses)] }
-	if passed, _ := p.ask(ctx, witnesses, theNext, controlLimit); passed > 0 {
+	if p.reachEachOther(ctx, witnesses) {
 		return missed
 	}
 	return unknown
 }
 
-// ask has all witnesses probe at once, and counts their testimony.
-func (p *Prober) ask(ctx context.Context, witnesses []proto.NodeID, target func(i int) proto.NodeID, limit time.Duration) (passed, failed int32) {
+func (p *Prober) reachEachOther(ctx context.Context, witnesses []proto.NodeID) bool {
+	passed, _ := p.ask(ctx, witnesses, func(i int) proto.NodeID { return witnesses[(i+1)%len(witnesses)] }, controlLimit, 1)
+	return passed > 0
+}
+
+// Expose examines a chunkserver that is about to become the only source of a chunk, and reports
+// whether it has condemned it. One round suffices, because the chain's failure was the first. A
+// healthy one costs a single probe.
+func (p *Prober) Expose(ctx context.Context, node proto.NodeID) bool {
+	peers := p.cfg.Nodes.Peers()
+	i := slices.IndexFunc(peers, func(peer registry.Peer) bool { return peer.Node == node && !peer.Unreachable })
+	if i < 0 {
+		return false
+	}
+	witnesses := p.witnesses(peers, peers[i])
+	if len(witnesses) < 2 {
+		return false
+	}
+	passed, failed := p.ask(ctx, witnesses, func(int) proto.NodeID { return node }, probeLimit, 1)
+	return passed == 0 && failed >= 2 && p.reachEachOther(ctx, witnesses) && p.announce(peers[i], true)
+}
+
+// ask has all witnesses probe at once, and counts their testimony until enough have passed.
+func (p *Prober) ask(ctx context.Context, witnesses []proto.NodeID, target func(i int) proto.NodeID, limit time.Duration, enough int32) (passed, failed int32) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	var yes, no atomic.Int32
 	syncx.Each(witnesses, len(witnesses), func(i int, witness proto.NodeID) {
 		if ok, err := p.cfg.Probe(ctx, witness, target(i), limit); ok {
-			yes.Add(1)
+			if yes.Add(1) == enough {
+				cancel()
+			}
 		} else if err == nil {
 			no.Add(1)
 		}
@@ -151,15 +177,21 @@ func (p *Prober) ask(ctx context.Context, witnesses []proto.NodeID, target func(
 }
 
 func (p *Prober) judge(r round) {
-	node := r.target.Node
-	unreachable := p.records[node].judge(p.cfg.Now(), r.target.Heard, r.outcome, r.target.Unreachable)
-	if !p.cfg.Nodes.SetUnreachable(node, unreachable) {
-		return
+	was := r.target.Unreachable
+	if p.records[r.target.Node].judge(p.cfg.Now(), r.target.Heard, r.outcome, was) != was {
+		p.announce(r.target, !was)
 	}
-	if unreachable {
-		p.cfg.Log.Warn("chunkserver is unreachable", "node", node, "address", r.target.Address)
-	} else {
-		p.cfg.Log.Info("chunkserver is trusted again", "node", node, "address", r.target.Address)
+}
+
+func (p *Prober) announce(peer registry.Peer, unreachable bool) (changed bool) {
+	switch {
+	case !p.cfg.Nodes.SetUnreachable(peer.Node, unreachable):
+		return false
+	case unreachable:
+		p.cfg.Log.Warn("chunkserver is unreachable", "node", peer.Node, "address", peer.Address)
+	default:
+		p.cfg.Log.Info("chunkserver is trusted again", "node", peer.Node, "address", peer.Address)
 	}
 	syncx.Notify(p.cfg.RepairWake)
+	return true
 }

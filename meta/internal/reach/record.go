@@ -28,7 +28,8 @@ const (
 type record struct {
 	due, ended time.Time // of the next round, and of the last
 	running    bool
-	doubted    bool // a chain with it has failed since the last round began
+	doubted    bool   // it is unreachable, or a chain with it has failed since the last round began
+	failures   uint64 // of chains, as last seen
 
 	failingSince, lastFailed time.Time // ends of the first and last of consecutive failed rounds
 	passingSince             time.Time
@@ -55,19 +56,18 @@ func (r *record) judge(now, heard time.Time, o outcome, unreachable bool) bool {
 		r.lastFailed, r.passingSince, r.due = now, time.Time{}, now.Add(againAfter)
 		unreachable = unreachable || heard.After(r.failingSince) && now.Sub(r.failingSince) >= condemnAfter
 	case reached:
-		if r.failingSince = (time.Time{}); r.passingSince.IsZero() {
+		if r.failingSince = (time.Time{}); !unreachable {
+			r.passingSince = time.Time{}
+		} else if r.passingSince.IsZero() {
 			r.passingSince = now
 		}
 		if probation := max(minProbation, r.probation); unreachable && now.Sub(r.passingSince) >= probation {
-			unreachable, r.probation = false, min(2*probation, maxProbation)
+			unreachable, r.passingSince, r.probation = false, time.Time{}, min(2*probation, maxProbation)
 		}
 	case unwitnessed:
 		r.failingSince, unreachable = time.Time{}, false
 	default:
 		r.passingSince = time.Time{}
-	}
-	if unreachable {
-		r.due = now.Add(2 * againAfter)
 	}
 	return unreachable
 }
