@@ -80,6 +80,7 @@ func (c *Client) StatFS(ctx context.Context) (FSStat, error) { return c.StatFSAt
 
 // StatFSAt is StatFS under the storage policy of a file or directory.
 func (c *Client) StatFSAt(ctx context.Context, ino proto.InodeID) (FSStat, error) {
+	c.awaitReleases(ctx)
 	reply, err := session.Call(ctx, c.sessions, c.cred, "statfs", "", func(ctx context.Context, who *pb.Caller) (*pb.StatFSReply, error) {
 		return c.master.StatFS(ctx, &pb.StatFSRequest{Caller: who, Inode: uint64(ino)})
 	})

@@ -63,6 +63,7 @@ type Client struct {
 	background context.Context // of work that no call waits for; ends with Close
 	stop       context.CancelFunc
 	workers    *sync.WaitGroup
+	releaseNow chan chan struct{} // asks releaseLoop for a round, and closes the channel after it
 	closed     atomic.Bool
 }
 
@@ -152,7 +153,7 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 		opts: opts, cred: opts.Cred, conn: conn, master: sessions.Master(), data: data,
 		queue: queue, sessions: sessions, locks: locks, atimes: atimes, cache: cache, locker: locker,
 		chunks: chunks, replicas: replicas, files: files, view: metadata, prefetch: prefetch,
-		background: background, stop: stop, workers: workers,
+		background: background, stop: stop, workers: workers, releaseNow: make(chan chan struct{}),
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 const (
 	releaseDelay = 20 * time.Millisecond // so that closes in quick succession share one Release
+	releaseWait  = 2 * time.Second       // that StatFS waits for it
 	atimeDelay   = 30 * time.Second      // after which reads of files that are still open are reported
 )
 
@@ -26,15 +27,39 @@ func (c *Client) releaseLoop() {
 	ticker := time.NewTicker(atimeDelay)
 	defer ticker.Stop()
 	for {
+		var done chan struct{}
 		select {
 		case <-c.sessions.ReleaseDue():
 			_ = retry.Sleep(c.background, releaseDelay) // release notices the end
+		case done = <-c.releaseNow:
 		case <-ticker.C:
 		case <-c.background.Done():
 			return
 		}
 		for c.release(c.background) {
 		}
+		if done != nil {
+			close(done)
+		}
+	}
+}
+
+// awaitReleases waits until the master knows which files have been closed, unless that takes long.
+// It frees an unlinked file only then.
+func (c *Client) awaitReleases(ctx context.Context) {
+	if !c.sessions.AnyClosed() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, releaseWait)
+	defer cancel()
+	done := make(chan struct{})
+	select {
+	case c.releaseNow <- done:
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 )
 
 func (s *dataService) StatFS(ctx context.Context, r *request, req *pb.StatFSRequest) (*pb.StatFSReply, error) {
+	s.collector.Settle(ctx)
 	var stats state.Stats
 	var policy proto.Policy
 	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {

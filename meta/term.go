@@ -267,7 +267,7 @@ func (t *term) buildCoherence(cfg *Config) {
 func (t *term) buildMaintenance(cfg *Config) {
 	t.reaper = &gc.Reaper{
 		Store: t.store, Nodes: t.nodes, Sessions: t.sessions, Leases: t.leases, Tombstones: t.tombstones,
-		HasWriter: t.chains.HasWriter, Log: cfg.Logger, Now: cfg.Now, Grace: cfg.Grace,
+		HasWriter: t.chains.HasWriter, Log: cfg.Logger, Now: cfg.Now, Grace: cfg.Grace, Hurry: t.collector.AwaitsOrphans(),
 	}
 	t.coding = coding.New(coding.Config{
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,

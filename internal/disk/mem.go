@@ -386,10 +386,11 @@ func pathError(op, name string, err error) error {
 }
 
 func (n *node) info(base string) fs.FileInfo {
-	return memInfo{name: base, size: n.live.size, mode: n.mode, modified: n.modified}
+	return memInfo{name: base, size: n.live.size, mode: n.mode, modified: n.modified, space: uint64(len(n.live.pages)) * pageSize}
 }
 
 type memInfo struct {
+	space    uint64
 	name     string
 	size     int64
 	mode     fs.FileMode

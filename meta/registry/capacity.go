@@ -55,8 +55,8 @@ func (r *Registry) Capacity(p proto.Policy) (c Capacity) {
 			}
 			share := max(1, sharers[d.Filesystem])
 			total[i] += d.TotalBytes / share
-			if d.Fault == "" && d.FreeBytes >= r.opts.MinRoom {
-				free[i] += d.FreeBytes / share
+			if usable := d.FreeBytes/share + d.UnlinkingBytes; d.Fault == "" && d.FreeBytes+d.UnlinkingBytes >= r.opts.MinRoom {
+				free[i] += usable
 			}
 			if d.TotalInodes == 0 {
 				inodes[i] += unlimitedInodes

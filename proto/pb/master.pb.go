@@ -8140,24 +8140,25 @@ func (x *SessionStatus) GetIdentity() string {
 }
 
 type DiskStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	TotalBytes    uint64                 `protobuf:"varint,2,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
-	FreeBytes     uint64                 `protobuf:"varint,3,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
-	Fault         string                 `protobuf:"bytes,4,opt,name=fault,proto3" json:"fault,omitempty"`                                       // empty: healthy
-	ScrubDone     uint64                 `protobuf:"varint,5,opt,name=scrub_done,json=scrubDone,proto3" json:"scrub_done,omitempty"`             // bytes that the scrub's pass under way has verified,
-	ScrubBytes    uint64                 `protobuf:"varint,6,opt,name=scrub_bytes,json=scrubBytes,proto3" json:"scrub_bytes,omitempty"`          // of so many
-	ScrubFinished int64                  `protobuf:"varint,7,opt,name=scrub_finished,json=scrubFinished,proto3" json:"scrub_finished,omitempty"` // when the last pass ended, in seconds since 1970; 0: none has
-	LatencyUs     uint64                 `protobuf:"varint,8,opt,name=latency_us,json=latencyUs,proto3" json:"latency_us,omitempty"`             // how long a write of 4 KiB and its sync take, as a rule; 0: not known
-	Sick          bool                   `protobuf:"varint,9,opt,name=sick,proto3" json:"sick,omitempty"`                                        // slow or failing: its replicas are to be elsewhere
-	TotalInodes   uint64                 `protobuf:"varint,10,opt,name=total_inodes,json=totalInodes,proto3" json:"total_inodes,omitempty"`      // 0: unknown, or the filesystem has no fixed number
-	FreeInodes    uint64                 `protobuf:"varint,11,opt,name=free_inodes,json=freeInodes,proto3" json:"free_inodes,omitempty"`
-	Filesystem    string                 `protobuf:"bytes,12,opt,name=filesystem,proto3" json:"filesystem,omitempty"`                               // equal for data directories that share their free space; empty: unknown
-	CanReclaim    bool                   `protobuf:"varint,13,opt,name=can_reclaim,json=canReclaim,proto3" json:"can_reclaim,omitempty"`            // the chunkserver honours DeleteFreed.reclaim
-	Quarantined   uint64                 `protobuf:"varint,14,opt,name=quarantined,proto3" json:"quarantined,omitempty"`                            // files in its quarantine directory
-	ReadLatencyUs uint64                 `protobuf:"varint,25,opt,name=read_latency_us,json=readLatencyUs,proto3" json:"read_latency_us,omitempty"` // how long a read that reaches the disk takes; 0: not known
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Path           string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	TotalBytes     uint64                 `protobuf:"varint,2,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	FreeBytes      uint64                 `protobuf:"varint,3,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	Fault          string                 `protobuf:"bytes,4,opt,name=fault,proto3" json:"fault,omitempty"`                                       // empty: healthy
+	ScrubDone      uint64                 `protobuf:"varint,5,opt,name=scrub_done,json=scrubDone,proto3" json:"scrub_done,omitempty"`             // bytes that the scrub's pass under way has verified,
+	ScrubBytes     uint64                 `protobuf:"varint,6,opt,name=scrub_bytes,json=scrubBytes,proto3" json:"scrub_bytes,omitempty"`          // of so many
+	ScrubFinished  int64                  `protobuf:"varint,7,opt,name=scrub_finished,json=scrubFinished,proto3" json:"scrub_finished,omitempty"` // when the last pass ended, in seconds since 1970; 0: none has
+	LatencyUs      uint64                 `protobuf:"varint,8,opt,name=latency_us,json=latencyUs,proto3" json:"latency_us,omitempty"`             // how long a write of 4 KiB and its sync take, as a rule; 0: not known
+	Sick           bool                   `protobuf:"varint,9,opt,name=sick,proto3" json:"sick,omitempty"`                                        // slow or failing: its replicas are to be elsewhere
+	TotalInodes    uint64                 `protobuf:"varint,10,opt,name=total_inodes,json=totalInodes,proto3" json:"total_inodes,omitempty"`      // 0: unknown, or the filesystem has no fixed number
+	FreeInodes     uint64                 `protobuf:"varint,11,opt,name=free_inodes,json=freeInodes,proto3" json:"free_inodes,omitempty"`
+	Filesystem     string                 `protobuf:"bytes,12,opt,name=filesystem,proto3" json:"filesystem,omitempty"`                                // equal for data directories that share their free space; empty: unknown
+	CanReclaim     bool                   `protobuf:"varint,13,opt,name=can_reclaim,json=canReclaim,proto3" json:"can_reclaim,omitempty"`             // the chunkserver honours DeleteFreed.reclaim
+	Quarantined    uint64                 `protobuf:"varint,14,opt,name=quarantined,proto3" json:"quarantined,omitempty"`                             // files in its quarantine directory
+	ReadLatencyUs  uint64                 `protobuf:"varint,25,opt,name=read_latency_us,json=readLatencyUs,proto3" json:"read_latency_us,omitempty"`  // how long a read that reaches the disk takes; 0: not known
+	UnlinkingBytes uint64                 `protobuf:"varint,20,opt,name=unlinking_bytes,json=unlinkingBytes,proto3" json:"unlinking_bytes,omitempty"` // of deleted replicas; not in free_bytes yet, but a writer gets them
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *DiskStatus) Reset() {
@@ -8291,6 +8292,13 @@ func (x *DiskStatus) GetQuarantined() uint64 {
 func (x *DiskStatus) GetReadLatencyUs() uint64 {
 	if x != nil {
 		return x.ReadLatencyUs
+	}
+	return 0
+}
+
+func (x *DiskStatus) GetUnlinkingBytes() uint64 {
+	if x != nil {
+		return x.UnlinkingBytes
 	}
 	return 0
 }
@@ -9331,7 +9339,7 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"open_files\x18\x04 \x01(\rR\topenFiles\x12,\n" +
 	"\x06levels\x18\x05 \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x1a\n" +
-	"\bidentity\x18\x06 \x01(\tR\bidentity\"\xdf\x03\n" +
+	"\bidentity\x18\x06 \x01(\tR\bidentity\"\x88\x04\n" +
 	"\n" +
 	"DiskStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -9358,7 +9366,8 @@ const file_master_proto_rawDesc = "" +
 	"\vcan_reclaim\x18\r \x01(\bR\n" +
 	"canReclaim\x12 \n" +
 	"\vquarantined\x18\x0e \x01(\x04R\vquarantined\x12&\n" +
-	"\x0fread_latency_us\x18\x19 \x01(\x04R\rreadLatencyUs\"\xe5\x01\n" +
+	"\x0fread_latency_us\x18\x19 \x01(\x04R\rreadLatencyUs\x12'\n" +
+	"\x0funlinking_bytes\x18\x14 \x01(\x04R\x0eunlinkingBytes\"\xe5\x01\n" +
 	"\x10CopyRangeRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +

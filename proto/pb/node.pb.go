@@ -1847,6 +1847,7 @@ type DeleteFreed struct {
 	// A writer is waiting for space: finish deferred unlinks and measure the disks before
 	// answering. Busy: some unlinks remain.
 	Reclaim       bool `protobuf:"varint,3,opt,name=reclaim,proto3" json:"reclaim,omitempty"`
+	Measure       bool `protobuf:"varint,4,opt,name=measure,proto3" json:"measure,omitempty"` // a client is waiting for statfs: measure the disks before answering
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1898,6 +1899,13 @@ func (x *DeleteFreed) GetVersions() []uint64 {
 func (x *DeleteFreed) GetReclaim() bool {
 	if x != nil {
 		return x.Reclaim
+	}
+	return false
+}
+
+func (x *DeleteFreed) GetMeasure() bool {
+	if x != nil {
+		return x.Measure
 	}
 	return false
 }
@@ -2606,11 +2614,12 @@ const file_node_proto_rawDesc = "" +
 	"\vDeleteChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"[\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"u\n" +
 	"\vDeleteFreed\x12\x16\n" +
 	"\x06chunks\x18\x01 \x03(\x04R\x06chunks\x12\x1a\n" +
 	"\bversions\x18\x02 \x03(\x04R\bversions\x12\x18\n" +
-	"\areclaim\x18\x03 \x01(\bR\areclaim\"\x13\n" +
+	"\areclaim\x18\x03 \x01(\bR\areclaim\x12\x18\n" +
+	"\ameasure\x18\x04 \x01(\bR\ameasure\"\x13\n" +
 	"\x11DeleteQuarantined\"\"\n" +
 	"\fBalanceDisks\x12\x12\n" +
 	"\x04rate\x18\x01 \x01(\x04R\x04rate\"\x97\x01\n" +

@@ -105,6 +105,44 @@ func TestFreedSpaceIsUsableAtOnce(t *testing.T) {
 	}
 }
 
+func freeKiB(t *testing.T, dir string) int {
+	t.Helper()
+	var st unix.Statfs_t
+	noError(t, unix.Statfs(dir, &st))
+	return int(st.Bavail) * int(st.Bsize) >> 10
+}
+
+// wantFree checks df once. The margin is for footers and checksums.
+func wantFree(t *testing.T, dir, when string, kib int) {
+	t.Helper()
+	if got := freeKiB(t, dir); got < kib-256 || got > kib+256 {
+		t.Fatalf("%s: %d KiB are free, want %d", when, got, kib)
+	}
+}
+
+func TestDfShowsEachChangeAtOnce(t *testing.T) {
+	t.Parallel()
+	dir := smallDisks(t, "size=32m", "size=32m", "size=32m")
+	awaitStatfs(t, dir, "all disks", func(st unix.Statfs_t) bool { return st.Blocks*uint64(st.Bsize) == 32<<20 })
+	free := freeKiB(t, dir)
+	for _, name := range []string{"/a", "/b", "/c", "/d"} {
+		noError(t, writeKiB(dir+name, 4<<10))
+	}
+	wantFree(t, dir, "after the writes", free-16<<10)
+	noError(t, os.Remove(dir+"/a"))
+	wantFree(t, dir, "after an unlink", free-12<<10)
+	noError(t, os.Truncate(dir+"/b", 0))
+	wantFree(t, dir, "after a truncation", free-8<<10)
+	noError(t, fallocatePath(dir+"/c", unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 1<<20, 2<<20))
+	wantFree(t, dir, "after a punch", free-6<<10)
+	held, err := os.Open(dir + "/d")
+	noError(t, err)
+	defer held.Close()
+	noError(t, os.Remove(dir+"/d"))
+	wantFree(t, dir, "while an unlinked file is open", free-6<<10)
+	noError(t, writeKiB(dir+"/rest", freeKiB(t, dir)-256))
+}
+
 func TestInodesRunOut(t *testing.T) {
 	t.Parallel()
 	dir := smallDisks(t, "nr_inodes=290", "nr_inodes=295", "nr_inodes=1000")

@@ -71,6 +71,7 @@ type storage interface {
 	Delete(id proto.ChunkID, v proto.Version, epoch proto.Epoch) error
 	Reclaim(ctx context.Context) error
 	BalanceDisks(ctx context.Context, rate uint64) error
+	Measure()
 	DeleteQuarantined(ctx context.Context) error
 }
 

@@ -93,6 +93,9 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 	case *pb.NodeCommand_Delete:
 		return id, s.remove(id, proto.Version(c.Delete.Version), epoch, c.Delete.Reason)
 	case *pb.NodeCommand_DeleteFreed:
+		if c.DeleteFreed.Measure {
+			defer s.store.Measure()
+		}
 		if err := s.removeFreed(ctx, c.DeleteFreed, epoch); err != nil || !c.DeleteFreed.Reclaim {
 			return id, err
 		}

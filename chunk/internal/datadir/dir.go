@@ -69,6 +69,7 @@ type Dir struct {
 	free     uint64      // bytes, at the last refresh
 	info     disk.FSInfo // at the last refresh
 	placed   uint64      // bytes that replicas created since then may come to need
+	queued   uint64      // bytes of the files that were then waiting to be unlinked
 	full     bool        // a write was refused for lack of space
 	fault    error       // why the disk takes no writes; nil: it has not failed
 	hangs    bool        // a probe is overdue, so no new work may wait for the disk

@@ -72,11 +72,13 @@ func (d *Dir) Refresh() (changed bool) {
 		_ = d.Failed("query free space of", d.path, err) // Status reports it
 		return false
 	}
+	queued := d.unlinks.size() // after the free space, so that no file counts twice
 	usable := free >= MinFree && !d.stillFull()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	changed = d.total != 0 && (differs(d.free, free) || differs(d.info.FreeInodes, info.FreeInodes))
 	d.total, d.free, d.info, d.placed = total, free, info, 0
+	d.queued = queued
 	switch {
 	case info.Inodes > 0 && info.FreeInodes == 0:
 		d.full = true

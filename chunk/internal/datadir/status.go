@@ -16,6 +16,7 @@ func (d *Dir) Status() *pb.DiskStatus {
 		LatencyUs: uint64(d.latency.median().Microseconds()), Sick: !d.Is(Healthy),
 		TotalInodes: d.info.Inodes, FreeInodes: d.info.FreeInodes, Filesystem: d.filesystemID(), CanReclaim: true,
 		Quarantined: d.quarantined.Load(), ReadLatencyUs: uint64(d.reads.last.Microseconds()),
+		UnlinkingBytes: d.queued,
 	}
 	if !d.scrub.finished.IsZero() {
 		st.ScrubFinished = d.scrub.finished.Unix()

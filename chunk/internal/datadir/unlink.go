@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/chunk/internal/pause"
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -34,13 +35,19 @@ type Load interface {
 // replicas.
 type unlinkQueue struct {
 	mu    sync.Mutex
-	files []string
+	files []queuedFile
+	bytes uint64        // of all files
 	more  chan struct{} // signals a new file
 }
 
-func (l *unlinkQueue) add(file string) {
+type queuedFile struct {
+	name  string
+	bytes uint64 // that it takes on the disk
+}
+
+func (l *unlinkQueue) add(file queuedFile) {
 	l.mu.Lock()
-	l.files = append(l.files, file)
+	l.files, l.bytes = append(l.files, file), l.bytes+file.bytes
 	l.mu.Unlock()
 	select {
 	case l.more <- struct{}{}:
@@ -54,11 +61,17 @@ func (l *unlinkQueue) pop() (file string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if last := len(l.files) - 1; last >= 0 {
-		file, l.files = l.files[last], l.files[:last]
+		file, l.bytes, l.files = l.files[last].name, l.bytes-l.files[last].bytes, l.files[:last]
 	} else {
 		l.files = nil
 	}
 	return file
+}
+
+func (l *unlinkQueue) size() (bytes uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.bytes
 }
 
 // RunUnlinks unlinks queued files until ctx ends. The next start finds those that remain.
@@ -93,7 +106,7 @@ func (d *Dir) UnlinkLater(file string) {
 	if d.IsFull() {
 		d.unlink(file)
 	} else {
-		d.unlinks.add(file)
+		d.unlinks.add(queuedFile{file, disk.SpaceOf(d.fs, file)})
 	}
 }
 
@@ -125,6 +138,13 @@ func (d *Dir) unlink(file string) time.Duration {
 		d.Refresh()
 	}
 	return time.Since(began)
+}
+
+// Measure is Refresh between two unlinks, so that each deleted file is either free or queued.
+func (d *Dir) Measure() {
+	d.unlinking <- struct{}{}
+	defer func() { <-d.unlinking }()
+	d.Refresh()
 }
 
 // Reclaim performs deferred unlinks until ctx ends, then measures the disk. Busy: some remain.

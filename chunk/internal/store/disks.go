@@ -51,6 +51,15 @@ func (s *Store) Reclaim(ctx context.Context) error {
 	return group.Wait()
 }
 
+// Measure measures the healthy disks now. The others may hang, and report no free space anyway.
+func (s *Store) Measure() {
+	for _, vol := range s.volumes {
+		if vol.Is(datadir.Healthy) {
+			vol.Measure()
+		}
+	}
+}
+
 // DeleteQuarantined empties the quarantine of every volume that is in service.
 func (s *Store) DeleteQuarantined(ctx context.Context) error {
 	var errs []error

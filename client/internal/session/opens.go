@@ -144,6 +144,13 @@ func (m *Manager) OpenCounts() map[proto.InodeID]uint32 {
 	return maps.Clone(m.opens)
 }
 
+// AnyClosed reports whether Release has opens to release.
+func (m *Manager) AnyClosed() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.closed) > 0
+}
+
 // ScheduleRelease signals ReleaseDue. It takes no lock.
 func (m *Manager) ScheduleRelease() { syncx.Notify(m.releases) }
 

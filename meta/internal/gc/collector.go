@@ -57,12 +57,18 @@ type Collector struct {
 	queue   *deleteQueue
 	deleted atomic.Uint64
 	foreign atomic.Uint64 // reports of chunks that were never issued
+
+	measured measurement
+	reapNow  chan struct{}
 }
 
 // New returns a Collector that deletes nothing until Run is called.
 func New(cfg Config) *Collector {
-	return &Collector{cfg: cfg, queue: newDeleteQueue()}
+	return &Collector{cfg: cfg, queue: newDeleteQueue(), reapNow: make(chan struct{}, 1)}
 }
+
+// AwaitsOrphans delivers a value when a request is waiting for the Reaper.
+func (g *Collector) AwaitsOrphans() <-chan struct{} { return g.reapNow }
 
 // Run deletes replicas until ctx ends.
 func (g *Collector) Run(ctx context.Context) {
@@ -71,7 +77,7 @@ func (g *Collector) Run(ctx context.Context) {
 	surplus.Go(func() { task.Every(ctx, g.cfg.SurplusEvery, nil, func() { g.surplusRound(ctx) }) })
 	task.Every(ctx, deleteEvery, g.queue.wake, func() {
 		if f := g.queue.takeFlush(); f != nil {
-			f.complete = g.flush(ctx)
+			f.complete = g.flush(ctx, f.unlink)
 			close(f.done)
 		} else {
 			g.deleteRound(ctx)

@@ -60,7 +60,7 @@ func start(c *nodetest.Cluster, w *world) *Collector {
 	c.Store.Observe(func(_ *state.State, _ state.Command, _ []state.Chunk, r *state.Result) { g.Freed(r.Freed) })
 	reaper := &Reaper{
 		Store: c.Store, Nodes: c.Nodes, Sessions: w, Leases: w, Tombstones: w, HasWriter: func(proto.ChunkID) bool { return true },
-		Log: c.Log, Now: time.Now, Grace: 10 * time.Second,
+		Log: c.Log, Now: time.Now, Grace: 10 * time.Second, Hurry: g.AwaitsOrphans(),
 	}
 	c.Tasks.Go(g.Run)
 	c.Tasks.Go(reaper.Run)
@@ -108,6 +108,23 @@ func TestOnlyProvablySurplusReplicasAreDeleted(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestSettleDeletesWhatIsFreeAndWaitsForNothingElse(t *testing.T) {
+	for condition, limit := range map[int32]time.Duration{nothing: 2 * minOrphanAge, open: 0, inGrace: 0, safeMode: 2 * minOrphanAge, leased: stalledAfter} {
+		synctest.Test(t, func(t *testing.T) {
+			c, w := nodetest.New(t, 3), &world{}
+			w.Store(condition)
+			g := start(c, w)
+			id := c.AddChunk(100, 1, 2, 3).ID
+			unlinkFirst(t, c)
+			began := time.Now()
+			g.Settle(t.Context())
+			if kept, took := c.Replica(1, id) != nil, time.Since(began); kept != (condition != nothing) || took > limit+orphanPoll {
+				t.Errorf("condition %d: kept the replica: %v, after %v", condition, kept, took)
+			}
+		})
+	}
 }
 
 func TestReclaimComesBeforeNoSpace(t *testing.T) {

@@ -2,6 +2,7 @@ package gc
 
 import (
 	"sync"
+	"time"
 
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
@@ -24,12 +25,24 @@ type deleteQueue struct {
 	byNode map[proto.NodeID]map[proto.ChunkID]proto.Version
 	count  int
 	flush  *flushRequest // not started yet
+	last   *flushRequest // started last; nil: none
 }
 
 // flushRequest is one run of Collector.flush, shared by all callers who asked before it started.
 type flushRequest struct {
+	unlink   bool // chunkservers must finish their deferred unlinks, not only count them
+	began    time.Time
 	done     chan struct{}
 	complete bool // valid after done
+}
+
+func (f *flushRequest) isDone() bool {
+	select {
+	case <-f.done:
+		return true
+	default:
+		return false
+	}
 }
 
 func newDeleteQueue() *deleteQueue {
@@ -87,19 +100,26 @@ func (q *deleteQueue) nodes() (list []proto.NodeID) {
 	return list
 }
 
-func (q *deleteQueue) requestFlush() *flushRequest {
+// requestFlush also returns for how long an earlier flush has been running.
+func (q *deleteQueue) requestFlush(unlink bool) (f *flushRequest, running time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.flush == nil {
 		q.flush = &flushRequest{done: make(chan struct{})}
 	}
+	q.flush.unlink = q.flush.unlink || unlink
 	syncx.Notify(q.wake)
-	return q.flush
+	if q.last != nil && !q.last.isDone() {
+		running = time.Since(q.last.began)
+	}
+	return q.flush, running
 }
 
 func (q *deleteQueue) takeFlush() (f *flushRequest) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	f, q.flush = q.flush, nil
+	if f, q.flush = q.flush, nil; f != nil {
+		f.began, q.last = time.Now(), f
+	}
 	return f
 }

@@ -1,6 +1,7 @@
 package gc
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -21,6 +22,8 @@ const (
 	maxUnused  = 1 << 20 // uncommitted chunks whose grace period is tracked
 
 	revokeTimeout = time.Minute
+	// minOrphanAge is the least time between the two rounds that see an orphan.
+	minOrphanAge = 100 * time.Millisecond
 )
 
 // Opens is Sessions for the Reaper.
@@ -57,16 +60,17 @@ type Reaper struct {
 	HasWriter  func(proto.ChunkID) bool // whether this term knows a writer of an uncommitted chunk
 	Log        *slog.Logger
 	Now        func() time.Time
-	Grace      time.Duration // how long an unused uncommitted chunk is kept
+	Grace      time.Duration   // how long an unused uncommitted chunk is kept
+	Hurry      <-chan struct{} // requests a round
 }
 
 // Run reaps until ctx ends. Opens are soft state, so it starts only when all sessions of earlier
 // terms have restored theirs or ended.
 func (r *Reaper) Run(ctx context.Context) {
-	var orphans map[proto.InodeID]bool
+	var orphans map[proto.InodeID]time.Time
 	var unused map[proto.ChunkID]time.Time
 	var lastDrop time.Time
-	task.Every(ctx, reapEvery, nil, func() {
+	task.Every(ctx, reapEvery, r.Hurry, func() {
 		now := r.Now()
 		if !r.Sessions.GraceOver() {
 			return
@@ -78,10 +82,10 @@ func (r *Reaper) Run(ctx context.Context) {
 	})
 }
 
-// reapRound frees the orphans that the previous round saw too, and returns the rest. Waiting one
-// round lets an open arrive that follows a lookup. Leases are checked before opens, because a
-// client reports its delegated opens before it releases a lease.
-func (r *Reaper) reapRound(previous map[proto.InodeID]bool) map[proto.InodeID]bool {
+// reapRound frees the orphans that earlier rounds saw too, and returns since when it has seen the
+// rest. Waiting lets an open arrive that follows a lookup. Leases are checked before opens, because
+// a client reports its delegated opens before it releases a lease.
+func (r *Reaper) reapRound(previous map[proto.InodeID]time.Time) map[proto.InodeID]time.Time {
 	var orphans []proto.InodeID
 	r.Store.Read(func(st *state.State) {
 		st.EachOrphan(func(ino proto.InodeID) bool {
@@ -91,13 +95,13 @@ func (r *Reaper) reapRound(previous map[proto.InodeID]bool) map[proto.InodeID]bo
 			return len(orphans) < maxOrphans
 		})
 	})
-	seen := make(map[proto.InodeID]bool, len(orphans))
+	now, seen := r.Now(), make(map[proto.InodeID]time.Time, len(orphans))
 	for _, ino := range orphans {
-		seen[ino] = true
+		seen[ino] = cmp.Or(previous[ino], now)
 	}
 	var due []proto.InodeID
 	for _, ino := range r.Leases.RecallOrphans(orphans) {
-		if previous[ino] {
+		if now.Sub(seen[ino]) >= minOrphanAge {
 			due = append(due, ino)
 			delete(seen, ino)
 		}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/state"
@@ -40,8 +41,8 @@ func (g *Collector) WithReclaim(ctx context.Context, try func() error) error {
 // AfterReclaim reclaims space and then runs try. While space is still being freed it returns
 // Unavailable instead of NoSpace, so that the client retries.
 func (g *Collector) AfterReclaim(ctx context.Context, try func() error) error {
-	drained := g.awaitOrphans(ctx)
-	f := g.queue.requestFlush()
+	drained := g.awaitOrphans(ctx, releaseGrace, orphanWait)
+	f, _ := g.queue.requestFlush(true)
 	select {
 	case <-f.done:
 		drained = drained && f.complete
@@ -58,26 +59,26 @@ func (g *Collector) AfterReclaim(ctx context.Context, try func() error) error {
 	return err
 }
 
-// awaitOrphans waits for the reaper to free the files that have been unlinked and closed. It
-// returns false if the reaper has work and is not running yet after a restart.
-func (g *Collector) awaitOrphans(ctx context.Context) bool {
+// awaitOrphans waits up to limit for the reaper to free the files that have been unlinked, and are
+// closed within grace. It returns false if the reaper has work and is not running yet after a
+// restart.
+func (g *Collector) awaitOrphans(ctx context.Context, grace, limit time.Duration) bool {
 	orphans := g.orphansWithData()
-	for began := time.Now(); len(orphans) > 0 && time.Since(began) < orphanWait; {
-		if !g.cfg.Sessions.GraceOver() {
-			return false
-		}
-		select {
-		case <-time.After(orphanPoll):
-		case <-ctx.Done():
-			return false
-		}
-		released := time.Since(began) >= releaseGrace
+	for began := time.Now(); len(orphans) > 0 && time.Since(began) < limit; {
+		released := time.Since(began) >= grace
 		g.cfg.Store.Read(func(st *state.State) {
 			orphans = slices.DeleteFunc(orphans, func(ino proto.InodeID) bool {
 				attr, kind := st.Attr(ino)
 				return kind != proto.OK || attr.Nlink > 0 || released && g.cfg.Sessions.IsOpen(ino)
 			})
 		})
+		if len(orphans) == 0 {
+			break
+		}
+		syncx.Notify(g.reapNow)
+		if !g.cfg.Sessions.GraceOver() || !g.wait(ctx, nil, orphanPoll) {
+			return false
+		}
 	}
 	return true
 }
@@ -104,15 +105,15 @@ func (g *Collector) orphansWithData() (orphans []proto.InodeID) {
 }
 
 // flush empties the queues of the connected chunkservers and has them report their free space. It
-// returns false if work remains.
-func (g *Collector) flush(ctx context.Context) (complete bool) {
+// returns false if work remains. With unlink, that includes the chunkservers' deferred unlinks.
+func (g *Collector) flush(ctx context.Context, unlink bool) (complete bool) {
 	for began := time.Now(); ; {
 		g.deleteRound(ctx)
 		var unlinking atomic.Bool
 		var group sync.WaitGroup
 		for _, node := range g.cfg.Nodes.Reclaimers() {
 			group.Go(func() {
-				if proto.KindOf(g.cfg.Commands.DeleteFreed(ctx, node, &pb.DeleteFreed{Reclaim: true})) == proto.Busy {
+				if proto.KindOf(g.cfg.Commands.DeleteFreed(ctx, node, &pb.DeleteFreed{Reclaim: unlink, Measure: !unlink})) == proto.Busy {
 					unlinking.Store(true)
 				}
 			})
