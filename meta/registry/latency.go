@@ -15,9 +15,15 @@ type latency struct {
 
 const latencyFor = 3 * time.Second
 
-// TypicalLatency returns the medians over the disks of all live chunkservers, in microseconds, of a
-// small write with its sync and of a read. Of two it is the lower one. 0: no disk has reported it.
-func (r *Registry) TypicalLatency() (write, read uint64) {
+// TypicalLatency is the first result of TypicalLatencies.
+func (r *Registry) TypicalLatency() uint64 {
+	write, _ := r.TypicalLatencies()
+	return write
+}
+
+// TypicalLatencies returns the medians over the disks of all live chunkservers, in microseconds, of
+// a small write with its sync and of a read. Of two it is the lower one. 0: no disk has reported it.
+func (r *Registry) TypicalLatencies() (write, read uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if now := r.opts.Now(); r.latency.taken.IsZero() || now.Sub(r.latency.taken) >= latencyFor {

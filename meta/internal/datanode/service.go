@@ -175,7 +175,7 @@ func (s *Service) acknowledge(conn *registry.Stream, beat *pb.HeartbeatRequest, 
 		s.cfg.Log.Debug("ignoring an outdated heartbeat", "node", beat.Node, "sequence", beat.Sequence)
 	}
 	ack := &pb.Acknowledge{FeatureLevel: uint32(s.cfg.Store.FeatureLevel())}
-	ack.TypicalLatencyUs, ack.TypicalReadLatencyUs = s.cfg.Nodes.TypicalLatency()
+	ack.TypicalLatencyUs, ack.TypicalReadLatencyUs = s.cfg.Nodes.TypicalLatencies()
 	return &pb.NodeCommand{Epoch: uint64(s.cluster.Epoch), Command: &pb.NodeCommand_Acknowledge{Acknowledge: ack}}
 }
 
