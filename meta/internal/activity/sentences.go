@@ -19,6 +19,8 @@ import (
 // master. A line that is not here, or lacks an attribute, is described by all its attributes. Either
 // way its cause is appended.
 var sentences = map[string]string{
+	"background work is paused": "{what}",
+
 	"recovered":                   "master {self} has loaded its state from {dir}",
 	"master is ready":             "{self} is the leader",
 	"this master no longer leads": "{self} has stepped down",

@@ -116,7 +116,7 @@ func (s *Scheduler) explainPause(p pausedWork) (reason string) {
 		reason += " on " + strings.Join(names, ", ")
 	}
 	if s.lastPaused.IsZero() {
-		s.cfg.Log.Warn("background work is paused: " + reason)
+		s.cfg.Log.Warn("background work is paused", "what", reason)
 	}
 	s.lastPaused = now
 	return reason
