@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -25,16 +26,15 @@ type Error struct {
 }
 
 func (e *Error) Error() string {
-	var parts []string
-	for _, part := range []string{strings.TrimSpace(e.Op + " " + e.Subject), e.Kind.String(), e.Detail} {
-		if part != "" {
-			parts = append(parts, part)
-		}
+	kind, cause := e.Kind.String(), ""
+	if e.Err != nil && e.Err.Error() != kind {
+		cause = e.Err.Error()
 	}
-	if e.Err != nil && e.Err.Error() != e.Kind.String() {
-		parts = append(parts, e.Err.Error())
+	if strings.Contains(": "+e.Detail+": "+cause+": ", ": "+kind+": ") { // a wrapped error names it
+		kind = ""
 	}
-	return strings.Join(parts, ": ")
+	parts := []string{strings.TrimSpace(e.Op + " " + e.Subject), kind, e.Detail, cause}
+	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), ": ")
 }
 
 // Unwrap gives the cause to errors.Is and errors.As.

@@ -110,3 +110,13 @@ func TestKindsMatchStandardErrors(t *testing.T) {
 		}
 	}
 }
+
+func TestTheKindIsNamedOnce(t *testing.T) {
+	inner := E(Invalid, "", "", "too few servers")
+	wrapped := &Error{Kind: Invalid, Op: "set policy", Err: inner}
+	for _, err := range []error{wrapped, FromStatus(ToStatus(wrapped)), &Error{Kind: Invalid, Op: "set policy", Detail: inner.Error()}} {
+		if got, want := err.Error(), "set policy: invalid argument: too few servers"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
