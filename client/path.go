@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -198,6 +199,7 @@ func (c *Client) removeAt(ctx context.Context, at resolved) error {
 
 // RemoveAll removes a path and everything below it. A missing or empty path is not an error.
 // It removes nothing if the path ends in "." or ".." (Invalid) or is the root (Busy).
+// Like os.RemoveAll, it continues after an entry that it may not remove, and returns the first error.
 func (c *Client) RemoveAll(ctx context.Context, name string) error {
 	switch last := path.Base(name); {
 	case name == "":
@@ -211,15 +213,15 @@ func (c *Client) RemoveAll(ctx context.Context, name string) error {
 	if proto.KindOf(err) == proto.NotFound || err == nil && !at.exists {
 		return nil
 	}
-	if err == nil {
-		err = c.removeTree(ctx, at)
+	if err != nil {
+		return pathError("remove", name, err)
 	}
-	return pathError("remove", name, err)
+	return c.removeTree(ctx, name, at)
 }
 
-func (c *Client) removeTree(ctx context.Context, at resolved) error {
+func (c *Client) removeTree(ctx context.Context, name string, at resolved) error {
 	if ctx.Err() != nil {
-		return wire.Interrupted(ctx, "remove")
+		return pathError("remove", name, wire.Interrupted(ctx, "remove"))
 	}
 	for at.attr.IsDir() {
 		entries, err := c.listInode(ctx, at.attr.Inode)
@@ -227,21 +229,29 @@ func (c *Client) removeTree(ctx context.Context, at resolved) error {
 			return nil // unreadable, but empty
 		}
 		if err != nil {
-			return err
+			return pathError("remove", name, err)
 		}
+		var refused error
 		for _, entry := range entries {
 			below := resolved{parent: at.attr.Inode, name: entry.Name, attr: Attr{Inode: entry.Inode, Mode: entry.Type}, exists: true}
-			if err := c.removeTree(ctx, below); err != nil && proto.KindOf(err) != proto.NotFound {
+			switch err := c.removeTree(ctx, strings.TrimRight(name, "/")+"/"+entry.Name, below); proto.KindOf(err) {
+			case proto.OK, proto.NotFound:
+			case proto.Access, proto.NotPermitted, proto.Busy:
+				refused = cmp.Or(refused, err)
+			default:
 				return err
 			}
+		}
+		if refused != nil {
+			return refused
 		}
 		err = c.removeAt(ctx, at)
 		if proto.KindOf(err) == proto.NotEmpty && len(entries) > 0 {
 			continue // entries were added concurrently
 		}
-		return err
+		return pathError("remove", name, err)
 	}
-	return c.removeAt(ctx, at)
+	return pathError("remove", name, c.removeAt(ctx, at))
 }
 
 // RenamePath moves a file or directory, replacing the destination, as rename(2) does.
