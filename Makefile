@@ -147,7 +147,7 @@ uninstall:
 	rm -f $(PROGRAMS:%=$(DESTDIR)$(PREFIX)/bin/%)
 ifneq ($(SBIN),)
 	for name in $(HELPERS); do \
-		[ "$$(readlink $(DESTDIR)$(SBIN)/$$name)" != $(PREFIX)/bin/distrifs-mount ] || rm $(DESTDIR)$(SBIN)/$$name || exit 1; \
+		[ "$$(readlink $(DESTDIR)$(SBIN)/$$name | tr -s /)" != "$$(echo $(PREFIX)/bin/distrifs-mount | tr -s /)" ] || rm $(DESTDIR)$(SBIN)/$$name || exit 1; \
 	done
 endif
 
