@@ -102,10 +102,11 @@ func checkCluster(t *testing.T, hosts []*host) {
 	admin, stranger, client := hosts[0], hosts[1], hosts[2]
 	client.expect(t, "stat -c '%u:%g %a' /mnt/distrifs", "0:0 755")
 	admin.expect(t, "distrifs cat :/sample | sha256sum", client.run(t, "sha256sum </mnt/distrifs/sample"))
-	if out, err := stranger.try("distrifs ls :/"); err == nil || !strings.Contains(out, "credentials") {
-		t.Errorf("root without credentials: %v: %s", err, out)
+	if out, err := stranger.try("setpriv --reuid nobody --clear-groups distrifs ls :/"); err == nil || !strings.Contains(out, "credentials") {
+		t.Errorf("a user without credentials: %v: %s", err, out)
 	}
 	for _, h := range hosts {
+		h.run(t, "distrifs identities") // an administrator can work from any host
 		h.expect(t, "ps -o user= -C distrifs-master,distrifs-chunkd", "distrifs\ndistrifs")
 		h.expect(t, "stat -c '%U %a' /var/lib/distrifs/{master/credentials/master,credentials/chunkserver}.pem", "distrifs 600\ndistrifs 600")
 		for _, port := range []string{":9430", ":9431"} {
