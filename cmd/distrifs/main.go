@@ -28,7 +28,7 @@ machine. The administration and file commands work with any cluster and need no 
 
 A remote path is HOST:PORT:/path, where HOST:PORT is the master, or :/path for the master
 given by --master or DISTRIFS_MASTER. For a group of masters, use a comma-separated list:
-A:9420,B:9420:/path.`,
+A:9420,B:9420:/path. A local path inside a mount works too, and finds its own cluster.`,
 		Example: `distrifs up --detach --mount /mnt/distrifs
 distrifs cp -r ./documents :/
 distrifs ls -l localhost:9420:/documents

@@ -47,7 +47,7 @@ func Same(a, b ID) bool {
 	case a.inode != b.inode && !a.isSlotOf(b) && !b.isSlotOf(a):
 		return false
 	}
-	if first, second := a.findCluster(), b.findCluster(); first != "" && second != "" {
+	if first, second := a.Cluster(), b.Cluster(); first != "" && second != "" {
 		return first == second
 	}
 	// An older mount or an NFS export of a mount names no cluster. Unrelated files do not share
@@ -60,8 +60,8 @@ func (id ID) isSlotOf(remote ID) bool {
 	return id.path != "" && id.inode == uint64(proto.InodeID(remote.inode).Slot())
 }
 
-// findCluster returns "" for a local file that names no cluster.
-func (id ID) findCluster() string {
+// Cluster returns the ID of the file's cluster, or "" for a local file that names no cluster.
+func (id ID) Cluster() string {
 	if id.path == "" {
 		return id.cluster
 	}

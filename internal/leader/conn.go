@@ -37,10 +37,11 @@ type Conn struct {
 	route     atomic.Pointer[route] // never nil; replaced under mu
 
 	mu         sync.Mutex
-	members    []*member // the given ones first
-	cluster    string    // empty until known
-	met        bool      // a member that is not of another cluster has answered
-	discovered bool      // discoveryTime has passed
+	members    []*member     // the given ones first
+	cluster    string        // empty until known
+	met        bool          // a member that is not of another cluster has answered
+	discovered bool          // discoveryTime has passed
+	updated    chan struct{} // closed by the next update; nil unless Contact waits
 }
 
 // route is a period during which calls go to one member, or to none.

@@ -21,10 +21,11 @@ type member struct {
 	drop    context.CancelFunc
 
 	// Guarded by Conn.mu.
-	view    *pb.MasterView // nil unless its Watch stream is open
-	refusal error          // why it will not talk to this process; nil while it has a view
-	answer  string         // the error with which it last declined to open the stream, if any
-	tried   bool           // it has answered or failed
+	view      *pb.MasterView // nil unless its Watch stream is open
+	refusal   error          // why it will not talk to this process; nil while it has a view
+	answer    string         // the error with which it last declined to open the stream, if any
+	dialError string         // why no connection could be made, if that was its last failure
+	tried     bool           // it has answered or failed
 }
 
 // add connects to an address. It needs c.mu.
@@ -49,7 +50,7 @@ func (c *Conn) follow(ctx context.Context, m *member) {
 			if m.view == nil && len(status.Convert(err).Details()) > 0 { // only a master sends details
 				m.answer = proto.ToFailure(proto.FromStatus(err)).Detail
 			}
-			m.view, m.refusal, m.tried = view, refusalOf(err), true
+			m.view, m.refusal, m.dialError, m.tried = view, refusalOf(err), dialErrorOf(err), true
 		})
 	}
 	delays := backoff.Reconnect.Start()

@@ -19,6 +19,10 @@ func (c *Conn) update(change func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	change()
+	if c.updated != nil {
+		close(c.updated)
+		c.updated = nil
+	}
 	if c.ctx.Err() != nil {
 		return
 	}

@@ -30,7 +30,7 @@ var commandLines = []struct {
 	{"distrifs help --master $M cp", 0, "--preserve"},
 	{"distrifs cp -h", 0, "--preserve"},
 	{"distrifs cp a --help", 0, "--master"},
-	{"distrifs ls -lh", 0, "--long"},
+	{"distrifs ls -l --help", 0, "--long"},
 	{"DISTRIFS_PORT=bad distrifs up --help", 0, "DISTRIFS_LOG_LEVEL"},
 	{"distrifs --version", 0, "distrifs "},
 	{"distrifs --version nonsense", 0, "distrifs "},

@@ -127,8 +127,8 @@ func TestNobodyAnswers(t *testing.T) {
 	c := cluster.Bare(t)
 	// A port on which nobody listens: reserved, and never given out.
 	out, err := c.Command("/", cluster.Binary(t, "distrifs"), "ls", "127.0.0.1:1:/").Wait(cluster.JobLimit)
-	const begin, end = "distrifs: connect to master 127.0.0.1:1: unavailable: no answer in 10s (", "): check the address and that the master is running\n"
-	if err == nil || !strings.HasPrefix(out, begin) || !strings.HasSuffix(out, end) || strings.Contains(out, "desc =") || strings.Count(out, "\n") != 1 {
-		t.Errorf("%v, %q; want %q...%q", err, out, begin, end)
+	const want = "distrifs: no master is listening at 127.0.0.1:1 (connection refused): check the address and that the master is running\n"
+	if err == nil || out != want {
+		t.Errorf("%v, %q; want %q", err, out, want)
 	}
 }

@@ -15,7 +15,7 @@ func TestLocalClusterGrowsIntoErasureCoding(t *testing.T) {
 	l.up("--port", strconv.Itoa(l.port))
 	l.refused([]string{"6 hosts"}, "policy", "set", ":/", "--erasure", "4+2")
 	l.refused([]string{"/absent", "not found"}, "policy", "get", ":/absent")
-	l.refused([]string{"not a remote path"}, "policy", "get", l.mount)
+	l.refused([]string{"not a remote path"}, "policy", "get", l.dir)
 	l.Shell(l.mount, "mkdir -p a/b; ln -s a/b link; head -c 2M /dev/urandom | tee ../want >link/file")
 	l.refused([]string{"/absent", "not found"}, "policy", "set", ":/a", ":/absent", "--replicas", "2")
 	if out := l.must("policy", "get", ":/a"); !strings.Contains(out, "the cluster's default") {

@@ -143,6 +143,8 @@ func parseGlobalFlags(root *cobra.Command, args []string) ([]string, error) {
 	case args[0] == "help":
 		args, err := parseGlobalFlags(root, append(args[1:], "--help"))
 		return args, errors.Join(err, flags.Set("help", "true")) // in case args contain "--"
+	case args[0] == "version":
+		return nil, flags.Set("version", "true")
 	case slices.Contains(names, args[0]):
 		return args, nil
 	}
@@ -169,6 +171,14 @@ func Args(least, most int) cobra.PositionalArgs {
 		}
 		return nil
 	}
+}
+
+// OrDefault returns the operands, or the default operand if there are none.
+func OrDefault(args []string, operand string) []string {
+	if len(args) == 0 {
+		return []string{operand}
+	}
+	return args
 }
 
 // Run adapts a function to cobra.Command.RunE.

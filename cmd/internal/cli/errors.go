@@ -5,9 +5,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // ErrReported makes Main exit with status 1 silently: the command has printed its errors itself.
@@ -18,10 +22,13 @@ func PrintError(err error) {
 	if err == ErrReported {
 		return
 	}
-	fmt.Fprintf(os.Stderr, "%s: %s\n", filepath.Base(os.Args[0]), auth.RedactTokens(OneLine(err.Error())))
+	// Before a reason, the kind "invalid argument" says nothing.
+	text := strings.ReplaceAll(": "+OneLine(err.Error()), ": "+proto.Invalid.String()+": ", ": ")
+	fmt.Fprintf(os.Stderr, "%s%s\n", filepath.Base(os.Args[0]), auth.RedactTokens(text))
 }
 
-// OneLine joins the non-empty lines of text with "; ", or with a space after a colon.
+// OneLine joins the non-empty lines of text with "; ", or with a space after a colon. It escapes
+// control characters and invalid UTF-8, because errors contain names that other users chose.
 func OneLine(text string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
@@ -33,7 +40,15 @@ func OneLine(text string) string {
 		default:
 			b.WriteString("; ")
 		}
-		b.WriteString(line)
+		for len(line) > 0 {
+			r, size := utf8.DecodeRuneInString(line)
+			if unicode.IsControl(r) || r == utf8.RuneError && size == 1 {
+				b.WriteString(strings.Trim(strconv.Quote(line[:size]), `"`))
+			} else {
+				b.WriteRune(r)
+			}
+			line = line[size:]
+		}
 	}
 	return b.String()
 }

@@ -40,7 +40,7 @@ distrifs feature-level 3`,
 				return cli.Usagef("invalid feature level %q: expected a positive integer", args[0])
 			}
 		}
-		return remote.Each(ctx, "feature-level", []string{":/"}, *master, func(c *client.Client, _ remote.Location) error {
+		return remote.WithClient(ctx, "feature-level", *master, func(c *client.Client) error {
 			status, err := c.Status(ctx)
 			if err != nil {
 				return err

@@ -23,7 +23,7 @@ func MastersCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "masters list | remove ADDR | transfer ADDR",
 		Short: "List the masters, remove one, or move the leadership",
-		Args:  cli.Args(1, 2),
+		Args:  cli.Args(0, 2),
 		Long: `Show or change the group of masters. ADDR is an address as 'list' prints it.
 
   list      show each master's role and how many log records it lacks; without a leader,
@@ -38,6 +38,7 @@ distrifs masters remove 10.0.0.1:9420`,
 	}
 	asJSON := c.Flags().Bool("json", false, "print the list as JSON")
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
+		args = cli.OrDefault(args, "list")
 		verb := args[0]
 		switch {
 		case verb != "list" && verb != "remove" && verb != "transfer":

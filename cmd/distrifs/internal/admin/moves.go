@@ -120,7 +120,7 @@ distrifs rebalance --cancel`,
 // operate sends req for the named chunkserver, or for the cluster if name is empty, and prints the
 // result.
 func operate(ctx context.Context, master, name string, req *pb.OperateRequest, describe func(node uint32, r *pb.OperateReply) string) error {
-	return remote.Each(ctx, "operate", []string{":/"}, master, func(c *client.Client, _ remote.Location) error {
+	return remote.WithClient(ctx, "operate", master, func(c *client.Client) error {
 		if name != "" {
 			status, err := c.Status(ctx)
 			if err != nil {

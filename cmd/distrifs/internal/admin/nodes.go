@@ -14,7 +14,7 @@ import (
 
 // withNodes calls fn with the cluster's chunkservers and the numbers of the named ones.
 func withNodes(ctx context.Context, verb, master string, names []string, fn func(c *client.Client, all []*pb.NodeStatus, named []uint32) error) error {
-	return remote.Each(ctx, verb, []string{":/"}, master, func(c *client.Client, _ remote.Location) error {
+	return remote.WithClient(ctx, verb, master, func(c *client.Client) error {
 		status, err := c.Status(ctx)
 		if err != nil {
 			return err

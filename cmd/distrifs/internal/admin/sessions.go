@@ -27,7 +27,7 @@ func SessionsCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "sessions list | end ID",
 		Short: "List the clients' sessions, or end one",
-		Args:  cli.Args(1, 2),
+		Args:  cli.Args(0, 2),
 		Long: `List the sessions of mounts and programs, or end one to free its locks and open files.
 
 'end' stops renewing the session and waits until its leases have run out: the master's lease
@@ -39,6 +39,7 @@ distrifs sessions end 17`,
 	}
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) (err error) {
+		args = cli.OrDefault(args, "list")
 		var id uint64
 		switch verb := args[0]; {
 		case verb != "list" && verb != "end":

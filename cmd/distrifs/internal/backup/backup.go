@@ -46,7 +46,7 @@ distrifs backup --json /backups/monday.backup`,
 		if args[0] == "" || args[0] == "-" {
 			return cli.Usagef("FILE must name a local file")
 		}
-		return remote.Each(ctx, "backup", []string{":/"}, *master, func(c *client.Client, _ remote.Location) error {
+		return remote.WithClient(ctx, "backup", *master, func(c *client.Client) error {
 			info, err := backup.Save(disk.OS, args[0], func(w io.Writer) error { return c.Backup(ctx, w) })
 			if err != nil {
 				return err

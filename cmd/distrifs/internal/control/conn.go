@@ -2,6 +2,8 @@ package control
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -15,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -38,8 +41,92 @@ type Conn struct {
 	renewal   sync.WaitGroup
 }
 
-// Dial connects without a session, which would need a leader.
+// ErrNotListening is the cause of a failure to connect to any master.
+var ErrNotListening = errors.New("no master is listening")
+
+const (
+	// startupPatience is how long refused connections are retried, for a master that was just started.
+	startupPatience = 500 * time.Millisecond
+	// contactLimit is how long silent addresses are waited for before other masters are tried.
+	contactLimit = 2 * time.Second
+)
+
+// Dial connects without a session, which would need a leader. If nothing answers at the given
+// addresses, it tries the other masters that they led to last time, provided that those are still
+// of the same cluster. It fails with ErrNotListening if every connection fails.
 func Dial(ctx context.Context, list string) (*Conn, error) {
+	c, err := DialGiven(ctx, "", list)
+	if err != nil {
+		return nil, err
+	}
+	contact := c.Contact(ctx, startupPatience, contactLimit)
+	if contact.Group != nil {
+		remember(c.addresses, *contact.Group)
+	}
+	if contact.Answered {
+		return c, nil
+	}
+	if others := dialRemembered(ctx, c.addresses); others != nil {
+		return others, c.Close()
+	}
+	if contact.Down == "" { // silent, but perhaps only slow
+		return c, nil
+	}
+	return nil, errors.Join(notListening{list, contact.Down}, c.Close())
+}
+
+// dialRemembered returns nil unless a remembered master answers.
+func dialRemembered(ctx context.Context, given []string) *Conn {
+	group, ok := recall(given)
+	if !ok {
+		return nil
+	}
+	c, err := DialGiven(ctx, group.Cluster, strings.Join(withOthers(given, group.Addresses), ","))
+	if err != nil {
+		return nil
+	}
+	contact := c.Contact(ctx, 0, contactLimit)
+	if contact.Group == nil {
+		c.Close()
+		return nil
+	}
+	remember(given, *contact.Group)
+	c.addresses = withOthers(given, contact.Group.Addresses)
+	return c
+}
+
+// withOthers appends to the given addresses. They stay first, because they select the credentials.
+func withOthers(given, others []string) []string {
+	all := slices.Clone(given)
+	for _, address := range others {
+		if !slices.Contains(all, address) {
+			all = append(all, address)
+		}
+	}
+	return all[:min(len(all), leader.MaxAddresses)]
+}
+
+type notListening struct{ addresses, cause string }
+
+func (e notListening) Error() string {
+	return fmt.Sprintf("%v at %s (%s): check the address and that the master is running", ErrNotListening, e.addresses, e.cause)
+}
+
+func (notListening) Unwrap() []error { return []error{ErrNotListening, proto.Unavailable} }
+
+// Reach returns the addresses at which to open a session with the cluster of a list of masters.
+func Reach(ctx context.Context, list string) (string, error) {
+	conn, err := Dial(ctx, list)
+	if err != nil {
+		return "", err
+	}
+	defer conn.Close()
+	return conn.Addresses(), nil
+}
+
+// DialGiven connects to just these addresses, without waiting for them. An empty cluster ID means
+// any cluster.
+func DialGiven(ctx context.Context, cluster, list string) (*Conn, error) {
 	addresses, err := ParseMasters(list)
 	if err != nil {
 		return nil, err
@@ -53,7 +140,7 @@ func Dial(ctx context.Context, list string) (*Conn, error) {
 		c.addresses = addresses
 	}
 	c.source.RenewIfDue(ctx, addresses, nil)
-	c.Conn, err = leader.Dial(strings.Join(addresses, ","), c.source.DialOption(), grpc.WithNoProxy(),
+	c.Conn, err = leader.DialCluster(cluster, strings.Join(addresses, ","), c.source.DialOption(), grpc.WithNoProxy(),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Dial, MinConnectTimeout: 3 * time.Second}))
 	if err != nil {
 		return nil, err
@@ -79,19 +166,17 @@ func WithLeader(ctx context.Context, masters string, run func(*leader.Conn) erro
 func WithOtherMasters(ctx context.Context, given []string) []string {
 	ctx, cancel := context.WithTimeout(login.With(ctx, auth.None, nil), leader.MaxWait)
 	defer cancel()
-	conn, err := Dial(ctx, strings.Join(given, ","))
+	conn, err := DialGiven(ctx, "", strings.Join(given, ","))
 	if err != nil {
 		return given
 	}
 	defer conn.Close()
 	group, _ := conn.List(ctx)
-	all := slices.Clone(given)
+	var others []string
 	for _, m := range group.GetMasters() {
-		if !slices.Contains(all, m.Address) {
-			all = append(all, m.Address)
-		}
+		others = append(others, m.Address)
 	}
-	return all[:min(len(all), leader.MaxAddresses)]
+	return withOthers(given, others)
 }
 
 // Addresses returns the masters that the connection was made to, separated by commas.
@@ -119,7 +204,7 @@ func (c *Conn) Close() error {
 func RequireLeader(ctx context.Context, list string) error {
 	conn, err := Dial(ctx, list)
 	if err != nil {
-		return nil
+		return err
 	}
 	defer conn.Close()
 	if conn.Await(ctx) == nil {

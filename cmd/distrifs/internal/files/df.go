@@ -2,6 +2,7 @@ package files
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"text/tabwriter"
@@ -30,15 +31,14 @@ data were stored like that of PATH. The default is the root of the cluster at --
 distrifs df localhost:9420:/
 distrifs df :/scratch :/archive`,
 	}
+	c.Flags().BoolP("human-readable", "h", false, "accepted for compatibility with df; this is the default")
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		var rows []map[string]any
-		if len(args) == 0 {
-			args = []string{":/"}
-		}
+		args = cli.OrDefault(args, ":/")
 		table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', tabwriter.AlignRight)
 		fmt.Fprintln(table, "Master\tSize\tUsed\tAvail\tUse%\tFiles\t")
-		err := remote.Each(ctx, "df", args, *master, func(c *client.Client, at remote.Location) error {
+		err := remote.Each(ctx, "df", args, *master, remote.Follow, func(c *client.Client, at remote.Location) error {
 			s, err := c.StatFS(ctx)
 			if err != nil {
 				return err
@@ -62,10 +62,10 @@ distrifs df :/scratch :/archive`,
 				humanize.IBytes(s.FreeBytes), output.Percent(used, s.TotalBytes), output.Count(s.Inodes), label)
 			return nil
 		})
-		if err != nil || *asJSON {
+		if len(rows) == 0 || *asJSON {
 			return output.FinishJSON(os.Stdout, *asJSON, rows, err)
 		}
-		return table.Flush()
+		return errors.Join(err, table.Flush())
 	})
 	return c
 }

@@ -3,7 +3,6 @@ package files
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -34,7 +33,7 @@ type usageWalk struct {
 	out                          io.Writer
 	linked                       map[proto.InodeID]bool // hard links seen below the current operand
 	rows                         []usage                // for JSON
-	failures                     []error                // the first few
+	failures                     failures
 }
 
 // DuCommand returns 'distrifs du'.
@@ -59,14 +58,12 @@ distrifs du -s :/home :/projects`,
 	flags.BoolP("human-readable", "h", false, "accepted for compatibility with du; this is the default")
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		if len(args) == 0 {
-			args = []string{":/"}
-		}
+		args = cli.OrDefault(args, ":/")
 		if *summarize {
 			w.depth = 0
 		}
 		w.out, w.asJSON, w.exact, w.apparent = output.Stdout(ctx), *asJSON, *bytes, w.apparent || *bytes
-		err := remote.Each(ctx, "du", args, *master, func(c *client.Client, at remote.Location) error {
+		err := remote.Each(ctx, "du", args, *master, remote.Inspect, func(c *client.Client, at remote.Location) error {
 			stat := c.Lstat
 			if at.IsDir {
 				stat = c.Stat
@@ -75,9 +72,9 @@ distrifs du -s :/home :/projects`,
 			if err != nil {
 				return err
 			}
-			w.linked, w.failures = map[proto.InodeID]bool{}, nil
+			w.linked, w.failures = map[proto.InodeID]bool{}, failures{}
 			_, err = w.visit(ctx, c, remote.DisplayPath(at.Path), attr, 0)
-			return cmp.Or(err, errors.Join(w.failures...))
+			return cmp.Or(err, w.failures.err())
 		})
 		return output.FinishJSON(w.out, w.asJSON, w.rows, err)
 	})
@@ -86,15 +83,14 @@ distrifs du -s :/home :/projects`,
 
 // visit sums up a tree. It continues after a directory that it cannot read.
 func (w *usageWalk) visit(ctx context.Context, c *client.Client, name string, attr client.Attr, level int) (usage, error) {
-	const maxFailures = 10
 	sum := usage{Path: name, Bytes: attr.Blocks * 512, ApparentBytes: attr.Size, Files: 1}
 	if attr.IsDir() {
 		sum = usage{Path: name, Directories: 1}
 		entries, err := c.List(ctx, name)
 		if ctx.Err() != nil {
 			return sum, context.Cause(ctx)
-		} else if err != nil && len(w.failures) < maxFailures {
-			w.failures = append(w.failures, err)
+		} else if err != nil {
+			w.failures.add(err)
 		}
 		for _, entry := range entries {
 			part, err := w.visit(ctx, c, remote.Join(name, entry.Name), *entry.Attr, level+1)

@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -15,17 +17,20 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // lister is one run of ls.
 type lister struct {
-	long, recursive bool
-	out             *bufio.Writer
-	headings        bool // name each directory before its entries
-	printed         bool // the next heading needs a blank line before it
-	names           userNames
-	asJSON          *bool
-	files           []fileInfo // for JSON
+	long, recursive, human, dots, directories bool
+	byTime, bySize, reverse                   bool
+	failures                                  failures // of the current operand
+	out                                       *bufio.Writer
+	headings                                  bool // name each directory before its entries
+	printed                                   bool // the next heading needs a blank line before it
+	names                                     userNames
+	asJSON                                    *bool
+	files                                     []fileInfo // for JSON
 }
 
 // ListCommand returns 'distrifs ls'.
@@ -39,17 +44,33 @@ func ListCommand(master *string) *cobra.Command {
 distrifs ls -l -R localhost:9420:/docs`,
 	}
 	l := &lister{names: userNames{}}
-	c.Flags().BoolVarP(&l.long, "long", "l", false, "also show mode, link count, owner, group, size and modification time")
-	c.Flags().BoolVarP(&l.recursive, "recursive", "R", false, "list subdirectories recursively")
+	flags := c.Flags()
+	flags.BoolVarP(&l.long, "long", "l", false, "also show mode, link count, owner, group, size and modification time")
+	flags.BoolVarP(&l.recursive, "recursive", "R", false, "list subdirectories recursively")
+	flags.BoolVarP(&l.human, "human-readable", "h", false, "with -l, show sizes like 1.5K and 20M")
+	flags.BoolVarP(&l.dots, "all", "a", false, "also list . and ..; other hidden names are always listed")
+	flags.BoolVarP(&l.directories, "directory", "d", false, "list directories themselves, not their entries")
+	flags.BoolVarP(&l.byTime, "by-time", "t", false, "sort by modification time, newest first")
+	flags.BoolVarP(&l.bySize, "by-size", "S", false, "sort by size, largest first")
+	flags.BoolVarP(&l.reverse, "reverse", "r", false, "reverse the order")
+	flags.BoolP("almost-all", "A", false, "accepted for compatibility with ls; this is the default")
+	flags.BoolP("one-per-line", "1", false, "accepted for compatibility with ls; this is the default")
+	// New flags must not change the output for an environment that was set for another command.
+	for _, name := range []string{"human-readable", "all", "directory", "reverse"} {
+		cli.CommandLineOnly(flags.Lookup(name))
+	}
 	l.asJSON = output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		if len(args) == 0 {
-			args = []string{":/"}
-		}
+		args = cli.OrDefault(args, ":/")
 		l.out = bufio.NewWriter(output.Stdout(ctx))
 		l.headings = (len(args) > 1 || l.recursive) && !*l.asJSON
-		err := remote.Each(ctx, "ls", args, *master, func(c *client.Client, at remote.Location) error {
-			return cmp.Or(l.list(ctx, c, at), l.out.Flush())
+		use := remote.FollowDir
+		if l.directories {
+			use = remote.Inspect
+		}
+		err := remote.Each(ctx, "ls", args, *master, use, func(c *client.Client, at remote.Location) error {
+			l.failures = failures{}
+			return cmp.Or(l.list(ctx, c, at), l.out.Flush(), l.failures.err())
 		})
 		return output.FinishJSON(output.Stdout(ctx), *l.asJSON, l.files, err)
 	})
@@ -61,7 +82,7 @@ func (l *lister) list(ctx context.Context, c *client.Client, at remote.Location)
 	if err != nil && !remote.IsDangling(err) {
 		return err
 	}
-	if err == nil && attr.IsDir() {
+	if err == nil && attr.IsDir() && !l.directories {
 		return l.directory(ctx, c, remote.DisplayPath(at.Path))
 	}
 	if attr, err = c.Lstat(ctx, at.Path); err != nil {
@@ -71,9 +92,12 @@ func (l *lister) list(ctx context.Context, c *client.Client, at remote.Location)
 }
 
 func (l *lister) directory(ctx context.Context, c *client.Client, name string) error {
-	entries, err := c.List(ctx, name)
-	if err != nil {
-		return err
+	entries, err := l.read(ctx, c, name)
+	if kind := proto.KindOf(err); kind == proto.Unavailable || kind == proto.Timeout || ctx.Err() != nil {
+		return cmp.Or(err, context.Cause(ctx))
+	} else if err != nil {
+		l.failures.add(err)
+		return nil
 	}
 	if l.headings {
 		if l.printed {
@@ -89,13 +113,38 @@ func (l *lister) directory(ctx context.Context, c *client.Client, name string) e
 		return err
 	}
 	for _, entry := range entries {
-		if entry.Type == syscall.S_IFDIR {
+		if entry.Type == syscall.S_IFDIR && entry.Name != "." && entry.Name != ".." {
 			if err := l.directory(ctx, c, remote.Join(name, entry.Name)); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// read returns a directory's entries in the order to print them.
+func (l *lister) read(ctx context.Context, c *client.Client, name string) ([]client.DirEntry, error) {
+	entries, err := c.List(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if l.dots {
+		for _, dots := range []string{"..", "."} {
+			if attr, err := c.Stat(ctx, remote.Join(name, dots)); err == nil { // ".." may be outside an export
+				entries = slices.Insert(entries, 0, client.DirEntry{Name: dots, Inode: attr.Inode, Attr: &attr})
+			}
+		}
+	}
+	switch {
+	case l.bySize:
+		slices.SortStableFunc(entries, func(a, b client.DirEntry) int { return cmp.Compare(b.Attr.Size, a.Attr.Size) })
+	case l.byTime:
+		slices.SortStableFunc(entries, func(a, b client.DirEntry) int { return b.Attr.Mtime.Compare(a.Attr.Mtime) })
+	}
+	if l.reverse {
+		slices.Reverse(entries)
+	}
+	return entries, nil
 }
 
 // entries prints the entries of one directory; with -l in columns. Their paths begin with prefix.
@@ -120,7 +169,7 @@ func (l *lister) entries(ctx context.Context, c *client.Client, prefix string, e
 	rows := make([][4]string, len(entries))
 	for i, entry := range entries {
 		a := entry.Attr
-		rows[i] = [4]string{strconv.FormatUint(uint64(a.Nlink), 10), l.names.user(a.UID), l.names.group(a.GID), strconv.FormatUint(a.Size, 10)}
+		rows[i] = [4]string{strconv.FormatUint(uint64(a.Nlink), 10), l.names.user(a.UID), l.names.group(a.GID), sizeText(a.Size, l.human)}
 		for column, text := range rows[i] {
 			width[column] = max(width[column], len(text))
 		}
@@ -139,6 +188,21 @@ func (l *lister) entries(ctx context.Context, c *client.Client, prefix string, e
 			width[2], row[2], width[3], row[3], timeText(entry.Attr.Mtime), name)
 	}
 	return nil
+}
+
+// sizeText is a size as ls -l shows it. With -h, that is rounded up to two or three digits.
+func sizeText(size uint64, human bool) string {
+	if !human || size < 1024 {
+		return strconv.FormatUint(size, 10)
+	}
+	value, units := float64(size)/1024, "KMGTPE"
+	for math.Ceil(value) >= 1024 {
+		value, units = value/1024, units[1:]
+	}
+	if tenths := math.Ceil(value * 10); tenths < 100 {
+		return fmt.Sprintf("%.1f%c", tenths/10, units[0])
+	}
+	return fmt.Sprintf("%.0f%c", math.Ceil(value), units[0])
 }
 
 // modeText is the mode as ls -l shows it: "drwxr-xr-x".

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 
 	"github.com/spf13/cobra"
 
@@ -25,13 +24,15 @@ func RemoveCommand(master *string) *cobra.Command {
 		Example: `distrifs rm :/docs/old.pdf
 distrifs rm -r :/docs`,
 	}
-	recursive := c.Flags().BoolP("recursive", "r", false, "remove directories and their contents")
+	recursive := c.Flags().BoolP("recursive", "r", false, "remove directories and their contents; also -R")
+	c.Flags().BoolVarP(recursive, "recurse", "R", false, "same as -r")
+	c.Flags().Lookup("recurse").Hidden = true
 	force := c.Flags().BoolP("force", "f", false, "ignore paths that do not exist")
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		if len(args) == 0 && !*force {
 			return cli.Args(1, -1)(c, args)
 		}
-		return remote.Each(ctx, "rm", args, *master, func(c *client.Client, at remote.Location) error {
+		return remote.Each(ctx, "rm", args, *master, remote.Modify, func(c *client.Client, at remote.Location) error {
 			err := removePath(ctx, c, at, *recursive)
 			if *force && (errors.Is(err, proto.NotFound) || errors.Is(err, proto.NotDir)) {
 				return nil
@@ -68,7 +69,7 @@ func MkdirCommand(master *string) *cobra.Command {
 	}
 	parents := c.Flags().BoolP("parents", "p", false, "create missing parents and accept existing directories")
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		return remote.Each(ctx, "mkdir", args, *master, func(c *client.Client, at remote.Location) error {
+		return remote.Each(ctx, "mkdir", args, *master, remote.Modify, func(c *client.Client, at remote.Location) error {
 			if *parents {
 				return c.MkdirAll(ctx, at.Path, 0o777)
 			}
@@ -90,13 +91,16 @@ name DST. Each move is atomic.`,
 distrifs mv :/a :/b :/archive`,
 	}
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		paths, err := remote.ParseAll(args, *master)
+		sources, err := remote.ParseAll(args[:len(args)-1], *master, remote.Modify)
 		if err != nil {
 			return err
 		}
-		sources, to := paths[:len(paths)-1], paths[len(paths)-1]
+		last, err := remote.ParseAll(args[len(args)-1:], *master, remote.FollowDir|remote.Modify)
+		if err != nil {
+			return err
+		}
 		return remote.WithConnections("mv", func(conns *remote.Connections) error {
-			target, err := conns.Client(ctx, to.Master)
+			target, to, err := conns.Open(ctx, last[0])
 			if err != nil {
 				return err
 			}
@@ -127,7 +131,7 @@ func (m *mover) move(ctx context.Context, c *client.Client, from remote.Location
 	name := m.to.Path
 	switch attr, err := c.Stat(ctx, name); {
 	case err == nil && attr.IsDir():
-		name = remote.Join(name, path.Base(from.Path))
+		name = remote.Join(name, from.Base())
 	case err != nil && !remote.IsDangling(err):
 		return err
 	case m.several || m.to.IsDir && !source.IsDir():

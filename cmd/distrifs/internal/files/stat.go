@@ -36,7 +36,7 @@ file, also show the space that its replicas and shards take. Symlinks are not fo
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		var files []fileInfo
-		err := remote.Each(ctx, "stat", args, *master, func(c *client.Client, at remote.Location) error {
+		err := remote.Each(ctx, "stat", args, *master, remote.Inspect, func(c *client.Client, at remote.Location) error {
 			attr, err := c.Lstat(ctx, at.Path)
 			if err != nil {
 				return err

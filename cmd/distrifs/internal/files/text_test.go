@@ -6,6 +6,16 @@ import (
 	"time"
 )
 
+func TestSizeTextRoundsUpAsLsDoes(t *testing.T) {
+	for size, want := range map[uint64]string{
+		1023: "1023", 1024: "1.0K", 1025: "1.1K", 10239: "10K", 10241: "11K", 1<<20 - 1: "1.0M", 1<<63 - 1: "8.0E",
+	} {
+		if got := sizeText(size, true); got != want {
+			t.Errorf("%d is shown as %s, want %s", size, got, want)
+		}
+	}
+}
+
 func TestModeText(t *testing.T) {
 	for mode, want := range map[uint32]string{
 		syscall.S_IFREG | 0o644:  "-rw-r--r--",

@@ -42,7 +42,7 @@ distrifs fsck --repair`,
 	repair := c.Flags().Bool("repair", false, "apply repairs that cannot lose data")
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
-		return remote.Each(ctx, "fsck", []string{":/"}, *master, func(c *client.Client, _ remote.Location) error {
+		return remote.WithClient(ctx, "fsck", *master, func(c *client.Client) error {
 			if *asJSON {
 				return fsckJSON(ctx, c, *repair)
 			}

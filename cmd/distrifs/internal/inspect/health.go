@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -72,7 +73,11 @@ func settledStatus(ctx context.Context, ask func() (*pb.StatusReply, error)) (*p
 func unreadable(err error) verdict.Verdict {
 	reason := cli.OneLine(err.Error())
 	if kind := proto.KindOf(err); kind == proto.Unavailable || kind == proto.Timeout {
-		return verdict.NoLeader(reason)
+		v := verdict.NoLeader(reason)
+		if errors.Is(err, control.ErrNotListening) { // masters that this machine does not know may serve
+			v.Headline = "The state of the cluster is unknown: no master answers."
+		}
+		return v
 	}
 	return verdict.Verdict{Severity: verdict.Critical, Headline: "The state of the cluster is unknown.", Problems: []verdict.Problem{{
 		Code: "no_status", Severity: verdict.Critical, Summary: reason,

@@ -20,6 +20,7 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/clusterdir"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/localauth"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/mountpoint"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/proc"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/render"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/supervisor"
@@ -99,6 +100,9 @@ func (o *upOptions) run(ctx context.Context) error {
 	}
 	if err != nil {
 		return err
+	}
+	if o.mount != "" && mountpoint.WouldHide(o.mount) {
+		cli.PrintError(fmt.Errorf("warning: %s is not empty; the mount hides its files until 'distrifs down'", o.mount))
 	}
 	if o.detach {
 		return o.detached(ctx)

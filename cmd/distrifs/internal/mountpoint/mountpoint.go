@@ -100,3 +100,18 @@ func Check(mountpoint string) (string, error) {
 	}
 	return resolved, nil
 }
+
+// WouldHide reports whether dir is a valid mountpoint that has entries.
+func WouldHide(dir string) bool {
+	dir, err := Check(dir)
+	if err != nil {
+		return false
+	}
+	f, err := os.Open(dir)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	names, _ := f.Readdirnames(1)
+	return len(names) > 0
+}

@@ -5,12 +5,20 @@ import (
 	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"os"
+	"slices"
 	"syscall"
 )
 
-// ErrClosed is the error of a write to Stdout whose reader has gone.
-var ErrClosed = errors.New("standard output is closed")
+// IsClosed reports whether err is that of a write to standard output whose reader has gone.
+func IsClosed(err error) bool {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		return slices.ContainsFunc(joined.Unwrap(), IsClosed)
+	}
+	e, ok := errors.AsType[*fs.PathError](err)
+	return ok && e.Path == os.Stdout.Name() && errors.Is(e, syscall.EPIPE)
+}
 
 // Stdout returns standard output for a command with long output. A write that waits for a slow
 // reader returns when ctx ends.
@@ -33,9 +41,6 @@ func (o interruptibleOutput) Write(p []byte) (int, error) {
 	case <-o.ctx.Done():
 		return 0, context.Cause(o.ctx)
 	case err := <-done:
-		if errors.Is(err, syscall.EPIPE) {
-			err = ErrClosed
-		}
 		return n, err
 	}
 }

@@ -61,14 +61,14 @@ distrifs policy get :/archive`,
 	}
 	c.RunE = cli.Run(func(ctx context.Context, args []string) (err error) {
 		r := &policyRun{out: output.Stdout(ctx), asJSON: *asJSON, recursive: flags.recursive}
-		passes := []policyPass{r.get}
+		passes, use := []policyPass{r.get}, remote.Follow
 		if args[0] == "set" {
 			if r.policy, err = flags.policy(); err != nil {
 				return err
 			}
-			passes = []policyPass{resolveForPolicy, r.set}
+			passes, use = []policyPass{resolveForPolicy, r.set}, use|remote.Modify
 		}
-		err = runPolicyPasses(ctx, args[1:], *master, passes)
+		err = runPolicyPasses(ctx, args[1:], *master, use, passes)
 		return output.FinishJSON(r.out, r.asJSON, r.rows, err)
 	})
 	return c
@@ -78,8 +78,8 @@ distrifs policy get :/archive`,
 type policyPass func(context.Context, *client.Client, remote.Location) error
 
 // runPolicyPasses begins a pass only if the previous one has succeeded for all paths.
-func runPolicyPasses(ctx context.Context, paths []string, master string, passes []policyPass) error {
-	locations, err := remote.ParseAll(paths, master)
+func runPolicyPasses(ctx context.Context, paths []string, master string, use remote.Use, passes []policyPass) error {
+	locations, err := remote.ParseAll(paths, master, use)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 )
@@ -16,11 +17,12 @@ import (
 // Connections holds a command's clients, one per master. One goroutine opens and closes them.
 type Connections struct {
 	clients map[string]*client.Client
-	verb    string // the command's name in the master's list of sessions
+	failed  map[string]error // masters that could not be reached; not tried again
+	verb    string           // the command's name in the master's list of sessions
 }
 
 func newConnections(verb string) *Connections {
-	return &Connections{clients: map[string]*client.Client{}, verb: verb}
+	return &Connections{clients: map[string]*client.Client{}, failed: map[string]error{}, verb: verb}
 }
 
 // WithConnections runs a command and ends its sessions, also when the pipe that it prints to is
@@ -31,17 +33,55 @@ func WithConnections(verb string, run func(*Connections) error) error {
 	conns := newConnections(verb)
 	err := errors.Join(run(conns), conns.close())
 	signal.Stop(pipe)
-	if errors.Is(err, output.ErrClosed) {
+	if output.IsClosed(err) {
 		// Die silently of SIGPIPE, as shells expect. Go does that only on a write like this one.
 		_, _ = os.Stdout.WriteString("\n")
 	}
 	return err
 }
 
-// Client returns the client for a master, and dials it on first use.
-func (c *Connections) Client(ctx context.Context, master string) (*client.Client, error) {
-	if open := c.clients[master]; open != nil {
-		return open, nil
+// Open returns a client of a location's cluster, and the location with its path in that cluster.
+func (c *Connections) Open(ctx context.Context, l Location) (*client.Client, Location, error) {
+	if l.anchor != nil && l.anchor.err != nil {
+		return nil, l, l.anchor.err
+	}
+	if l.anchor != nil {
+		ctx = withMountCredentials(ctx, l)
+	}
+	if c.clients[l.Master] == nil && c.failed[l.Master] == nil {
+		if open, err := c.dial(ctx, l.Master); err != nil {
+			c.failed[l.Master] = err
+		} else {
+			c.clients[l.Master] = open
+		}
+	}
+	open, err := c.clients[l.Master], c.failed[l.Master]
+	if err == nil && l.anchor != nil {
+		if l.Path, err = l.anchor.resolve(ctx, open); err != nil {
+			err = fmt.Errorf("%s: cannot find its directory in the cluster at %s: %w", l, l.Master, err)
+		}
+	}
+	return open, l, err
+}
+
+// withMountCredentials selects the mount's credentials unless the user has some for its cluster.
+func withMountCredentials(ctx context.Context, l Location) context.Context {
+	user := login.From(ctx)
+	if user.Dir != "" || l.anchor.credentials == "" {
+		return ctx
+	}
+	if source, err := user.Open(l.Master); err == nil {
+		if own := source.Credentials(); own != nil && own.Peer.Cluster.String() == l.anchor.dir.Cluster() {
+			return ctx
+		}
+	}
+	return login.With(ctx, l.anchor.credentials, user.Roles)
+}
+
+func (c *Connections) dial(ctx context.Context, master string) (*client.Client, error) {
+	master, err := control.Reach(ctx, master)
+	if err != nil {
+		return nil, err
 	}
 	host, err := os.Hostname()
 	if err != nil {
@@ -51,18 +91,13 @@ func (c *Connections) Client(ctx context.Context, master string) (*client.Client
 	if err != nil {
 		return nil, err
 	}
-	opened, err := client.Dial(ctx, master, client.Options{
+	return client.Dial(ctx, master, client.Options{
 		Credentials: credentials,
 		Name:        fmt.Sprintf("%s: distrifs %s, pid %d", host, c.verb, os.Getpid()), Cred: OwnCred(),
 		// Commands get killed and suspended. Other clients would then wait for their leases to
 		// expire.
 		NoLeases: true,
 	})
-	if err != nil {
-		return nil, err
-	}
-	c.clients[master] = opened
-	return opened, nil
 }
 
 // close ends the sessions. An error means that written data was not stored.
@@ -89,12 +124,17 @@ func OwnCred() client.Cred {
 
 // Each calls fn for each remote path in turn, with a client of the path's master. As in rm(1), a
 // failure does not stop the other paths, and the error includes every failure.
-func Each(ctx context.Context, verb string, args []string, master string, fn func(*client.Client, Location) error) error {
-	locations, err := ParseAll(args, master)
+func Each(ctx context.Context, verb string, args []string, master string, use Use, fn func(*client.Client, Location) error) error {
+	locations, err := ParseAll(args, master, use)
 	if err != nil {
 		return err
 	}
 	return WithConnections(verb, func(conns *Connections) error { return conns.Each(ctx, locations, fn) })
+}
+
+// WithClient runs a command that needs a session but no path.
+func WithClient(ctx context.Context, verb, master string, fn func(*client.Client) error) error {
+	return Each(ctx, verb, []string{":/"}, master, Inspect, func(c *client.Client, _ Location) error { return fn(c) })
 }
 
 // Each is like the function Each, for parsed locations on these connections.
@@ -104,13 +144,15 @@ func (c *Connections) Each(ctx context.Context, locations []Location, fn func(*c
 		if ctx.Err() != nil {
 			return errors.Join(append(errs, context.Cause(ctx))...)
 		}
-		open, err := c.Client(ctx, l.Master)
-		if err != nil {
-			return errors.Join(append(errs, err)...)
+		if c.failed[l.Master] != nil {
+			continue // already reported
 		}
-		err = fn(open, l)
+		open, l, err := c.Open(ctx, l)
+		if err == nil {
+			err = fn(open, l)
+		}
 		errs = append(errs, err)
-		if errors.Is(err, output.ErrClosed) {
+		if output.IsClosed(err) {
 			break
 		}
 	}

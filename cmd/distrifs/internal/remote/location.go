@@ -15,11 +15,21 @@ type Location struct {
 	Master string // host:port, or a list of them; empty: local
 	Path   string // remote paths are absolute; never cleaned, since "link/.." is not "."
 	IsDir  bool   // it ends in a slash, so it must be a directory
+
+	anchor *anchor // for a local path inside a mount
 }
 
 func (l Location) IsRemote() bool { return l.Master != "" }
 
 func (l Location) String() string { return l.Text }
+
+// Base returns the name that a copy or move into a directory takes.
+func (l Location) Base() string {
+	if l.anchor != nil {
+		return path.Base(l.Text)
+	}
+	return path.Base(l.Path)
+}
 
 // Join is path.Join without its cleaning, which changes the meaning of a path with symlinks.
 func Join(dir, name string) string { return strings.TrimRight(dir, "/") + "/" + name }
@@ -74,24 +84,20 @@ func withDefaultPorts(list string) string {
 	return list
 }
 
-// parseRemote is like Parse, but refuses a local path.
-func parseRemote(text, defaultMaster string) (Location, error) {
-	l := Parse(text, defaultMaster)
-	if !l.IsRemote() {
-		suggestion := ":" + path.Clean("/"+text[strings.LastIndex(text, ":")+1:])
-		return l, cli.Usagef("%s is not a remote path: use HOST:PORT:/path, or %s for the master at %s", text, suggestion, defaultMaster)
-	}
-	return l, nil
-}
-
-// ParseAll parses operands that must all be remote paths.
-func ParseAll(texts []string, defaultMaster string) ([]Location, error) {
+// ParseAll parses operands that must all be remote paths or inside mounts.
+func ParseAll(texts []string, defaultMaster string, use Use) ([]Location, error) {
 	list := make([]Location, len(texts))
 	for i, text := range texts {
-		var err error
-		if list[i], err = parseRemote(text, defaultMaster); err != nil {
-			return nil, err
+		l, ok := Parse(text, defaultMaster), true
+		if !l.IsRemote() {
+			l, ok = InMount(l, use)
 		}
+		if !ok {
+			suggestion := ":" + path.Clean("/"+text[strings.LastIndex(text, ":")+1:])
+			return nil, cli.Usagef("%s is not a remote path: use HOST:PORT:/path, or %s for the master at %s, or a path inside a mount",
+				text, suggestion, defaultMaster)
+		}
+		list[i] = l
 	}
 	return list, nil
 }

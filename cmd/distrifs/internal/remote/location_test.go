@@ -30,7 +30,7 @@ func TestParseLocation(t *testing.T) {
 			t.Errorf("%q: %+v, want %+v", text, got, want)
 		}
 	}
-	if _, err := parseRemote("docs", "m:1"); err == nil || !strings.Contains(err.Error(), ":/docs") {
+	if _, err := ParseAll([]string{"docs"}, "m:1", Inspect); err == nil || !strings.Contains(err.Error(), ":/docs") {
 		t.Errorf("a local path where a remote one is needed: %v", err)
 	}
 }

@@ -20,7 +20,7 @@ func IdentitiesCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "identities list | revoke NAME",
 		Short: "List the identities of a secure cluster, or revoke one",
-		Args:  cli.Args(1, 2),
+		Args:  cli.Args(0, 2),
 		Long: `Every 'distrifs join' makes an identity.
 
   list    show each identity's name, role and limits, and its connections to the leader
@@ -33,6 +33,7 @@ distrifs identities revoke client-laptop`,
 	}
 	asJSON := c.Flags().Bool("json", false, "print the list as JSON")
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
+		args = cli.OrDefault(args, "list")
 		if err := checkAction(args, "list", "revoke NAME"); err != nil {
 			return err
 		}

@@ -63,6 +63,9 @@ distrifs join --master 10.0.0.1:9420 --credentials /srv/master/credentials <toke
 		if err != nil {
 			return err
 		}
+		if _, err := control.Reach(login.With(ctx, auth.None, nil), *master); err != nil {
+			return err
+		}
 		o := auth.JoinOptions{Token: token, Masters: masters, Dir: dir, Name: *name, Replace: *force}
 		joined, err := auth.Join(ctx, o)
 		if proto.KindOf(err) == proto.WrongCluster {

@@ -108,7 +108,7 @@ func (p *Probe) chunkserversReady(ctx context.Context, addresses []string) error
 // isRemoved reports whether the other masters have a leader and do not count address as a member.
 // It tries until one of the two is known or ctx ends.
 func isRemoved(ctx context.Context, others, address string) (removed bool) {
-	conn, err := control.Dial(ctx, others)
+	conn, err := control.DialGiven(ctx, "", others)
 	if err != nil {
 		return false
 	}

@@ -26,7 +26,7 @@ func CatCommand(master *string) *cobra.Command {
 		Example: "distrifs cat :/docs/notes.txt",
 	}
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		return remote.Each(ctx, "cat", args, *master, func(c *client.Client, at remote.Location) error {
+		return remote.Each(ctx, "cat", args, *master, remote.Follow, func(c *client.Client, at remote.Location) error {
 			return cat(ctx, c, at.Path, output.Stdout(ctx))
 		})
 	})

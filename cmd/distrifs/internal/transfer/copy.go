@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
 	"slices"
 	"syscall"
 
@@ -68,8 +67,8 @@ func CopyCommand(master *string) *cobra.Command {
 		Short: "Copy files to, from or between clusters",
 		Args:  cli.Args(2, -1),
 		Long: `Copy files like cp(1): into DST if it is a directory, otherwise to the name DST. The source,
-the destination or both must be remote paths. SRC can be a pipe, or - for standard input.
-DST can be - for standard output. A progress bar is shown on a terminal.
+the destination or both must be remote paths or inside a mount. SRC can be a pipe, or - for
+standard input. DST can be - for standard output. A progress bar is shown on a terminal.
 
 A file that cannot be copied is reported, the others are still copied, and the exit status
 is 1. Holes stay holes. On success, all data is on every replica of its chunk. An
@@ -99,7 +98,7 @@ tar c docs | distrifs cp - :/docs.tar`,
 			return cli.Usagef("- is ambiguous, because a file has that name: write ./- for it, or /dev/stdin or /dev/stdout")
 		}
 		if args[len(args)-1] == standardStream {
-			return remote.Each(ctx, "cp", args[:len(args)-1], *master, func(c *client.Client, at remote.Location) error {
+			return remote.Each(ctx, "cp", args[:len(args)-1], *master, remote.Follow, func(c *client.Client, at remote.Location) error {
 				return cat(ctx, c, at.Path, output.Stdout(ctx))
 			})
 		}
@@ -114,18 +113,30 @@ tar c docs | distrifs cp - :/docs.tar`,
 
 func (cp *copier) run(ctx context.Context, conns *remote.Connections, args []string, master string) (err error) {
 	dst := remote.Parse(args[len(args)-1], master)
+	isLocal := func(arg string) bool { return !remote.Parse(arg, master).IsRemote() }
+	// A path inside a mount stays local unless the copy needs it as its remote side.
+	if !dst.IsRemote() && slices.ContainsFunc(args[:len(args)-1], isLocal) {
+		dst, _ = remote.InMount(dst, remote.Follow|remote.Modify)
+	}
+	use := remote.Follow
+	if cp.recursive {
+		use = remote.Inspect
+	}
 	var sources []remote.Location
 	for _, arg := range args[:len(args)-1] {
 		src := remote.Parse(arg, master)
+		if !src.IsRemote() && !dst.IsRemote() && arg != standardStream {
+			src, _ = remote.InMount(src, use)
+		}
 		if !src.IsRemote() && !dst.IsRemote() {
-			return cli.Usagef("neither %s nor %s is a remote path (HOST:PORT:/path or :/path); use cp(1) for local copies", src, dst)
+			return cli.Usagef("neither %s nor %s is a remote path (HOST:PORT:/path or :/path) or inside a mount; use cp(1) for local copies", src, dst)
 		}
 		sources = append(sources, src)
 	}
 	if cp.noTarget && len(sources) > 1 {
 		return cli.Usagef("-T takes one source")
 	}
-	if cp.dst, err = openSide(ctx, conns, dst); err != nil {
+	if cp.dst, dst, err = openSide(ctx, conns, dst); err != nil {
 		return err
 	}
 	into, err := cp.destination(ctx, dst, len(sources))
@@ -138,10 +149,10 @@ func (cp *copier) run(ctx context.Context, conns *remote.Connections, args []str
 		if cp.stopped(ctx) {
 			break
 		}
-		if cp.src, err = openSide(ctx, conns, src); err != nil {
-			return err
+		if cp.src, src, err = openSide(ctx, conns, src); err == nil {
+			err = cp.source(ctx, src, dst, into)
 		}
-		cp.report(ctx, cp.source(ctx, src, dst, into))
+		cp.report(ctx, err)
 	}
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -162,12 +173,12 @@ func (cp *copier) stopped(ctx context.Context) bool {
 	return ctx.Err() != nil || cp.failures.abortError() != nil
 }
 
-func openSide(ctx context.Context, conns *remote.Connections, l remote.Location) (side, error) {
+func openSide(ctx context.Context, conns *remote.Connections, l remote.Location) (side, remote.Location, error) {
 	if !l.IsRemote() {
-		return side{endpoint: endpoint.Local{}}, nil
+		return side{endpoint: endpoint.Local{}}, l, nil
 	}
-	c, err := conns.Client(ctx, l.Master)
-	return side{endpoint: endpoint.Remote{Client: c, Cred: remote.OwnCred()}, client: c}, err
+	c, l, err := conns.Open(ctx, l)
+	return side{endpoint: endpoint.Remote{Client: c, Cred: remote.OwnCred()}, client: c}, l, err
 }
 
 // destination tells whether the copies go into DST, a directory, or onto it.
@@ -197,7 +208,7 @@ func (cp *copier) source(ctx context.Context, src, dst remote.Location, into boo
 		return fmt.Errorf("%s: is a directory; use -r to copy it", src)
 	}
 	to := dst.Path
-	if base := path.Base(src.Path); into && base != "/" && base != "." && base != ".." {
+	if base := src.Base(); into && base != "/" && base != "." && base != ".." {
 		to = remote.Join(to, base)
 	} else if into {
 		to = remote.Join(to, ".") // DST may be a symlink to the directory

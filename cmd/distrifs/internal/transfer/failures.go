@@ -4,7 +4,6 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -21,7 +20,7 @@ type failures struct {
 }
 
 func (f *failures) add(err error) {
-	cli.PrintError(errors.New(output.Printable(cli.OneLine(err.Error()))))
+	cli.PrintError(err)
 	f.count.Add(1)
 	if proto.KindOf(err) == proto.Unavailable && f.timeouts.Add(1) >= maxTimeouts {
 		f.stopped.Store(true)
