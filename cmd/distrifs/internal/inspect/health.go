@@ -2,7 +2,6 @@ package inspect
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -73,11 +72,7 @@ func settledStatus(ctx context.Context, ask func() (*pb.StatusReply, error)) (*p
 func unreadable(err error) verdict.Verdict {
 	reason := cli.OneLine(err.Error())
 	if kind := proto.KindOf(err); kind == proto.Unavailable || kind == proto.Timeout {
-		v := verdict.NoLeader(reason)
-		if errors.Is(err, control.ErrNotListening) { // masters that this machine does not know may serve
-			v.Headline = "The state of the cluster is unknown: no master answers."
-		}
-		return v
+		return verdict.NoLeader(reason)
 	}
 	return verdict.Verdict{Severity: verdict.Critical, Headline: "The state of the cluster is unknown.", Problems: []verdict.Problem{{
 		Code: "no_status", Severity: verdict.Critical, Summary: reason,
