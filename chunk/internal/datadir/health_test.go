@@ -126,7 +126,7 @@ func TestFullDiskStaysInService(t *testing.T) {
 	mem := disk.NewMem()
 	s, inB := Spread(t, mem)
 	lift := mem.Inject(disk.Fault{Op: disk.OpWrite, Path: "/b/*/*", Err: syscall.ENOSPC})
-	WantKind(t, "write", Write(s, Chunk(int(inB[0])), 1, 0, []byte("x"), false), proto.NoSpace)
+	Must(t, Write(s, Chunk(int(inB[0])), 1, 0, []byte("x"), false)) // moves that replica to the other disk
 	s.ReportConditions()
 	if slow, failing := inCondition(s); len(slow)+len(failing) > 0 || s.Volumes()[1].Status().Fault != "full" {
 		t.Errorf("slow %v, failing %v, fault %q", slow, failing, s.Volumes()[1].Status().Fault)
@@ -134,7 +134,10 @@ func TestFullDiskStaysInService(t *testing.T) {
 	newOnesGoTo(t, s, 21, "/a")
 	lift()
 	s.Refresh()
-	Must(t, Write(s, Chunk(int(inB[0])), 1, 0, []byte("x"), false))
+	Must(t, Write(s, Chunk(int(inB[1])), 1, 0, []byte("x"), false))
+	if st := s.Volumes()[1].Status(); st.Fault != "" {
+		t.Errorf("with space again: %v", st)
+	}
 }
 
 // A hung disk becomes slow after a while, is reported, and takes no new replicas. It returns to
