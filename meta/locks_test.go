@@ -141,7 +141,7 @@ func TestLocksAreClaimedAfterRestart(t *testing.T) {
 		held, other := exclusive(1), exclusive(1)
 		other.Flock = true
 		a.wantLock(held, 0, false)
-		for _, one := range []*client{a, b, lost} {
+		for _, one := range []*client{a, b, lost.mayHoldAnything()} {
 			one.vanish()
 		}
 		c.crash(1)
@@ -273,7 +273,7 @@ func TestLocksAreNotLeftToTheHolderBeforeAllAreKnown(t *testing.T) {
 		a, b := c.holder(), c.holder()
 		f := a.file("f").Attr.Inode
 		a.vanish()
-		b.vanish()
+		b.mayHoldAnything().vanish()
 		c.crash(1)
 		a2 := c.connect(&pb.Hello{Resume: a.welcome.Session, Leases: true, Exclusive: []uint64{f}})
 		defer a2.vanish()

@@ -17,10 +17,11 @@ import (
 
 // requests admits and logs the calls of clients. Every service for clients embeds it.
 type requests struct {
-	store    *store.Store
-	sessions *session.Table
-	leases   *coherence.Leases
-	names    nameLocks
+	store      *store.Store
+	sessions   *session.Table
+	leases     *coherence.Leases
+	footprints *coherence.Footprints
+	names      nameLocks
 }
 
 // request is one call of a client: its caller and its claim on leases.
@@ -54,6 +55,17 @@ func beginRequest(ctx context.Context, sessions *session.Table, leases *coherenc
 		err = r.TakeSlot(ctx)
 	}
 	return r, err
+}
+
+// covered returns a handler's result once the session's footprint covers what the reply grants.
+func covered[R any](f *coherence.Footprints, r *request, reply *R, err error) (*R, error) {
+	if err == nil {
+		err = f.Cover(&r.Claim)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return reply, nil
 }
 
 func (r *request) end() {

@@ -43,6 +43,9 @@ func newcomer(b *testing.B, m *Master) *session.Session {
 	if err != nil {
 		b.Fatal(err)
 	}
+	if err := m.term.footprints.OpenSession(one); err != nil {
+		b.Fatal(err)
+	}
 	m.term.leases.CheckGrace()
 	return one
 }

@@ -86,7 +86,8 @@ func serve[Q clientRequest, R any](ctx context.Context, m *Master, req Q, kind r
 			return nil, err
 		}
 		defer r.end()
-		return handle(t, ctx, r, req)
+		reply, err := handle(t, ctx, r, req)
+		return covered(t.footprints, r, reply, err)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
@@ -58,7 +59,7 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 	}
 	reply.Grants = r.Grants
 	s.addBlockMap(r, reply.Attr)
-	return reply, err
+	return covered(s.footprints, r, reply, err)
 }
 
 // leasableChunks returns the chunks that a request names, unless the file cannot have chunk leases.
@@ -77,6 +78,9 @@ func leasableChunks(st *state.State, attr *pb.Attr, wanted *pb.ChunkLease) lease
 
 func (s *coherenceService) SetLock(ctx context.Context, r *request, req *pb.SetLockRequest) (*pb.SetLockReply, error) {
 	queued, delegated, err := s.locks.Set(ctx, &r.Claim, req)
+	if req.Lock.GetMode() == 0 {
+		s.footprints.Released(r.Session)
+	}
 	reply := &pb.SetLockReply{Queued: queued, Alone: delegated}
 	if queued || err != nil || req.Lock.Mode == 0 {
 		return reply, err
@@ -98,5 +102,10 @@ func (s *coherenceService) HandLocks(ctx context.Context, r *request, req *pb.Ha
 		s.log.Warn("a client handed over locks that cannot be granted",
 			"session", r.Session.ID, "client", r.Session.Client, "locks", lost)
 	}
+	files := make([]uint64, len(req.Locks))
+	for i, lock := range req.Locks {
+		files[i] = lock.GetInode()
+	}
+	r.Give(footprint.Locked, files...)
 	return &pb.HandLocksReply{}, r.Fail(kind, "")
 }

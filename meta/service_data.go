@@ -184,7 +184,7 @@ func (s *dataService) joinExisting(r *request, ino proto.InodeID, first uint64, 
 		switch {
 		case c.Committed:
 			existing[c.Index] = c.Chain
-		case s.chains.Abandoned(c.ID):
+		case s.chains.Abandoned(c):
 			drop.Chunks = append(drop.Chunks, c.ID)
 		default:
 			s.chains.AddWriter(c.ID, r.Session.ID)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/task"
@@ -43,11 +44,8 @@ func (s *sessionService) expireSessions(ctx context.Context) {
 		for _, client := range s.leases.Overdue() {
 			s.endSession(client, endReason{text: "others wait for its leases", unrenewed: overdue})
 		}
-		// The grace period ends only with the last absent session, so none can claim stale leases.
-		if s.leases.GraceAwaited() {
-			for _, client := range s.sessions.Absent() {
-				s.endSession(client, endReason{text: "absent since the master started", unrenewed: limit.Lease})
-			}
+		for _, client := range s.leases.Awaited() {
+			s.endSession(client, endReason{text: "absent since the master started", unrenewed: limit.Lease})
 		}
 		if err := s.sessions.LogSilence(); err != nil {
 			s.cfg.Logger.Debug("could not log the silence of absent sessions", "error", err)
@@ -67,7 +65,7 @@ func (s *sessionService) expireSessions(ctx context.Context) {
 //
 // It returns false if step 2 fails.
 func (s *sessionService) endSession(client *session.Session, why endReason) bool {
-	writable, absent := s.sessions.Writable(client), s.sessions.IsAbsent(client)
+	writable, absent := s.sessions.Writable(client), s.sessions.IsAbsentWriter(client)
 	if !s.sessions.Remove(client, why.idle, why.unrenewed) {
 		return true
 	}
@@ -93,6 +91,7 @@ func (s *sessionService) endSession(client *session.Session, why endReason) bool
 	}
 	s.leases.EndSession(client)
 	s.locks.EndSession(client)
+	s.footprints.EndSession(client)
 	s.sessions.Finish(client)
 	s.checkGrace()
 	s.cfg.Logger.Info("session ended", "session", client.ID, "client", client.Client, "why", why.text)
@@ -118,8 +117,7 @@ func (s *sessionService) Reclaim(ctx context.Context, r *request, req *pb.Reclai
 	switch {
 	case len(req.Attempts) > session.MaxAttempts || max(len(req.Chunks), len(req.Names)) > wire.MaxCommitChunks:
 		return nil, r.Fail(proto.TooLarge, "too many attempts, chunks or names")
-	case !s.sessions.GraceOver() || s.sessions.IsEnding(expired):
-		s.leases.AwaitGrace()
+	case s.awaitsEnd(expired):
 		return nil, r.Fail(proto.Unavailable, "sessions are still resuming or ending; try again")
 	}
 	t := s.tombstones.Find(expired)
@@ -133,6 +131,20 @@ func (s *sessionService) Reclaim(ctx context.Context, r *request, req *pb.Reclai
 		err = s.reclaimInode(ctx, r, t, req)
 	}
 	return &pb.ReclaimReply{Applied: t.Applied}, err
+}
+
+// awaitsEnd reports whether the tombstone of a session may still appear or be superseded. One from
+// below feature level 8 depends on the expiry of any other session.
+func (s *sessionService) awaitsEnd(id proto.SessionID) bool {
+	if s.sessions.AwaitSession(id) {
+		return true
+	}
+	t := s.tombstones.Find(id)
+	if s.sessions.GraceOver() || s.store.FeatureLevel() >= proto.FeatureLevel9 && (t == nil || !t.IsText()) {
+		return false
+	}
+	s.sessions.AwaitAll()
+	return true
 }
 
 func (s *sessionService) reclaimInode(ctx context.Context, r *request, t *session.Tombstone, req *pb.ReclaimRequest) error {
@@ -167,8 +179,13 @@ func (s *sessionService) reclaimInode(ctx context.Context, r *request, t *sessio
 		}
 		return r.Fail(proto.Unavailable, "the master grants no lease on it at present; try again")
 	}
-	locked, kind := s.locks.IsLocked(r.Session, ino)
-	if locked && req.Locked {
+	locked, kind := false, proto.OK
+	if req.Locked {
+		locked, kind = s.locks.IsLocked(r.Session, ino)
+	} else if r.Session.Ended() {
+		kind = proto.SessionExpired
+	}
+	if locked {
 		return r.Fail(proto.Stale, "another client has locked it")
 	}
 	if kind == proto.OK && req.Open && !s.sessions.HasOpen(r.Session, ino) {
@@ -178,6 +195,7 @@ func (s *sessionService) reclaimInode(ctx context.Context, r *request, t *sessio
 		return r.Fail(kind, "")
 	}
 	if leased { // it commits before it returns the lease, and a recall would only wait for that
+		r.Give(footprint.Written, req.Inode)
 		s.tombstones.Settle(r.Session, ino)
 	}
 	s.store.Read(func(st *state.State) {

@@ -72,10 +72,11 @@ func (s *namespaceService) Mknod(ctx context.Context, req *pb.MknodRequest) (*pb
 		return nil, err
 	}
 	defer r.end()
-	return s.makeNode(ctx, r, false, &state.Make{
+	reply, err := s.makeNode(ctx, r, false, &state.Make{
 		Parent: proto.InodeID(req.Parent), Name: req.Name, Rdev: req.Rdev,
 		Mode: req.Mode & (posix.TypeMask | posix.PermMask), Umask: req.Caller.GetUmask(),
 	})
+	return covered(s.footprints, r, reply, err)
 }
 
 func (s *namespaceService) Symlink(ctx context.Context, r *request, req *pb.SymlinkRequest) (*pb.AttrReply, error) {

@@ -261,6 +261,9 @@ func (s *openService) Release(ctx context.Context, r *request, req *pb.ReleaseRe
 	if kind := s.sessions.Release(&r.Call, req.Closed); kind != proto.OK {
 		return nil, r.Fail(kind, "")
 	}
+	if len(req.Closed) > 0 {
+		s.footprints.Released(r.Session)
+	}
 	if err := s.logAccessTimes(req.Accessed); err != nil {
 		return nil, r.Wrap(err)
 	}
@@ -322,7 +325,8 @@ func (s *openService) Reserve(_ context.Context, r *request, req *pb.ReserveRequ
 	for _, chunk := range result.Chunks {
 		reply.Chunks = append(reply.Chunks, s.locateNew(chunk))
 	}
-	reply.Grants = s.leases.GrantReserved(r.Session, result.Inodes)
+	r.GrantReserved(result.Inodes)
+	reply.Grants = r.Grants
 	if _, known = s.reservedPolicy(req); !known && files > 0 { // too late for the recall of the first policy
 		reply.Chunks = nil
 	}

@@ -72,6 +72,11 @@ func (s *sessionService) serve(stream sessionStream) error {
 	if err != nil {
 		return err
 	}
+	if err := s.footprints.OpenSession(client); client.Ended() {
+		return errExpired
+	} else if err != nil {
+		return proto.E(proto.Unavailable, "resume session", wire.SessionName(client.ID), err.Error())
+	}
 	feed := s.sessions.Attach(client)
 	if hello.Epoch != 0 { // a Welcome from a stale master would lock it out of the true one
 		if err := s.freshness.Await(stream.Context()); err != nil {
@@ -101,6 +106,7 @@ func (s *sessionService) serve(stream sessionStream) error {
 					s.store.Read(func(st *state.State) { who.ConfineReturned(st, answer) })
 				}
 				s.leases.Return(client, feed, answer)
+				s.footprints.Recalled(client)
 			} else if message.GetKeepAlive().GetGoodbye() {
 				if !s.endSession(client, goodbye) {
 					return proto.E(proto.Unavailable, "end session", wire.SessionName(client.ID), "its end could not be logged")

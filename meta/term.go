@@ -76,6 +76,7 @@ type term struct {
 	datanodes  *datanode.Service
 	leases     *coherence.Leases
 	locks      *coherence.Locks
+	footprints *coherence.Footprints
 	writeback  *writeback.Service
 	reflinks   session.Reflinks
 	reaper     *gc.Reaper
@@ -148,6 +149,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	for _, loop := range []func(context.Context){
 		t.expireSessions, t.datanodes.Run, t.chains.Run, t.collector.Run, t.reaper.Run, t.repairs.Run, t.sampleLoad,
 		t.policies.Run, t.reconciler.Run, t.members.Run, t.security.Run, func(ctx context.Context) { t.timeouts.Run(ctx, t.leases.Any) },
+		t.footprints.Run,
 	} {
 		t.tasks.Go(loop)
 	}
@@ -179,6 +181,7 @@ func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r
 		return
 	}
 	t.tombstones.Applied(st, c)
+	t.sessions.Applied(c, r)
 	switch c := c.(type) {
 	case *state.Reap:
 		t.leases.Forget(c.Inodes)
@@ -261,6 +264,7 @@ func (t *term) buildCoherence(cfg *Config) {
 		Tombstones: t.tombstones, Inherited: t.timeouts.Inherited().Lease, JournalSeed: rand.Uint64(),
 	})
 	t.locks = coherence.NewLocks(t.leases)
+	t.footprints = coherence.NewFootprints(t.leases, t.locks)
 	t.writeback = writeback.New(t.store, t.sessions, t.leases, t.tasks.Done())
 }
 
@@ -288,7 +292,7 @@ func (t *term) buildMaintenance(cfg *Config) {
 }
 
 func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
-	clients := &requests{store: t.store, sessions: t.sessions, leases: t.leases}
+	clients := &requests{store: t.store, sessions: t.sessions, leases: t.leases, footprints: t.footprints}
 	chunks := &locator{cluster: cluster, nodes: t.nodes, chains: t.chains}
 	t.lookupService = lookupService{clients, chunks}
 	t.namespaceService = namespaceService{clients}

@@ -20,7 +20,7 @@ func (c *cluster) getAttrTakes(ino uint64) time.Duration {
 func TestSuccessorWaitsOutLongerLeases(t *testing.T) {
 	for _, lease := range []time.Duration{time.Second, 0} {
 		inCluster(t, 3, withLeases, func(c *cluster) {
-			c.holder().vanish()
+			c.holder().mayHoldAnything().vanish()
 			c.master.cfg.LeaseTime, c.master.cfg.SessionTimeout = lease, 4*time.Second
 			c.nextTerm()
 			c.nextTerm() // the first successor must pass the longer values on
@@ -66,7 +66,7 @@ func TestSuccessorWaitsOutLongerChunkserverLeases(t *testing.T) {
 
 func TestFrequentFailoversDoNotKeepADeadSessionAlive(t *testing.T) {
 	inCluster(t, 3, withLeases, func(c *cluster) {
-		dead, late := c.holder(), c.holder()
+		dead, late := c.holder().mayHoldAnything(), c.holder().mayHoldAnything()
 		dead.vanish()
 		late.vanish()
 		for range 2 {
@@ -81,7 +81,7 @@ func TestFrequentFailoversDoNotKeepADeadSessionAlive(t *testing.T) {
 		}
 	})
 	inCluster(t, 3, withLeases, func(c *cluster) {
-		c.holder().vanish()
+		c.holder().mayHoldAnything().vanish()
 		for range 2 {
 			c.nextTerm()
 			time.Sleep(4500 * time.Millisecond)

@@ -46,18 +46,27 @@ func (t *Table) Open(id proto.SessionID) {
 // Exclusive lists the inodes on which a session has an exclusive lease or a chunk lease, in the
 // order of the grants.
 func (t *Table) Exclusive(id proto.SessionID) (list []proto.InodeID) {
+	_, list = t.Held(id)
+	return list
+}
+
+// Held lists the inodes on which a session has a shared lease or a search lease, and those that
+// Exclusive lists.
+func (t *Table) Held(id proto.SessionID) (shared, exclusive []proto.InodeID) {
 	a := t.accounts[id]
 	if a == nil {
-		return nil
+		return nil, nil
 	}
 	for place := a.oldest; place != 0; {
 		l := t.leases.at(place)
 		if l.mode() == Exclusive {
-			list = append(list, l.inode)
+			exclusive = append(exclusive, l.inode)
+		} else {
+			shared = append(shared, l.inode)
 		}
 		place = l.newer
 	}
-	return list
+	return shared, exclusive
 }
 
 // End takes all leases of a session away. Its claims stay until they are released.

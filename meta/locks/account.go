@@ -57,3 +57,18 @@ func (t *Table) book(key fileKey, owner Owner, before, after *holding) {
 	a.processes[after.process]++
 	a.holdings[where] = true
 }
+
+// Files lists the files on which a session holds or awaits a lock. One may appear more than once.
+func (t *Table) Files(id proto.SessionID) (list []proto.InodeID) {
+	a := t.accounts[id]
+	if a == nil {
+		return nil
+	}
+	for where := range a.holdings {
+		list = append(list, where.file.inode)
+	}
+	for _, w := range a.waiters {
+		list = append(list, w.lock.Inode)
+	}
+	return list
+}

@@ -53,7 +53,7 @@ func (t *Table) unbook(w *waiter) {
 // what another waits for, when a process trades an exclusive lock for a shared one:
 // so until nothing changes.
 func (t *Table) deal(f *file) {
-	for !t.frozen && t.dealOnce(f) {
+	for len(f.queue) > 0 && !t.isFrozen(f.key.inode) && t.dealOnce(f) {
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 type Table struct {
 	limits   Limits
 	frozen   bool
+	only     func(proto.InodeID) bool // the files that are frozen; nil: all
 	files    map[fileKey]*file
 	accounts map[proto.SessionID]*account
 	held     int // ranges
@@ -31,6 +32,23 @@ func (t *Table) Thaw() {
 		t.deal(f)
 	}
 }
+
+// ThawExcept is Thaw for the files for which frozen is false. The table keeps calling frozen, which
+// must not become true again for a file; call ThawExcept again when it has become false for some.
+func (t *Table) ThawExcept(frozen func(proto.InodeID) bool) {
+	if !t.frozen {
+		return
+	}
+	t.only = frozen
+	if t.waits == 0 {
+		return
+	}
+	for id := range t.accounts {
+		t.Claimed(id)
+	}
+}
+
+func (t *Table) isFrozen(ino proto.InodeID) bool { return t.frozen && (t.only == nil || t.only(ino)) }
 
 // Claim gives a lock that was held already, where the table did not know of it: before it was
 // made, or by a session that kept the locks of a file itself. There may be an eighth more of
@@ -66,7 +84,7 @@ func (t *Table) Claimed(id proto.SessionID) {
 // Knows tells whether the table has, or may have, anything of a file: what is held or
 // wanted. A frozen one may.
 func (t *Table) Knows(ino proto.InodeID) bool {
-	return t.frozen || t.files[fileKey{ino, Record}] != nil || t.files[fileKey{ino, Flock}] != nil
+	return t.isFrozen(ino) || t.files[fileKey{ino, Record}] != nil || t.files[fileKey{ino, Flock}] != nil
 }
 
 // Set gives a lock, or with wait puts it into the queue under a ticket (queued is
@@ -91,16 +109,16 @@ func (t *Table) Set(l Lock, wait bool, ticket uint64) (queued bool, kind proto.K
 		t.leave(f, w)
 		t.deal(f)
 	}
-	has := t.Holds(l)
+	has, frozen := t.Holds(l), t.isFrozen(l.Inode)
 	switch {
-	case t.frozen && !has && !wait:
+	case frozen && !has && !wait:
 		return false, proto.Unavailable
-	case has || !t.frozen && !t.blocked(f, l, f.queue):
+	case has || !frozen && !t.blocked(f, l, f.queue):
 		kind = t.give(f, l, t.limits)
 		t.deal(f)
 		return false, kind
 	}
-	if l.Space == Flock && !t.frozen && f.holdings[l.Owner] != nil {
+	if l.Space == Flock && !frozen && f.holdings[l.Owner] != nil {
 		t.put(f, l.Owner, nil)
 		t.deal(f)
 	}

@@ -65,6 +65,7 @@ import (
 //	24 space       see blockmap.go
 //	25 tombstones  see tombstones.go
 //	26 recovered   likewise
+//	27 footprints  see footprints.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -125,6 +126,7 @@ const (
 	sectionSpace
 	sectionTombstones
 	sectionRecovered
+	sectionFootprints
 	sectionEnd uint8 = 255
 )
 
@@ -304,6 +306,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.blockMaps(t)
 	w.tombstones(t)
 	w.inodeSet(sectionRecovered, t, t.recovered)
+	w.footprints(t)
 }
 
 func (w *checkpointWriter) inodeSet(section uint8, t *tables, root uint32) {

@@ -275,6 +275,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add(checkpointOf(f, atLevel5(&t).State))
 	f.Add(checkpointOf(f, atLevel6(&t).State))
 	f.Add(checkpointOf(f, atLevel8(&t).State))
+	f.Add(checkpointOf(f, withFootprints(&t).State))
 	f.Fuzz(func(t *testing.T, image []byte) {
 		tryImage(t, bytes.Clone(image))
 		reseal(image)

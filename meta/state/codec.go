@@ -67,6 +67,7 @@ import (
 //	50 to 55         see codingops.go
 //	60, 61           see blockmap.go
 //	64 to 67         see tombstones.go
+//	72               see footprints.go
 //
 // An answer that a session's slot keeps:
 //
@@ -575,6 +576,8 @@ func decode(op Op, t *take) Command {
 		return decodeCoding(op, t)
 	case OpExpireSession, OpDropTombstones, OpRecoverLength, OpAnnounceWrite:
 		return decodeExpiry(op, t)
+	case OpSetFootprint:
+		return t.setFootprint()
 	case OpTakeClone:
 		return &TakeClone{Clone: proto.ChunkID(t.u64())}
 	}

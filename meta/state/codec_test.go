@@ -73,7 +73,7 @@ func samples() []Command {
 			AssignShards: AssignShards{Chunk: 3, Version: 7, Layout: Layout{Data: 2, Parity: 1, Matrix: 1, Cell: 1 << 12}, Nodes: []proto.NodeID{1, 2, 3}},
 			Length:       77, Checksums: []uint64{4, 5, 1 << 62},
 		},
-	}, slices.Concat(policySamples(h), expirySamples(h))...)
+	}, slices.Concat(policySamples(h), expirySamples(h), footprintSamples())...)
 }
 
 func TestCommandsSurviveTheLog(t *testing.T) {

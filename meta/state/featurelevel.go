@@ -32,6 +32,9 @@ func (s *State) raiseFeatureLevel(c *RaiseFeatureLevel) Result {
 	if c.Level < s.level {
 		return Result{Kind: proto.Invalid}
 	}
+	if s.level < proto.FeatureLevel9 && c.Level >= proto.FeatureLevel9 {
+		s.beginFootprints()
+	}
 	s.level = c.Level
 	return Result{}
 }

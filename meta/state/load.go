@@ -60,6 +60,7 @@ func Load(r io.Reader) (*State, error) {
 	l.each(sectionTombstones, l.loadTombstone)
 	l.after(l.afterTombstones)
 	l.each(sectionRecovered, l.loadRecovered)
+	l.each(sectionFootprints, l.loadFootprint)
 	l.end()
 	if l.err != nil {
 		return nil, l.err
@@ -97,6 +98,8 @@ type loader struct {
 	lastPolicy uint32          // the highest number that an inode carries
 
 	shardsRead, codedRead uint64 // in the section of chunks
+
+	footprinted proto.SessionID // of the record before, in the section of footprints
 }
 
 // xattrTail is the end of the list of attributes of the inode read last.

@@ -3,6 +3,7 @@ package state
 import (
 	"time"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -109,6 +110,7 @@ func (s *State) endSession(c *EndSession) Result {
 	})
 	s.arena.freeBlob(gone.client)
 	s.sessions.release(i)
+	s.putFootprint(c.Session, footprint.Footprint{})
 	return Result{}
 }
 

@@ -85,6 +85,8 @@ func (s *State) execute(c Command) Result {
 		return s.restamp(c)
 	case *BindSession:
 		return s.bindSession(c)
+	case *SetFootprint:
+		return s.setFootprint(c)
 	case *EndSession:
 		return s.endSession(c)
 	case *ExpireSession:

@@ -1,6 +1,11 @@
 package state
 
-import "github.com/distrifs/distrifs/proto"
+import (
+	"maps"
+
+	"github.com/distrifs/distrifs/internal/footprint"
+	"github.com/distrifs/distrifs/proto"
+)
 
 // tables is everything that the state consists of. A frozen copy, which a Snapshot
 // has, can be read like the original.
@@ -25,6 +30,9 @@ type tables struct {
 
 	tombstones      []*Tombstone // oldest first; elements are appended, never overwritten
 	tombstoneInodes int          // in all of them
+
+	footprints      map[proto.SessionID]footprint.Footprint // except empty ones
+	footprintRanges int                                     // in all of them
 
 	inodes   slab[inode, *inode]
 	owners   owners
@@ -56,6 +64,7 @@ type limits struct {
 	volumeInodes int
 
 	tombstones, tombstoneInodes int
+	footprintRanges             int
 }
 
 // newTables makes empty tables. Pages are about 64 KiB; where records are many, a
@@ -80,7 +89,9 @@ func newTables() tables {
 		limits: limits{
 			slots: MaxInodes, pages: maxArenaPages - sparePages, volumeInodes: MaxVolumeInodes,
 			tombstones: MaxTombstones, tombstoneInodes: maxTombstoneInodes,
+			footprintRanges: maxFootprintRanges,
 		},
+		footprints: map[proto.SessionID]footprint.Footprint{},
 	}
 }
 
@@ -91,6 +102,7 @@ func (t *tables) freeze() tables {
 	f.chunks, f.maps = t.chunks.freeze(), t.maps.freeze()
 	f.sessions, f.slots, f.nodes = t.sessions.freeze(), t.slots.freeze(), t.nodes.freeze()
 	f.arena = t.arena.freeze()
+	f.footprints = maps.Clone(t.footprints)
 	return f
 }
 

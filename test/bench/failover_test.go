@@ -97,7 +97,8 @@ func (l loop) finish(b *testing.B) (took time.Duration, call string) {
 }
 
 // BenchmarkFailover measures the longest call that a create-write-fsync loop on a mount sees while
-// the leader of three masters is replaced. "calm" is the same without a failover.
+// the leader of three masters is replaced. "calm" is the same without a failover. In the last two
+// cases, another mount that runs the same loop is killed with the leader, or before the transfer.
 func BenchmarkFailover(b *testing.B) {
 	c := cluster.Start(b, cluster.Options{Masters: 3, Memory: true})
 	began := time.Now()
@@ -120,11 +121,12 @@ func BenchmarkFailover(b *testing.B) {
 					}
 					l := startLoop(b, c, m)
 					time.Sleep(failoverSpan)
-					undo := f.Strike(c, c.Leader())
+					leader := c.Leader()
 					if withMount {
 						doomed.Kill()
 						victim.Kill()
 					}
+					undo := f.Strike(c, leader)
 					l.progress(b)
 					time.Sleep(failoverSpan)
 					took, call := l.finish(b)
@@ -144,4 +146,5 @@ func BenchmarkFailover(b *testing.B) {
 	measure("leader_silent", false, cluster.PauseLeader)
 	measure("transfer", false, cluster.TransferLeader)
 	measure("mount_dies_with_leader", true, cluster.KillLeader)
+	measure("transfer_with_dead_mount", true, cluster.TransferLeader)
 }

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/health"
@@ -32,8 +33,8 @@ const maxRemembered = 1 << 14
 type Sessions interface {
 	IsLive(proto.SessionID) bool
 	UsesLeases(proto.SessionID) bool
-	// GraceOver reports whether every session of earlier terms has resumed or ended.
-	GraceOver() bool
+	// AbsentMayHold reports whether a session that has not resumed in this term may hold the inode.
+	AbsentMayHold(footprint.Hold, proto.InodeID) bool
 }
 
 // Reclaimer frees the space of deleted data on demand.

@@ -173,16 +173,16 @@ func TestRecoverLengthMakesReplicasAgree(t *testing.T) {
 
 func TestAbandonedChunks(t *testing.T) {
 	run(t, func(t *testing.T, f fixture) {
-		const unknown, written proto.ChunkID = 100, 101
+		unknown, written := state.Chunk{ID: 100}, state.Chunk{ID: 101}
 		if f.Abandoned(unknown) {
 			t.Error("abandoned although no session has expired")
 		}
 		f.SuspectAllFiles()
-		f.AddWriter(written, chaintest.LiveSession+1)
+		f.AddWriter(written.ID, chaintest.LiveSession+1)
 		if !f.Abandoned(unknown) || !f.Abandoned(written) {
 			t.Error("not abandoned although no writer is alive")
 		}
-		if f.AddWriter(written, chaintest.LiveSession); f.Abandoned(written) {
+		if f.AddWriter(written.ID, chaintest.LiveSession); f.Abandoned(written) {
 			t.Error("abandoned although a writer is alive")
 		}
 	})

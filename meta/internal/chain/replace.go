@@ -62,7 +62,7 @@ func (m *Manager) ReportFailure(ctx context.Context, req *pb.ReportChainFailureR
 		defer unlock()
 		return m.Locate(c), nil
 	}
-	if req.Unwritten && !c.Committed && m.holdsOnlyDeadWrites(c.ID) {
+	if req.Unwritten && !c.Committed && m.holdsOnlyDeadWrites(c) {
 		defer unlock()
 		return nil, m.discard(c, "may hold data of an expired session")
 	}
@@ -201,7 +201,7 @@ func (m *Manager) replace(ctx context.Context, c state.Chunk, f failure) (state.
 			}
 			continue
 		}
-		if f.unwritten && !c.Committed && stranded(h, survivors) && m.othersHaveNoData(c.ID) {
+		if f.unwritten && !c.Committed && stranded(h, survivors) && m.othersHaveNoData(c) {
 			return c, m.discard(c, "is only on an unreachable chunkserver")
 		}
 		if !m.VerifySoleSource(ctx, c, survivors) {

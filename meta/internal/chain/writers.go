@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -75,11 +76,16 @@ func (m *Manager) AddWriter(chunk proto.ChunkID, session proto.SessionID) {
 func (m *Manager) HasWriter(chunk proto.ChunkID) bool { return len(m.writers.get(chunk).sessions) > 0 }
 
 // Abandoned reports whether an uncommitted chunk belongs only to sessions that have ended.
-func (m *Manager) Abandoned(chunk proto.ChunkID) bool {
-	if sessions := m.writers.get(chunk).sessions; len(sessions) > 0 {
+func (m *Manager) Abandoned(c state.Chunk) bool {
+	if sessions := m.writers.get(c.ID).sessions; len(sessions) > 0 {
 		return !slices.ContainsFunc(sessions, m.cfg.Sessions.IsLive)
 	}
-	return m.fencing.suspectsAll() && m.cfg.Sessions.GraceOver()
+	return m.fencing.suspectsAll() && m.writersKnown(c)
+}
+
+// writersKnown reports whether no absent session may be writing to a chunk.
+func (m *Manager) writersKnown(c state.Chunk) bool {
+	return !m.cfg.Sessions.AbsentMayHold(footprint.Written, c.Inode)
 }
 
 // hasUnfencedWriter reports whether a session that has ended may still write to an uncommitted chunk.
@@ -95,15 +101,15 @@ func (m *Manager) hasUnfencedWriter(chunk proto.ChunkID) bool {
 
 // holdsOnlyDeadWrites reports whether an uncommitted chunk should be dropped, given that the writer
 // who reports it has no data in it.
-func (m *Manager) holdsOnlyDeadWrites(chunk proto.ChunkID) bool {
-	return m.hasUnfencedWriter(chunk) && m.othersHaveNoData(chunk)
+func (m *Manager) holdsOnlyDeadWrites(c state.Chunk) bool {
+	return m.hasUnfencedWriter(c.ID) && m.othersHaveNoData(c)
 }
 
 // othersHaveNoData reports whether no live writer but the one who reports an uncommitted chunk can
 // have data in it. Other writers with leases committed theirs when it got its own.
-func (m *Manager) othersHaveNoData(chunk proto.ChunkID) bool {
+func (m *Manager) othersHaveNoData(c state.Chunk) bool {
 	mayHaveData := func(s proto.SessionID) bool { return m.cfg.Sessions.IsLive(s) && !m.cfg.Sessions.UsesLeases(s) }
-	return m.cfg.Sessions.GraceOver() && !slices.ContainsFunc(m.writers.get(chunk).sessions, mayHaveData)
+	return m.writersKnown(c) && !slices.ContainsFunc(m.writers.get(c.ID).sessions, mayHaveData)
 }
 
 // Applied keeps the writers and the registry in step with the log. It must run inside Apply, so

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/leases"
@@ -57,8 +58,13 @@ type Claim struct {
 	unknownLength []proto.InodeID // length recovery has failed for these
 	unannounced   bool            // the lease is free, but the write must be logged first
 	queued        leases.Claim
-	waitsForGrace bool            // rather than for queued
+	absent        <-chan struct{} // the absence that it waits for rather than for queued, or nil
+	restated      <-chan struct{} // also ends that wait
 	changing      []proto.InodeID // its keys in Leases.changers
+
+	given    []uint64 // see Give
+	givenAs  footprint.Hold
+	reserved bool // GrantReserved was called
 }
 
 // Listing is the part of a reply whose inodes are leased only if that needs no waiting.
@@ -161,7 +167,7 @@ func (c *Claim) Grant(read func(st *state.State)) {
 		c.count, c.st = 0, st
 		read(st)
 		c.noteGrowing(st)
-		if c.count > 0 && !l.disabled() && !l.inGrace() {
+		if c.count > 0 && !l.disabled() {
 			l.update(c.grant)
 		}
 	})
@@ -232,19 +238,14 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 	}
 }
 
-// tryAdmit reports whether the request may proceed. If not, it is queued or waits for the grace
-// period, during which only the holder of exclusive leases on all covered inodes, or of a chunk
-// lease, may proceed.
+// tryAdmit reports whether the request may proceed. If not, it is queued or waits for an
+// absent session.
 func (c *Claim) tryAdmit(t *leases.Table, want leases.Want) (ready bool) {
 	id := c.call.SessionID()
 	all := func(holds func(proto.InodeID) bool) bool {
 		return !slices.ContainsFunc(c.covered(), func(ino proto.InodeID) bool { return !holds(ino) })
 	}
-	c.waitsForGrace = c.leases.inGrace() &&
-		!all(func(ino proto.InodeID) bool {
-			return t.Holds(id, ino) == leases.Exclusive || c.DataPath && t.HoldsChunks(id, ino)
-		})
-	if c.waitsForGrace {
+	if c.awaitsAbsent(t, want) {
 		return false
 	}
 	if !all(func(ino proto.InodeID) bool { return c.queued.CoversScoped(ino, want, c.scope(ino, want)) }) {
@@ -274,7 +275,7 @@ func (c *Claim) tryAdmit(t *leases.Table, want leases.Want) (ready bool) {
 func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
 	id, ino := c.call.SessionID(), c.inodes[0]
 	owns := t.Holds(id, ino) == leases.Exclusive
-	if c.waitsForGrace = c.leases.inGrace() && !owns; c.waitsForGrace {
+	if c.awaitsAbsent(t, want) {
 		return false
 	}
 	if owns || want == leases.Share && t.Free(id, ino, leases.Shared) {
@@ -314,8 +315,12 @@ func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
 func (c *Claim) grant(t *leases.Table) {
 	sessions, id := c.leases.cfg.Sessions, c.call.SessionID()
 	var g *pb.Grants
+	readable := func(ino proto.InodeID) bool {
+		return t.Free(id, ino, leases.Shared) && !c.leases.absentConflict(id, ino, leases.Read)
+	}
 	grantable := func(ino proto.InodeID) bool {
-		return c.leases.granting() && (!c.leases.orphans[ino] || sessions.HasOpen(c.call.Session, ino))
+		return c.leases.granting() && !c.leases.absentConflict(id, ino, leases.Share) &&
+			(!c.leases.orphans[ino] || sessions.HasOpen(c.call.Session, ino))
 	}
 	add := func(ino proto.InodeID, mode leases.Mode) (got leases.Mode) {
 		if !grantable(ino) {
@@ -338,7 +343,7 @@ func (c *Claim) grant(t *leases.Table) {
 	}
 	mode := func(ino proto.InodeID, exclusive bool) leases.Mode {
 		if exclusive && (c.OpensForWriting || sessions.IsOpenOnlyBy(c.call.Session, ino)) &&
-			c.call.Peer.MayWrite(c.st, ino) && !c.mustAsk(c.st, ino) {
+			c.call.Peer.MayWrite(c.st, ino) && !c.mustAsk(c.st, ino) && !c.leases.absentConflict(id, ino, leases.Own) {
 			return leases.Exclusive
 		}
 		return leases.Shared
@@ -359,7 +364,7 @@ func (c *Claim) grant(t *leases.Table) {
 	pages := []*pb.Entries{c.Listing.Entries}
 	for _, dir := range c.Listing.Also {
 		ino := proto.InodeID(dir.Inode)
-		if dir.End = t.Free(id, ino, leases.Shared) && add(ino, leases.Shared) != leases.None; dir.End {
+		if dir.End = readable(ino) && add(ino, leases.Shared) != leases.None; dir.End {
 			pages = append(pages, dir.Entries)
 		}
 	}
@@ -367,7 +372,7 @@ func (c *Claim) grant(t *leases.Table) {
 		listing.Withhold(page, func(inode uint64, hasAttr bool) (keep bool) {
 			ino := proto.InodeID(inode)
 			want, got := mode(ino, c.Listing.Exclusive), leases.None
-			if keep = hasAttr && t.Free(id, ino, leases.Shared); keep {
+			if keep = hasAttr && readable(ino); keep {
 				got = add(ino, want)
 			}
 			switch {
@@ -383,12 +388,11 @@ func (c *Claim) grant(t *leases.Table) {
 	c.Grants = g
 }
 
-// wait blocks until the queued claim is granted or the grace period is over.
+// wait blocks until the queued claim is granted, or the absence that it waits for is over.
 func (c *Claim) wait(ctx context.Context) error {
 	ready := c.queued.Granted()
-	if c.waitsForGrace {
-		c.leases.AwaitGrace()
-		ready = c.leases.graceOver
+	if c.absent != nil {
+		ready = c.absent
 	}
 	var ended <-chan struct{}
 	if c.call.Session != nil {
@@ -396,6 +400,8 @@ func (c *Claim) wait(ctx context.Context) error {
 	}
 	select {
 	case <-ready:
+		return nil
+	case <-c.restated:
 		return nil
 	case <-ended:
 		return c.call.Fail(proto.SessionExpired, "open a new session")
@@ -429,10 +435,12 @@ func (c *Claim) unrecovered() proto.InodeID {
 }
 
 func (c *Claim) recoverLength(ctx context.Context, ino proto.InodeID) error {
-	// Without leases nothing else waits for the grace period, but the holder of a lease from an
+	// Without leases nothing else waits for absent sessions, but the holder of a lease from an
 	// earlier term may still be appending.
-	if c.waitsForGrace = c.leases.disabled() && c.leases.inGrace(); c.waitsForGrace {
-		return c.wait(ctx)
+	if c.leases.disabled() {
+		if c.absent = c.leases.cfg.Sessions.AwaitAbsent(footprint.Written, ino); c.absent != nil {
+			return c.wait(ctx)
+		}
 	}
 	found, err := c.leases.cfg.Lengths.RecoverLength(ctx, ino)
 	switch {

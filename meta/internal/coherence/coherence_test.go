@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
@@ -153,10 +154,11 @@ func TestUnansweredRecallMakesASessionOverdue(t *testing.T) {
 func TestRequestsWaitForLeasesOfTheLastTerm(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		id := f.connect().session.ID
+		storetest.Apply(t, f.store, &state.SetFootprint{Session: id, Footprint: footprint.Everything()})
 		f.newTerm()
 		c := f.connect().claim()
 		done := f.blocked(func() error { return c.AdmitRead(f.t.Context(), c.Exists(f.file)) })
-		if !f.leases.GraceAwaited() {
+		if len(f.leases.Awaited()) != 1 {
 			t.Error("the wait was not recorded")
 		}
 		a := &peer{fixture: f, session: f.sessions.Find(id)}

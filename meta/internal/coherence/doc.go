@@ -6,8 +6,8 @@
 // commits have modified (journal.go).
 //
 // Leases and locks are not logged. At the start of a term, sessions restate their exclusive leases,
-// chunk leases and locks; until the grace period is over, requests that might conflict with them
-// wait.
+// chunk leases and locks; until a session has, requests that conflict with its logged footprint wait
+// (absent.go).
 //
 // # Invariants
 //
@@ -25,17 +25,20 @@
 //     counter was raised (announce.go).
 //   - A session that others wait for expires one lease time after its last answered keepalive
 //     (L8). If it keeps sending keepalives but ignores a recall, they are no longer answered.
-//   - A request that waits for a file lock holds no claim.
+//   - A request that waits for a file lock or for an absent session holds no claim.
+//   - A session's logged footprint covers every lease, open and lock that its client knows of
+//     (footprints.go).
 //
 // # Locks
 //
-// In order: the store's lock, Locks.mu, Leases.mu, then those of package session. A claim is waited
-// for with the request's slot held, never with a chunk lock: length recovery takes one while the
-// claim is held.
+// In order: the store's lock, a footprint's mutex, Locks.mu, Leases.mu, then those of package
+// session. A footprint's logging token comes before them all. A claim is waited for with the
+// request's slot held, never with a chunk lock: length recovery takes one while the claim is held.
 //
 // # What blocks
 //
-// The Admit methods, Acquire, Revoke, Locks.Set and Locks.Test wait for recalls, for the grace
-// period and for length recovery, and Acquire also for the log. They return when their context,
+// The Admit methods, Acquire, Revoke, Locks.Set and Locks.Test wait for recalls, for absent
+// sessions and for length recovery, and Acquire also for the log. They return when their context,
 // session or term ends. DowngradeIfReclaimable waits for a recall until its context or term ends.
+// Footprints.Cover and Footprints.OpenSession may wait for the log.
 package coherence

@@ -4,10 +4,8 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -50,10 +48,9 @@ type LeaseConfig struct {
 type Leases struct {
 	*Journal
 
-	cfg          LeaseConfig
-	graceOver    chan struct{} // closed when all leases of earlier terms are known or void
-	endGrace     sync.Once
-	graceAwaited atomic.Bool
+	cfg       LeaseConfig
+	graceOver chan struct{} // closed when all leases of earlier terms are known or void
+	endGrace  sync.Once
 
 	mu         sync.Mutex // protects the fields below
 	table      *leases.Table
@@ -63,6 +60,10 @@ type Leases struct {
 	// them open; otherwise repeated lookups could keep one alive forever.
 	orphans map[proto.InodeID]bool
 	empty   chan struct{} // closed when no lease is held; nil unless RevokeAll has waited for that
+	// restated has the exclusive leases that sessions have resumed with. It is nil after the grace
+	// period, and without footprints.
+	restated map[proto.InodeID]bool
+	watched  map[proto.InodeID]chan struct{} // each is closed when its inode is restated
 }
 
 // NewLeases returns an empty table, in its grace period if any session is absent.
@@ -71,6 +72,9 @@ func NewLeases(cfg LeaseConfig) *Leases {
 		Journal: newJournal(cfg.JournalSeed), cfg: cfg, graceOver: make(chan struct{}),
 		table: leases.New(leaseLimits, cfg.Sessions.Now), contention: newContention(cfg.Sessions.Now),
 		changers: map[proto.InodeID]*Claim{},
+	}
+	if cfg.Store.FeatureLevel() >= proto.FeatureLevel9 {
+		l.restated, l.watched = map[proto.InodeID]bool{}, map[proto.InodeID]chan struct{}{}
 	}
 	l.CheckGrace()
 	return l
@@ -97,23 +101,6 @@ func (l *Leases) update(fn func(t *leases.Table)) {
 	}
 }
 
-// CheckGrace ends the grace period if no session is absent. Call it when one resumes or ends.
-func (l *Leases) CheckGrace() {
-	if l.cfg.Sessions.GraceOver() {
-		l.endGrace.Do(func() { close(l.graceOver) })
-	}
-}
-
-// inGrace reports whether there may be leases that the table does not know.
-func (l *Leases) inGrace() bool { return !syncx.IsClosed(l.graceOver) }
-
-// AwaitGrace records that a request is held up by the grace period.
-func (l *Leases) AwaitGrace() { l.graceAwaited.Store(true) }
-
-// GraceAwaited reports whether absent sessions should expire after one lease time instead of the
-// session timeout. That is not known to be enough if leases are disabled.
-func (l *Leases) GraceAwaited() bool { return !l.disabled() && l.graceAwaited.Load() }
-
 // OpenSession starts granting leases to a session. If it is absent, it gets back the exclusive
 // leases and chunk leases that it states.
 func (l *Leases) OpenSession(s *session.Session, exclusive []uint64, chunks ...*pb.ChunkLease) {
@@ -130,7 +117,7 @@ func (l *Leases) OpenSession(s *session.Session, exclusive []uint64, chunks ...*
 		t.Open(s.ID)
 		if l.cfg.Sessions.IsAbsent(s) {
 			for _, ino := range exclusive[:min(len(exclusive), leaseLimits.HeldBySession)] {
-				t.Restore(s.ID, proto.InodeID(ino))
+				l.restore(s.ID, proto.InodeID(ino))
 			}
 			for _, c := range chunks[:min(len(chunks), leaseLimits.HeldBySession)] {
 				t.RestoreChunks(s.ID, proto.InodeID(c.GetInode()), leases.Span{First: c.GetFirst(), End: c.GetEnd()})
@@ -189,27 +176,13 @@ func (l *Leases) exclusiveHolder(id proto.SessionID, ino proto.InodeID) (self, o
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	self = l.table.Holds(id, ino) == leases.Exclusive
-	return self, !self && (l.inGrace() || !l.table.Free(id, ino, leases.Shared))
+	return self, !self && (l.absentConflict(id, ino, leases.Read) || !l.table.Free(id, ino, leases.Shared))
 }
 
 func (l *Leases) heldExclusively(ino proto.InodeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return !l.table.Free(0, ino, leases.Shared)
-}
-
-// GrantReserved gives a session exclusive leases on inodes that it has just reserved.
-func (l *Leases) GrantReserved(s *session.Session, inodes []proto.InodeID) *pb.Grants {
-	g := &pb.Grants{}
-	l.update(func(t *leases.Table) {
-		for _, ino := range inodes {
-			if l.granting() && t.Grant(s.ID, ino, leases.Exclusive) == leases.Exclusive {
-				g.Exclusive = append(g.Exclusive, uint64(ino))
-			}
-		}
-		g.Recalls = t.Sent(s.ID)
-	})
-	return g
 }
 
 // Forget drops the leases on inodes that were reaped.

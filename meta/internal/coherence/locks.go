@@ -5,6 +5,7 @@ import (
 	"math"
 	"sync"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/ranges"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/locks"
@@ -58,13 +59,6 @@ func (l *Locks) updateFor(s *session.Session, fn func(t *locks.Table) proto.Kind
 	return kind
 }
 
-// CheckGrace starts granting locks if no session is absent. Call it when one resumes or ends.
-func (l *Locks) CheckGrace() {
-	if l.sessions.GraceOver() {
-		l.update((*locks.Table).Thaw)
-	}
-}
-
 // EndSession frees the locks of a session whose end is logged.
 func (l *Locks) EndSession(s *session.Session) {
 	l.update(func(t *locks.Table) { t.EndSession(s.ID) })
@@ -97,8 +91,12 @@ func (l *Locks) HandOver(ctx context.Context, s *session.Session, held []*pb.Loc
 	return lost, kind
 }
 
-// IsLocked reports whether the table has locks or waiters on a file.
+// IsLocked reports whether the table has locks or waiters on a file. It fails with Unavailable if
+// an absent session may have some.
 func (l *Locks) IsLocked(asker *session.Session, ino proto.InodeID) (locked bool, kind proto.Kind) {
+	if l.frozen(ino, true) {
+		return false, proto.Unavailable
+	}
 	kind = l.updateFor(asker, func(t *locks.Table) proto.Kind {
 		locked = t.Knows(ino)
 		return proto.OK
@@ -123,6 +121,12 @@ func (l *Locks) Set(ctx context.Context, c *Claim, req *pb.SetLockRequest) (queu
 		}
 		return kind
 	})
+	if queued || proto.KindOf(err) == proto.Unavailable {
+		l.frozen(lock.Inode, true)
+	}
+	if !delegated {
+		c.Give(footprint.Locked, uint64(lock.Inode))
+	}
 	return queued, delegated, err
 }
 
@@ -133,7 +137,7 @@ func (l *Locks) Test(ctx context.Context, c *Claim, wanted *pb.Lock) (*pb.TestLo
 	switch {
 	case !ok:
 		return nil, c.call.Fail(proto.Invalid, "")
-	case !l.sessions.GraceOver():
+	case l.frozen(lock.Inode, true):
 		return nil, lockError(c, proto.Unavailable)
 	}
 	reply := &pb.TestLockReply{}

@@ -30,9 +30,7 @@ func (l *Leases) RevokeAll(ctx context.Context, op string) (release func(), err 
 	if l.disabled() {
 		return func() {}, nil
 	}
-	if l.inGrace() {
-		l.AwaitGrace()
-	}
+	l.cfg.Sessions.AwaitAll()
 	if err := wait(l.graceOver); err != nil {
 		return nil, err
 	}

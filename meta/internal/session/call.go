@@ -46,6 +46,7 @@ type Call struct {
 
 	origin state.Origin
 	slot   *slot // held; nil without a sequence
+	opened proto.InodeID
 }
 
 // Begin identifies a caller. A session that it names must be live and must have resumed in this
@@ -80,6 +81,9 @@ func (c *Call) SessionID() proto.SessionID {
 	}
 	return c.Session.ID
 }
+
+// Opened returns the inode that the call has passed to AddOpen, or 0.
+func (c *Call) Opened() proto.InodeID { return c.opened }
 
 // TakeSlot makes the call a mutation, which needs a session. A retransmission waits here while the
 // original still runs. A sequence that the client has moved past is refused, because no caller

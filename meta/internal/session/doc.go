@@ -4,7 +4,7 @@
 // That a session exists, the reply in each of its slots, and its tombstone after an expiry are in
 // the log. Everything else is soft state. A session that is in the log when a term begins is absent
 // until its client resumes it and restates its opens. The grace period lasts while any session is
-// absent.
+// absent. What an absent session may hold is known from its logged footprint (absent.go).
 //
 // # Invariants
 //

@@ -55,7 +55,7 @@ func (t *Table) Attach(s *Session) *Feed {
 	defer t.mu.Unlock()
 	s.detach()
 	if s.absent && t.live(s) {
-		t.absent--
+		t.endAbsence(s)
 		s.absent = false
 	}
 	s.feed = &Feed{replaced: make(chan struct{}), wake: make(chan struct{}, 1)}

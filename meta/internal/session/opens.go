@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -76,6 +77,7 @@ func (t *Table) AddOpen(c *Call, ino proto.InodeID, writable, orphan bool) proto
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := c.Session
+	c.opened = ino
 	switch {
 	case !t.live(s):
 		return proto.SessionExpired
@@ -217,6 +219,20 @@ func (t *Table) Writable(s *Session) (list []proto.InodeID) {
 	return list
 }
 
+// Opens lists the inodes that a session has open only for reading, and those open for writing.
+func (t *Table) Opens(s *Session) (reading, writing []proto.InodeID) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for ino, o := range s.opens {
+		if o.writable {
+			writing = append(writing, ino)
+		} else {
+			reading = append(reading, ino)
+		}
+	}
+	return slices.AppendSeq(reading, maps.Keys(s.delegated)), writing
+}
+
 // AllWritable is Writable for all sessions. An inode may appear more than once.
 func (t *Table) AllWritable() (list []proto.InodeID) {
 	t.mu.RLock()
@@ -236,11 +252,11 @@ func (t *Table) IsOpen(ino proto.InodeID) bool {
 }
 
 // IsOpenOnlyBy reports whether no other session has the inode open. It is false for a nil session
-// and during the grace period.
+// and if an absent one may have.
 func (t *Table) IsOpenOnlyBy(s *Session, ino proto.InodeID) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	if s == nil || t.absent > 0 {
+	if s == nil || t.absentMayHold(footprint.Cached, ino) {
 		return false
 	}
 	own := s.opens[ino].count

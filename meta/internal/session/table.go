@@ -23,10 +23,12 @@ type Table struct {
 	mu     sync.RWMutex // protects the fields below and the marked fields of Session
 	byID   map[proto.SessionID]*Session
 	ending map[proto.SessionID]bool // between Remove and Finish
-	absent int                      // sessions that keep the grace period going
 	opens  map[proto.InodeID]uint32 // summed over all sessions, delegated opens included
 	users  map[proto.InodeID]users  // summed likewise
 	doomed map[proto.InodeID]bool   // orphans that are being reaped
+
+	absent    map[proto.SessionID]*absence // they keep the grace period going
+	newInodes map[proto.InodeID]bool       // created during it
 }
 
 // Session is one client's presence at the master. It outlives its streams.
@@ -75,7 +77,8 @@ func NewTable(st *store.Store, clock *Clock) *Table {
 	t := &Table{
 		store: st, clock: clock, byID: map[proto.SessionID]*Session{}, logging: make(chan struct{}, 1),
 		ending: map[proto.SessionID]bool{}, opens: map[proto.InodeID]uint32{},
-		users: map[proto.InodeID]users{},
+		users:  map[proto.InodeID]users{},
+		absent: map[proto.SessionID]*absence{}, newInodes: map[proto.InodeID]bool{},
 	}
 	for _, info := range logged(st) {
 		if _, isTombstone := parseTombstone(info); !isTombstone {
@@ -83,7 +86,9 @@ func NewTable(st *store.Store, clock *Clock) *Table {
 			s.heard = s.heard.Add(-info.Silence)
 			s.renewed, s.absent, s.silenceLogged = s.heard, true, info.Silence > 0
 			s.identity.Store(info.Identity)
-			t.absent++
+			a := &absence{over: make(chan struct{})}
+			st.Read(func(st *state.State) { a.footprint = st.Footprint(s.ID) })
+			t.absent[s.ID] = a
 		}
 	}
 	return t
@@ -192,31 +197,6 @@ func (t *Table) Unrenewed(id proto.SessionID, period time.Duration) *Session {
 	return nil
 }
 
-// Absent lists the sessions of an earlier term that have not resumed.
-func (t *Table) Absent() []*Session {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	if t.absent == 0 {
-		return nil
-	}
-	return t.matching(func(s *Session) bool { return s.absent })
-}
-
-// IsAbsent reports whether a session is from an earlier term and has not resumed.
-func (t *Table) IsAbsent(s *Session) bool {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return s.absent
-}
-
-// GraceOver reports whether all opens, leases and locks are known, because every session of an
-// earlier term has resumed or its end is logged.
-func (t *Table) GraceOver() bool {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return t.absent == 0
-}
-
 // Remove begins to end a session and drops its opens, provided that it has made no call for idle
 // and had no keepalive answered for unrenewed. Checking under the lock means that a keepalive is
 // either answered and honored, or refused.
@@ -239,9 +219,7 @@ func (t *Table) Finish(s *Session) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.ending, s.ID)
-	if s.absent {
-		t.absent--
-	}
+	t.endAbsence(s)
 }
 
 // IsEnding reports whether a session is between Remove and Finish.

@@ -8,8 +8,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
+	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -63,6 +65,7 @@ func TestGraceLastsUntilEverySessionHasResumedOrFinished(t *testing.T) {
 	st := storetest.New(t)
 	first := NewTable(st, NewClock(time.Now))
 	a, b := mustOpen(t, first), mustOpen(t, first)
+	storetest.Apply(t, st, &state.SetFootprint{Session: b.ID, Footprint: footprint.Everything()})
 
 	table := NewTable(st, NewClock(time.Now))
 	if _, err := mutation(t.Context(), table, a, 1); proto.KindOf(err) != proto.SessionExpired {
@@ -71,7 +74,7 @@ func TestGraceLastsUntilEverySessionHasResumedOrFinished(t *testing.T) {
 	a, b = table.Find(a.ID), table.Find(b.ID)
 	table.RestoreOpens(a, &pb.Hello{Open: []*pb.OpenCount{{Inode: 7, Count: 1}}})
 	table.Attach(a)
-	if absent := table.Absent(); len(absent) != 1 || absent[0] != b || !table.HasWritable(a, 7) {
+	if absent := absent(table); len(absent) != 1 || absent[0] != b || !table.HasWritable(a, 7) {
 		t.Errorf("absent: %v; restored open is writable: %v", absent, table.HasWritable(a, 7))
 	}
 	table.Remove(b, 0, 0)
@@ -157,4 +160,9 @@ func TestAnIdentityCannotFillTheTable(t *testing.T) {
 	if s, err := table.OpenFor(&access.Caller{Identity: 2}, &pb.Hello{}); err != nil || s.Identity() != 2 {
 		t.Errorf("another identity: %v", err)
 	}
+}
+
+func absent(table *Table) []*Session {
+	table.AwaitAll()
+	return table.Awaited()
 }

@@ -39,6 +39,9 @@ type Tombstone struct {
 	released   bool // the client has reclaimed all it wants
 }
 
+// IsText reports whether it was logged below feature level 8.
+func (t *Tombstone) IsText() bool { return t.text != nil }
+
 func (t *Tombstone) covers(ino proto.InodeID) bool {
 	_, listed := t.Find(ino)
 	return listed || t.Incomplete

@@ -97,7 +97,7 @@ func (*machine) Essential(op uint8) bool {
 	switch state.Op(op) {
 	case state.OpAssignChunks, state.OpTakeClone, state.OpUnseal, state.OpCommit, state.OpCommitGrowing, state.OpCommitBlocks:
 		return true // they complete writes that have already returned
-	case state.OpRecoverLength, state.OpAnnounceWrite:
+	case state.OpRecoverLength, state.OpAnnounceWrite, state.OpSetFootprint:
 		return true // reads and overwrites wait for them
 	case state.OpSetChain, state.OpEndSession, state.OpExpireSession:
 		return true // they fence failed chunkservers and clients

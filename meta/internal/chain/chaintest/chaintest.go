@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
 	"github.com/distrifs/distrifs/meta/state"
@@ -15,9 +16,9 @@ const LiveSession proto.SessionID = 1
 
 type sessions struct{}
 
-func (sessions) UsesLeases(proto.SessionID) bool { return false }
-func (sessions) IsLive(id proto.SessionID) bool  { return id == LiveSession }
-func (sessions) GraceOver() bool                 { return true }
+func (sessions) UsesLeases(proto.SessionID) bool                  { return false }
+func (sessions) IsLive(id proto.SessionID) bool                   { return id == LiveSession }
+func (sessions) AbsentMayHold(footprint.Hold, proto.InodeID) bool { return false }
 
 // noGarbage has no space to reclaim.
 type noGarbage struct{}

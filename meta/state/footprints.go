@@ -1,0 +1,132 @@
+package state
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/distrifs/distrifs/internal/footprint"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// From feature level 9 on, each session has a footprint, which covers all that it may hold. That of
+// a new session is empty; sessions that are open at the raise get one that covers everything.
+//
+// The command's payload, in the notation of codec.go:
+//
+//	72 SetFootprint  u64 session, flag grow, footprint
+//	footprint        three lists (cached, written, locked) of: u32 first slot, u32 last slot
+//
+// Its section of a checkpoint:
+//
+//	27 footprints  in order of ids: u64 session, footprint (not empty)
+
+// OpSetFootprint needs feature level 9.
+const OpSetFootprint Op = 72
+
+// maxFootprintRanges bounds all footprints together to 32 MB. Beyond it, a set is one range.
+const maxFootprintRanges = 4 << 20
+
+// SetFootprint replaces a session's footprint or, with Grow, adds to it. SessionExpired: there is
+// no such session.
+type SetFootprint struct {
+	Session   proto.SessionID
+	Grow      bool
+	Footprint footprint.Footprint
+}
+
+// Op returns the operation code.
+func (*SetFootprint) Op() Op { return OpSetFootprint }
+
+// Encode appends the payload to dst.
+func (c *SetFootprint) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.u64(uint64(c.Session))
+	p.flag(c.Grow)
+	p.footprint(c.Footprint)
+	return dst
+}
+
+func (t *take) setFootprint() *SetFootprint {
+	return &SetFootprint{Session: proto.SessionID(t.u64()), Grow: t.flag(), Footprint: t.footprint()}
+}
+
+func (p *put) footprint(f footprint.Footprint) {
+	for _, set := range f {
+		p.u32(uint32(len(set)))
+		for _, r := range set {
+			p.u32(r.First)
+			p.u32(r.Last)
+		}
+	}
+}
+
+func (t *take) footprint() (f footprint.Footprint) {
+	for hold := range f {
+		for range t.count(8) {
+			f[hold] = append(f[hold], footprint.Range{First: t.u32(), Last: t.u32()})
+		}
+		t.bad = t.bad || !f[hold].Valid()
+	}
+	return f
+}
+
+// Footprint returns what a session may hold, which below feature level 9 is everything.
+func (s *State) Footprint(id proto.SessionID) footprint.Footprint {
+	if s.level < proto.FeatureLevel9 {
+		return footprint.Everything()
+	}
+	return s.footprints[id]
+}
+
+func (s *State) setFootprint(c *SetFootprint) Result {
+	switch {
+	case s.level < proto.FeatureLevel9:
+		return Result{Kind: proto.Invalid}
+	case !s.HasSession(c.Session):
+		return Result{Kind: proto.SessionExpired}
+	}
+	old, f := s.footprints[c.Session], c.Footprint
+	if c.Grow {
+		f = f.Union(old).Coarsen(footprint.MaxRanges)
+	}
+	if s.footprintRanges-old.Ranges()+f.Ranges() > s.limits.footprintRanges {
+		f = f.Coarsen(1)
+	}
+	s.putFootprint(c.Session, f)
+	return Result{}
+}
+
+func (t *tables) putFootprint(id proto.SessionID, f footprint.Footprint) {
+	t.footprintRanges += f.Ranges() - t.footprints[id].Ranges()
+	if f.Ranges() == 0 {
+		delete(t.footprints, id)
+	} else {
+		t.footprints[id] = f
+	}
+}
+
+// beginFootprints runs at the raise to feature level 9.
+func (s *State) beginFootprints() {
+	all := footprint.Everything()
+	for _, info := range s.Sessions() {
+		s.putFootprint(info.ID, all)
+	}
+}
+
+func (w *checkpointWriter) footprints(t *tables) {
+	w.begin(sectionFootprints)
+	for _, id := range slices.Sorted(maps.Keys(t.footprints)) {
+		w.u64(uint64(id))
+		w.footprint(t.footprints[id])
+		w.next()
+	}
+}
+
+func (l *loader) loadFootprint() {
+	id, f := proto.SessionID(l.u64()), l.take.footprint()
+	ok := l.level >= proto.FeatureLevel9 && id > l.footprinted && l.HasSession(id) && f.Ranges() > 0
+	l.check(ok, "a footprint out of order or range")
+	if l.footprinted = id; l.err == nil {
+		l.putFootprint(id, f)
+	}
+}
