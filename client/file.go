@@ -233,9 +233,9 @@ func (f *File) SetAttr(ctx context.Context, cred Cred, set SetAttr) (Attr, error
 	return f.h.Truncate(ctx, f.c.effective(cred), set)
 }
 
-// Allocate fails with NoSpace unless the cluster has space for n bytes at off, and extends the file
-// to off+n unless keepSize is set. The range counts in Attr.Blocks, but unlike fallocate(2) this
-// reserves nothing: holes stay holes, and other files may take the space first.
+// Allocate reserves space for n bytes at off as fallocate(2) does, or fails with NoSpace. It extends
+// the file to off+n unless keepSize is set. The range counts in Attr.Blocks. Below feature level 9
+// it only checks for space, which other files may then take first.
 func (f *File) Allocate(ctx context.Context, off, n int64, keepSize bool) error {
 	return f.h.Allocate(ctx, off, n, keepSize)
 }
@@ -246,8 +246,8 @@ func (f *File) PunchHole(ctx context.Context, off, n int64) error {
 	return f.h.Zero(ctx, off, n, true, false)
 }
 
-// ZeroRange is PunchHole, but the range counts in Attr.Blocks afterwards, and the file is extended
-// to off+n unless keepSize is set.
+// ZeroRange is PunchHole, but the range is allocated afterwards as by Allocate, and the file is
+// extended to off+n unless keepSize is set.
 func (f *File) ZeroRange(ctx context.Context, off, n int64, keepSize bool) error {
 	return f.h.Zero(ctx, off, n, keepSize, true)
 }

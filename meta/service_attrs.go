@@ -10,7 +10,10 @@ import (
 )
 
 // attrService reads and changes the attributes of one inode.
-type attrService struct{ *requests }
+type attrService struct {
+	*requests
+	*locator
+}
 
 func (s *attrService) GetAttr(ctx context.Context, r *request, req *pb.GetAttrRequest) (*pb.AttrReply, error) {
 	var attr state.Attr
@@ -39,6 +42,9 @@ func (s *attrService) SetAttr(ctx context.Context, r *request, req *pb.SetAttrRe
 	reply, err := s.mutateInode(ctx, r, c.Inode, c, r.Exists(c.Inode))
 	if err == nil && req.GetSize() > 0 { // a session that opens from now on sees only the new size
 		reply.ClientLevel = uint32(s.sessions.CommonLevel())
+		tail := s.cluster.ChunkBlocks((c.Size - 1) / s.cluster.ChunkSize)
+		tail.Start = c.Blocks().Start
+		s.chains.Release(ctx, c.Inode, tail)
 	}
 	return reply, err
 }

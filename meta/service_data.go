@@ -199,10 +199,10 @@ func (s *dataService) joinExisting(r *request, ino proto.InodeID, first uint64, 
 	return existing, r.Wrap(err)
 }
 
-// assignMissing places and logs the chunks that a range lacks.
-func (s *dataService) assignMissing(ctx context.Context, r *request, ino proto.InodeID, first uint64, count int, existing map[uint64][]proto.NodeID) error {
+// placeMissing returns the chains of a range, with new ones for the chunks that it lacks.
+func (s *dataService) placeMissing(ctx context.Context, ino proto.InodeID, first uint64, count int, existing map[uint64][]proto.NodeID) ([][]proto.NodeID, error) {
 	chains, policy := make([][]proto.NodeID, count), s.policyOf(ino)
-	err := s.collector.WithReclaim(ctx, func() (err error) {
+	return chains, s.collector.WithReclaim(ctx, func() (err error) {
 		for i := 0; i < count && err == nil; i++ {
 			var exists bool
 			if chains[i], exists = existing[first+uint64(i)]; !exists {
@@ -211,6 +211,11 @@ func (s *dataService) assignMissing(ctx context.Context, r *request, ino proto.I
 		}
 		return err
 	})
+}
+
+// assignMissing places and logs the chunks that a range lacks.
+func (s *dataService) assignMissing(ctx context.Context, r *request, ino proto.InodeID, first uint64, count int, existing map[uint64][]proto.NodeID) error {
+	chains, err := s.placeMissing(ctx, ino, first, count, existing)
 	if err != nil {
 		return r.Wrap(err)
 	}

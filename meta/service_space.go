@@ -56,6 +56,9 @@ func (s *dataService) Fallocate(ctx context.Context, r *request, req *pb.Falloca
 	}
 	r.NeedLength = true
 	r.patchBlockMap(req.KnowsBlockMap, c.Blocks())
+	if req.Reserve && !req.Hole && s.store.FeatureLevel() >= proto.FeatureLevel9 {
+		return s.reserve(ctx, r, req, c)
+	}
 	err = s.collector.WithReclaim(ctx, func() (err error) {
 		reply, err = s.mutateInode(ctx, r, c.Inode, c, func(st *state.State) proto.Kind {
 			r.Cover(c.Inode)
@@ -66,6 +69,9 @@ func (s *dataService) Fallocate(ctx context.Context, r *request, req *pb.Falloca
 		})
 		return err
 	})
+	if err == nil && req.Hole {
+		s.chains.Release(ctx, c.Inode, blockset.Within(req.Offset, req.Offset+req.Length))
+	}
 	return reply, err
 }
 
@@ -86,12 +92,18 @@ func (s *dataService) checkSpace(st *state.State, ino proto.InodeID, offset, len
 		}
 		return from < end
 	})
+	if kind != proto.OK {
+		return kind
+	}
+	return s.checkFree(st, ino, missing)
+}
+
+// checkFree checks that so many more bytes of a file can be placed.
+func (s *dataService) checkFree(st *state.State, ino proto.InodeID, missing uint64) proto.Kind {
 	policy, _ := st.PolicyOf(ino)
 	policy.Data, policy.Parity = 0, 0 // all of it may be written before any is encoded
 	switch capacity := s.nodes.Capacity(policy); {
-	case kind != proto.OK:
-		return kind
-	case missing <= capacity.FreeBytes && missing/size <= capacity.FreeChunks:
+	case missing <= capacity.FreeBytes && missing/s.cluster.ChunkSize <= capacity.FreeChunks:
 		return proto.OK
 	case capacity.Degraded || s.nodes.Awaits(nil):
 		return proto.TooFewReplicas

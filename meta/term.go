@@ -296,7 +296,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	chunks := &locator{cluster: cluster, nodes: t.nodes, chains: t.chains}
 	t.lookupService = lookupService{clients, chunks}
 	t.namespaceService = namespaceService{clients}
-	t.attrService = attrService{clients}
+	t.attrService = attrService{clients, chunks}
 	t.openService = openService{clients, chunks, &t.reflinks}
 	t.dataService = dataService{
 		requests: clients, locator: chunks, reflinks: &t.reflinks,

@@ -142,6 +142,11 @@ func (c *crash) clone(n *node) *node {
 		clone.live = c.content(n)
 		clone.synced = clone.live.clone()
 		clone.unsynced = unsynced{}
+		for index := range n.allocated {
+			if index*pageSize < clone.live.size {
+				clone.allocate(index)
+			}
+		}
 		return clone
 	}
 	clone.entries = map[string]*node{}

@@ -44,6 +44,8 @@ type node struct {
 	told     int      // up to which of them somebody was: who opens it later is told of the others only
 	locked   bool
 	marked   bool // see File.SetMark
+
+	allocated map[int64]bool // pages that keep their space through a crash, even if they hold only zeros
 }
 
 var _ FS = (*Mem)(nil)
@@ -58,7 +60,7 @@ func newDir(perm fs.FileMode) *node {
 }
 
 // SetCapacity limits the space of all files to so many bytes, counted in pages
-// of 4 KiB that were written; calls that would exceed it fail with ENOSPC. Zero
+// of 4 KiB that were written or allocated; calls that would exceed it fail with ENOSPC. Zero
 // lifts the limit.
 func (m *Mem) SetCapacity(bytes uint64) {
 	m.mu.Lock()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"syscall"
 	"time"
 )
@@ -215,7 +216,17 @@ func (f *memFile) Allocate(off, n int64) error {
 	if off+n > f.node.live.size {
 		f.node.truncate(off + n)
 	}
+	eachPage(off, n, func(index, _, _, _ int64) { f.node.allocate(index) })
 	return nil
+}
+
+func (n *node) allocate(index int64) {
+	if n.allocated == nil {
+		n.allocated = map[int64]bool{}
+	}
+	if n.allocated[index] = true; n.live.pages[index] == nil {
+		n.live.put(index, zeroPage)
+	}
 }
 
 // ReadAhead has no effect: all is in memory.
@@ -278,6 +289,7 @@ func (n *node) touch(off, count int64) {
 func (n *node) zero(off, end int64) {
 	n.modified = time.Now()
 	n.live.zero(off, end, func(sector int64) { n.unsynced.change(sector, sector+1) })
+	maps.DeleteFunc(n.allocated, func(index int64, _ bool) bool { return n.live.pages[index] == nil })
 }
 
 func (n *node) truncate(size int64) {

@@ -189,16 +189,23 @@ func (t *tables) setSize(slot uint32, size uint64) {
 	t.putSize(slot, size)
 }
 
-// truncate sets the size and frees the chunks wholly beyond it.
-func (t *tables) truncate(slot uint32, size uint64) []Chunk {
-	blocks := t.beginBlockChange(slot, size > t.size(t.inodes.get(slot)), blockset.Beyond(size))
+// truncate sets the size and frees the chunks wholly beyond it. A file that grows keeps what it has
+// reserved there.
+func (t *tables) truncate(slot uint32, size uint64) (freed []Chunk) {
+	grows := size > t.size(t.inodes.get(slot))
+	blocks := t.beginBlockChange(slot, grows, blockset.Beyond(size))
 	t.setGrowing(slot, false)
 	t.setSize(slot, size)
 	beyond := size / t.config.ChunkSize
 	if size%t.config.ChunkSize != 0 {
 		beyond++
 	}
-	freed := t.truncateChunks(slot, beyond, nil)
+	if !grows || !t.inSet(t.reserving, slot) {
+		freed = t.truncateChunks(slot, beyond, nil)
+	}
+	if size == 0 {
+		t.putInSet(&t.reserving, slot, false)
+	}
 	blocks.truncated(size)
 	return freed
 }

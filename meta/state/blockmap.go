@@ -282,7 +282,7 @@ func (b blockChange) fallocated(c *Fallocate, first, end uint64) {
 }
 
 // reflinkedBlocks returns what a CopyChunks adds to the destination: the blocks that count in the
-// source's chunks, at their new positions. Space that was only allocated has no chunk to share.
+// source's chunks, at their new positions. Counted blocks without a chunk are left out.
 func (t *tables) reflinkedBlocks(from uint32, c *CopyChunks) blockset.Set {
 	if t.level < proto.FeatureLevel6 {
 		return nil

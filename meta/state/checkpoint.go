@@ -66,6 +66,7 @@ import (
 //	25 tombstones  see tombstones.go
 //	26 recovered   likewise
 //	27 footprints  see footprints.go
+//	28 reserving   see reservations.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -127,6 +128,7 @@ const (
 	sectionTombstones
 	sectionRecovered
 	sectionFootprints
+	sectionReserving
 	sectionEnd uint8 = 255
 )
 
@@ -307,6 +309,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.tombstones(t)
 	w.inodeSet(sectionRecovered, t, t.recovered)
 	w.footprints(t)
+	w.inodeSet(sectionReserving, t, t.reserving)
 }
 
 func (w *checkpointWriter) inodeSet(section uint8, t *tables, root uint32) {

@@ -156,6 +156,7 @@ func (t *tables) describe(slot uint32, info *Chunk) {
 	}
 	if !place.shared() {
 		info.Index, info.Inode = place.index(), t.inodeID(place.inode)
+		info.Reserving = !c.shared() && t.inSet(t.reserving, place.inode)
 	}
 }
 

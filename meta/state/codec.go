@@ -578,6 +578,8 @@ func decode(op Op, t *take) Command {
 		return decodeExpiry(op, t)
 	case OpSetFootprint:
 		return t.setFootprint()
+	case OpMarkReserving:
+		return &MarkReserving{Inode: t.inode()}
 	case OpTakeClone:
 		return &TakeClone{Clone: proto.ChunkID(t.u64())}
 	}

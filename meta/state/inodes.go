@@ -89,6 +89,7 @@ func (t *tables) freeInode(slot uint32, freed []Chunk) []Chunk {
 	case typeFile:
 		t.setGrowing(slot, false)
 		t.putInSet(&t.recovered, slot, false)
+		t.putInSet(&t.reserving, slot, false)
 		t.dropBlockMap(slot)
 		freed = t.truncateChunks(slot, 0, freed)
 		t.counts.bytes -= t.size(n)

@@ -61,6 +61,7 @@ func Load(r io.Reader) (*State, error) {
 	l.after(l.afterTombstones)
 	l.each(sectionRecovered, l.loadRecovered)
 	l.each(sectionFootprints, l.loadFootprint)
+	l.each(sectionReserving, l.loadReserving)
 	l.end()
 	if l.err != nil {
 		return nil, l.err

@@ -65,6 +65,9 @@ type Chunk struct {
 	// seen it, so Unseal may make it writable again.
 	Sealed bool
 
+	// Reserving says that its replicas may have reserved blocks. Sharing ends that.
+	Reserving bool
+
 	Coding  *Coding       // the shards of a chunk that is coded or being encoded; see coding.go
 	ShardOf proto.ChunkID // the chunk that this one is a shard of; 0: it is not a shard
 }

@@ -16,8 +16,8 @@ func (s *State) fallocate(c *Fallocate) Result {
 	}
 	r, blocks := Result{Inode: c.Inode}, s.beginBlockChange(slot, true, c.Blocks())
 	s.setGrowing(slot, false)
-	first, end := s.holeChunks(s.size(s.inodes.get(slot)), c)
-	r.Freed = s.punchChunks(slot, first, end)
+	first, end := s.holeChunks(slot, c)
+	r.Freed = s.freeUnreserved(slot, c, s.punchChunks(slot, first, end))
 	if c.Size > s.size(s.inodes.get(slot)) {
 		s.setSize(slot, c.Size)
 	}
@@ -30,10 +30,10 @@ func (s *State) fallocate(c *Fallocate) Result {
 }
 
 // holeChunks says which indexes the hole covers wholly: first <= index < end.
-func (t *tables) holeChunks(size uint64, c *Fallocate) (first, end uint64) {
-	chunk := t.config.ChunkSize
+func (t *tables) holeChunks(slot uint32, c *Fallocate) (first, end uint64) {
+	size, chunk := t.size(t.inodes.get(slot)), t.config.ChunkSize
 	first, end = chunksOf(c.Offset, chunk), (c.Offset+c.Length)/chunk
-	if c.Tail && size > 0 && c.Length > 0 && c.Offset+c.Length >= size {
+	if c.Tail && size > 0 && c.Length > 0 && c.Offset+c.Length >= size && !t.keepsReservation(slot, (size-1)/chunk, c) {
 		end = max(end, chunksOf(size, chunk))
 	}
 	return first, end
@@ -62,7 +62,8 @@ func (t *tables) punchChunks(inode uint32, first, end uint64) (freed []Chunk) {
 }
 
 // fileBlocks is st_blocks of a file without a block map: each committed chunk counts whole, the
-// one that the file ends in to the end of the file, in whole blocks.
+// one that the file ends in to the end of the file, in whole blocks. With chunks reserved beyond
+// the end, it is an upper bound for those within the file.
 func (t *tables) fileBlocks(n *inode) uint64 {
 	chunk, size := t.config.ChunkSize, t.size(n)
 	held := uint64(t.committedCount(n.content))

@@ -159,6 +159,8 @@ func (s *State) executeGrowing(c Command) Result {
 		return s.rename(c)
 	case *SetXattr:
 		return s.setXattr(c)
+	case *MarkReserving:
+		return s.markReserving(c)
 	case *AssignChunks:
 		return s.assignChunks(c)
 	case *Access:

@@ -49,6 +49,7 @@ type tables struct {
 	orphans     uint32 // trie of orphans by slot
 	growing     uint32 // likewise, of growing files
 	recovered   uint32 // likewise, of files whose last change was a RecoverLength
+	reserving   uint32 // likewise, of the files in reservations.go
 	blockMaps   uint32 // trie of block maps by inode slot; see blockmap.go
 	groups      uint32 // trie of the groups of shards, by the slot of their chunk
 

@@ -2708,16 +2708,17 @@ func (x *GetAttrRequest) GetInode() uint64 {
 }
 
 type AttrReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Attr          *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"`
-	Grants        *Grants                `protobuf:"bytes,2,opt,name=grants,proto3" json:"grants,omitempty"`
-	ParentChange  uint64                 `protobuf:"varint,3,opt,name=parent_change,json=parentChange,proto3" json:"parent_change,omitempty"`     // Attr.change of the directory as of which the name is, or is not, in it; 0: unknown
-	First         *ChunkLocation         `protobuf:"bytes,4,opt,name=first,proto3" json:"first,omitempty"`                                        // of index 0, if it was asked for and can be read
-	ClientLevel   uint32                 `protobuf:"varint,5,opt,name=client_level,json=clientLevel,proto3" json:"client_level,omitempty"`        // after a truncation: the highest feature level that all sessions may use
-	Parent        *Attr                  `protobuf:"bytes,6,opt,name=parent,proto3" json:"parent,omitempty"`                                      // after a mutation, as of parent_change
-	BlockMapPatch *BlockMapPatch         `protobuf:"bytes,7,opt,name=block_map_patch,json=blockMapPatch,proto3" json:"block_map_patch,omitempty"` // in place of attr.block_map, if the request has knows_block_map
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Attr           *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"`
+	Grants         *Grants                `protobuf:"bytes,2,opt,name=grants,proto3" json:"grants,omitempty"`
+	ParentChange   uint64                 `protobuf:"varint,3,opt,name=parent_change,json=parentChange,proto3" json:"parent_change,omitempty"`       // Attr.change of the directory as of which the name is, or is not, in it; 0: unknown
+	First          *ChunkLocation         `protobuf:"bytes,4,opt,name=first,proto3" json:"first,omitempty"`                                          // of index 0, if it was asked for and can be read
+	ClientLevel    uint32                 `protobuf:"varint,5,opt,name=client_level,json=clientLevel,proto3" json:"client_level,omitempty"`          // after a truncation: the highest feature level that all sessions may use
+	Parent         *Attr                  `protobuf:"bytes,6,opt,name=parent,proto3" json:"parent,omitempty"`                                        // after a mutation, as of parent_change
+	BlockMapPatch  *BlockMapPatch         `protobuf:"bytes,7,opt,name=block_map_patch,json=blockMapPatch,proto3" json:"block_map_patch,omitempty"`   // in place of attr.block_map, if the request has knows_block_map
+	ReservedChunks uint64                 `protobuf:"varint,8,opt,name=reserved_chunks,json=reservedChunks,proto3" json:"reserved_chunks,omitempty"` // see FallocateRequest
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *AttrReply) Reset() {
@@ -2797,6 +2798,13 @@ func (x *AttrReply) GetBlockMapPatch() *BlockMapPatch {
 		return x.BlockMapPatch
 	}
 	return nil
+}
+
+func (x *AttrReply) GetReservedChunks() uint64 {
+	if x != nil {
+		return x.ReservedChunks
+	}
+	return 0
 }
 
 // BlockMapPatch turns a file's block map from before a mutation into that after it. The blocks
@@ -6098,20 +6106,23 @@ func (x *CommitRequest) GetKnowsBlockMap() bool {
 // FallocateRequest changes what space a file has. As a hole the range reads zero
 // afterwards: the caller has made the parts of chunks at both its ends zero, and the
 // chunks wholly within it are taken from the file. Otherwise the range is to be
-// allocated: NoSpace unless there is room for what of it is not held yet. Nothing is
-// set aside.
+// allocated: NoSpace unless there is room for what of it is not held yet. From feature
+// level 9, `reserve` also sets the space aside, a few chunks at a time: while the reply has no attr,
+// the caller repeats the request with its reserved_chunks. It then forgets where the range's chunks are.
 type FallocateRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
-	Offset        uint64                 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
-	Length        uint64                 `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
-	Hole          bool                   `protobuf:"varint,5,opt,name=hole,proto3" json:"hole,omitempty"`
-	Size          uint64                 `protobuf:"varint,6,opt,name=size,proto3" json:"size,omitempty"`                                          // the size grows to at least this; 0: unchanged
-	Counted       bool                   `protobuf:"varint,7,opt,name=counted,proto3" json:"counted,omitempty"`                                    // the hole counts in st_blocks, as after FALLOC_FL_ZERO_RANGE
-	KnowsBlockMap bool                   `protobuf:"varint,8,opt,name=knows_block_map,json=knowsBlockMap,proto3" json:"knows_block_map,omitempty"` // see AttrReply.block_map_patch
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Caller         *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Inode          uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Offset         uint64                 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length         uint64                 `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
+	Hole           bool                   `protobuf:"varint,5,opt,name=hole,proto3" json:"hole,omitempty"`
+	Size           uint64                 `protobuf:"varint,6,opt,name=size,proto3" json:"size,omitempty"`                                          // the size grows to at least this; 0: unchanged
+	Counted        bool                   `protobuf:"varint,7,opt,name=counted,proto3" json:"counted,omitempty"`                                    // the hole counts in st_blocks, as after FALLOC_FL_ZERO_RANGE
+	KnowsBlockMap  bool                   `protobuf:"varint,8,opt,name=knows_block_map,json=knowsBlockMap,proto3" json:"knows_block_map,omitempty"` // see AttrReply.block_map_patch
+	Reserve        bool                   `protobuf:"varint,9,opt,name=reserve,proto3" json:"reserve,omitempty"`                                    // not with hole
+	ReservedChunks uint64                 `protobuf:"varint,10,opt,name=reserved_chunks,json=reservedChunks,proto3" json:"reserved_chunks,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *FallocateRequest) Reset() {
@@ -6198,6 +6209,20 @@ func (x *FallocateRequest) GetKnowsBlockMap() bool {
 		return x.KnowsBlockMap
 	}
 	return false
+}
+
+func (x *FallocateRequest) GetReserve() bool {
+	if x != nil {
+		return x.Reserve
+	}
+	return false
+}
+
+func (x *FallocateRequest) GetReservedChunks() uint64 {
+	if x != nil {
+		return x.ReservedChunks
+	}
+	return 0
 }
 
 // ReportChainFailureRequest asks for a chain that works in place of one that
@@ -8851,7 +8876,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05first\x18\x05 \x01(\bR\x05first\"P\n" +
 	"\x0eGetAttrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
-	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\xb9\x02\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\xe2\x02\n" +
 	"\tAttrReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12(\n" +
 	"\x06grants\x18\x02 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12#\n" +
@@ -8859,7 +8884,8 @@ const file_master_proto_rawDesc = "" +
 	"\x05first\x18\x04 \x01(\v2\x17.distrifs.ChunkLocationR\x05first\x12!\n" +
 	"\fclient_level\x18\x05 \x01(\rR\vclientLevel\x12&\n" +
 	"\x06parent\x18\x06 \x01(\v2\x0e.distrifs.AttrR\x06parent\x12?\n" +
-	"\x0fblock_map_patch\x18\a \x01(\v2\x17.distrifs.BlockMapPatchR\rblockMapPatch\"O\n" +
+	"\x0fblock_map_patch\x18\a \x01(\v2\x17.distrifs.BlockMapPatchR\rblockMapPatch\x12'\n" +
+	"\x0freserved_chunks\x18\b \x01(\x04R\x0ereservedChunks\"O\n" +
 	"\rBlockMapPatch\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x04R\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x04R\x03end\x12\x16\n" +
@@ -9142,7 +9168,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05mtime\x18\x05 \x01(\v2\x14.distrifs.TimeChangeR\x05mtime\x12\x18\n" +
 	"\awritten\x18\x06 \x01(\fR\awritten\x12/\n" +
 	"\bmodified\x18\a \x01(\v2\x13.distrifs.ByteRangeR\bmodified\x12&\n" +
-	"\x0fknows_block_map\x18\b \x01(\bR\rknowsBlockMap\"\xec\x01\n" +
+	"\x0fknows_block_map\x18\b \x01(\bR\rknowsBlockMap\"\xaf\x02\n" +
 	"\x10FallocateRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x16\n" +
@@ -9151,7 +9177,10 @@ const file_master_proto_rawDesc = "" +
 	"\x04hole\x18\x05 \x01(\bR\x04hole\x12\x12\n" +
 	"\x04size\x18\x06 \x01(\x04R\x04size\x12\x18\n" +
 	"\acounted\x18\a \x01(\bR\acounted\x12&\n" +
-	"\x0fknows_block_map\x18\b \x01(\bR\rknowsBlockMap\"\xed\x01\n" +
+	"\x0fknows_block_map\x18\b \x01(\bR\rknowsBlockMap\x12\x18\n" +
+	"\areserve\x18\t \x01(\bR\areserve\x12'\n" +
+	"\x0freserved_chunks\x18\n" +
+	" \x01(\x04R\x0ereservedChunks\"\xed\x01\n" +
 	"\x19ReportChainFailureRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +

@@ -1061,6 +1061,8 @@ type NodeCommand struct {
 	//	*NodeCommand_Encode
 	//	*NodeCommand_BalanceDisks
 	//	*NodeCommand_Probe
+	//	*NodeCommand_Reserve
+	//	*NodeCommand_Release
 	Command isNodeCommand_Command `protobuf_oneof:"command"`
 	// For a chunkserver with credentials: on the first command of a stream, and after each change.
 	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
@@ -1238,6 +1240,24 @@ func (x *NodeCommand) GetProbe() *ProbePeer {
 	return nil
 }
 
+func (x *NodeCommand) GetReserve() *ReserveBlocks {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_Reserve); ok {
+			return x.Reserve
+		}
+	}
+	return nil
+}
+
+func (x *NodeCommand) GetRelease() *ReleaseBlocks {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_Release); ok {
+			return x.Release
+		}
+	}
+	return nil
+}
+
 func (x *NodeCommand) GetSecurity() *NodeSecurity {
 	if x != nil {
 		return x.Security
@@ -1308,6 +1328,14 @@ type NodeCommand_Probe struct {
 	Probe *ProbePeer `protobuf:"bytes,25,opt,name=probe,proto3,oneof"` // only if its heartbeats offer it
 }
 
+type NodeCommand_Reserve struct {
+	Reserve *ReserveBlocks `protobuf:"bytes,24,opt,name=reserve,proto3,oneof"` // from feature level 9
+}
+
+type NodeCommand_Release struct {
+	Release *ReleaseBlocks `protobuf:"bytes,23,opt,name=release,proto3,oneof"` // likewise
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -1333,6 +1361,10 @@ func (*NodeCommand_Encode) isNodeCommand_Command() {}
 func (*NodeCommand_BalanceDisks) isNodeCommand_Command() {}
 
 func (*NodeCommand_Probe) isNodeCommand_Command() {}
+
+func (*NodeCommand_Reserve) isNodeCommand_Command() {}
+
+func (*NodeCommand_Release) isNodeCommand_Command() {}
 
 // QueryReplica changes nothing. Its result has the replica's state, or none if there is no replica.
 type QueryReplica struct {
@@ -1545,7 +1577,10 @@ type CopyChunk struct {
 	// With `coded`. False: the result is the whole decoded chunk. True: it is the one among the
 	// shards whose id is `chunk`, and must match that shard's checksum. If a replica that is already
 	// there matches it, even an unclean or older one, it gets `version` and no other shard is needed.
-	Rebuild       bool `protobuf:"varint,9,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
+	Rebuild bool `protobuf:"varint,9,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
+	// From feature level 9: the blocks that the replica is to have reserved (internal/blockset).
+	// Absent: a replica that is there keeps its own.
+	Reserved      []byte `protobuf:"bytes,20,opt,name=reserved,proto3" json:"reserved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1643,6 +1678,137 @@ func (x *CopyChunk) GetRebuild() bool {
 	return false
 }
 
+func (x *CopyChunk) GetReserved() []byte {
+	if x != nil {
+		return x.Reserved
+	}
+	return nil
+}
+
+// ReserveBlocks durably allocates blocks of a replica, which stay allocated until ReleaseBlocks.
+// NoSpace leaves the replica as it was.
+type ReserveBlocks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Create        bool                   `protobuf:"varint,3,opt,name=create,proto3" json:"create,omitempty"` // an absent replica counts as an empty one
+	Blocks        []byte                 `protobuf:"bytes,4,opt,name=blocks,proto3" json:"blocks,omitempty"`  // internal/blockset
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReserveBlocks) Reset() {
+	*x = ReserveBlocks{}
+	mi := &file_node_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReserveBlocks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReserveBlocks) ProtoMessage() {}
+
+func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReserveBlocks.ProtoReflect.Descriptor instead.
+func (*ReserveBlocks) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ReserveBlocks) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *ReserveBlocks) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ReserveBlocks) GetCreate() bool {
+	if x != nil {
+		return x.Create
+	}
+	return false
+}
+
+func (x *ReserveBlocks) GetBlocks() []byte {
+	if x != nil {
+		return x.Blocks
+	}
+	return nil
+}
+
+// ReleaseBlocks ends the reservation of blocks, and frees those that hold only zeros. With no
+// blocks it only asks for CommandResult.reserved.
+type ReleaseBlocks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Blocks        []byte                 `protobuf:"bytes,2,opt,name=blocks,proto3" json:"blocks,omitempty"` // internal/blockset
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseBlocks) Reset() {
+	*x = ReleaseBlocks{}
+	mi := &file_node_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseBlocks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseBlocks) ProtoMessage() {}
+
+func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseBlocks.ProtoReflect.Descriptor instead.
+func (*ReleaseBlocks) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ReleaseBlocks) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *ReleaseBlocks) GetBlocks() []byte {
+	if x != nil {
+		return x.Blocks
+	}
+	return nil
+}
+
 // EncodeChunk goes to a holder of a sealed replica, which writes the shards to their chunkservers.
 // It succeeds only when all are read back, verified by decoding against the replica, and synced.
 // It may be repeated, on any holder. A shard that a crash left unclean fails it: delete that first,
@@ -1659,7 +1825,7 @@ type EncodeChunk struct {
 
 func (x *EncodeChunk) Reset() {
 	*x = EncodeChunk{}
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1671,7 +1837,7 @@ func (x *EncodeChunk) String() string {
 func (*EncodeChunk) ProtoMessage() {}
 
 func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1684,7 +1850,7 @@ func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncodeChunk.ProtoReflect.Descriptor instead.
 func (*EncodeChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{15}
+	return file_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EncodeChunk) GetChunk() uint64 {
@@ -1728,7 +1894,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1740,7 +1906,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1753,7 +1919,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{16}
+	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -1789,7 +1955,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1801,7 +1967,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1814,7 +1980,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{17}
+	return file_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -1854,7 +2020,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1866,7 +2032,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1879,7 +2045,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -1919,7 +2085,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1931,7 +2097,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1944,7 +2110,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 // BalanceDisks moves replicas between the chunkserver's own disks, for some seconds. Busy: it has
@@ -1958,7 +2124,7 @@ type BalanceDisks struct {
 
 func (x *BalanceDisks) Reset() {
 	*x = BalanceDisks{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1970,7 +2136,7 @@ func (x *BalanceDisks) String() string {
 func (*BalanceDisks) ProtoMessage() {}
 
 func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1983,7 +2149,7 @@ func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BalanceDisks.ProtoReflect.Descriptor instead.
 func (*BalanceDisks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BalanceDisks) GetRate() uint64 {
@@ -2004,7 +2170,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2016,7 +2182,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2029,7 +2195,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{21}
+	return file_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -2061,7 +2227,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2073,7 +2239,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2086,7 +2252,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{22}
+	return file_node_proto_rawDescGZIP(), []int{24}
 }
 
 type CommandResult struct {
@@ -2096,13 +2262,14 @@ type CommandResult struct {
 	State         *ReplicaState          `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`                                 // of the chunk, afterwards
 	Encoded       *Coding                `protobuf:"bytes,4,opt,name=encoded,proto3" json:"encoded,omitempty"`                             // EncodeChunk succeeded
 	FailedShard   uint64                 `protobuf:"varint,5,opt,name=failed_shard,json=failedShard,proto3" json:"failed_shard,omitempty"` // EncodeChunk could not store or read back the shard with this id
+	Reserved      []byte                 `protobuf:"bytes,20,opt,name=reserved,proto3" json:"reserved,omitempty"`                          // ReleaseBlocks succeeded: the blocks that are still reserved
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2114,7 +2281,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2127,7 +2294,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{23}
+	return file_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -2165,6 +2332,13 @@ func (x *CommandResult) GetFailedShard() uint64 {
 	return 0
 }
 
+func (x *CommandResult) GetReserved() []byte {
+	if x != nil {
+		return x.Reserved
+	}
+	return nil
+}
+
 type BlockReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -2178,7 +2352,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2190,7 +2364,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2203,7 +2377,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{24}
+	return file_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -2251,7 +2425,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2437,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2450,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{25}
+	return file_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -2302,7 +2476,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2314,7 +2488,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2327,7 +2501,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{26}
+	return file_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -2347,7 +2521,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2359,7 +2533,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2399,7 +2573,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2411,7 +2585,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2424,7 +2598,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{16, 0}
+	return file_node_proto_rawDescGZIP(), []int{18, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -2551,7 +2725,7 @@ const file_node_proto_rawDesc = "" +
 	"\bcomplete\x18\x06 \x01(\bR\bcomplete\x12\x16\n" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
-	"\afailing\x18\t \x01(\bR\afailing\"\xdf\x06\n" +
+	"\afailing\x18\t \x01(\bR\afailing\"\xc9\a\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -2569,7 +2743,9 @@ const file_node_proto_rawDesc = "" +
 	"\x05query\x18\f \x01(\v2\x16.distrifs.QueryReplicaH\x00R\x05query\x12/\n" +
 	"\x06encode\x18\x0f \x01(\v2\x15.distrifs.EncodeChunkH\x00R\x06encode\x12=\n" +
 	"\rbalance_disks\x18\x14 \x01(\v2\x16.distrifs.BalanceDisksH\x00R\fbalanceDisks\x12+\n" +
-	"\x05probe\x18\x19 \x01(\v2\x13.distrifs.ProbePeerH\x00R\x05probe\x122\n" +
+	"\x05probe\x18\x19 \x01(\v2\x13.distrifs.ProbePeerH\x00R\x05probe\x123\n" +
+	"\areserve\x18\x18 \x01(\v2\x17.distrifs.ReserveBlocksH\x00R\areserve\x123\n" +
+	"\arelease\x18\x17 \x01(\v2\x17.distrifs.ReleaseBlocksH\x00R\arelease\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
 	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phaseB\t\n" +
 	"\acommand\"$\n" +
@@ -2587,7 +2763,7 @@ const file_node_proto_rawDesc = "" +
 	"\x06stands\x18\x04 \x01(\bR\x06stands\x12\x18\n" +
 	"\aunclean\x18\x05 \x01(\bR\aunclean\x12\x16\n" +
 	"\x06verify\x18\x06 \x01(\bR\x06verify\x12\x12\n" +
-	"\x04sync\x18\a \x01(\bR\x04sync\"\x90\x02\n" +
+	"\x04sync\x18\a \x01(\bR\x04sync\"\xac\x02\n" +
 	"\tCopyChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12+\n" +
@@ -2598,7 +2774,16 @@ const file_node_proto_rawDesc = "" +
 	"\x04rate\x18\x06 \x01(\x04R\x04rate\x12\x16\n" +
 	"\x06afresh\x18\a \x01(\bR\x06afresh\x12&\n" +
 	"\x05coded\x18\b \x01(\v2\x10.distrifs.CodingR\x05coded\x12\x18\n" +
-	"\arebuild\x18\t \x01(\bR\arebuild\"{\n" +
+	"\arebuild\x18\t \x01(\bR\arebuild\x12\x1a\n" +
+	"\breserved\x18\x14 \x01(\fR\breserved\"o\n" +
+	"\rReserveBlocks\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
+	"\x06create\x18\x03 \x01(\bR\x06create\x12\x16\n" +
+	"\x06blocks\x18\x04 \x01(\fR\x06blocks\"=\n" +
+	"\rReleaseBlocks\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x16\n" +
+	"\x06blocks\x18\x02 \x01(\fR\x06blocks\"{\n" +
 	"\vEncodeChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12(\n" +
@@ -2628,13 +2813,14 @@ const file_node_proto_rawDesc = "" +
 	"\rfeature_level\x18\x02 \x01(\rR\ffeatureLevel\x125\n" +
 	"\x17typical_read_latency_us\x18\n" +
 	" \x01(\x04R\x14typicalReadLatencyUs\"\x0f\n" +
-	"\rRegisterAgain\"\xc9\x01\n" +
+	"\rRegisterAgain\"\xe5\x01\n" +
 	"\rCommandResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\afailure\x18\x02 \x01(\v2\x11.distrifs.FailureR\afailure\x12,\n" +
 	"\x05state\x18\x03 \x01(\v2\x16.distrifs.ReplicaStateR\x05state\x12*\n" +
 	"\aencoded\x18\x04 \x01(\v2\x10.distrifs.CodingR\aencoded\x12!\n" +
-	"\ffailed_shard\x18\x05 \x01(\x04R\vfailedShard\"\xac\x01\n" +
+	"\ffailed_shard\x18\x05 \x01(\x04R\vfailedShard\x12\x1a\n" +
+	"\breserved\x18\x14 \x01(\fR\breserved\"\xac\x01\n" +
 	"\x12BlockReportRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -2664,7 +2850,7 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_node_proto_goTypes = []any{
 	(Reconciliation_Step)(0),        // 0: distrifs.Reconciliation.Step
 	(*RegisterDataNodeRequest)(nil), // 1: distrifs.RegisterDataNodeRequest
@@ -2682,87 +2868,91 @@ var file_node_proto_goTypes = []any{
 	(*ProbePeer)(nil),               // 13: distrifs.ProbePeer
 	(*SetVersion)(nil),              // 14: distrifs.SetVersion
 	(*CopyChunk)(nil),               // 15: distrifs.CopyChunk
-	(*EncodeChunk)(nil),             // 16: distrifs.EncodeChunk
-	(*MendChunk)(nil),               // 17: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 18: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 19: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 20: distrifs.DeleteQuarantined
-	(*BalanceDisks)(nil),            // 21: distrifs.BalanceDisks
-	(*Acknowledge)(nil),             // 22: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 23: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 24: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 25: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 26: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 27: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 28: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 29: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 30: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 31: distrifs.LevelRange
-	(*LogPosition)(nil),             // 32: distrifs.LogPosition
-	(*SecurityState)(nil),           // 33: distrifs.SecurityState
-	(*Coding)(nil),                  // 34: distrifs.Coding
-	(SecurityPhase)(0),              // 35: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 36: distrifs.Replica
-	(*Failure)(nil),                 // 37: distrifs.Failure
+	(*ReserveBlocks)(nil),           // 16: distrifs.ReserveBlocks
+	(*ReleaseBlocks)(nil),           // 17: distrifs.ReleaseBlocks
+	(*EncodeChunk)(nil),             // 18: distrifs.EncodeChunk
+	(*MendChunk)(nil),               // 19: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 20: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 21: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 22: distrifs.DeleteQuarantined
+	(*BalanceDisks)(nil),            // 23: distrifs.BalanceDisks
+	(*Acknowledge)(nil),             // 24: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 25: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 26: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 27: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 28: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 29: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 30: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 31: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 32: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 33: distrifs.LevelRange
+	(*LogPosition)(nil),             // 34: distrifs.LogPosition
+	(*SecurityState)(nil),           // 35: distrifs.SecurityState
+	(*Coding)(nil),                  // 36: distrifs.Coding
+	(SecurityPhase)(0),              // 37: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 38: distrifs.Replica
+	(*Failure)(nil),                 // 39: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	30, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	31, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	32, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	32, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	33, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	34, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
 	4,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
 	8,  // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
 	5,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
 	4,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
 	3,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
-	33, // 8: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	28, // 9: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	35, // 8: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	30, // 9: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
 	0,  // 10: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
 	4,  // 11: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
 	7,  // 12: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
-	34, // 13: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	36, // 13: distrifs.FoundShard.coding:type_name -> distrifs.Coding
 	0,  // 14: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
 	10, // 15: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
 	6,  // 16: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
-	30, // 17: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	32, // 17: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
 	10, // 18: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	24, // 19: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	26, // 19: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
 	14, // 20: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
 	15, // 21: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	18, // 22: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	22, // 23: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	23, // 24: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	17, // 25: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	19, // 26: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	32, // 27: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	20, // 28: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	20, // 22: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	24, // 23: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	25, // 24: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	19, // 25: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	21, // 26: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	34, // 27: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	22, // 28: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
 	12, // 29: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	16, // 30: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	21, // 31: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
+	18, // 30: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	23, // 31: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
 	13, // 32: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
-	3,  // 33: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	35, // 34: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	36, // 35: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
-	36, // 36: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	34, // 37: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	34, // 38: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	29, // 39: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	37, // 40: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	10, // 41: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	34, // 42: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	26, // 43: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	10, // 44: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	36, // 45: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	1,  // 46: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	9,  // 47: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	25, // 48: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	2,  // 49: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	11, // 50: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	27, // 51: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	49, // [49:52] is the sub-list for method output_type
-	46, // [46:49] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	16, // 33: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
+	17, // 34: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
+	3,  // 35: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	37, // 36: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	38, // 37: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	38, // 38: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	36, // 39: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	36, // 40: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	31, // 41: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	39, // 42: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	10, // 43: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	36, // 44: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	28, // 45: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	10, // 46: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	38, // 47: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	1,  // 48: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	9,  // 49: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	27, // 50: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	2,  // 51: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	11, // 52: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	29, // 53: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	51, // [51:54] is the sub-list for method output_type
+	48, // [48:51] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -2786,6 +2976,8 @@ func file_node_proto_init() {
 		(*NodeCommand_Encode)(nil),
 		(*NodeCommand_BalanceDisks)(nil),
 		(*NodeCommand_Probe)(nil),
+		(*NodeCommand_Reserve)(nil),
+		(*NodeCommand_Release)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2793,7 +2985,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   29,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

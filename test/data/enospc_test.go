@@ -69,6 +69,7 @@ func TestDfOnUnequalDisks(t *testing.T) {
 	awaitStatfs(t, dir, "a size of 20 MiB", isSize)
 	wantENOSPC(t, fallocatePath(dir+"/a", 0, 0, 40<<20))
 	noError(t, fallocatePath(dir+"/a", 0, 0, 19<<20))
+	noError(t, os.Remove(dir+"/a"))
 	for i := range 17 {
 		noError(t, writeKiB(fmt.Sprint(dir, "/f", i), 1<<10))
 	}

@@ -46,6 +46,8 @@ type cluster struct {
 	mounts  []*mount
 	ghosts  sync.WaitGroup // clients that lost their power
 
+	reserved reservations
+
 	names       atomic.Int32 // see uniqueName
 	logFull     atomic.Bool  // the master may refuse changes with ENOSPC
 	mayRefuse   atomic.Int32 // other faults during which it may

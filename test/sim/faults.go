@@ -34,6 +34,8 @@ const (
 	descriptors  fault = "emfile"    // servers run out of file descriptors
 	rebalances   fault = "rebalance" // the operator rebalances, or decommissions for a while
 
+	reserves fault = "reserve" // a client calls fallocate; at the end, all disks are full and it writes
+
 	// Faults of a cluster with racks and storage policies.
 	policies fault = "policy" // the policy of the archive changes, and writes race with conversions
 	racks    fault = "rack"   // a whole rack loses power
@@ -85,6 +87,7 @@ func (f fault) needsSecurity() bool { return f == conversions || slices.Contains
 var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, mtus, kills, powers, flips, sick, blackouts,
 	remounts, crowds, pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
+	reserves,
 }, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
@@ -254,6 +257,8 @@ func (r *round) happen(f fault) {
 		r.episode(f, r.rollBackChunkserver)
 	case rebalances:
 		r.episode(f, r.moveReplicas)
+	case reserves:
+		r.episode(f, r.reserveSpace)
 	case policies:
 		r.episode(f, r.archive.work)
 	case racks:

@@ -87,6 +87,9 @@ func simulate(c *cluster, calls int, faults []fault) error {
 		}
 	}
 	workers[c.random.IntN(mountCount)].lookAtAll()
+	if err := c.useReservations(operator); err != nil {
+		return err
+	}
 	if err := c.archive.finish(c.random, slices.Contains(faults, flips)); err != nil {
 		return err
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/pipeline"
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -72,6 +73,8 @@ type storage interface {
 	Reclaim(ctx context.Context) error
 	BalanceDisks(ctx context.Context, rate uint64) error
 	Measure()
+	Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, create bool) error
+	Release(id proto.ChunkID, blocks blockset.Set) (blockset.Set, error)
 	DeleteQuarantined(ctx context.Context) error
 }
 

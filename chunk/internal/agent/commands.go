@@ -10,6 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -112,6 +113,21 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 		return id, err
 	case *pb.NodeCommand_Mend:
 		return id, s.transfers.Repair(ctx, id, c.Mend)
+	case *pb.NodeCommand_Reserve:
+		blocks, err := decodeBlocks(c.Reserve.Blocks)
+		if err == nil {
+			err = s.store.Reserve(id, proto.Version(c.Reserve.Version), blocks, c.Reserve.Create)
+		}
+		return id, err
+	case *pb.NodeCommand_Release:
+		blocks, err := decodeBlocks(c.Release.Blocks)
+		if err == nil {
+			blocks, err = s.store.Release(id, blocks)
+		}
+		if err == nil {
+			result.Reserved = blocks.Encode(nil)
+		}
+		return id, err
 	default:
 		return 0, proto.E(proto.NotSupported, "execute", fmt.Sprintf("%T", command.Command), "unknown command; upgrade this chunkserver")
 	}
@@ -143,7 +159,15 @@ func (s *session) setVersion(ctx context.Context, id proto.ChunkID, cmd *pb.SetV
 // unknown.
 func subjectOf(command *pb.NodeCommand) proto.ChunkID {
 	return proto.ChunkID(max(command.GetSetVersion().GetChunk(), command.GetDelete().GetChunk(), command.GetCopy().GetChunk(),
-		command.GetMend().GetChunk(), command.GetEncode().GetChunk()))
+		command.GetMend().GetChunk(), command.GetEncode().GetChunk(), command.GetReserve().GetChunk(), command.GetRelease().GetChunk()))
+}
+
+func decodeBlocks(encoded []byte) (blockset.Set, error) {
+	blocks, ok := blockset.Decode(encoded)
+	if !ok {
+		return nil, proto.E(proto.Malformed, "decode", "a set of blocks", "")
+	}
+	return blocks, nil
 }
 
 func (s *session) remove(id proto.ChunkID, v proto.Version, epoch proto.Epoch, reason string) error {

@@ -25,14 +25,14 @@ import (
 //
 //	 0   8   magic "DFSCHUNK"
 //	 8   4   format: 1
-//	12   4   flags: bit 0 being written, bit 1 unclean; any other means a newer format
+//	12   4   flags: bit 0 being written, bit 1 unclean, bit 2 reserved; any other: a newer format
 //	16  16   chunk UUID, as in the file's name
 //	32   8   version, at least 1
 //	40   8   length: bytes of the chunk that exist, at most C
 //	48   8   C
 //	56   4   zero
 //	60   4   CRC-32C of bytes 0 to 59
-//	64       zeros to the end of the page
+//	64       zeros to the end of the page, but see reservation.go
 //
 // Later formats keep magic, format and the CRC where they are. Only the first 64
 // bytes are ever rewritten: they lie within one sector, so a crash leaves the old
@@ -50,7 +50,8 @@ const (
 
 	FlagWriting  = 1 << 0 // in a dirty interval: recovered after an unclean stop
 	FlagUnclean  = 1 << 1 // may lack acknowledged writes, until the master resolves that
-	flagsDefined = FlagWriting | FlagUnclean
+	FlagReserved = 1 << 2 // the page has a bitmap of reserved blocks
+	flagsDefined = FlagWriting | FlagUnclean | FlagReserved
 
 	BlockSize = proto.BlockSize
 	EntrySize = 4
@@ -143,7 +144,11 @@ func DecodeFooter(page []byte, compact bool) (Footer, error) {
 		Capacity: int64(capacity),
 		Compact:  compact,
 	}
-	if f.Version == 0 || !IsZero(page[56:60]) || !IsZero(page[FooterUsed:]) {
+	padding := page[FooterUsed:]
+	if f.Flags&FlagReserved != 0 {
+		padding = padding[:len(padding)-ReservationSize]
+	}
+	if f.Version == 0 || !IsZero(page[56:60]) || !IsZero(padding) {
 		return Footer{}, Damaged("footer has invalid version %d or non-zero padding", f.Version)
 	}
 	return f, nil

@@ -69,7 +69,11 @@ func FuzzFooter(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if !bytes.Equal(FooterPage(got), page) {
+		encoded := FooterPage(got)
+		if at := len(page) - chunkfile.ReservationSize; got.Flags&chunkfile.FlagReserved != 0 {
+			copy(encoded[at:], page[at:])
+		}
+		if !bytes.Equal(encoded, page) {
 			t.Fatalf("%+v encodes to other bytes than it came from", got)
 		}
 	})
@@ -105,7 +109,7 @@ func TestEntryOfZerosIsZero(t *testing.T) {
 }
 
 func TestUnknownFooterFlagIsNewerFormat(t *testing.T) {
-	for bit := 2; bit < 32; bit++ {
+	for bit := 3; bit < 32; bit++ {
 		f, page := goldenFooter, make([]byte, chunkfile.FooterPageSize)
 		f.Flags |= 1 << bit
 		f.Encode(page)

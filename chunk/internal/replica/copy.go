@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -22,6 +23,19 @@ type Source interface {
 // corrupt, lost or unclean replica, keeps a good one of version v, and refuses to touch a newer
 // one (L1).
 func (s *Set) Copy(ctx context.Context, id proto.ChunkID, v proto.Version, read ReadFunc) error {
+	return s.copy(ctx, id, v, read, nil)
+}
+
+// CopyFrom is Copy that also takes over the source's reservation.
+func (s *Set) CopyFrom(ctx context.Context, id proto.ChunkID, v proto.Version, from Source) error {
+	reserved, _, err := s.reservationOf(id, from)
+	if err != nil {
+		return err
+	}
+	return s.copy(ctx, id, v, from.Read, reserved)
+}
+
+func (s *Set) copy(ctx context.Context, id proto.ChunkID, v proto.Version, read ReadFunc, reserved blockset.Set) error {
 	old := s.FindConfirmed(id)
 	if done, err := old.Supersedes(v); done || err != nil {
 		return err
@@ -38,7 +52,7 @@ func (s *Set) Copy(ctx context.Context, id proto.ChunkID, v proto.Version, read 
 	if err := s.openTemp(d); err != nil {
 		return err
 	}
-	if err = d.fill(ctx, read); err == nil {
+	if err = d.fill(ctx, read, reserved); err == nil {
 		err = s.install(d)
 	}
 	if d.state != present {
@@ -146,8 +160,8 @@ func (p *piece) fetch(ctx context.Context, read ReadFunc, off int64) <-chan *pie
 }
 
 // fill writes the chunk into the temporary file and makes it durable. It reads each piece while it
-// writes the one before. Blocks of zeros stay holes. Needs mu for writing.
-func (r *Replica) fill(ctx context.Context, read ReadFunc) error {
+// writes the one before. Blocks of zeros stay holes, unless reserved. Needs mu for writing.
+func (r *Replica) fill(ctx context.Context, read ReadFunc, reserved blockset.Set) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	p, next := piecePool.Get().(*piece), piecePool.Get().(*piece)
@@ -160,7 +174,7 @@ func (r *Replica) fill(ctx context.Context, read ReadFunc) error {
 			return fmt.Errorf("copy %s: offset %d: %w", r.subject(), length, p.err)
 		}
 		if length == 0 { // a short first piece is the whole chunk
-			if err := r.chooseFormat(int64(p.n)); err != nil {
+			if err := r.prepare(int64(p.n), reserved); err != nil {
 				return err
 			}
 		}
@@ -178,13 +192,24 @@ func (r *Replica) fill(ctx context.Context, read ReadFunc) error {
 		length += int64(p.n)
 	}
 	r.length = length
-	if err := r.writeFooter(0); err != nil {
+	if err := r.writeFooter(r.flags & chunkfile.FlagReserved); err != nil {
 		return err
 	}
 	if err := r.file.Sync(); err != nil {
 		return r.volume.Failed("sync", r.subject(), err)
 	}
 	return nil
+}
+
+// prepare is chooseFormat for a copy, which reserves its space before it takes any data.
+func (r *Replica) prepare(length int64, reserved blockset.Set) error {
+	if len(reserved) > 0 {
+		length = notCompact
+	}
+	if err := r.chooseFormat(length); err != nil {
+		return err
+	}
+	return r.reserve(reserved)
 }
 
 // skip leaves a hole as it is.

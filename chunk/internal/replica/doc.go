@@ -21,6 +21,8 @@
 //
 // A replica's fence is the version that it is being resynced to. It refuses lower versions.
 //
+// A replica's reservation is the blocks that stay allocated whatever they hold; see reserve.go.
+//
 // A shard is a replica that holds part of an erasure-coded chunk and never changes. It is stored
 // and served like any other, but only its logged checksum can make it clean again.
 //

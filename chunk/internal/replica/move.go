@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -31,12 +32,12 @@ func (s *Set) Move(ctx context.Context, id proto.ChunkID, from, to *Volume) (mov
 		return false, err
 	}
 	defer to.ReleaseCopySlot()
-	at, ok := r.beginMove(from)
+	at, reserved, ok := r.beginMove(from)
 	if !ok {
 		return false, nil
 	}
 	defer r.endMove()
-	d, err := s.draft(ctx, id, at.version, to, func(ctx context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
+	d, err := s.draft(ctx, id, at.version, to, reserved, func(ctx context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
 		if err := ctx.Err(); err != nil {
 			return 0, err
 		}
@@ -58,14 +59,18 @@ func (s *Set) Move(ctx context.Context, id proto.ChunkID, from, to *Volume) (mov
 
 // beginMove returns the state of a replica that can move. Until endMove, its count of writes is
 // not reset.
-func (r *Replica) beginMove(from *Volume) (at syncPoint, ok bool) {
+func (r *Replica) beginMove(from *Volume) (at syncPoint, reserved blockset.Set, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.volume != from || !r.movable() || !r.atRest() || r.open() != nil {
-		return at, false
+		return at, nil, false
+	}
+	reserved, err := r.reservation()
+	if err != nil {
+		return at, nil, false
 	}
 	r.verifiers++
-	return syncPoint{r.writes, r.version, r.compact}, true
+	return syncPoint{r.writes, r.version, r.compact}, reserved, true
 }
 
 func (r *Replica) endMove() {
@@ -87,11 +92,12 @@ func (s *Set) moveForWrite(r *Replica, n uint64) *Replica {
 	if !r.movable() || r.file == nil {
 		return nil
 	}
-	to := s.volumeWithSpace(r.volume, r.allocated()+n)
-	if to == nil {
+	reserved, err := r.reservation()
+	to := s.volumeWithSpace(r.volume, r.allocated(reserved)+n)
+	if err != nil || to == nil {
 		return nil
 	}
-	d, err := s.draft(context.Background(), r.id, r.version, to, func(_ context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
+	d, err := s.draft(context.Background(), r.id, r.version, to, reserved, func(_ context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
 		if dst = dst[:min(int64(len(dst)), r.length-int64(off))]; len(dst) == 0 {
 			return 0, nil
 		}
@@ -108,9 +114,10 @@ func (s *Set) moveForWrite(r *Replica, n uint64) *Replica {
 }
 
 // allocated returns about how many bytes a copy of the replica takes. Needs mu, and an open file.
-func (r *Replica) allocated() (bytes uint64) {
-	for _, entry := range r.table {
-		if entry != 0 {
+func (r *Replica) allocated(reserved blockset.Set) (bytes uint64) {
+	bytes = reserved.Count() * chunkfile.BlockSize
+	for block, entry := range r.table {
+		if entry != 0 && !reserved.Contains(blockset.Run{Start: uint64(block), End: uint64(block) + 1}) {
 			bytes += chunkfile.BlockSize
 		}
 	}
@@ -130,13 +137,13 @@ func (s *Set) volumeWithSpace(full *Volume, bytes uint64) (best *Volume) {
 }
 
 // draft returns a durable copy that still has a temporary name, locked for writing.
-func (s *Set) draft(ctx context.Context, id proto.ChunkID, v proto.Version, vol *Volume, read ReadFunc) (*Replica, error) {
+func (s *Set) draft(ctx context.Context, id proto.ChunkID, v proto.Version, vol *Volume, reserved blockset.Set, read ReadFunc) (*Replica, error) {
 	d := s.newReplica(id, v)
 	d.mu.Lock()
 	d.volume = vol
 	err := s.openTemp(d)
 	if err == nil {
-		if err = d.fill(ctx, read); err == nil {
+		if err = d.fill(ctx, read, reserved); err == nil {
 			return d, nil
 		}
 		s.discard(d)

@@ -31,8 +31,8 @@ func (r *Replica) recover() error {
 		return err
 	}
 	r.writes++
-	if err := r.file.PunchHole(blocks*chunkfile.BlockSize, int64(r.layout())-blocks*chunkfile.BlockSize); err != nil { // invariant 4
-		return r.volume.Failed("punch hole in", r.path(), err)
+	if err := r.erase(blocks*chunkfile.BlockSize, int64(r.layout()), cacheOnly); err != nil { // invariant 4
+		return err
 	}
 	if torn > 0 || end > r.length {
 		r.set.log.Warn("chunk has torn writes from the unclean shutdown; keeping the data on disk", "chunk", r.id, "version", r.version, "dir", r.volume.Path(), "blocks", torn)
@@ -75,10 +75,7 @@ func (r *Replica) rescan(blocks int64, redirty bool) (torn int, end int64, err e
 // there already or not.
 func (r *Replica) redirty(read []byte, off int64) error {
 	if chunkfile.IsZero(read) {
-		if err := r.file.PunchHole(off, int64(len(read))); err != nil {
-			return r.volume.Failed("punch hole in", r.path(), err)
-		}
-		return nil
+		return r.erase(off, off+int64(len(read)), true)
 	}
 	if _, err := r.file.WriteAt(read, off); err != nil {
 		return r.volume.Failed("write", r.path(), err)

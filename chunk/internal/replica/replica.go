@@ -270,10 +270,11 @@ func (r *Replica) syncFooter() error {
 
 // ownFlags returns the footer flags other than FlagWriting.
 func (r *Replica) ownFlags() uint32 {
+	flags := r.flags & chunkfile.FlagReserved
 	if r.incomplete {
-		return chunkfile.FlagUnclean
+		flags |= chunkfile.FlagUnclean
 	}
-	return 0
+	return flags
 }
 
 // beginInterval sets the flag "being written" before the first write of a dirty interval, durably

@@ -20,7 +20,7 @@ func (s *Set) Resync(ctx context.Context, id proto.ChunkID, v proto.Version, fro
 	case err != nil || equal:
 		return err
 	case !usable:
-		return s.Copy(ctx, id, v, from.Read)
+		return s.CopyFrom(ctx, id, v, from)
 	}
 	err := s.resyncInPlace(ctx, r, v, from)
 	if proto.KindOf(err) == proto.NoSpace && s.volumeWithSpace(r.volume, uint64(r.end())) != nil {
@@ -35,6 +35,9 @@ func (s *Set) resyncInPlace(ctx context.Context, r *Replica, v proto.Version, fr
 		return err
 	}
 	defer vol.ReleaseCopySlot()
+	if err := r.adoptReservation(from); err != nil {
+		return err
+	}
 	if err := r.fetchDifferences(ctx, from); err != nil {
 		return err
 	}

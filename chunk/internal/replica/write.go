@@ -284,7 +284,7 @@ func (r *Replica) putZeros(off, end int64) error {
 	return r.lengthen(end)
 }
 
-// punch turns whole blocks into a hole.
+// punch turns whole blocks into a hole, or into zeros where they are reserved.
 func (r *Replica) punch(off, end int64) error {
 	if off >= end {
 		return nil
@@ -296,8 +296,8 @@ func (r *Replica) punch(off, end int64) error {
 	if err := r.putEntries(s, first); err != nil {
 		return err
 	}
-	if err := r.file.PunchHole(off, end-off); err != nil {
-		return r.recomputeEntries(s, first, 0, r.volume.Failed("punch hole in", r.subject(), err))
+	if err := r.erase(off, end, false); err != nil {
+		return r.recomputeEntries(s, first, 0, err)
 	}
 	return nil
 }

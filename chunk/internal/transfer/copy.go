@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/chunk/internal/replica"
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -37,7 +38,7 @@ func (w *Worker) Copy(ctx context.Context, id proto.ChunkID, cmd *pb.CopyChunk) 
 		if from == nil {
 			continue
 		}
-		err := w.copyFrom(ctx, id, version, throttle(from, cmd.Rate), cmd.Afresh)
+		err := w.copyFrom(ctx, id, version, throttle(from, cmd.Rate), cmd)
 		from.Close()
 		if err == nil {
 			w.log.Debug("replica copied at the master's request", "chunk", id, "version", version, "of", proto.ChunkID(cmd.OfChunk), "from", source.Address)
@@ -61,10 +62,13 @@ func own(source *pb.Replica, node proto.NodeID) int {
 	return 0
 }
 
-// copyFrom fetches the blocks that differ from the local replica, or with afresh all of them.
-func (w *Worker) copyFrom(ctx context.Context, id proto.ChunkID, version proto.Version, from replica.Source, afresh bool) error {
-	if afresh {
-		return w.store.Copy(ctx, id, version, from.Read)
+// copyFrom fetches the blocks that differ from the local replica, or with Afresh all of them.
+func (w *Worker) copyFrom(ctx context.Context, id proto.ChunkID, version proto.Version, from replica.Source, cmd *pb.CopyChunk) error {
+	if reserved, stated := blockset.Decode(cmd.Reserved); stated {
+		from = replica.WithReservation(from, reserved)
+	}
+	if cmd.Afresh {
+		return w.store.CopyFrom(ctx, id, version, from)
 	}
 	return w.store.Resync(ctx, id, version, from)
 }

@@ -24,6 +24,7 @@ type Store interface {
 	Sync(chunk uuid.UUID, v proto.Version) error
 	Copy(ctx context.Context, id proto.ChunkID, v proto.Version, read replica.ReadFunc) error
 	Resync(ctx context.Context, id proto.ChunkID, v proto.Version, from replica.Source) error
+	CopyFrom(ctx context.Context, id proto.ChunkID, v proto.Version, from replica.Source) error
 	Repair(ctx context.Context, id proto.ChunkID, v proto.Version, others []replica.Source) error
 	MakeAuthoritative(id proto.ChunkID, v proto.Version) error
 }

@@ -118,11 +118,16 @@ func (m *Master) Fallocate(ctx context.Context, cred fstypes.Cred, req *pb.Fallo
 	ino := proto.InodeID(req.Inode)
 	blocks, mutation := m.cachedBlocks(ino), m.Cache.BeginMutation(ino)
 	req.KnowsBlockMap = blocks.known
-	reply, _, err := session.Mutate(ctx, m.Sessions, cred, "fallocate", wire.InodeName(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
-		req.Caller = who
-		return m.Sessions.Master().Fallocate(ctx, req)
-	})
-	return finish(mutation, blocks, reply, err)
+	for {
+		reply, _, err := session.Mutate(ctx, m.Sessions, cred, "fallocate", wire.InodeName(req.Inode), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
+			req.Caller = who
+			return m.Sessions.Master().Fallocate(ctx, req)
+		})
+		if err != nil || reply.Attr != nil || !req.Reserve {
+			return finish(mutation, blocks, reply, err)
+		}
+		req.ReservedChunks = reply.ReservedChunks
+	}
 }
 
 // CopyRange implements openfile.Master.

@@ -117,6 +117,7 @@ type Cache struct {
 	enabled atomic.Bool
 
 	blockMaps atomic.Bool
+	reserves  atomic.Bool
 
 	mu      sync.Mutex
 	changed sync.Cond // a pin, an acquisition, a recall, the pool or the validity has changed

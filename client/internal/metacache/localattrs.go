@@ -79,6 +79,9 @@ func storable(t time.Time) bool {
 // BlockMaps reports whether the master kept block maps when the session last connected.
 func (c *Cache) BlockMaps() bool { return c.blockMaps.Load() }
 
+// Reserves reports whether fallocate reserved space when the session last connected.
+func (c *Cache) Reserves() bool { return c.reserves.Load() }
+
 // Commit makes written data part of a file locally.
 func (c *Cache) Commit(ino proto.InodeID, req *commit.Request) (attr fstypes.Attr, mark writeback.Mark, ok bool) {
 	c.mu.Lock()

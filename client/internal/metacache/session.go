@@ -78,6 +78,7 @@ func (c *Cache) Established(w *pb.Welcome, sent time.Time, resumed bool) {
 	s.leaseTime, s.refusal = time.Duration(w.LeaseMs)*time.Millisecond, nil
 	c.enabled.Store(c.cfg.Leases && s.leaseTime > 0)
 	c.blockMaps.Store(proto.FeatureLevel(w.FeatureLevel) >= proto.FeatureLevel6)
+	c.reserves.Store(proto.FeatureLevel(w.FeatureLevel) >= proto.FeatureLevel9)
 	switch {
 	case !resumed:
 		c.pool.clear()

@@ -66,6 +66,8 @@ type Cache interface {
 	Enabled() bool
 	// BlockMaps reports whether the master is known to keep block maps.
 	BlockMaps() bool
+	// Reserves reports whether fallocate is known to reserve space.
+	Reserves() bool
 	// Pin acquires the exclusive lease and delays its recall until release is called. If the master
 	// grants none, held is false and writes must be committed at once. With duringRecall it does
 	// not wait for a recall that is itself waiting for the caller.

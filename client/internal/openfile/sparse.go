@@ -13,17 +13,9 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Allocate checks that the cluster has space for n bytes at off, and extends the file over them
-// unless keepSize is set.
-func (h *Handle) Allocate(ctx context.Context, off, n int64, keepSize bool) error {
-	return h.changeSpace(ctx, "allocate", off, n, func(ctx context.Context) error {
-		return h.fallocate(ctx, &pb.FallocateRequest{Offset: uint64(off), Length: uint64(n)}, keepSize, 0)
-	})
-}
-
 // Zero makes n bytes at off a hole, and extends the file over them unless keepSize is set. Partial
 // chunks at both ends are zeroed first; the master then removes the whole ones in one step. With
-// counted, the range counts in st_blocks afterwards.
+// counted, the range counts in st_blocks afterwards, and from feature level 9 it is reserved.
 func (h *Handle) Zero(ctx context.Context, off, n int64, keepSize, counted bool) error {
 	i := h.ino
 	return h.changeSpace(ctx, "zero range of", off, n, func(ctx context.Context) error {
@@ -31,6 +23,9 @@ func (h *Handle) Zero(ctx context.Context, off, n int64, keepSize, counted bool)
 			return err
 		}
 		size, _ := i.stat()
+		if counted && i.Cache.Reserves() {
+			return h.zeroReserved(ctx, off, n, size, keepSize)
+		}
 		if err := i.zeroEnds(ctx, off, min(off+n, size)); err != nil {
 			return err
 		}
@@ -136,6 +131,8 @@ func (i *Inode) punched(ctx context.Context, off, end, size int64) error {
 	var inDoubt []*stream // only the master knows whether the file's last chunk is gone
 	for _, st := range i.streams {
 		switch base := st.base(); {
+		case base >= size: // reserved, and gone if the hole took its last block
+			inDoubt = append(inDoubt, st)
 		case base < off || base >= end:
 		case end-base >= i.chunkSize:
 			st.invalidate()

@@ -291,12 +291,18 @@ func (i *Inode) chunksToAssign(index uint64) uint32 {
 }
 
 func (st *stream) useChunk(loc chunkmap.Location) {
-	if i := st.ino; loc.Fresh {
-		i.growth.Chunk = st.index + 1
-		i.growth.Generation, _ = i.Cache.StableGeneration(i.id)
+	if loc.Fresh {
+		st.ino.growsIn(st.index)
 		loc.Fresh = false
 	}
 	st.loc, st.created = loc, loc.Committed
+}
+
+// growsIn notes that the replicas of a chunk are empty, so that they will end where the file does.
+// i.mu is held.
+func (i *Inode) growsIn(index uint64) {
+	i.growth.Chunk = index + 1
+	i.growth.Generation, _ = i.Cache.StableGeneration(i.id)
 }
 
 // invalidate makes the stream locate its chunk again before it writes more. What it has written

@@ -316,10 +316,13 @@ func (i *Inode) submitZeros(ctx context.Context, index uint64, zeros *extent) er
 	return nil
 }
 
-// zeroGap zeroes the last chunk from the end of the file up to offset to, because its replicas may
-// still hold data from before a truncation. With sync, the zeros go to stable storage. The writing
-// token is held.
+// zeroGap zeroes the chunks from the end of the file up to offset to, because the replicas of the
+// last one may still hold data from before a truncation. With sync, the zeros go to stable storage.
+// The writing token is held.
 func (i *Inode) zeroGap(ctx context.Context, size, to int64, sync bool) error {
+	if err := i.zeroReservedGap(ctx, to, sync); err != nil {
+		return err
+	}
 	if loc, err := i.lastChunk(ctx, size); err != nil || loc.Chunk == 0 || !loc.Committed {
 		return err
 	}

@@ -112,7 +112,7 @@ func (s *Sender) SetVersions(ctx context.Context, nodes []proto.NodeID, what str
 // rate limits each copy in bytes per second; 0 is unlimited. It returns the targets that failed.
 func (s *Sender) Copy(ctx context.Context, targets []proto.NodeID, c state.Chunk, sources []proto.NodeID, rate uint64) (failed []proto.NodeID) {
 	return s.Each(targets, "copy", c, func(node proto.NodeID) error {
-		return s.copy(ctx, node, sources, &pb.CopyChunk{
+		return s.copyReserved(ctx, node, c, sources, &pb.CopyChunk{
 			Chunk: uint64(c.ID), Version: uint64(c.Version), Rate: rate, Afresh: s.Nodes.Holds(node, c).Accused,
 		})
 	})
@@ -122,7 +122,7 @@ func (s *Sender) Copy(ctx context.Context, targets []proto.NodeID, c state.Chunk
 // moments, so it is stored under the previous version, which the next chain does not trust.
 func (s *Sender) Precopy(ctx context.Context, targets []proto.NodeID, c state.Chunk, sources []proto.NodeID, rate uint64) (failed []proto.NodeID) {
 	return s.Each(targets, "pre-copy", c, func(node proto.NodeID) error {
-		return s.copy(ctx, node, sources, &pb.CopyChunk{
+		return s.copyReserved(ctx, node, c, sources, &pb.CopyChunk{
 			Chunk: uint64(c.ID), Version: uint64(c.Version) - 1, Rate: rate, Afresh: s.Nodes.Holds(node, c).Accused,
 			OfChunk: uint64(c.ID), OfVersion: uint64(c.Version),
 		})

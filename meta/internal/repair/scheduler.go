@@ -316,6 +316,9 @@ func (s *Scheduler) Length(st *state.State, c state.Chunk) uint64 {
 	if c.Shared() {
 		return s.chunkSize // its files are not looked up
 	}
+	if c.Reserving { // which may reach beyond the end of the file
+		return st.BlocksWithin(c.Inode, st.Config().ChunkBlocks(c.Index)).Count() * proto.BlockSize
+	}
 	attr, kind := st.Attr(c.Inode)
 	start := c.Index * s.chunkSize
 	if kind != proto.OK || attr.Size <= start {

@@ -1,0 +1,44 @@
+package store
+
+import (
+	"context"
+
+	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/chunk/internal/replica"
+	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Reserve durably allocates blocks of a replica, so that writes to them do not fail for space. With
+// create, an absent replica is created at version v. The next heartbeat shows the space as taken.
+func (s *Store) Reserve(id proto.ChunkID, v proto.Version, blocks blockset.Set, create bool) error {
+	if err := s.maySetVersion(id); err != nil {
+		return err
+	}
+	defer s.refreshHealthy()
+	return s.replicas.Reserve(id, v, blocks, create)
+}
+
+// Release ends the reservation of blocks, and returns that of the others.
+func (s *Store) Release(id proto.ChunkID, blocks blockset.Set) (blockset.Set, error) {
+	if len(blocks) > 0 {
+		defer s.refreshHealthy()
+	}
+	return s.replicas.Release(id, blocks)
+}
+
+func (s *Store) refreshHealthy() {
+	for _, vol := range s.volumes {
+		if vol.Is(datadir.Healthy) { // another may hang
+			vol.Refresh()
+		}
+	}
+}
+
+// CopyFrom is Copy that also takes over the source's reservation.
+func (s *Store) CopyFrom(ctx context.Context, id proto.ChunkID, v proto.Version, from replica.Source) error {
+	if err := s.mayCopy(id, v); err != nil {
+		return err
+	}
+	return s.replicas.CopyFrom(ctx, id, v, from)
+}

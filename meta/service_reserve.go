@@ -1,0 +1,201 @@
+package meta
+
+import (
+	"context"
+	"math"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Only the disks can reserve space, because chunks grow without the master. So fallocate assigns the
+// chunks of its range and has their replicas allocate it, a few chunks per request. The file changes
+// only at the end, when the new chunks are committed. Until then, releasing the blocks that do not
+// count in its block map undoes everything; the reaper frees the empty chunks.
+
+const (
+	reserveStep  = 32   // chunks per request
+	commitAtOnce = 4096 // chunks per log record
+)
+
+// reservation is a fallocate that reserves space, as far as one request takes it.
+type reservation struct {
+	*dataService
+	r          *request
+	ino        proto.InodeID
+	blocks     blockset.Run
+	first, end uint64 // indexes of its chunks
+}
+
+// reserve takes a fallocate one step further. After the last one it logs c.
+func (s *dataService) reserve(ctx context.Context, r *request, req *pb.FallocateRequest, c *state.Fallocate) (*pb.AttrReply, error) {
+	size := s.cluster.ChunkSize
+	v := reservation{s, r, c.Inode, c.Allocated, req.Offset / size, (req.Offset+req.Length-1)/size + 1}
+	var repeated bool
+	if s.store.Read(func(st *state.State) { _, repeated = r.LoggedReply(st) }); !repeated {
+		next, err := v.advance(ctx, v.first+min(req.ReservedChunks, v.end-v.first-1))
+		if proto.KindOf(err) == proto.NoSpace {
+			s.chains.Release(ctx, v.ino, v.blocks)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if next < v.end {
+			return &pb.AttrReply{ReservedChunks: next - v.first}, nil
+		}
+	}
+	return s.mutateInode(ctx, r, v.ino, c, v.mayChange)
+}
+
+func (v *reservation) mayChange(st *state.State) proto.Kind {
+	v.r.Cover(v.ino)
+	return v.mayWrite(st, v.r, v.ino)
+}
+
+// advance reserves the chunks from an index on, and returns the index to continue at. At the end of
+// the range it commits them all.
+func (v *reservation) advance(ctx context.Context, from uint64) (next uint64, err error) {
+	if from == v.first {
+		if err := v.begin(ctx); err != nil {
+			return 0, err
+		}
+	}
+	count, err := v.unshareFirst(ctx, v.r, v.ino, from, int(min(reserveStep, v.end-from)))
+	if err != nil {
+		return 0, err
+	}
+	if err := v.r.AdmitWrite(ctx, v.mayChange); err != nil {
+		return 0, err
+	}
+	if err = v.assign(ctx, from, count); err == nil {
+		err = v.allocate(ctx, from, count)
+	}
+	if next = from + uint64(count); err == nil && next == v.end {
+		next, err = v.commit(from)
+	}
+	if proto.KindOf(err) == proto.NotFound {
+		return 0, v.r.Fail(proto.Unavailable, "a chunk was replaced during the call; try again")
+	}
+	return next, err
+}
+
+// begin refuses a range that df has no room for, before it takes any space from other writers.
+func (v *reservation) begin(ctx context.Context) error {
+	var marked bool
+	err := v.collector.WithReclaim(ctx, func() error {
+		var kind proto.Kind
+		v.store.Read(func(st *state.State) {
+			if kind, marked = v.mayWrite(st, v.r, v.ino), st.Reserving(v.ino); kind == proto.OK {
+				kind = v.checkFree(st, v.ino, v.missing(st)*proto.BlockSize)
+			}
+		})
+		if kind == proto.NoSpace {
+			v.chains.Release(ctx, v.ino, v.blocks) // what an interrupted attempt has left
+		}
+		return v.r.Fail(kind, "")
+	})
+	if err != nil || marked {
+		return err
+	}
+	_, err = v.store.Propose(&state.MarkReserving{Inode: v.ino})
+	return v.r.Wrap(err)
+}
+
+// missing counts the blocks of the range that the file does not hold, or has to copy.
+func (v *reservation) missing(st *state.State) (blocks uint64) {
+	counted := st.BlocksWithin(v.ino, v.blocks)
+	blocks = v.blocks.End - v.blocks.Start
+	v.eachChunk(st, v.first, v.end, func(c state.Chunk) bool {
+		if c.Committed && !c.Shared() {
+			blocks -= counted.Inside(v.cluster.ChunkBlocks(c.Index)).Count()
+		}
+		return true
+	})
+	return blocks
+}
+
+func (v *reservation) eachChunk(st *state.State, first, end uint64, fn func(state.Chunk) bool) {
+	st.FileChunks(v.ino, first, math.MaxInt, func(c state.Chunk) bool { return c.Index < end && fn(c) })
+}
+
+// header is that of a command that is not the request's result, and so leaves its slot alone.
+func (v *reservation) header() state.Header {
+	h := v.dataService.header(v.r)
+	h.Origin.Sequence = 0
+	return h
+}
+
+func (v *reservation) assign(ctx context.Context, from uint64, count int) error {
+	existing, err := v.joinExisting(v.r, v.ino, from, count)
+	if err != nil || len(existing) == count {
+		return err
+	}
+	chains, err := v.placeMissing(ctx, v.ino, from, count, existing)
+	if err == nil {
+		_, err = v.store.Propose(&state.AssignChunks{Header: v.header(), Inode: v.ino, First: from, Chains: chains})
+	}
+	return v.r.Wrap(err)
+}
+
+// allocate has the replicas of count chunks reserve their parts of the range.
+func (v *reservation) allocate(ctx context.Context, from uint64, count int) error {
+	var chunks []state.Chunk
+	var added blockset.Set
+	all := blockset.Of(v.blocks)
+	v.store.Read(func(st *state.State) {
+		added = all.Minus(st.BlocksWithin(v.ino, v.blocks))
+		v.eachChunk(st, from, from+uint64(count), func(c state.Chunk) bool {
+			chunks = append(chunks, c)
+			return true
+		})
+	})
+	if len(chunks) < count {
+		return proto.NotFound
+	}
+	var group errgroup.Group
+	for _, c := range chunks {
+		in := v.cluster.ChunkBlocks(c.Index)
+		group.Go(func() error { return v.chains.Reserve(ctx, c.ID, all.Moved(in, 0), added.Moved(in, 0)) })
+	}
+	return v.r.Wrap(group.Wait())
+}
+
+// commit makes the new chunks part of the file and returns the end of the range. If a chunk before
+// step may have been dropped since an earlier request reserved it, it returns that index instead.
+func (v *reservation) commit(step uint64) (next uint64, err error) {
+	var assigned []state.Chunk
+	next = v.first
+	v.store.Read(func(st *state.State) {
+		v.eachChunk(st, v.first, v.end, func(c state.Chunk) bool {
+			intact := c.Committed || c.Index >= step || v.chains.HasWriter(c.ID) && !v.chains.Abandoned(c.ID) && v.nodes.Good(c) > 0
+			if c.Index != next || !intact {
+				return false
+			}
+			if next++; !c.Committed {
+				assigned = append(assigned, state.Chunk{ID: c.ID, Index: c.Index})
+			}
+			return true
+		})
+	})
+	if next < v.end {
+		return next, nil
+	}
+	for batch := range slices.Chunk(assigned, commitAtOnce) {
+		span := blockset.Run{Start: v.cluster.ChunkBlocks(batch[0].Index).Start, End: v.cluster.ChunkBlocks(batch[len(batch)-1].Index).End}
+		c := &state.Commit{Header: v.header(), Inode: v.ino, Exact: true, Written: blockset.Of(v.blocks).Inside(span)}
+		c.Mtime = c.Now
+		for _, chunk := range batch {
+			c.Chunks = append(c.Chunks, chunk.ID)
+		}
+		if _, err := v.store.Propose(c); err != nil {
+			return 0, v.r.Wrap(err)
+		}
+		v.r.changedBlocks = nil // a patch covers a single change
+	}
+	return next, nil
+}
