@@ -35,6 +35,9 @@ type Config struct {
 	// Join lists masters, separated by commas, whose group an empty directory is to join. For a
 	// directory that is a member already it is only checked.
 	Join string
+	// Renumber lists the masters that have moved with their directories, as OLD=NEW pairs of HOST:PORT
+	// separated by commas. Every member needs it for one start.
+	Renumber string
 
 	// Credentials is the directory with this master's credentials, or "none". If it is empty, they are
 	// looked for in Dir/credentials and then in CredentialsSearch. Without any, the cluster is open.

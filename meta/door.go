@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -37,6 +38,12 @@ type door struct {
 type gatedConn struct {
 	net.Conn
 	entry *auth.Entry
+	reads atomic.Uint64 // shows that the peer is still heard
+}
+
+func (c *gatedConn) Read(p []byte) (int, error) {
+	defer c.reads.Add(1)
+	return c.Conn.Read(p)
 }
 
 func (*gatedConn) AuthType() string { return "distrifs" }
@@ -55,11 +62,13 @@ func (c *gatedConn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// entryOf returns the connection of a call that came through the door.
-func entryOf(ctx context.Context) *auth.Entry {
+// connOf returns the connection of a call that came through the door.
+func connOf(ctx context.Context) *gatedConn {
 	p, _ := peer.FromContext(ctx)
-	return p.AuthInfo.(*gatedConn).entry
+	return p.AuthInfo.(*gatedConn)
 }
+
+func entryOf(ctx context.Context) *auth.Entry { return connOf(ctx).entry }
 
 func (d door) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	if conn, inLobby := raw.(*gatedConn); inLobby {
@@ -69,7 +78,7 @@ func (d door) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, err
 	if err != nil {
 		return nil, nil, io.EOF // which gRPC does not log
 	}
-	conn := &gatedConn{entry.Conn, entry}
+	conn := &gatedConn{Conn: entry.Conn, entry: entry}
 	if entry.Refusal == nil {
 		_ = raw.SetDeadline(time.Now().Add(pingTimeout)) // the gate has cleared gRPC's
 		return conn, conn, nil

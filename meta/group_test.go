@@ -387,25 +387,21 @@ func TestMastersThatReturnAfterARestoreStop(t *testing.T) {
 		old := map[string]disk.FS{"m1:1": g.stop("m1:1"), "m2:1": g.stop("m2:1")}
 		g.start(Config{Advertise: "m3:1", FS: restoreInPlace(t, g.stop("m3:1"))})
 		time.Sleep(time.Minute)
-		returnAndStop := func() {
-			for address, fsys := range old {
-				g.start(Config{Advertise: address, FS: fsys})
-			}
+		returnAndStop := func(address string) {
+			g.start(Config{Advertise: address, FS: old[address]})
 			time.Sleep(300 * time.Millisecond) // less than an election takes
-			for address := range old {
-				select {
-				case err := <-g.running[address].served:
-					wantRefusal(t, err, proto.WrongCluster, `the master at "m3:1" has replaced this one`)
-				default:
-					t.Errorf("%s still runs", address)
-				}
-				g.stop(address)
+			select {
+			case err := <-g.running[address].served:
+				wantRetired(t, err, `the master at "m3:1" has replaced this one`)
+			default:
+				t.Errorf("%s still runs", address)
 			}
+			wantRetired(t, g.open(Config{Advertise: address, FS: g.stop(address)}), "has replaced this one")
 		}
-		returnAndStop()
+		returnAndStop("m1:1")
 		g.start(Config{Advertise: "m4:1", Join: "m3:1"})
 		g.wantRoles("m3:1", "m3:1=leader m4:1=follower")
-		returnAndStop()
+		returnAndStop("m2:1")
 		g.wantRoles("m3:1", "m3:1=leader m4:1=follower")
 	})
 }

@@ -33,15 +33,19 @@ const (
 // the configuration against an existing member's. It changes nothing if it fails.
 func prepareMember(ctx context.Context, cfg *Config, source *auth.Source) error {
 	id, address, err := wal.ReadIdentity(cfg.FS, cfg.Dir)
+	if err == nil && cfg.Renumber != "" {
+		address, err = renumberedAddress(cfg, address)
+	}
 	switch {
 	case err != nil:
 		return err
 	case address != "" && membership.Contradicts(cfg.Advertise, address):
 		return proto.E(proto.Invalid, "start master", cfg.Dir, fmt.Sprintf(
-			"its group knows it as %s, not %s; start it there, or join with an empty directory and remove the old address", address, cfg.Advertise))
+			"its group knows it as %s, not %s; start it there, or %s", address, cfg.Advertise, renumberAdvice(address, cfg.Advertise)))
 	case address != "" && wire.IsUnspecified(cfg.Advertise) && isElsewhere(address):
 		return proto.E(proto.Invalid, "start master", cfg.Dir, fmt.Sprintf(
-			"it belongs to the master at %s, which is not an address of this host; if that leads here, give it as --advertise", address))
+			"it belongs to the master at %s, which is not an address of this host; if that leads here, give it as --advertise, or %s",
+			address, renumberAdvice(address, cfg.Advertise)))
 	case id.Group == 0 && cfg.Join != "" && cfg.Join == cfg.Advertise:
 		return proto.E(proto.Invalid, "join", cfg.Join, "that is this master's own address; name a running master, or omit --join for a new cluster")
 	case cfg.Join == "":
@@ -57,7 +61,7 @@ func prepareMember(ctx context.Context, cfg *Config, source *auth.Source) error 
 	}
 	if err := wal.CheckEmpty(cfg.FS, cfg.Dir); proto.KindOf(err) == proto.Exists {
 		return proto.E(proto.Exists, "join", cfg.Join, fmt.Sprintf(
-			"%s is not empty and may hold another cluster; a master joins with an empty directory, and starts on a restored one without --join", cfg.Dir))
+			"%s is not empty and may hold a cluster's only metadata; start on it without --join, or keep it and join on a new directory", cfg.Dir))
 	}
 	// The masters refuse a certificate that has expired or missed a rotation until it is renewed.
 	renewal, stop := context.WithCancel(ctx)
@@ -66,6 +70,33 @@ func prepareMember(ctx context.Context, cfg *Config, source *auth.Source) error 
 	defer stop()
 	renewer.Go(func() { source.Run(renewal, conn.Addresses, cfg.Dial) })
 	return wal.Join(cfg.FS, cfg.Dir, func() (wal.Identity, consensus.Membership, error) { return askToJoin(ctx, cfg, conn) })
+}
+
+// renumberedAddress checks Config.Renumber, and returns where it puts the member with an address.
+func renumberedAddress(cfg *Config, address string) (string, error) {
+	renumbering, err := consensus.ParseRenumbering(cfg.Renumber)
+	if err != nil {
+		return "", err
+	}
+	for _, moved := range renumbering {
+		if err := membership.CheckAddress(moved); err != nil {
+			return "", err
+		}
+		if wire.IsUnspecified(moved) {
+			return "", proto.E(proto.Invalid, "renumber", "", "the other masters cannot reach "+moved+"; name the host")
+		}
+	}
+	if moved, ok := renumbering[address]; ok {
+		return moved, nil
+	}
+	return address, nil
+}
+
+func renumberAdvice(old, moved string) string {
+	if wire.IsUnspecified(moved) {
+		moved = "NEW"
+	}
+	return fmt.Sprintf("if it has moved, keep the directory and restart every master with --renumber %s=%s, with a pair for each one that has moved", old, moved)
 }
 
 // isElsewhere reports whether an address has an IP address that no local interface has.
@@ -86,7 +117,7 @@ func checkSameCluster(cfg *Config, conn *leader.Conn, own proto.ClusterID) error
 		return nil
 	}
 	return proto.E(proto.WrongCluster, "join", cfg.Join, fmt.Sprintf(
-		"that is cluster %q, but %s belongs to cluster %v; omit --join, or use an empty directory", reply.Cluster, cfg.Dir, own))
+		"that is cluster %q, but %s belongs to cluster %v; omit --join, or keep it and join on a new directory", reply.Cluster, cfg.Dir, own))
 }
 
 func askToJoin(ctx context.Context, cfg *Config, conn *leader.Conn) (id wal.Identity, members consensus.Membership, err error) {

@@ -12,8 +12,10 @@ import (
 )
 
 const (
-	// beginTimeout is how long a leader may take to begin its term before it lets another try.
+	// beginTimeout is how long a leader may take to begin its term before it lets another try, in
+	// addition to what beginSyncs would take for any member.
 	beginTimeout = 3 * time.Second
+	beginSyncs   = 12
 	// handoverWait bounds how long a stopping leader waits for its successor.
 	handoverWait = time.Second
 )
@@ -47,9 +49,9 @@ func (m *Master) beginTerm() error {
 	if err != nil {
 		return err
 	}
-	watchdog := time.AfterFunc(beginTimeout, func() { m.node.HandOver(0) })
+	watchdog := time.AfterFunc(beginTimeout+beginSyncs*m.node.View().QuorumSync(), func() { m.node.HandOver(0) })
 	defer watchdog.Stop()
-	t, err := newTerm(st, &m.cfg, process{m.schedule, m.ownAddress, &m.shortage, m.security, &m.events})
+	t, err := newTerm(st, &m.cfg, process{m.schedule, m.ownAddress, &m.shortage, m.security, &m.events, func() bool { return m.witnesses() > 0 }})
 	if err != nil {
 		if st.Leadership().Confirm() {
 			return err

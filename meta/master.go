@@ -28,6 +28,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/security"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/internal/watch"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/meta/wal"
 	"github.com/distrifs/distrifs/proto"
@@ -51,6 +52,7 @@ type Master struct {
 	lobby    *grpc.Server           // for peers that are refused
 	address  atomic.Pointer[string] // of the latest network listener
 	shortage shortage
+	watchers watch.Table
 	metrics  *instruments
 	events   activity.Events
 	logins   webpage.Logins
@@ -101,7 +103,7 @@ func OpenContext(ctx context.Context, cfg Config) (*Master, error) {
 	m.cfg.Logger = cfg.Logger
 	m.failed, m.fail = context.WithCancelCause(context.Background())
 	m.store, err = store.Open(wal.Options{
-		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Stopping: m.tasks.Done(), Version: cfg.Version,
+		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Stopping: m.tasks.Done(), Version: cfg.Version, Renumber: cfg.Renumber,
 		CheckpointEvery: cfg.CheckpointEvery, CheckpointBytes: cfg.CheckpointBytes, RetainBytes: cfg.RetainBytes,
 		SegmentSize: cfg.SegmentBytes, Clock: cfg.RaftClock, SyncTimes: m.metrics.syncObserver(),
 	})
@@ -148,6 +150,7 @@ func (m *Master) start() (err error) {
 	m.tasks.Go(m.security.Run)
 	m.tasks.Go(func(context.Context) { peers.Run() })
 	m.tasks.Go(m.lead)
+	m.tasks.Go(m.countAudience)
 	m.tasks.Go(m.schedule.Run)
 	m.tasks.Go(m.reportBackups)
 	m.register()

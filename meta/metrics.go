@@ -160,6 +160,7 @@ func (m *Master) collect(s metrics.Scrape) {
 	s.Gauge("distrifs_master_raft_voters", "Masters with a vote.", voters)
 	s.Gauge("distrifs_master_raft_voters_available", "Voters that this master hears from and whose disks work.", available)
 	s.Gauge("distrifs_master_raft_diverged_members", "Masters whose state differs from this one's.", diverged)
+	s.Flag("distrifs_master_disk_slow", "Whether syncs of the log have been slow for several seconds.", view.Find(view.Self).Report.GetSlow())
 	s.Gauge("distrifs_master_raft_lag_records", "Committed log records that this master lacks.", float64(view.Find(view.Self).Lag))
 
 	if backup := m.schedule.Status(); backup.Dir != "" {

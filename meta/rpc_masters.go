@@ -25,8 +25,13 @@ type mastersServer struct {
 }
 
 // Watch tells a peer whether this master leads. That is only a hint: each reply is checked itself.
-func (s mastersServer) Watch(_ *pb.WatchMastersRequest, stream grpc.ServerStreamingServer[pb.MasterView]) error {
+func (s mastersServer) Watch(req *pb.WatchMastersRequest, stream grpc.ServerStreamingServer[pb.MasterView]) error {
 	m := s.master
+	watcher := m.watcherOf(stream.Context(), req)
+	defer m.watchers.Add(watcher)()
+	if watcher.Restored != 0 {
+		m.checkWitnesses()
+	}
 	for sent := (*pb.MasterView)(nil); ; {
 		changed := m.node.Changed()
 		t, termChanged := m.currentTerm()
@@ -88,6 +93,9 @@ func (s mastersServer) Remove(ctx context.Context, req *pb.RemoveMasterRequest) 
 
 // Transfer moves the leadership.
 func (s mastersServer) Transfer(ctx context.Context, req *pb.TransferLeaderRequest) (*pb.TransferLeaderReply, error) {
+	if view := s.master.node.View(); view.Find(view.Self).Address == req.Address {
+		s.master.node.AskToLead()
+	}
 	return &pb.TransferLeaderReply{}, inTerm(s.master, func(t *term) error {
 		return about(t.members.Transfer(ctx, req.Address), "transfer the leadership to", req.Address)
 	})

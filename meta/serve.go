@@ -43,10 +43,14 @@ func unary[Q, R any](ctx context.Context, m *Master, req Q, handle func(*term, c
 			return err
 		}
 		refusal := proto.Unavailable // programs wait, as for a master that is down
-		if _, byOperator := any(req).(*pb.OperateRequest); byOperator {
+		_, byOperator := any(req).(*pb.OperateRequest)
+		if byOperator {
 			refusal = proto.Busy
 		}
 		if err := t.reconciler.Check(refusal); err != nil {
+			return err
+		}
+		if err := t.freshness.CheckDeserted(); err != nil && !byOperator { // who may decommission them
 			return err
 		}
 		defer t.countRequest(ctx, req, m.cfg.Now())

@@ -105,6 +105,7 @@ type process struct {
 	shortage *shortage
 	security *security.Keeper
 	events   *activity.Events
+	disputed func() bool
 }
 
 // newTerm logs a new epoch, rebuilds the soft state and starts the background loops.
@@ -116,7 +117,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 	}
 	var err error
 	t.freshness, err = freshness.Begin(st, t.tasks, freshness.Config{
-		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger,
+		FS: cfg.FS, Dir: cfg.Dir, Logger: cfg.Logger, Disputed: p.disputed, Dial: cfg.Dial,
 		Wait: min(wait, cfg.DeadAfter/2, cfg.SessionTimeout/2),
 	})
 	if err == nil {

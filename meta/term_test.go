@@ -31,8 +31,10 @@ func termGoroutines() (stacks []string) {
 			file := match[1]
 			return file != "master.go" && file != "listener.go" && !strings.HasPrefix(file, "wal/") && !strings.HasSuffix(file, "_test.go")
 		})
-		ofMaster := slices.ContainsFunc([]string{"(*Master).lead(", "(*Transport).Run(", "(*Keeper).Run", "(*AuditFile).Run(", "(*Master).start."},
-			func(name string) bool { return strings.Contains(stack, name) })
+		ofMaster := slices.ContainsFunc([]string{
+			"(*Master).lead(", "(*Transport).Run(", "(*Keeper).Run", "(*AuditFile).Run(", "(*Master).start.",
+			"(*Master).countAudience(", "(*gatedConn).Read(",
+		}, func(name string) bool { return strings.Contains(stack, name) })
 		if ofTerm && !ofMaster && bubbleID.FindString(stack) == own {
 			stacks = append(stacks, stack)
 		}

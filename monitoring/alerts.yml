@@ -134,6 +134,13 @@ groups:
         annotations:
           summary: "The disk of master {{ $labels.instance }} is full."
           description: "Free space on the filesystem of the master's --dir."
+      - alert: DistriFSMasterDiskSlow
+        expr: distrifs_master_disk_slow == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of master {{ $labels.instance }} takes 100 ms or more for a sync."
+          description: "Check the disk and what else uses it. 'distrifs masters list' gives the time."
       - alert: DistriFSCheckpointFailing
         expr: distrifs_master_checkpoint_failing == 1
         for: 15m

@@ -38,6 +38,7 @@ type options struct {
 	listen     string
 	advertise  string
 	join       string
+	renumber   renumbering
 	chunkSize  *cli.Size
 	replicas   uint32
 	least      uint32
@@ -94,6 +95,7 @@ distrifs-master --dir /data/master --listen 10.0.0.2:9420 --join 10.0.0.1:9420`,
 	cli.DefaultPort(o.flags, "listen", cli.MasterPort)
 	o.flags.StringVar(&o.advertise, "advertise", "", "`address` (host[:port]) at which the others reach this master, if that is not --listen")
 	o.flags.StringVar(&o.join, "join", "", "join the cluster of these `masters` (host[:port], comma-separated); may stay set on later starts")
+	o.flags.Var(&o.renumber, "renumber", "the masters that have moved with their directories, by old and new address; give it to every master for one start")
 	o.flags.StringVar(&o.credentials, "credentials", "", cli.CredentialsUsage+", after DIR/credentials")
 	o.flags.DurationVar(&o.lifetime, "certificate-lifetime", auth.DefaultLifetime, "lifetime of the certificates that this master issues; they are renewed after half of it")
 	o.chunkSize = cli.SizeFlag(o.flags, "chunk-size", proto.DefaultChunkSize, "chunk size, a power of two from 1MiB to 1GiB; fixed at the first start")
@@ -193,7 +195,7 @@ func (o *options) run(ctx context.Context) error {
 		return closeErr
 	}
 	if err == meta.ErrRemoved {
-		log.Info("stopped: this master has been removed from its group; its directory can be deleted", "dir", o.dir)
+		log.Info("stopped: this master has been removed from its group; its directory cannot be used again", "dir", o.dir)
 		return nil
 	}
 	return err
@@ -202,7 +204,7 @@ func (o *options) run(ctx context.Context) error {
 // config leaves out what the user left out of the properties that are fixed.
 func (o *options) config(log *slog.Logger) meta.Config {
 	c := meta.Config{
-		Dir: o.dir, Logger: log, Version: version.Current().ID(), Advertise: o.advertise, Join: o.join,
+		Dir: o.dir, Logger: log, Version: version.Current().ID(), Advertise: o.advertise, Join: o.join, Renumber: o.renumber.String(),
 		Credentials: o.credentials, CredentialsSearch: auth.SearchPath(""), CertificateLifetime: o.lifetime,
 		SessionTimeout: o.session, LeaseTime: o.lease, ReclaimTime: o.reclaim, DeadAfter: o.dead, RepairDelay: o.delay, RepairRate: uint64(*o.rate), RepairStreams: o.streams,
 		Heartbeat:       min(3*time.Second, o.dead/3),

@@ -11,8 +11,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 const (
@@ -37,11 +39,12 @@ type Conn struct {
 	route     atomic.Pointer[route] // never nil; replaced under mu
 
 	mu         sync.Mutex
-	members    []*member     // the given ones first
-	cluster    string        // empty until known
-	met        bool          // a member that is not of another cluster has answered
-	discovered bool          // discoveryTime has passed
-	updated    chan struct{} // closed by the next update; nil unless Contact waits
+	self       *pb.WatchMastersRequest // replaced, never modified
+	members    []*member               // the given ones first
+	cluster    string                  // empty until known
+	met        bool                    // a member that is not of another cluster has answered
+	discovered bool                    // discoveryTime has passed
+	updated    chan struct{}           // closed by the next update; nil unless Contact waits
 }
 
 // route is a period during which calls go to one member, or to none.
@@ -55,11 +58,12 @@ type route struct {
 // Dial returns a connection to the masters in a comma-separated list. It does not wait for them.
 // The options apply to the connection to each member, whose name is left to the dialer to resolve.
 func Dial(addresses string, opts ...grpc.DialOption) (*Conn, error) {
-	return DialCluster("", addresses, opts...)
+	return DialAs(&pb.WatchMastersRequest{}, addresses, opts...)
 }
 
-// DialCluster is Dial for a caller that knows its cluster's ID. An empty ID means any cluster.
-func DialCluster(cluster, addresses string, opts ...grpc.DialOption) (*Conn, error) {
+// DialAs is Dial for a caller that describes itself to every master. If the description names a
+// cluster, only that one's masters count.
+func DialAs(self *pb.WatchMastersRequest, addresses string, opts ...grpc.DialOption) (*Conn, error) {
 	given, err := ParseAddresses(addresses)
 	if addresses == "" { // gRPC accepts this with a custom dialer
 		given, err = []string{""}, nil
@@ -67,7 +71,7 @@ func DialCluster(cluster, addresses string, opts ...grpc.DialOption) (*Conn, err
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{given: strings.Join(given, ","), options: opts, cluster: cluster, contacted: make(chan struct{})}
+	c := &Conn{given: strings.Join(given, ","), options: opts, self: self, cluster: self.Cluster, contacted: make(chan struct{})}
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	c.route.Store(c.newRoute(nil, nil))
 	c.update(func() {
@@ -101,6 +105,22 @@ func (c *Conn) Close() error {
 
 // SetCluster names the cluster that the caller has joined. Until then, the first leader decides.
 func (c *Conn) SetCluster(id string) { c.update(func() { c.cluster = id }) }
+
+// Describe replaces the description of DialAs, and the cluster. The member that calls go to is told
+// only with its next stream, because ending this one would end the route.
+func (c *Conn) Describe(self *pb.WatchMastersRequest) {
+	c.update(func() {
+		if c.cluster = self.Cluster; protobuf.Equal(self, c.self) {
+			return
+		}
+		c.self = self
+		for _, m := range c.members {
+			if m != c.route.Load().member {
+				m.rewatch()
+			}
+		}
+	})
+}
 
 // Target returns the address that calls go to, or the given list while no leader is known.
 func (c *Conn) Target() string {

@@ -125,7 +125,7 @@ func (n *network) serve(name string, groups bool) *fakeMaster {
 }
 
 func (n *network) dial(cluster, addresses string) *Conn {
-	c, err := DialCluster(cluster, addresses, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	c, err := DialAs(&pb.WatchMastersRequest{Cluster: cluster}, addresses, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Dial, MinConnectTimeout: time.Second}),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
 			if f, ok := n.masters.Load(strings.TrimPrefix(address, "alias-")); ok {

@@ -24,6 +24,19 @@ func (c *Conn) Await(ctx context.Context) error {
 	return proto.FromStatus(err)
 }
 
+// Member returns the connection to the member with an address, whether or not it leads. It returns nil
+// unless that member is in contact.
+func (c *Conn) Member(address string) grpc.ClientConnInterface {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, m := range c.members {
+		if c.trusts(m) && m.view.Address == address {
+			return m.conn
+		}
+	}
+	return nil
+}
+
 // List describes the group as the leader sees it or, without one, as any member does.
 func (c *Conn) List(ctx context.Context) (*pb.ListMastersReply, error) {
 	ask := func(conn grpc.ClientConnInterface) (*pb.ListMastersReply, error) {

@@ -26,6 +26,7 @@ type member struct {
 	answer    string         // the error with which it last declined to open the stream, if any
 	dialError string         // why no connection could be made, if that was its last failure
 	tried     bool           // it has answered or failed
+	rewatch   func()         // ends its Watch stream, which is then opened again
 }
 
 // add connects to an address. It needs c.mu.
@@ -35,7 +36,7 @@ func (c *Conn) add(address string, given bool) error {
 		return err
 	}
 	ctx, drop := context.WithCancel(c.ctx)
-	m := &member{address: address, given: given, conn: conn, drop: drop}
+	m := &member{address: address, given: given, conn: conn, drop: drop, rewatch: func() {}}
 	c.members = append(c.members, m)
 	c.watchers.Go(func() { c.follow(ctx, m) })
 	return nil
@@ -56,7 +57,12 @@ func (c *Conn) follow(ctx context.Context, m *member) {
 	delays := backoff.Reconnect.Start()
 	// The first attempt reports a refused connection. Later ones leave the redialing to gRPC.
 	for wait := false; ; wait = true {
-		stream, err := pb.NewMastersClient(m.conn).Watch(ctx, &pb.WatchMastersRequest{}, grpc.WaitForReady(wait))
+		watch, cancel := context.WithCancel(ctx)
+		c.mu.Lock()
+		self := c.self
+		m.rewatch = cancel
+		c.mu.Unlock()
+		stream, err := pb.NewMastersClient(m.conn).Watch(watch, self, grpc.WaitForReady(wait))
 		for err == nil {
 			var view *pb.MasterView
 			if view, err = stream.Recv(); err == nil {
@@ -64,7 +70,7 @@ func (c *Conn) follow(ctx context.Context, m *member) {
 				delays.Reset()
 			}
 		}
-		if status.Code(err) == codes.Unimplemented {
+		if cancel(); status.Code(err) == codes.Unimplemented {
 			// A master that predates groups serves alone, until it is restarted with a newer program.
 			show(&pb.MasterView{Serving: true}, nil)
 			m.conn.WaitForStateChange(ctx, connectivity.Ready)

@@ -300,6 +300,9 @@ func (j *judge) masters() {
 	for _, m := range j.Masters {
 		if m.Reachable && m.Fault != "" {
 			j.add(Warning, "faulty_master", "Master "+m.Address+": "+m.Fault, "Check its disk and its log.")
+		} else if m.Reachable && m.SlowSyncMs != 0 {
+			j.add(Warning, "slow_master", fmt.Sprintf("Master %s is slow: its disk takes %v for a sync.", m.Address, time.Duration(m.SlowSyncMs)*time.Millisecond),
+				"Check the disk and what else uses it. Every change waits for the leader's disk and for those of a majority.")
 		}
 	}
 }

@@ -69,6 +69,7 @@ func TestVerdicts(t *testing.T) {
 		{func(s *status) { s.Backup = &pb.BackupStatus{Fault: "EIO"} }, Warning, "backup_failed", true},
 		{func(s *status) { s.Refused = []*pb.RefusedNode{{}} }, Warning, "refused_chunkservers", true},
 		{func(s *status) { s.Masters = []*pb.MasterStatus{{}, {Reachable: true, Fault: "x"}} }, Warning, "unreachable_masters faulty_master", true},
+		{func(s *status) { s.Masters = []*pb.MasterStatus{{Reachable: true, SlowSyncMs: 700}} }, Warning, "slow_master", true},
 		{func(s *status) {
 			for _, role := range []string{"leader", "follower", "learner"} {
 				s.Masters = append(s.Masters, &pb.MasterStatus{Role: role, Reachable: true})

@@ -35,11 +35,13 @@ func (g *Group) appendAll() {
 	}
 }
 
-// awaitWork also retries a full disk, so that an idle log notices free space.
+// awaitWork also retries a full or slow disk, so that an idle log notices when it has recovered.
 func (g *Group) awaitWork() error {
-	var retry <-chan time.Time
+	var retry, probe <-chan time.Time
 	if !g.full.since.IsZero() {
 		retry = time.After(roomAgain)
+	} else if wait, due := g.speed.nextProbe(); due {
+		probe = time.After(wait)
 	}
 	select {
 	case <-g.wake:
@@ -47,6 +49,8 @@ func (g *Group) awaitWork() error {
 	case <-retry:
 		_, err := g.tryRoom(g.full.bytes)
 		return err
+	case <-probe:
+		return g.probe()
 	}
 	return nil
 }
@@ -131,11 +135,7 @@ func (g *Group) writeRecords(records []consensus.Record) error {
 		}
 	}
 	g.admitted = 0
-	err := g.watchDisk(func() error {
-		defer g.noticeDeletion() // its stat can hang too
-		return g.log.append(g.log.buffer, last)
-	})
-	if err != nil {
+	if err := g.appendWhenRoom(last); err != nil {
 		return err
 	}
 	g.mu.Lock()

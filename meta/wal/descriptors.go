@@ -56,3 +56,5 @@ func (f waitingFile) WriteAt(p []byte, off int64) (n int, err error) {
 	err = f.fs.retry(func() error { n, err = f.File.WriteAt(p, off); return err })
 	return n, err
 }
+
+func (f waitingFile) KeepInPlace() { disk.KeepInPlace(f.File) }

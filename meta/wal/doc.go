@@ -22,12 +22,14 @@
 //   - At most one batch is not yet durable, and it is the last in the log. Each
 //     record carries the index that was durable when it was written: so recovery
 //     tells a torn tail, which it cuts off, from damage, which it refuses (G8).
-//   - After a failed write or sync of the log nothing more is written to it: the
-//     group fails for good, and a new start reads what is really there (L9).
+//   - After a failed sync of the log, or a write that failed for any reason but space, nothing
+//     more is written to it: the group fails for good, and a new start reads what is there (L9).
 //   - A full disk is met before a batch is written (room.go). The leader hands over if it can.
 //     Otherwise essential commands use a reserve of prepared space, and wait in order when it is
 //     used up; others are refused.
-//     The group resumes by itself when there is room.
+//     The group resumes by itself when there is room. Where overwriting needs space too (ZFS, or
+//     btrfs after a snapshot) there is no reserve, and the batch that finds the disk full waits.
+//   - A slow disk is measured and reported (speed.go). Only one that stops is a fault.
 //   - A lack of file descriptors delays the log and does not end it (descriptors.go).
 //   - The two newest checkpoints are kept, and the log from the older of them on;
 //     with one checkpoint or none, the whole log. So one checkpoint may be
@@ -38,7 +40,7 @@
 //   - Until Found is called, the directory has only formats that the first release reads.
 //   - A vote is durable before it is cast, and a membership before it takes effect (member.go).
 //     So is the commitment of a pinned command (Pinner).
-//   - A member that was removed, rolled back or has diverged never starts again.
+//   - A member that was removed, rolled back, replaced by a restore or has diverged never starts again.
 //
 // Nothing acknowledged is lost by a crash at any moment. What a disk loses of the
 // last batch after it said that it was synced cannot be told from a torn tail.

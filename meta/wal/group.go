@@ -22,6 +22,9 @@ type Group struct {
 	machine Machine
 	node    *consensus.Node
 	lock    io.Closer // of the folder
+	speed   diskSpeed
+
+	renumbering *consensus.Renumbering // a pointer, because Group must stay comparable
 
 	// The appender's.
 	log      *segmentLog
@@ -90,6 +93,10 @@ func Open(opts Options, m Machine) (*Group, error) {
 	if err := opts.setDefaults(); err != nil {
 		return nil, err
 	}
+	renumbering, err := consensus.ParseRenumbering(opts.Renumber)
+	if err != nil {
+		return nil, err
+	}
 	if err := makeFolder(opts.FS, opts.Dir, disk.PrivateDir); err != nil {
 		return nil, fmt.Errorf("open log: %w", err)
 	}
@@ -102,10 +109,15 @@ func Open(opts Options, m Machine) (*Group, error) {
 		return nil, errors.Join(err, lock.Close())
 	}
 	g := newGroup(r, lock)
-	if g.node, err = consensus.New(g.nodeConfig(r)); err != nil {
+	g.renumbering = &renumbering
+	if g.node, err = consensus.New(g.nodeConfig(r)); err == nil {
+		err = g.storeRenumbering()
+	}
+	if err != nil {
 		return nil, errors.Join(err, g.log.close(), lock.Close())
 	}
 	g.setRetention()
+	g.noteSync(r.syncTime)
 	g.nudge(r.replayed)
 	g.running.Go(g.appendAll)
 	g.running.Go(g.applyAll)
@@ -140,7 +152,7 @@ func (g *Group) nodeConfig(r *recovery) consensus.Config {
 	cfg := consensus.Config{
 		Self: consensus.Founder, Membership: founderAlone, Term: r.term, Tail: consensus.NewTail(r.last, r.term), Alone: true,
 		Applied: r.applied, Version: g.opts.Version, Now: boottime.Now, Logger: g.opts.Logger,
-		WriteDue: g.wake, ApplyDue: g.applyDue,
+		WriteDue: g.wake, ApplyDue: g.applyDue, Renumbering: *g.renumbering,
 	}
 	if m := r.member; m != nil {
 		cfg.Self, cfg.Membership, cfg.Term, cfg.Vote, cfg.Tail, cfg.Alone = m.Self, m.members, m.term, m.vote, r.recent, false
@@ -150,9 +162,6 @@ func (g *Group) nodeConfig(r *recovery) consensus.Config {
 
 // Node gives access to the group's members, and to the messages for and from them.
 func (g *Group) Node() *consensus.Node { return g.node }
-
-// hangAfter is how long a disk may take before its member should not lead.
-const hangAfter = time.Second
 
 // tickAll drives Raft's timers. A group that has always had one member needs none.
 func (g *Group) tickAll() {
@@ -180,10 +189,10 @@ func (g *Group) fault() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.status.Full != nil {
-		return "its disk is full"
+		return fullFault
 	}
 	for _, since := range []*time.Time{g.busySince.Load(), g.savingSince.Load()} {
-		if since != nil && time.Since(*since) > hangAfter {
+		if since != nil && time.Since(*since) > g.speed.hangAfter() {
 			return "its disk does not respond"
 		}
 	}

@@ -58,14 +58,15 @@ func (l *segmentLog) makeRoom(n int64) error {
 }
 
 // append writes a batch that fits into room and makes it durable. last is the index of its last
-// record. After an error nothing may be appended again (L9).
+// record. After a noRoom the same call may be repeated; after any other error nothing may be
+// appended again (L9).
 func (l *segmentLog) append(batch []byte, last uint64) error {
 	if l.syncTimes != nil {
 		defer func(began time.Time) { l.syncTimes.Observe(time.Since(began).Seconds()) }(time.Now())
 	}
 	n := int64(len(batch))
 	if _, err := l.file.WriteAt(batch, l.end); err != nil {
-		return err
+		return roomFor(err)
 	}
 	if err := l.file.Sync(); err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/consensus"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -43,6 +44,7 @@ const (
 	memberVersion = 1
 	memberFixed   = 76
 	memberCopy    = 4096
+	memberSyncs   = 2 // that a change takes
 	maxMemberFile = 1 << 16
 )
 
@@ -114,7 +116,8 @@ func decodeMember(b []byte) (*memberState, error) {
 }
 
 // rejoin is the remedy for whatever is wrong with the directory of one member among several.
-const rejoin = "start this master on an empty directory with --join, or use 'distrifs restore' if the other masters are lost too"
+const rejoin = "keep the directory, and start this master on a new one with --join if the cluster has a leader; " +
+	"if the masters that it needs are lost, use 'distrifs restore' on the newest directory or backup"
 
 // loadMember returns nil if there is no file.
 func loadMember(fsys disk.FS, dir string) (*memberState, error) {
@@ -137,7 +140,18 @@ func loadMember(fsys disk.FS, dir string) (*memberState, error) {
 }
 
 func (m *memberState) create(fsys disk.FS, dir string) error {
-	return disk.ReplaceFile(fsys, filepath.Join(dir, memberName), bytes.Repeat(m.encode(), 2), disk.PrivateFile)
+	return disk.ReplaceFile(inPlaceFS{fsys}, filepath.Join(dir, memberName), bytes.Repeat(m.encode(), 2), disk.PrivateFile)
+}
+
+// inPlaceFS makes files that can be overwritten on a full disk.
+type inPlaceFS struct{ disk.FS }
+
+func (fsys inPlaceFS) OpenFile(name string, flag int, perm fs.FileMode) (disk.File, error) {
+	f, err := fsys.FS.OpenFile(name, flag, perm)
+	if err == nil {
+		disk.KeepInPlace(f)
+	}
+	return f, err
 }
 
 // save overwrites the file. Both copies must be intact, unless m is what they hold already.
@@ -219,9 +233,13 @@ func (g *Group) updateMember(change func(*memberState)) error {
 	defer g.savingSince.Store(nil)
 	next := *g.member.Load()
 	change(&next)
+	next.members = g.renumbering.Apply(next.members)
 	for warned := false; ; warned = true {
+		began := time.Now()
 		err := next.save(g.opts.FS, g.opts.Dir)
 		if err == nil {
+			g.noteSync(time.Since(began) / memberSyncs)
+			syncx.Notify(g.wake) // a probe may be due now
 			g.member.Store(&next)
 			return nil
 		}
@@ -249,6 +267,16 @@ func (g *Group) Retire(cause error) {
 		g.opts.Logger.Error("cannot record that this master must not start again", "dir", g.opts.Dir, "error", err)
 	}
 	g.fail(&Retired{Dir: g.opts.Dir, Reason: reason, Removed: cause == error(consensus.ErrRemoved)})
+}
+
+// RetireReplaced is Retire for a master that a restore has replaced, which may never have had a
+// second member. After an error the group works on, and the caller must stop it.
+func (g *Group) RetireReplaced(cluster proto.ClusterID, reason string) error {
+	if err := g.Found(cluster); err != nil {
+		return err
+	}
+	g.Retire(consensus.Disqualified(reason))
+	return nil
 }
 
 // Retired is the failure of a member that must never take part again.

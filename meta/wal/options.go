@@ -27,6 +27,8 @@ type Options struct {
 	// RetainBytes is the memory for records that other members lack; default 64 MiB, or half the
 	// size of a checkpoint. A member that needs more gets a snapshot.
 	RetainBytes int64
+	// Renumber lists the members that have new addresses, as OLD=NEW pairs separated by commas.
+	Renumber string
 	// Clock makes the ticker that drives Raft's timers; default: the system's.
 	Clock Clock
 

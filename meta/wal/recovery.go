@@ -34,6 +34,7 @@ type recovery struct {
 	replayed int64 // bytes of records applied
 	tail     scan  // of the last segment
 	log      *segmentLog
+	syncTime time.Duration // the first measure of the disk's speed; 0: unknown
 }
 
 // badCheckpoint is one that does not match its checksums.
@@ -273,9 +274,11 @@ func (r *recovery) settle() error {
 	r.term = max(r.term, 1)
 	makePrivate(r.opts, r.found)
 	if r.member != nil {
+		began := time.Now()
 		if err := r.member.save(fsys, dir); err != nil { // also mends a torn copy
 			return err
 		}
+		r.syncTime = time.Since(began) / memberSyncs
 	}
 	for _, name := range r.found.leftovers {
 		if err := fsys.Remove(r.path(name)); err != nil {

@@ -31,6 +31,8 @@ func roomFor(err error) error {
 	return err
 }
 
+const fullFault = "its disk is full"
+
 // roomAgain is how long after the disk was found full it is tried again.
 const roomAgain = 500 * time.Millisecond
 
@@ -60,8 +62,7 @@ func (g *Group) admit(l *Leadership, batch []*proposal) (left []*proposal, count
 				return batch, len(batch), err
 			}
 		}
-		if g.node.HandOver(0) { // callers then retry at a leader that has room
-			g.opts.Logger.Warn("handing over the leadership", "why", "its disk is full")
+		if g.node.StepAside(fullFault) { // callers then retry at a leader that has room
 			break
 		}
 		var refused []*proposal
@@ -91,6 +92,32 @@ func (g *Group) awaitRoom(bytes int64) error {
 		}
 		if stopping {
 			return errors.Unwrap(g.Status().Full)
+		}
+	}
+}
+
+// appendWhenRoom writes and syncs the log's buffer. A filesystem that copies on write can lack the
+// space even to overwrite prepared zeros. Raft has these records, so they wait, and later proposals
+// are refused meanwhile.
+func (g *Group) appendWhenRoom(last uint64) error {
+	for waited := false; ; waited = true {
+		began := time.Now()
+		err := g.watchDisk(func() error {
+			defer g.noticeDeletion() // its stat can hang too
+			return g.log.append(g.log.buffer, last)
+		})
+		if !errors.As(err, new(noRoom)) {
+			if g.noteSync(time.Since(began)); waited {
+				g.noteRoom(err)
+			}
+			return err
+		}
+		g.noteRoom(err)
+		if l := g.lead.Load(); l != nil && !g.node.StepAside(fullFault) {
+			l.queue.refuse(l.queue.takeInessential(), g.Status().Full)
+		}
+		if !g.pause(roomAgain) {
+			return err
 		}
 	}
 }

@@ -90,6 +90,7 @@ func createSegment(fsys disk.FS, dir string, first uint64, prepared int64) (disk
 	if err != nil {
 		return nil, roomFor(err)
 	}
+	disk.KeepInPlace(f) // or the zeros would reserve nothing
 	_, err = f.WriteAt(encodeSegmentHeader(first), 0)
 	if err == nil {
 		err = writeZeros(f, segmentHeader, segmentHeader+prepared)

@@ -6882,6 +6882,7 @@ type MasterStatus struct {
 	Levels        *LevelRange            `protobuf:"bytes,8,opt,name=levels,proto3" json:"levels,omitempty"`
 	WebAddress    string                 `protobuf:"bytes,9,opt,name=web_address,json=webAddress,proto3" json:"web_address,omitempty"`           // host:port of its web page; empty: none
 	ClockAheadMs  int64                  `protobuf:"varint,10,opt,name=clock_ahead_ms,json=clockAheadMs,proto3" json:"clock_ahead_ms,omitempty"` // of the answering member, to within a second
+	SlowSyncMs    uint64                 `protobuf:"varint,21,opt,name=slow_sync_ms,json=slowSyncMs,proto3" json:"slow_sync_ms,omitempty"`       // what a sync of its disk takes, if that is slow; else 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6989,6 +6990,13 @@ func (x *MasterStatus) GetWebAddress() string {
 func (x *MasterStatus) GetClockAheadMs() int64 {
 	if x != nil {
 		return x.ClockAheadMs
+	}
+	return 0
+}
+
+func (x *MasterStatus) GetSlowSyncMs() uint64 {
+	if x != nil {
+		return x.SlowSyncMs
 	}
 	return 0
 }
@@ -9246,7 +9254,7 @@ const file_master_proto_rawDesc = "" +
 	"identities\x18\x02 \x01(\rR\n" +
 	"identities\x12\x1a\n" +
 	"\brotating\x18\x03 \x01(\bR\brotating\x12/\n" +
-	"\x13certificate_expires\x18\x04 \x01(\x03R\x12certificateExpires\"\xe5\x02\n" +
+	"\x13certificate_expires\x18\x04 \x01(\x03R\x12certificateExpires\"\x87\x03\n" +
 	"\fMasterStatus\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x10\n" +
@@ -9260,7 +9268,9 @@ const file_master_proto_rawDesc = "" +
 	"\vweb_address\x18\t \x01(\tR\n" +
 	"webAddress\x12$\n" +
 	"\x0eclock_ahead_ms\x18\n" +
-	" \x01(\x03R\fclockAheadMs\"\xb0\x01\n" +
+	" \x01(\x03R\fclockAheadMs\x12 \n" +
+	"\fslow_sync_ms\x18\x15 \x01(\x04R\n" +
+	"slowSyncMs\"\xb0\x01\n" +
 	"\fBackupStatus\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x12\x1f\n" +

@@ -23,8 +23,13 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Only a chunkserver describes itself.
 type WatchMastersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunkserver   bool                   `protobuf:"varint,1,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
+	Cluster       string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"` // empty until it has joined one
+	Node          uint32                 `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"`
+	Restored      uint64                 `protobuf:"varint,4,opt,name=restored,proto3" json:"restored,omitempty"` // the epoch of the last restore that it has taken part in; 0: none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -57,6 +62,34 @@ func (x *WatchMastersRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use WatchMastersRequest.ProtoReflect.Descriptor instead.
 func (*WatchMastersRequest) Descriptor() ([]byte, []int) {
 	return file_masters_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *WatchMastersRequest) GetChunkserver() bool {
+	if x != nil {
+		return x.Chunkserver
+	}
+	return false
+}
+
+func (x *WatchMastersRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *WatchMastersRequest) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *WatchMastersRequest) GetRestored() uint64 {
+	if x != nil {
+		return x.Restored
+	}
+	return 0
 }
 
 type MasterView struct {
@@ -771,7 +804,13 @@ type MemberReport struct {
 	Version         string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
 	Levels          *LevelRange            `protobuf:"bytes,7,opt,name=levels,proto3" json:"levels,omitempty"`
 	WebAddress      string                 `protobuf:"bytes,8,opt,name=web_address,json=webAddress,proto3" json:"web_address,omitempty"`
-	UnixMs          int64                  `protobuf:"varint,9,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // its clock
+	UnixMs          int64                  `protobuf:"varint,9,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                // its clock
+	SyncUs          uint64                 `protobuf:"varint,26,opt,name=sync_us,json=syncUs,proto3" json:"sync_us,omitempty"`               // what a sync of its disk typically takes; 0: unknown
+	Slow            bool                   `protobuf:"varint,21,opt,name=slow,proto3" json:"slow,omitempty"`                                 // that has been too long for some seconds
+	Unreachable     []uint64               `protobuf:"fixed64,22,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`           // the members that it does not hear from
+	Clients         uint32                 `protobuf:"varint,23,opt,name=clients,proto3" json:"clients,omitempty"`                           // that are in contact with it
+	Chunkservers    uint32                 `protobuf:"varint,24,opt,name=chunkservers,proto3" json:"chunkservers,omitempty"`                 // likewise
+	AsksToLead      bool                   `protobuf:"varint,25,opt,name=asks_to_lead,json=asksToLead,proto3" json:"asks_to_lead,omitempty"` // for an operator who cannot reach the leader; sent once
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -876,6 +915,48 @@ func (x *MemberReport) GetUnixMs() int64 {
 	return 0
 }
 
+func (x *MemberReport) GetSyncUs() uint64 {
+	if x != nil {
+		return x.SyncUs
+	}
+	return 0
+}
+
+func (x *MemberReport) GetSlow() bool {
+	if x != nil {
+		return x.Slow
+	}
+	return false
+}
+
+func (x *MemberReport) GetUnreachable() []uint64 {
+	if x != nil {
+		return x.Unreachable
+	}
+	return nil
+}
+
+func (x *MemberReport) GetClients() uint32 {
+	if x != nil {
+		return x.Clients
+	}
+	return 0
+}
+
+func (x *MemberReport) GetChunkservers() uint32 {
+	if x != nil {
+		return x.Chunkservers
+	}
+	return 0
+}
+
+func (x *MemberReport) GetAsksToLead() bool {
+	if x != nil {
+		return x.AsksToLead
+	}
+	return false
+}
+
 type PeerReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -916,8 +997,12 @@ var File_masters_proto protoreflect.FileDescriptor
 
 const file_masters_proto_rawDesc = "" +
 	"\n" +
-	"\rmasters.proto\x12\bdistrifs\x1a\fmaster.proto\"\x15\n" +
-	"\x13WatchMastersRequest\"\xa6\x01\n" +
+	"\rmasters.proto\x12\bdistrifs\x1a\fmaster.proto\"\x81\x01\n" +
+	"\x13WatchMastersRequest\x12 \n" +
+	"\vchunkserver\x18\x01 \x01(\bR\vchunkserver\x12\x18\n" +
+	"\acluster\x18\x02 \x01(\tR\acluster\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\rR\x04node\x12\x1a\n" +
+	"\brestored\x18\x04 \x01(\x04R\brestored\"\xa6\x01\n" +
 	"\n" +
 	"MasterView\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
@@ -965,7 +1050,7 @@ const file_masters_proto_rawDesc = "" +
 	"\x02to\x18\x04 \x01(\x06R\x02to\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05leads\x18\x06 \x01(\bR\x05leads\x12\x14\n" +
-	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\xdb\x02\n" +
+	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\x8a\x04\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12.\n" +
 	"\x06backup\x18\x14 \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x12)\n" +
@@ -979,7 +1064,14 @@ const file_masters_proto_rawDesc = "" +
 	"\x06levels\x18\a \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x1f\n" +
 	"\vweb_address\x18\b \x01(\tR\n" +
 	"webAddress\x12\x17\n" +
-	"\aunix_ms\x18\t \x01(\x03R\x06unixMs\"\v\n" +
+	"\aunix_ms\x18\t \x01(\x03R\x06unixMs\x12\x17\n" +
+	"\async_us\x18\x1a \x01(\x04R\x06syncUs\x12\x12\n" +
+	"\x04slow\x18\x15 \x01(\bR\x04slow\x12 \n" +
+	"\vunreachable\x18\x16 \x03(\x06R\vunreachable\x12\x18\n" +
+	"\aclients\x18\x17 \x01(\rR\aclients\x12\"\n" +
+	"\fchunkservers\x18\x18 \x01(\rR\fchunkservers\x12 \n" +
+	"\fasks_to_lead\x18\x19 \x01(\bR\n" +
+	"asksToLead\"\v\n" +
 	"\tPeerReply2\xdd\x02\n" +
 	"\aMasters\x12>\n" +
 	"\x05Watch\x12\x1d.distrifs.WatchMastersRequest\x1a\x14.distrifs.MasterView0\x01\x12@\n" +

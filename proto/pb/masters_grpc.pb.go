@@ -46,7 +46,8 @@ type MastersClient interface {
 	// answer to a repetition. Busy: the group would lose its quorum.
 	Remove(ctx context.Context, in *RemoveMasterRequest, opts ...grpc.CallOption) (*RemoveMasterReply, error)
 	// Transfer makes another voter the leader. It succeeds only when the named member answers it, so
-	// the leader that hands over answers Unavailable and the caller repeats the call.
+	// the leader that hands over answers Unavailable and the caller repeats the call. So does the named
+	// member while it follows, after asking the leader to hand over.
 	Transfer(ctx context.Context, in *TransferLeaderRequest, opts ...grpc.CallOption) (*TransferLeaderReply, error)
 }
 
@@ -135,7 +136,8 @@ type MastersServer interface {
 	// answer to a repetition. Busy: the group would lose its quorum.
 	Remove(context.Context, *RemoveMasterRequest) (*RemoveMasterReply, error)
 	// Transfer makes another voter the leader. It succeeds only when the named member answers it, so
-	// the leader that hands over answers Unavailable and the caller repeats the call.
+	// the leader that hands over answers Unavailable and the caller repeats the call. So does the named
+	// member while it follows, after asking the leader to hand over.
 	Transfer(context.Context, *TransferLeaderRequest) (*TransferLeaderReply, error)
 	mustEmbedUnimplementedMastersServer()
 }

@@ -1,7 +1,7 @@
 // Package chaos has all goes wrong that can, one fault after the other, with a cluster of
 // real processes on which programs work through real mounts: servers are killed and
-// stopped, disks are filled, chunk files are damaged, hosts are parted in one direction or in
-// both. None of the programs may see an error or a wrong byte, and nothing that was
+// stopped, disks are filled or slowed, chunk files are damaged, hosts are parted in one direction or
+// in both. None of the programs may see an error or a wrong byte, and nothing that was
 // acknowledged may be lost.
 //
 //	make chaos T=10m SEED=1

@@ -25,14 +25,16 @@ type kind struct {
 type need int
 
 const (
-	nothing      need = iota
-	hosts             // network namespaces
-	firewall          // those, and nftables
-	ownDisks          // file systems of their own
-	group             // several masters
-	groupOnHosts      // both
-	identities        // a secure cluster
-	policies          // storage policies, which every stage has
+	nothing         need = iota
+	hosts                // network namespaces
+	firewall             // those, and nftables
+	ownDisks             // file systems of their own
+	group                // several masters
+	groupOnHosts         // both
+	identities           // a secure cluster
+	policies             // storage policies, which every stage has
+	tracer               // strace, to delay syncs
+	groupWithTracer      // and several masters
 )
 
 // Holds stay below what the programs are promised to get over: a mount that does not hear of the
@@ -46,6 +48,9 @@ var kinds = []*kind{
 	{"kill all servers", 0, 5 * time.Second, nothing, killAllServers},
 	{"fill a disk", 3 * time.Second, 10 * time.Second, ownDisks, fillDisk},
 	{"nearly fill all disks", 2 * time.Second, 8 * time.Second, ownDisks, crowdDisks},
+	{"slow a chunkserver's disk", 3 * time.Second, 20 * time.Second, tracer, slowChunkserver},
+	{"slow the master's disk", 3 * time.Second, 15 * time.Second, tracer, slowLeader},
+	{"elect a leader on slow disks", 0, 8 * time.Second, groupWithTracer, slowElection},
 	{"flip bits", 0, 0, nothing, damageFiles("flip bits in", flip, true)},
 	{"cut files short", 0, 0, nothing, damageFiles("cut short", cutShort, true)},
 	{"remove files", 0, 0, nothing, damageFiles("remove", remove, false)},

@@ -106,6 +106,10 @@ func (s *stage) has(n need) bool {
 		return *masters > 1
 	case groupOnHosts:
 		return s.has(group) && s.has(hosts)
+	case tracer:
+		return cluster.CanSlowSyncs()
+	case groupWithTracer:
+		return s.has(group) && s.has(tracer)
 	case identities:
 		return s.c.Secure()
 	default:

@@ -40,7 +40,7 @@ var layers = map[string][][]string{
 	},
 	"meta": {
 		{"consensus"},
-		{"activity", "task", "wire", "store", "peer", "health", "chunklock", "command"},
+		{"activity", "task", "wire", "store", "peer", "health", "chunklock", "command", "watch"},
 		{"access"},
 		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "reach", "nodetest"},
 		{"coding"},

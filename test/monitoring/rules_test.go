@@ -26,7 +26,7 @@ var healthy = map[string]string{
 
 	"distrifs_master_leader": "1x120", "distrifs_master_raft_term": "1x100 2x20",
 	"distrifs_master_raft_voters": "3x120", "distrifs_master_raft_voters_available": "3x120",
-	"distrifs_master_raft_diverged_members": "0x120", "distrifs_master_log_full": "0x120",
+	"distrifs_master_raft_diverged_members": "0x120", "distrifs_master_log_full": "0x120", "distrifs_master_disk_slow": "0x120",
 	"distrifs_master_checkpoint_failing": "0x120", "distrifs_master_backup_failing": "0x120",
 
 	"distrifs_chunkserver_disk_healthy": "1x120", "distrifs_chunkserver_corrupt_replicas_total": "3x120",
@@ -65,6 +65,7 @@ var faults = map[string]struct {
 	"MastersDiverged":     {"distrifs_master_raft_diverged_members", "1x120", 1},
 	"FrequentElections":   {"distrifs_master_raft_term", "1+1x120", 1},
 	"MasterDiskFull":      {"distrifs_master_log_full", "1x120", 1},
+	"MasterDiskSlow":      {"distrifs_master_disk_slow", "1x120", 1},
 	"CheckpointFailing":   {"distrifs_master_checkpoint_failing", "1x120", 1},
 	"BackupFailing":       {"distrifs_master_backup_failing", "1x120", 1},
 	"DiskUnhealthy":       {"distrifs_chunkserver_disk_healthy", "0x120", 1},

@@ -21,6 +21,7 @@ type stream struct {
 	number   uint64
 	random   *rand.Rand
 	from, to *conn
+	sender   *process // whose disk holds up what is sent; nil: none does
 
 	mu      sync.Mutex // protects all below
 	changed sync.Cond
@@ -52,7 +53,7 @@ func newStream(n *network, l link, random *rand.Rand) *stream {
 // send puts a segment on its way. It needs s.mu.
 func (s *stream) send(g segment) {
 	later, _ := s.network.carries(s.link)
-	g.at = time.Now().Add(delay(s.random) + later)
+	g.at = time.Now().Add(delay(s.random) + later + s.sender.backlog())
 	if g.at.Before(s.last) {
 		g.at = s.last
 	}

@@ -26,6 +26,8 @@
 //     a conversion; -stride 1 tries them all.
 //   - The cluster makes changes while a minority of the masters is out (failover.go). A lock and an
 //     open, unlinked file survive everything but a blackout (holder.go).
+//   - Masters with slow disks elect a leader, and one that is slower than the others, or that only
+//     they reach, hands over (slowdisks.go).
 //   - A deposed leader answers nothing stale (partitions.go). No term has two leaders (observer.go).
 //   - After each round the group is whole and has one leader. The members' state hashes agree, and
 //     none is disqualified unless it was started from an older copy (group.go).
@@ -77,6 +79,6 @@
 // # Rules
 //
 // Nothing in a run knows the real clock. Nothing may wait with a sync.Mutex held by
-// somebody who waits for fake time to pass, for that would stop it: disks have no delays, and
-// locks of the product are not held over the network.
+// somebody who waits for fake time to pass, for that would stop it: a chunkserver's disk delays
+// only its answers, and locks of the product are not held over the network.
 package sim

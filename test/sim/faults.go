@@ -33,6 +33,7 @@ const (
 	rollbacks    fault = "rollback"  // a chunkserver restarts from an old copy of its directory
 	descriptors  fault = "emfile"    // servers run out of file descriptors
 	rebalances   fault = "rebalance" // the operator rebalances, or decommissions for a while
+	slowDisks    fault = "slowdisk"  // chunkservers' disks take long to sync
 
 	reserves fault = "reserve" // a client calls fallocate; at the end, all disks are full and it writes
 
@@ -53,6 +54,9 @@ const (
 	wipes     fault = "wipe"     // a member loses its disk and joins again
 	resizes   fault = "resize"   // the group grows or shrinks
 
+	slowLogs  fault = "slowlog"  // the disks of a minority or of all take long to sync
+	firewalls fault = "firewall" // only the other masters reach the leader
+
 	// Faults of a secure cluster.
 	rotations   fault = "rotate"   // the CA is replaced
 	revocations fault = "revoke"   // a client is revoked while it writes
@@ -72,8 +76,8 @@ func (f fault) takesAway() bool {
 
 var (
 	// masterFaults can happen to any number of masters, groupFaults only to several.
-	masterFaults = []fault{crashes, hosts, restarts, resizes}
-	groupFaults  = []fault{transfers, splits, freezes, votes, badDisks, lags, wipes}
+	masterFaults = []fault{crashes, hosts, restarts, resizes, slowLogs}
+	groupFaults  = []fault{transfers, splits, freezes, votes, badDisks, lags, wipes, firewalls}
 
 	securityFaults = []fault{rotations, revocations, strangers, exports}
 )
@@ -87,7 +91,7 @@ func (f fault) needsSecurity() bool { return f == conversions || slices.Contains
 var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, mtus, kills, powers, flips, sick, blackouts,
 	remounts, crowds, pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
-	reserves,
+	reserves, slowDisks,
 }, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
@@ -259,6 +263,8 @@ func (r *round) happen(f fault) {
 		r.episode(f, r.moveReplicas)
 	case reserves:
 		r.episode(f, r.reserveSpace)
+	case slowDisks:
+		r.episode(f, r.slowChunkserverDisks)
 	case policies:
 		r.episode(f, r.archive.work)
 	case racks:

@@ -161,6 +161,9 @@ func (n *network) connect(p *process, out, back link, random *rand.Rand) (net.Co
 	mine := &conn{in: here, out: there, local: p.host, remote: out.to}
 	theirs := &conn{in: there, out: here, local: out.to, remote: p.host}
 	there.from, there.to, here.from, here.to = mine, theirs, theirs, mine
+	if here.sender = l.process; !strings.HasPrefix(out.to, "master") {
+		there.sender = p
+	}
 	select {
 	case l.ready <- theirs:
 	default:

@@ -33,6 +33,7 @@ type limits struct {
 	noDescriptors atomic.Int32  // faults in force that make every open, dial and accept fail
 	ballast       atomic.Uint64 // percent of the disk that other data takes
 	usable        atomic.Uint64 // bytes of a crowded disk that other data leaves; 0: it is not crowded
+	speed         diskSpeed
 
 	mu    sync.Mutex
 	hooks []*diskHook // replaced, never modified
@@ -161,7 +162,7 @@ func (f *processFS) Rename(from, to string) error {
 
 func (f *processFS) SyncDir(dir string) error {
 	return f.process.open(dir, func() error {
-		return f.process.change(dir, func() error { return f.disk.SyncDir(dir) })
+		return f.process.sync(dir, func() error { return f.disk.SyncDir(dir) })
 	})
 }
 
@@ -220,7 +221,7 @@ func (f *processFile) Size() (n int64, err error) {
 	return n, err
 }
 
-func (f *processFile) Sync() error { return f.process.change(f.Name(), f.File.Sync) }
+func (f *processFile) Sync() error { return f.process.sync(f.Name(), f.File.Sync) }
 
 func (f *processFile) SetMark(on bool) {
 	if f.process.alive() == nil {
@@ -231,7 +232,7 @@ func (f *processFile) SetMark(on bool) {
 func (f *processFile) SyncAll() error { return f.process.run(f.File.SyncAll) }
 
 func (f *processFile) WriteSynced(p []byte, off int64) error {
-	return f.process.change(f.Name(), func() error { return f.File.WriteSynced(p, off) })
+	return f.process.sync(f.Name(), func() error { return f.File.WriteSynced(p, off) })
 }
 
 func (f *processFile) Truncate(size int64) error {

@@ -322,8 +322,18 @@ func (d *disaster) run() {
 		}
 	}
 
-	d.c.master.restoreDisk(replaced)
-	d.await("refused", func(s *pb.StatusReply) bool { return s.StaleDirectory != "" })
+	old := d.c.group.all[0]
+	old.mayRetire.Store(true)
+	old.restoreDisk(replaced)
+	if time.Sleep(time.Second); !old.retired.Swap(false) {
+		d.Error("the replaced master runs")
+	}
+	for _, m := range d.c.chunks {
+		m.kill()
+	}
+	if time.Sleep(2 * restartAfter); !old.retired.Load() {
+		d.Error("the replaced master starts again without its chunkservers")
+	}
 }
 
 // A mount that outlives its master has a lease, the locations of chunks and buffered writes.

@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // A silent connection to the master is replaced after 14 s, whatever its dead-after time.
@@ -23,12 +24,8 @@ var reconnect = backoff.Policy{Min: 50 * time.Millisecond, Max: 150 * time.Milli
 
 // connect leaves the master's name to the dialer, which resolves it for every new connection.
 func (a *agent) connect() (*leader.Conn, error) {
-	cluster := ""
-	if m := a.identity.Membership(); m != nil {
-		cluster = m.Cluster.String()
-	}
 	redial := grpcbackoff.Config{BaseDelay: reconnect.Min, MaxDelay: reconnect.Max, Multiplier: 1.6, Jitter: 0.2}
-	conn, err := leader.DialCluster(cluster, a.Master,
+	conn, err := leader.DialAs(a.describe(), a.Master,
 		a.Source.DialOption(),
 		grpc.WithContextDialer(a.Dial),
 		grpc.WithStaticStreamWindowSize(proto.StreamWindow),
@@ -39,4 +36,13 @@ func (a *agent) connect() (*leader.Conn, error) {
 		return nil, &proto.Error{Kind: proto.Invalid, Op: "connect to master", Subject: a.Master, Err: err}
 	}
 	return conn, nil
+}
+
+// describe returns what every master is told, also one that a restore has replaced.
+func (a *agent) describe() *pb.WatchMastersRequest {
+	self := &pb.WatchMastersRequest{Chunkserver: true}
+	if m := a.identity.Membership(); m != nil {
+		self.Cluster, self.Node, self.Restored = m.Cluster.String(), uint32(m.Node), a.store.RestoreMark().GetEpoch()
+	}
+	return self
 }

@@ -168,7 +168,7 @@ func (d *Dir) checkEmpty() error {
 		case lockName, SuperblockName + ".tmp", BootName, originName, probeName, ScrubName, PositionName, StartsName, markName, IndexName, IndexName + ".tmp", quarantineDir, "lost+found":
 		default:
 			if !isSubdirName(name) {
-				return d.Refuse(proto.E(proto.Invalid, "", "", fmt.Sprintf("it contains %q but no superblock; use an empty directory or restore the superblock", name)))
+				return d.Refuse(proto.E(proto.Invalid, "", "", fmt.Sprintf("it contains %q but no superblock; choose another directory, or restore the superblock", name)))
 			}
 			if inside, err := d.fs.ReadDir(filepath.Join(d.path, name)); disk.IsExhausted(err) {
 				return d.Refuse(err)

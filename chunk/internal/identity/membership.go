@@ -66,7 +66,7 @@ func (s *Identity) Join(cluster proto.ClusterID, node proto.NodeID, chunkSize ui
 	case cluster == proto.ClusterID{} || node == 0 || chunkSize > proto.MaxChunkSize || !chunkfile.ValidCapacity(int64(chunkSize)):
 		return proto.E(proto.Invalid, "join", "cluster "+cluster.String(), fmt.Sprintf("the master sent an invalid node ID %d or chunk size %d", node, chunkSize))
 	case m != nil && m.Cluster != cluster:
-		return proto.E(proto.WrongCluster, "register", "with the master of cluster "+cluster.String(), fmt.Sprintf("the data directories belong to cluster %v; use that cluster's master or empty directories", m.Cluster))
+		return proto.E(proto.WrongCluster, "register", "with the master of cluster "+cluster.String(), fmt.Sprintf("the data directories belong to cluster %v; check --master, or keep them and give this chunkserver new directories", m.Cluster))
 	case m != nil && (m.Node != node || m.Layout != chunkfile.Layout(chunkSize)):
 		return proto.E(proto.Invalid, "register", "with cluster "+cluster.String(), fmt.Sprintf("the master sent node ID %d and chunk size %d, but the data directories have %d and %d", node, chunkSize, m.Node, m.Layout))
 	case m != nil && epoch < m.Epoch:

@@ -15,6 +15,8 @@
 //   - Leadership.Confirm succeeds only if no later Leadership had begun when it was called. This
 //     needs clocks whose rates differ by less than a fifth. It does not rely on election timers.
 //   - The membership changes by one member at a time, and member ids are never reused.
+//   - An election gets the time that the voters' disks need, and more after each failure.
+//   - A leader hands over only to a member that a majority of working voters can elect.
 //   - Memory is bounded: a member that needs more log than is retained gets a snapshot.
 //
 // # Locks and blocking

@@ -4,12 +4,10 @@ import (
 	"context"
 	"encoding/binary"
 	"math"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/raftpb"
 )
 
 const (
@@ -19,8 +17,6 @@ const (
 	leaseTime     = 250 * time.Millisecond
 	successorWait = 300 * time.Millisecond
 
-	// faultyPace slows the election timer of a member with a fault, so that a healthy one wins.
-	faultyPace = 4
 	// released marks a handover by a leader that has given up its lease and waited out earlier ones.
 	released = "released"
 
@@ -79,6 +75,8 @@ type tenure struct {
 	notBefore  time.Time // when all earlier leases have run out
 	leadership *Leadership
 	giveUp     uint64 // the tick at which a handover has failed; 0: none has begun
+	successor  uint64 // of that handover
+	outdone    uint64 // the tick since which another member would be a better leader; 0: none would
 }
 
 // Leadership returns the current Leadership, or nil.
@@ -97,6 +95,9 @@ func (n *Node) setLeader(id uint64) {
 	n.leader = id
 	n.endTenure()
 	term := n.raft.BasicStatus().GetTerm()
+	if id != raft.None {
+		n.election = election{term: term}
+	}
 	if id == n.cfg.Self {
 		n.tenure = &tenure{term: term, first: n.last, notBefore: n.cfg.Now()}
 		if n.releasedTerm == 0 || term != n.releasedTerm+1 {
@@ -169,82 +170,10 @@ func (n *Node) tickTenure() {
 	switch t := n.tenure; {
 	case t == nil:
 	case t.giveUp != 0:
-		if n.ticks >= t.giveUp {
-			n.abandonHandover()
-		}
-	case n.own.Fault != "" && n.handOver(raft.None):
-		n.cfg.Logger.Warn("handing over the leadership", "why", n.own.Fault)
+		n.continueHandover()
+	case n.own.Fault != "" && n.stepAside(n.own.Fault):
+	case n.ticks%reviewTicks == 0 && n.yieldToBetter():
 	case n.ticks%roundTicks == 0 && n.applied >= t.first && !n.soleVoter():
 		n.beginRound()
-	}
-}
-
-// HandOver ends the Leadership and asks a voter to take over: the given one, or for 0 the best. It
-// returns false, and does nothing, if this member does not lead or no such voter is fit.
-func (n *Node) HandOver(to uint64) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	defer n.advance(true)
-	return n.tenure != nil && n.tenure.giveUp == 0 && n.handOver(to)
-}
-
-func (n *Node) handOver(to uint64) bool {
-	var best *MemberState
-	for _, m := range n.view().Members {
-		fit := m.ID != n.cfg.Self && !m.Learner && m.Reachable && m.Silence < electionTicks*TickEvery &&
-			m.Report.GetFault() == "" && m.Report.GetMembershipIndex() >= n.members.Index
-		// A leader whose disk is merely as slow as the others' stays.
-		fit = fit && (m.Match == n.last || n.own.Fault == "" && m.Lag <= CaughtUp)
-		if fit && (to == raft.None || to == m.ID) && (best == nil || m.Match > best.Match) {
-			best = &m
-		}
-	}
-	if best == nil {
-		return false
-	}
-	n.tenure.giveUp = n.ticks + electionTicks
-	n.endLeadership()
-	n.raft.TransferLeader(best.ID)
-	return true
-}
-
-// abandonHandover moves to a new term. The successor may yet act on the promise that this term has
-// no lease, so the Leadership cannot resume. Raft steps down for any message of a later term.
-func (n *Node) abandonHandover() {
-	self := new(n.cfg.Self)
-	_ = n.raft.Step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: self, To: self, Term: new(n.tenure.term + 1)})
-	n.advance(false)
-	if n.own.Fault == "" {
-		_ = n.raft.Step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: self, To: self})
-	}
-}
-
-// Disconnected reports that a member has closed its connection. If it is the leader, its process
-// has probably ended, and the election does not wait for the timeout. Should the leader be alive,
-// the other voters refuse the pre-vote.
-func (n *Node) Disconnected(id uint64) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if p := n.peers[id]; p != nil {
-		p.closed = true
-	}
-	if n.stopped || n.leader != id {
-		return
-	}
-	n.orphaned.term, n.orphaned.tick = n.raft.BasicStatus().GetTerm(), n.ticks
-	n.orphaned.leader = id
-	_ = n.raft.ForgetLeader() // fails only for lease-based reads
-	n.advance(false)
-}
-
-// tickOrphan lets the voters campaign in turn after Disconnected, so that they do not split the vote.
-func (n *Node) tickOrphan() {
-	elapsed := n.ticks - n.orphaned.tick
-	if n.leader != raft.None || n.orphaned.leader == raft.None || elapsed > electionTicks || n.raft.BasicStatus().GetTerm() != n.orphaned.term {
-		return
-	}
-	voters := n.members.Without(n.orphaned.leader).Voters()
-	if rank := slices.Index(voters, n.cfg.Self); rank >= 0 && int(elapsed)%(2*len(voters)) == 2*rank+1 {
-		_ = n.raft.Campaign() // a local message is never refused
 	}
 }

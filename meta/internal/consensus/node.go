@@ -36,6 +36,8 @@ type Config struct {
 	// Alone means that the group has never had a second member. Its whole log is then applied, and
 	// it logs nothing but the proposals that it is given.
 	Alone bool
+	// Renumbering applies to Membership and to all later ones, which may have been logged before it.
+	Renumbering Renumbering
 
 	Version            string
 	Now                func() time.Time // must count suspended time
@@ -57,6 +59,7 @@ type Node struct {
 
 	members    Membership
 	term, vote uint64 // as last given out to be stored
+	voting     bool   // they are being stored
 	last       uint64 // index of the newest record, durable or not
 	applied    uint64
 	retention  int64
@@ -68,6 +71,11 @@ type Node struct {
 	tenure       *tenure                             // nil unless Raft has made this member the leader
 	releasedTerm uint64                              // a term whose leader has told this member that it gave up its lease
 	orphaned     struct{ leader, term, tick uint64 } // of the last call of Disconnected
+	election     election
+	slowHandover holdDown
+
+	sync     time.Duration // see SetSync
+	audience Audience      // see SetAudience
 
 	own   *pb.MemberReport // replaced, never modified
 	peers map[uint64]*peer
@@ -79,7 +87,8 @@ func New(cfg Config) (*Node, error) {
 	n := &Node{
 		cfg: cfg, started: cfg.Now(), tail: cfg.Tail, changed: make(chan struct{}),
 		term: cfg.Term, vote: cfg.Vote, last: cfg.Tail.last(), applied: cfg.Applied, retention: DefaultRetention,
-		own: &pb.MemberReport{Version: cfg.Version, Levels: proto.SupportedLevels().Wire()}, peers: map[uint64]*peer{},
+		election: election{term: cfg.Term},
+		own:      &pb.MemberReport{Version: cfg.Version, Levels: proto.SupportedLevels().Wire()}, peers: map[uint64]*peer{},
 	}
 	term := cfg.Term
 	if cfg.Alone {
@@ -168,9 +177,8 @@ func (n *Node) Tick(fault string) {
 		n.raft.Tick()
 		n.advance(false)
 		n.tickTenure()
-	} else if fault == "" || n.ticks%faultyPace == 0 {
-		n.raft.Tick()
-		n.tickOrphan()
+	} else {
+		n.tickElection()
 	}
 	n.advance(false)
 	n.finishRemoval()
@@ -288,7 +296,7 @@ func (n *Node) TakeWrite() *Write {
 		}
 		w.Records, w.messages = appendRecords(w.Records, m.Entries), append(w.messages, m)
 	}
-	w.Term, w.Vote = n.term, n.vote
+	w.Term, w.Vote, n.voting = n.term, n.vote, w.NewVote
 	clear(n.writes[:len(w.messages)])
 	n.writes = n.writes[len(w.messages):]
 	return w
@@ -301,6 +309,7 @@ func (n *Node) Written(w *Write) {
 	if n.stopped {
 		return
 	}
+	n.voting = false
 	if s := w.Snapshot; s != nil {
 		*n.tail, n.applied = *NewTail(s.Index, s.Term), s.Index
 	}

@@ -35,6 +35,10 @@ type member struct {
 	log            []Record
 	paused, hung   bool
 	failure        error
+
+	syncTime time.Duration
+	writing  *Write
+	written  time.Time // when writing is durable
 }
 
 type flight struct {
@@ -64,6 +68,7 @@ func (g *group) start(m *member) {
 		tail.Append(r)
 	}
 	var err error
+	m.writing = nil
 	if m.Node, err = New(Config{
 		Self: m.id, Membership: all, Term: m.term, Vote: m.vote, Tail: tail,
 		Now: func() time.Time { return g.now }, Logger: slog.New(slog.DiscardHandler),
@@ -110,10 +115,23 @@ func (g *group) exchange() {
 
 func (g *group) work(m *member) {
 	for !m.hung {
-		w := m.TakeWrite()
-		if w == nil {
+		if m.writing == nil {
+			if m.writing = m.TakeWrite(); m.writing == nil {
+				break
+			}
+			m.written = g.now
+			if m.writing.NewVote {
+				m.written = m.written.Add(2 * m.syncTime)
+			}
+			if len(m.writing.Records) > 0 {
+				m.written = m.written.Add(m.syncTime)
+			}
+		}
+		if g.now.Before(m.written) {
 			break
 		}
+		w := m.writing
+		m.writing = nil
 		if w.NewVote {
 			m.term, m.vote = w.Term, w.Vote
 		}

@@ -42,6 +42,10 @@ type peer struct {
 	spoke    bool      // it has sent a Raft message, which a learner does only in answer to one
 }
 
+func (p *peer) reachable(now time.Time) bool {
+	return !p.heard.IsZero() && !p.closed && now.Sub(p.heard) < unreachableAfter
+}
+
 // Link holds what is to be sent to one member. Whatever is lost on the way is sent again.
 type Link struct {
 	ID      uint64
@@ -122,6 +126,7 @@ func (n *Node) dropPeer(id uint64) {
 }
 
 func (n *Node) setMembers(m Membership) {
+	m = n.cfg.Renumbering.Apply(m)
 	n.members = m
 	for id, p := range n.peers {
 		if member, ok := m.Find(id); !ok || member.Address != p.link.Address {
@@ -158,6 +163,12 @@ func (n *Node) report(update func(*pb.MemberReport)) {
 	n.own = protobuf.CloneOf(n.own)
 	n.own.Applied, n.own.MembershipIndex = n.applied, n.members.Index
 	n.own.UnixMs = time.Now().UnixMilli()
+	n.own.SyncUs, n.own.Unreachable = uint64(n.sync.Microseconds()), nil
+	for _, id := range n.members.Voters() {
+		if p := n.peers[id]; p != nil && !p.reachable(n.cfg.Now()) {
+			n.own.Unreachable = append(n.own.Unreachable, id)
+		}
+	}
 	update(n.own)
 	for _, p := range n.peers {
 		p.link.put(n.own)
@@ -261,6 +272,9 @@ func (n *Node) receiveReport(from uint64, report *pb.MemberReport) error {
 	case p != nil:
 		p.heard, p.closed, p.report = n.cfg.Now(), false, report
 		p.reported = p.heard
+		if report.AsksToLead && n.handOverTo(from) {
+			n.cfg.Logger.Info("handing over the leadership", "why", "an operator asked for it", "to", p.link.Address)
+		}
 	}
 	n.trim()
 	return n.compareHashes()

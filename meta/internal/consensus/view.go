@@ -57,7 +57,7 @@ func (n *Node) view() View {
 			m.Silence, m.Reachable, m.Report, m.Match = 0, true, n.own, n.tail.last()
 		} else if p != nil && !p.heard.IsZero() {
 			m.Silence, m.Report, m.Differs = now.Sub(p.heard), p.report, differs(n.own, p.report)
-			m.Reachable, m.Match = !p.closed && m.Silence < unreachableAfter, max(matches[member.ID], p.report.GetApplied())
+			m.Reachable, m.Match = p.reachable(now), max(matches[member.ID], p.report.GetApplied())
 			m.ReportAge = now.Sub(p.reported)
 			if member.Learner && n.tenure != nil && !p.spoke { // its reports arrive even if its address is wrong
 				m.Reachable = false

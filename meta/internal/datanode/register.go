@@ -193,7 +193,7 @@ func (s *Service) checkIdentity(ctx context.Context, p process, known state.Node
 	case s.clones.Contains(p) || s.responds(ctx, known.ID):
 		s.clones.Add(p, struct{}{})
 		return p.refusal(proto.InUse, "its data directories are a copy of those of chunkserver %d on %s: "+
-			"start it with empty directories or, to replace that server, stop both and start only this one", known.ID, known.Address)
+			"keep them and start it with new directories or, to replace that server, stop both and start only this one", known.ID, known.Address)
 	case known.Address != p.address && !s.hasLeft(ctx, known):
 		return p.refusal(proto.Unavailable, "chunkserver %d may still be running on %s: "+
 			"the new address is accepted once that one has been silent for %v", known.ID, known.Address, s.cfg.DeadAfter)

@@ -8,7 +8,9 @@
 //   - waiting: requests wait until every chunkserver has stated what it knows, or briefly if some
 //     are down.
 //   - provisional: the master serves, but chunkservers do not store its epoch and nothing is
-//     deleted, so they can still return to another directory.
+//     deleted, so they can still return to another directory. It does not serve while one
+//     of them says that it works for a master that was restored later, or while some run and
+//     none comes (deserted.go).
 //   - confirmed: a majority knew nothing newer, or file data now depends on this log.
 //   - stale: a peer knew something newer. The master serves only Status until it is stopped.
 //

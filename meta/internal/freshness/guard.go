@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,6 +24,10 @@ type Config struct {
 	Logger *slog.Logger
 	// Wait bounds the wait for absent chunkservers. One that arrives later is still checked.
 	Wait time.Duration
+	// Disputed reports whether a chunkserver works for a master that was restored later. It may be nil.
+	Disputed func() bool
+	// Dial connects to a chunkserver, to learn whether it runs. It may be nil.
+	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
 // Guard holds one term's verdict on whether the master's directory is the newest one.
@@ -38,6 +43,8 @@ type Guard struct {
 	ready     chan struct{} // closed when waiting ends
 	confirmed atomic.Bool
 	stale     atomic.Pointer[string] // the reason
+	visited   atomic.Bool            // a chunkserver has asked to register
+	running   atomic.Pointer[string] // the address of one that runs; see deserted.go
 
 	mu     sync.Mutex            // protects voters and the closing of ready
 	voters map[proto.NodeID]bool // chunkservers in service at the start; true: agreed
@@ -52,15 +59,19 @@ func Begin(st *store.Store, tasks *task.Group, cfg Config) (*Guard, error) {
 	if err := g.beginEpoch(); err != nil {
 		return nil, err
 	}
+	var addresses []string
 	st.Read(func(st *state.State) {
 		for _, n := range st.Nodes() {
 			if !n.Decommissioned {
-				g.voters[n.ID] = false
+				g.voters[n.ID], addresses = false, append(addresses, n.Address)
 			}
 		}
 	})
 	g.decide(false)
 	tasks.Go(g.announcer.run)
+	if cfg.Dial != nil {
+		tasks.Go(func(ctx context.Context) { g.watchDeserters(ctx, addresses) })
+	}
 	tasks.Go(func(ctx context.Context) {
 		select {
 		case <-g.ready:
@@ -152,6 +163,10 @@ func (g *Guard) Await(ctx context.Context) error {
 	}
 	if reason := g.StaleReason(); reason != "" {
 		return proto.E(proto.Unavailable, "", "", reason)
+	}
+	if !g.confirmed.Load() && g.cfg.Disputed != nil && g.cfg.Disputed() {
+		return proto.E(proto.Unavailable, "", "", "the cluster has been restored, and some chunkservers work for another master: "+
+			"use that one; this one serves only once most chunkservers have registered here")
 	}
 	return nil
 }

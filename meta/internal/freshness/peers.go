@@ -57,6 +57,7 @@ func (g *Guard) CheckRestricted(hello *pb.Hello) error {
 
 // CheckChunkserver weighs what a registering chunkserver knows and waits for the verdict.
 func (g *Guard) CheckChunkserver(ctx context.Context, req *pb.RegisterDataNodeRequest) error {
+	g.visited.Store(true)
 	if req.Cluster != g.store.Config().Cluster.String() {
 		return g.Await(ctx) // new or foreign: it knows nothing of this log
 	}

@@ -216,7 +216,7 @@ func (s *Service) Transfer(ctx context.Context, address string) error {
 			s.cfg.Log.Info("handing over the leadership", "why", "an operator asked for it", "to", address)
 			return errHandedOver
 		}
-		return proto.E(proto.Unavailable, "", "", "it has not caught up yet")
+		return proto.E(proto.Unavailable, "", "", "it has not caught up yet, or does not reach a majority")
 	})
 }
 

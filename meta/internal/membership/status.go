@@ -44,6 +44,9 @@ func Status(view consensus.View, own string) (masters []*pb.MasterStatus) {
 		if stated := m.Report.GetUnixMs(); stated != 0 && m.Reachable && m.ID != view.Self {
 			status.ClockAheadMs = stated + m.ReportAge.Milliseconds() - time.Now().UnixMilli()
 		}
+		if m.Report.GetSlow() {
+			status.SlowSyncMs = uint64(m.Sync().Milliseconds())
+		}
 		if m.Learner {
 			status.Role = "learner"
 		} else if m.ID == view.Leader {

@@ -233,7 +233,7 @@ func (r *Reconciler) Reconcile(req *pb.RegisterDataNodeRequest, current bool) (*
 	case proto.OK:
 	case proto.Exists, proto.Invalid:
 		return refuse(proto.WrongCluster, "it joined after the backup that the master was restored from, and its number %d "+
-			"belongs to another chunkserver: keep its directories for salvage and start it with empty ones", req.Node)
+			"belongs to another chunkserver: keep its directories for salvage and start it with new ones", req.Node)
 	default:
 		return refuse(proto.Unavailable, "its number cannot be logged: %v", err)
 	}

@@ -24,7 +24,7 @@ func MastersCommand(master *string) *cobra.Command {
 		Use:   "masters list | remove ADDR | transfer ADDR",
 		Short: "List the masters, remove one, or move the leadership",
 		Args:  cli.Args(0, 2),
-		Long: `Show or change the group of masters. ADDR is an address as 'list' prints it.
+		Long: `Show or change the group of masters. ADDR is an address from 'list', or a name for it.
 
   list      show each master's role and how many log records it lacks; without a leader,
             show what a member knows and why there is none
@@ -62,9 +62,9 @@ distrifs masters remove 10.0.0.1:9420`,
 		case "list":
 			err = listMasters(ctx, os.Stdout, conn.Conn, *asJSON)
 		case "remove":
-			err = removeMaster(ctx, os.Stdout, conn.Conn, args[1])
+			err = removeMaster(ctx, os.Stdout, conn.Conn, memberAddress(ctx, conn.Conn, args[1]))
 		default:
-			err = transferLeadership(ctx, os.Stdout, conn.Conn, args[1])
+			err = transferLeadership(ctx, os.Stdout, conn.Conn, memberAddress(ctx, conn.Conn, args[1]))
 		}
 		switch {
 		case err == nil:
@@ -118,17 +118,6 @@ func removeMaster(ctx context.Context, w io.Writer, conn *leader.Conn, address s
 	})
 	if err == nil {
 		_, err = fmt.Fprintf(w, "master %s is removed; its directory cannot be used again\n", output.Printable(address))
-	}
-	return err
-}
-
-func transferLeadership(ctx context.Context, w io.Writer, conn *leader.Conn, address string) error {
-	err := control.Mutate(ctx, conn, func(ctx context.Context) error {
-		_, err := pb.NewMastersClient(conn).Transfer(ctx, &pb.TransferLeaderRequest{Address: address})
-		return err
-	})
-	if err == nil {
-		_, err = fmt.Fprintf(w, "master %s is the leader\n", output.Printable(address))
 	}
 	return err
 }

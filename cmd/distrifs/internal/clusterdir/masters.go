@@ -127,7 +127,7 @@ func (f *File) checkMetadata(dir string) error {
 	for n := range f.Settings.Chunkservers {
 		if Exists(filepath.Join(ChunkserverDir(dir, n), "superblock")) {
 			lost := MasterDir(dir, f.Masters[0].Index)
-			return fmt.Errorf("%s is missing or empty, and no other master has the cluster's metadata; run 'distrifs restore BACKUP --dir %s', or delete the cluster with 'distrifs down --dir %s --purge'", lost, lost, dir)
+			return fmt.Errorf("%s is missing or empty, and no other master has the cluster's metadata; put it back, run 'distrifs restore BACKUP --dir %s', or start a new cluster in another --dir", lost, lost)
 		}
 	}
 	return nil

@@ -30,6 +30,9 @@ func Masters(w io.Writer, masters []*pb.MasterStatus) error {
 		if m.Fault != "" {
 			fmt.Fprintf(w, "master %s: %s\n", output.Printable(m.Address), output.Printable(m.Fault))
 		}
+		if m.Reachable && m.SlowSyncMs != 0 {
+			fmt.Fprintf(w, "master %s: its disk is slow, at %d ms for a sync\n", output.Printable(m.Address), m.SlowSyncMs)
+		}
 		if m.Role == "learner" && !m.Reachable {
 			fmt.Fprintf(w, "master %s: it cannot catch up; check that it runs and that the others reach this address (--listen, --advertise)\n",
 				output.Printable(m.Address))

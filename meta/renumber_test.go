@@ -1,0 +1,51 @@
+package meta
+
+import (
+	"testing"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/proto"
+)
+
+func TestAllMastersMove(t *testing.T) {
+	withMasters(t, 3, func(g *masters) {
+		// The third misses a change of the group, and so finds the old addresses in the log later.
+		third := g.stop("m3:1")
+		g.start(Config{Advertise: "m4:1", Join: "m1:1"})
+		time.Sleep(2 * time.Second)
+		disks := map[string]disk.FS{"n3:2": third, "n4:2": g.stop("m4:1"), "n2:2": g.stop("m2:1"), "n1:2": g.stop("m1:1")}
+
+		wantRefusal(t, g.open(Config{Advertise: "n3:2", FS: third}), proto.Invalid, "keep the directory and restart every master with --renumber m3:1=n3:2")
+		for renumber, says := range map[string]string{
+			"m3:1":                "expected OLD=NEW",
+			"m3:1=n3:2,m2:1=m3:1": "repeats an address",
+			"m3:1=n3:2,m2:1=n3:2": "repeats an address",
+			"m3:1=n3:2,m2:1=n2":   "HOST:PORT",
+			"m3:1=n3:2,m2:1=:2":   "cannot reach",
+			"m3:1=n3:9":           "knows it as",
+		} {
+			wantRefusal(t, g.open(Config{Advertise: "n3:2", FS: third, Renumber: renumber}), proto.Invalid, says)
+		}
+
+		const all = "m1:1=n1:2,m2:1=n2:2,m3:1=n3:2,m4:1=n4:2"
+		for _, renumber := range []string{all, "", all} {
+			for address, fsys := range disks {
+				g.start(Config{Advertise: address, FS: fsys, Renumber: renumber})
+			}
+			g.serving(5 * time.Second)
+			time.Sleep(2 * time.Second)
+			for asked, m := range g.running {
+				list, _ := m.List(g.t.Context(), nil)
+				for _, member := range list.Masters {
+					if len(list.Masters) != 4 || disks[member.Address] == nil || !member.Reachable || member.Lag > 0 {
+						t.Fatalf("%s lists %v", asked, list.Masters)
+					}
+				}
+			}
+			for address := range disks {
+				g.stop(address)
+			}
+		}
+	})
+}
