@@ -19,10 +19,10 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/pipeline"
-	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
