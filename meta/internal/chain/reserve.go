@@ -35,7 +35,7 @@ func (m *Manager) Reserve(ctx context.Context, id proto.ChunkID, blocks, added b
 		switch c, live := m.cfg.Store.Chunk(id); {
 		case !live || c.Shared():
 			return proto.NotFound
-		case !c.Committed && m.holdsOnlyDeadWrites(id):
+		case !c.Committed && m.holdsOnlyDeadWrites(c):
 			return m.discard(c, "may hold data of an expired session")
 		default:
 			return m.reserve(ctx, c, blocks, added)

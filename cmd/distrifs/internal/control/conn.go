@@ -140,7 +140,7 @@ func DialGiven(ctx context.Context, cluster, list string) (*Conn, error) {
 		c.addresses = addresses
 	}
 	c.source.RenewIfDue(ctx, addresses, nil)
-	c.Conn, err = leader.DialCluster(cluster, strings.Join(addresses, ","), c.source.DialOption(), grpc.WithNoProxy(),
+	c.Conn, err = leader.DialAs(&pb.WatchMastersRequest{Cluster: cluster}, strings.Join(addresses, ","), c.source.DialOption(), grpc.WithNoProxy(),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Dial, MinConnectTimeout: 3 * time.Second}))
 	if err != nil {
 		return nil, err
