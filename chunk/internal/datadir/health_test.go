@@ -65,7 +65,7 @@ func TestDiskFails(t *testing.T) {
 			if slow, failing := inCondition(s); len(slow) > 0 || !slices.Equal(failing, inB) {
 				t.Errorf("slow %v, failing %v", slow, failing)
 			}
-			if a, b := s.Volumes()[0].Status(), s.Volumes()[1].Status(); a.Fault != "" || a.Sick || !strings.Contains(b.Fault, "/b: input/output error: ") || strings.Contains(b.Fault, "/b /b") || !b.Sick || b.FreeBytes != 0 {
+			if a, b := s.Volumes()[0].Status(), s.Volumes()[1].Status(); a.Fault != "" || a.Sick || !strings.Contains(b.Fault, "/b: ") || strings.Count(b.Fault, "input/output error") != 1 || strings.Contains(b.Fault, "/b /b") || !b.Sick || b.FreeBytes != 0 {
 				t.Errorf("status %v, %v", a, b)
 			}
 			if got, err := Read(t, s, Chunk(int(inB[1])), 1, 0, 100); err != nil || string(got) != "content" {
