@@ -16,7 +16,7 @@ import (
 
 // DescriptionXattr is an extended attribute of a mount's root by which the process
 // that serves the mount says how it was started: Options.Description.
-const DescriptionXattr = "system.distrifs.mount"
+const DescriptionXattr = mounts.DescriptionXattr
 
 const maxDescription = 1 << 16 // bytes: no extended attribute is longer
 

@@ -7,6 +7,9 @@ import (
 	"strings"
 )
 
+// DescriptionXattr, on the root of a DistriFS mount, holds its source and options.
+const DescriptionXattr = "system.distrifs.mount"
+
 // Mount is one line of the table.
 type Mount struct {
 	Device string   // "0:57"

@@ -29,7 +29,8 @@ var layers = map[string][][]string{
 	},
 	"cmd/distrifs": {
 		{"output", "login", "proc", "logfile", "mountpoint"},
-		{"control", "remote", "render", "clusterdir"},
+		{"control", "render", "clusterdir"},
+		{"remote"},
 		{"endpoint", "localauth"},
 		{"supervisor"},
 		{"local", "files", "transfer", "inspect", "admin", "security", "backup", "policy", "fsck", "bench"},

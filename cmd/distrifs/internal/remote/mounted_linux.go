@@ -3,13 +3,19 @@ package remote
 import (
 	"fmt"
 	"io/fs"
+	"regexp"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/mountpoint"
-	"github.com/distrifs/distrifs/fusefs"
 	"github.com/distrifs/distrifs/internal/mounts"
+)
+
+// A description is a list of options in which a backslash escapes the next character.
+var (
+	option  = regexp.MustCompile(`(?s)([^,=]+)(?:=((?:\\.|[^,\\])*))?`)
+	escaped = regexp.MustCompile(`(?s)\\(.)`)
 )
 
 // findMount returns the DistriFS mount that holds a directory.
@@ -22,19 +28,19 @@ func findMount(dir string, info fs.FileInfo) (m mount, ok bool) {
 		return mount{}, false
 	}
 	m = mount{path: entry.Path, source: entry.Source, readOnly: stat.Flags&unix.ST_RDONLY != 0}
-	running, err := fusefs.Running(entry.Path)
+	description := make([]byte, 1<<16)
+	n, err := unix.Getxattr(entry.Path, mounts.DescriptionXattr, description)
 	if err != nil { // only a subdirectory is visible, as in a container
 		return m, entry.Type == mountpoint.Type
 	}
 	// The options fsname and subtype change what the table shows, but not the description.
-	err = new(fusefs.Options).Parse(running.Description, func(name, value string) (bool, error) {
-		switch name {
+	for _, match := range option.FindAllStringSubmatch(string(description[:n]), -1) {
+		switch value := escaped.ReplaceAllString(match[2], "$1"); match[1] {
 		case "source":
 			m.source = value
 		case "credentials":
 			m.credentials = value
 		}
-		return true, nil
-	})
-	return m, err == nil
+	}
+	return m, true
 }
