@@ -33,7 +33,7 @@ func TokenCommand(master *string) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "token create | list | revoke ID",
 		Short: "Create, list or revoke join tokens",
-		Args:  cli.Args(0, 2),
+		Args:  cli.Args(1, 2),
 		Long: `A join token lets a machine get credentials with 'distrifs join'. Keep it as secret as a
 password until it is used.
 
@@ -59,7 +59,6 @@ distrifs token list`,
 	flags.StringVar(&o.name, "name", "", "`name` of the identity; by default it is made of the role and the host")
 	asJSON := flags.Bool("json", false, "print JSON")
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		args = cli.OrDefault(args, "list")
 		if err := checkAction(args, "create", "list", "revoke ID"); err != nil {
 			return err
 		}
