@@ -28,6 +28,8 @@ import (
 
 // cluster is a master with who talks to it.
 type cluster struct {
+	dialable []*fakeNode // guarded by mu, unlike nodes, which tests replace at will
+
 	t      *testing.T
 	cfg    Config
 	disk   *disk.Mem
@@ -134,7 +136,7 @@ func (c *cluster) copies(nodes ...uint32) (done func()) {
 // dialNode finds that a chunkserver's port refuses, or that its host is silent.
 func (c *cluster) dialNode(_ context.Context, address string) (net.Conn, error) {
 	c.mu.Lock()
-	nodes := c.nodes
+	nodes := c.dialable
 	c.mu.Unlock()
 	for _, n := range nodes {
 		n.mu.Lock()
@@ -217,6 +219,9 @@ const fakeDisk = 1 << 40
 func (c *cluster) addNode() *fakeNode {
 	n := c.newNode()
 	c.nodes = append(c.nodes, n)
+	c.mu.Lock()
+	c.dialable = append(c.dialable, n)
+	c.mu.Unlock()
 	n.start()
 	synctest.Wait()
 	return n
