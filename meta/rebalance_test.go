@@ -2,6 +2,7 @@ package meta
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distrifs/distrifs/proto"
@@ -30,17 +31,14 @@ func TestRebalance(t *testing.T) {
 		must[*pb.OperateReply](c.t)(c.operate(&pb.OperateRequest{Move: pb.Move_MOVE_REBALANCE, On: true}))
 		c.settled(func() bool { return c.replicasOn(c.nodes[3]) > 0 }, c.redundant)
 		one.vanish()
-		nodes := c.nodes
-		for _, n := range nodes {
-			n.kill()
-		}
-		c.nodes = nil
-		c.crash(1)
+		synctest.Wait()
+		c.disk = c.disk.CrashClone(1)
+		c.halt()
+		c.start()
 		time.Sleep(10 * time.Second) // the master is back before them
-		for _, n := range nodes {
+		for _, n := range c.nodes {
 			n.start()
 		}
-		c.nodes = nodes
 		if !c.status().Rebalancing {
 			t.Fatal("it has ended with all the work before it")
 		}
