@@ -366,3 +366,33 @@ func TestDeadWritersChunkIsDroppedWhileAnotherClientIsAbsent(t *testing.T) {
 		}
 	})
 }
+
+func TestDeletedFilesAreFreedWhileAClientIsAbsent(t *testing.T) {
+	inCluster(t, 3, withLeases, func(c *cluster) {
+		maker := c.connect(&pb.Hello{})
+		held, other := maker.file("held"), maker.file("other")
+		maker.write(held)
+		maker.write(other)
+		maker.leave()
+		unlink := func(one *client, name string) {
+			must[*pb.UnlinkReply](c.t)(one.api().Unlink(c.t.Context(), &pb.UnlinkRequest{Caller: one.changes(), Parent: 1, Name: []byte(name)}))
+		}
+		absent := c.connect(&pb.Hello{})
+		uses["open for writing"](absent, held.Attr.Inode)
+		unlink(absent, "held")
+		absent.vanish()
+		c.crash(0)
+
+		one := c.connect(&pb.Hello{})
+		defer one.vanish()
+		unlink(one, "other")
+		time.Sleep(5 * time.Second)
+		exists := func(f *pb.CreateReply) bool {
+			_, ok := c.master.store.Chunk(proto.ChunkID(f.Chunk.Chunk))
+			return ok
+		}
+		if !exists(held) || exists(other) || c.master.term.sessions.GraceOver() {
+			c.t.Errorf("the open file exists: %v; the other one: %v", exists(held), exists(other))
+		}
+	})
+}

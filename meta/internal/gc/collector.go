@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/store"
@@ -32,6 +33,8 @@ type Sessions interface {
 	IsOpen(proto.InodeID) bool
 	// GraceOver reports whether every session of earlier terms has resumed or ended.
 	GraceOver() bool
+	// AbsentMayHold reports whether one of the others may hold an inode. It is called inside Store.Read.
+	AbsentMayHold(footprint.Hold, proto.InodeID) bool
 }
 
 // Config holds the dependencies and settings of a Collector. All fields are required.

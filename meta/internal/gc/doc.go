@@ -11,7 +11,7 @@
 //   - Nothing is deleted in safe mode. Replicas of freed chunks also stay until the master's
 //     directory is confirmed to be the newest.
 //   - An orphan is reaped only when no client has it open, holds a lease on it, owes one, or may
-//     reclaim it, and only after every session of earlier terms has resumed or ended.
+//     reclaim it, and no absent session may hold it.
 //
 // # Locks and blocking
 //

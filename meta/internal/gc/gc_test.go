@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/nodetest"
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -32,6 +33,7 @@ type world struct{ atomic.Int32 }
 
 func (w *world) is(condition int32) bool                          { return w.Load() == condition }
 func (w *world) IsOpen(proto.InodeID) bool                        { return w.is(open) }
+func (w *world) AbsentMayHold(footprint.Hold, proto.InodeID) bool { return w.is(inGrace) }
 func (w *world) GraceOver() bool                                  { return !w.is(inGrace) }
 func (w *world) Doom(list []proto.InodeID) []proto.InodeID        { return list }
 func (w *world) Retains(proto.InodeID, bool) bool                 { return w.is(retained) }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -64,19 +65,27 @@ type Reaper struct {
 	Hurry      <-chan struct{} // requests a round
 }
 
-// Run reaps until ctx ends. Opens are soft state, so it starts only when all sessions of earlier
-// terms have restored theirs or ended.
+// keptForAbsent reports whether a session that has not restated its opens in this term may need an
+// orphan. Call it before IsOpen. An empty orphan may be the result of a request whose reply was
+// lost, which no footprint covers.
+func keptForAbsent(sessions Sessions, st *state.State, ino proto.InodeID) bool {
+	if sessions.GraceOver() {
+		return false
+	}
+	attr, _ := st.Attr(ino)
+	return attr.Size == 0 || sessions.AbsentMayHold(footprint.Cached, ino)
+}
+
+// Run reaps until ctx ends. It drops chunks only when all sessions of earlier terms have resumed or
+// ended.
 func (r *Reaper) Run(ctx context.Context) {
 	var orphans map[proto.InodeID]time.Time
 	var unused map[proto.ChunkID]time.Time
 	var lastDrop time.Time
 	task.Every(ctx, reapEvery, r.Hurry, func() {
 		now := r.Now()
-		if !r.Sessions.GraceOver() {
-			return
-		}
 		orphans = r.reapRound(orphans)
-		if now.Sub(lastDrop) >= r.Grace/4 { // less often, because it scans every chunk
+		if r.Sessions.GraceOver() && now.Sub(lastDrop) >= r.Grace/4 { // less often, because it scans every chunk
 			lastDrop, unused = now, r.dropRound(ctx, unused)
 		}
 	})
@@ -89,7 +98,7 @@ func (r *Reaper) reapRound(previous map[proto.InodeID]time.Time) map[proto.Inode
 	var orphans []proto.InodeID
 	r.Store.Read(func(st *state.State) {
 		st.EachOrphan(func(ino proto.InodeID) bool {
-			if !r.Sessions.IsOpen(ino) && !r.Tombstones.RetainsReserved(st, ino) {
+			if !keptForAbsent(r.Sessions, st, ino) && !r.Sessions.IsOpen(ino) && !r.Tombstones.RetainsReserved(st, ino) {
 				orphans = append(orphans, ino)
 			}
 			return len(orphans) < maxOrphans

@@ -60,27 +60,31 @@ func (g *Collector) AfterReclaim(ctx context.Context, try func() error) error {
 }
 
 // awaitOrphans waits up to limit for the reaper to free the files that have been unlinked, and are
-// closed within grace. It returns false if the reaper has work and is not running yet after a
-// restart.
+// closed within grace. It returns false if some of them are kept for an absent session.
 func (g *Collector) awaitOrphans(ctx context.Context, grace, limit time.Duration) bool {
-	orphans := g.orphansWithData()
+	orphans, drained := g.orphansWithData(), true
 	for began := time.Now(); len(orphans) > 0 && time.Since(began) < limit; {
 		released := time.Since(began) >= grace
 		g.cfg.Store.Read(func(st *state.State) {
 			orphans = slices.DeleteFunc(orphans, func(ino proto.InodeID) bool {
 				attr, kind := st.Attr(ino)
-				return kind != proto.OK || attr.Nlink > 0 || released && g.cfg.Sessions.IsOpen(ino)
+				if kind != proto.OK || attr.Nlink > 0 {
+					return true
+				}
+				kept := keptForAbsent(g.cfg.Sessions, st, ino)
+				drained = drained && !kept
+				return kept || released && g.cfg.Sessions.IsOpen(ino)
 			})
 		})
 		if len(orphans) == 0 {
 			break
 		}
 		syncx.Notify(g.reapNow)
-		if !g.cfg.Sessions.GraceOver() || !g.wait(ctx, nil, orphanPoll) {
+		if !g.wait(ctx, nil, orphanPoll) {
 			return false
 		}
 	}
-	return true
+	return drained
 }
 
 // orphansWithData lists up to store.ScanBatch orphans that occupy space on chunkservers.
