@@ -101,11 +101,9 @@ func (r *round) slowMasterDisks(random *rand.Rand) error {
 	return r.awaitHandover(hit, "slow leaders replaced")
 }
 
-// cutLeaderOff lets only the other masters reach the leader, until it has handed over.
-func (r *round) cutLeaderOff(*rand.Rand) error {
-	if !r.undisturbed() || len(r.faults) > 1 { // other faults could keep the clients away for too long
-		return nil
-	}
+// cutLeaderOff lets only the other masters reach the leader. If nothing else happens, it must hand
+// over; other faults could keep the clients from the other masters too.
+func (r *round) cutLeaderOff(random *rand.Rand) error {
 	old, peers := r.group.leader(), slices.Clone(r.chunkservers[:])
 	for _, m := range r.mounts {
 		peers = append(peers, m.process.host)
@@ -113,6 +111,10 @@ func (r *round) cutLeaderOff(*rand.Rand) error {
 	r.history.note("only masters reach %s", old.name)
 	defer r.history.note("everybody reaches %s", old.name)
 	defer r.network.cut(bothWays([]string{old.name}, peers)...)()
+	if !r.undisturbed() || len(r.faults) > 1 {
+		time.Sleep(faultTime(random))
+		return nil
+	}
 	return r.awaitHandover([]*member{old}, "unreachable leaders replaced")
 }
 
