@@ -20,6 +20,7 @@
 //   - The cluster heals after each round. Repair ends with replicas on distinct hosts, and
 //     rebalancing keeps them there (placement.go).
 //   - In a nearly full cluster, background work leaves every chunkserver its reserve (crowded.go).
+//   - The verdict of 'distrifs health' matches what is true, during and after each round (verdict.go).
 //   - In one run of four, chunkservers stand in racks, and files under changing storage policies are
 //     written while they are converted. They keep their contents, come to meet their policy, and
 //     then survive the loss of a rack (archive.go). policies_test.go cuts the power at the steps of

@@ -112,11 +112,11 @@ func (c *cluster) usePolicies(operator *mount) (err error) {
 func (c *cluster) trouble(operator *mount, load *workload, faults []fault, ended *atomic.Bool) error {
 	for len(faults) > 0 && !ended.Load() {
 		time.Sleep(time.Duration(c.random.Int64N(int64(time.Second))))
-		c.newRound(load, faults).run()
+		c.newRound(load, faults).runJudged()
 		if err := c.healed(operator, false); err != nil {
 			return err
 		}
-		if err := errors.Join(c.holder.verify(operator), c.archive.verify(operator)); err != nil {
+		if err := errors.Join(c.checkVerdict(), c.holder.verify(operator), c.archive.verify(operator)); err != nil {
 			return err
 		}
 	}
