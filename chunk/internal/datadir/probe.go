@@ -61,13 +61,18 @@ func (d *Dir) RunProbes(ctx context.Context) {
 			}
 		case <-ctx.Done():
 			if !began.IsZero() {
-				select {
-				case <-done:
-				case <-time.After(probeGrace): // do not wait for a hung disk
-				}
+				awaitProbe(done)
 			}
 			return
 		}
+	}
+}
+
+// awaitProbe waits for the end of a probe, but not for a hung disk.
+func awaitProbe(done <-chan time.Duration) {
+	select {
+	case <-done:
+	case <-time.After(probeGrace):
 	}
 }
 

@@ -109,10 +109,7 @@ func (d *Dir) WatchReads(ctx context.Context) {
 			}
 		case <-ctx.Done():
 			if !began.IsZero() {
-				select {
-				case <-done:
-				case <-time.After(probeGrace): // do not wait for a hung disk
-				}
+				awaitProbe(done)
 			}
 			return
 		}
