@@ -200,17 +200,13 @@ func (c *Conn) Close() error {
 }
 
 // RequireLeader fails with the members' reasons if a group stays without a leader for longer than
-// an election takes. Other faults are left to client.Dial.
-func RequireLeader(ctx context.Context, list string) error {
-	conn, err := Dial(ctx, list)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
+// an election takes.
+func RequireLeader(ctx context.Context, conn *leader.Conn) error {
 	if conn.Await(ctx) == nil {
 		return nil
 	}
-	if err = conn.Await(ctx); ctx.Err() != nil {
+	err := conn.Await(ctx)
+	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	return err

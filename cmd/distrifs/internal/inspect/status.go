@@ -33,10 +33,10 @@ distrifs status --master otherhost:9420 --json`,
 	disks := c.Flags().Bool("disks", false, "also list each disk and its scrub progress")
 	asJSON := c.Flags().Bool("json", false, "print JSON")
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
-		if err := control.RequireLeader(ctx, *master); err != nil {
-			return err
-		}
 		return control.WithLeader(ctx, *master, func(conn *leader.Conn) error { // a session would count itself
+			if err := control.RequireLeader(ctx, conn); err != nil {
+				return err
+			}
 			reply, err := control.Status(ctx, conn)
 			if err != nil {
 				return err
