@@ -3,6 +3,7 @@ package registry
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"math/bits"
 	"slices"
 
@@ -80,7 +81,7 @@ func (r *Registry) sample(rule Rule, exclude []proto.NodeID) (candidates []candi
 				if n.room() < r.opts.MinRoom {
 					continue
 				}
-				candidates = append(candidates, n.candidate())
+				candidates = append(candidates, r.candidate(n))
 				if !n.distrusted() {
 					trusted++
 				}
@@ -149,7 +150,7 @@ func (r *Registry) candidates(req Copies) (candidates []candidate) {
 		if !spare.holds(need) {
 			continue
 		}
-		c, held := n.candidate(), n.strays[req.Chunk]
+		c, held := r.candidate(n), n.strays[req.Chunk]
 		c.has = held.Version != 0 && !held.Corrupt && !held.Accused && !held.Slow && !held.Failing
 		c.preferred = !absent && slices.Contains(req.Prefer, n.id)
 		c.busy = absent || n.suspect && !c.preferred || req.Busy(n.id) || !spare.minus(charges.on(n)).holds(need)
@@ -215,11 +216,11 @@ type candidate struct {
 	inRack    int  // and in its rack, if racks matter
 	rackFull  bool
 	load      int
-	free      uint64
+	free      int64
 }
 
-func (n *node) candidate() candidate {
-	return candidate{node: n, load: n.loadClass(), free: n.freeClass()}
+func (r *Registry) candidate(n *node) candidate {
+	return candidate{node: n, load: n.loadClass(), free: n.freeClass(r.opts.ChunkSize)}
 }
 
 func better(a, b candidate) int {
@@ -250,10 +251,12 @@ func better(a, b candidate) int {
 // counts as idle. Chunks placed since the last heartbeat are load to come.
 func (n *node) loadClass() int { return bits.Len32((n.load + n.placed) / 64) }
 
-// freeClass is the free space in tenths of the size.
-func (n *node) freeClass() uint64 {
+// freeClass is the free space in tenths of the size, once the chunks placed since the last heartbeat
+// are full. Without those, a fast writer would avoid whichever server has reported last.
+func (n *node) freeClass(chunkSize uint64) int64 {
 	total, free := n.space()
-	return free / max(total/10, 1)
+	tenth := float64(max(total/10, 1))
+	return int64(math.Floor((float64(free) - float64(n.placed)*float64(chunkSize)) / tenth))
 }
 
 // Suspect notes that a client could not reach chunkservers. One that was stopped or cut off

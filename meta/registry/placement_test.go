@@ -174,3 +174,30 @@ func TestPlaceAmongMany(t *testing.T) {
 		t.Errorf("placed on %v, and only the last two are trusted", got)
 	}
 }
+
+// Two servers have reported the first chunks of a fast writer, and two have not yet.
+func TestPlacementCountsUnreportedChunks(t *testing.T) {
+	r := registryOf(t, server{host: "a", free: 950}, server{host: "b", free: 950}, server{host: "c", free: 950}, server{host: "d", free: 950})
+	r.opts.ChunkSize = 40 * mib
+	held := map[proto.NodeID]uint64{}
+	for i := range 24 {
+		if i == 8 {
+			for _, id := range []proto.NodeID{1, 2} {
+				n := r.nodes[id]
+				n.disks, n.placed = []*pb.DiskStatus{{TotalBytes: 1000 * mib, FreeBytes: (950 - 40*held[id]) * mib}}, 0
+			}
+		}
+		chain, err := r.Place(3, 2)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, id := range chain {
+			held[id]++
+		}
+	}
+	for id, count := range held {
+		if count < 17 || count > 19 {
+			t.Errorf("chunkserver %d has %d of 72 replicas", id, count)
+		}
+	}
+}
