@@ -98,7 +98,7 @@ func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subje
 		}
 		last := m.checkRefusal(proto.FromStatus(err))
 		kind := proto.KindOf(last)
-		if !wire.Transient(last) || kind == proto.TooFewReplicas {
+		if !wire.Transient(last) {
 			return none, s, describe(op, subject, last)
 		}
 		if kind != proto.SessionExpired {
