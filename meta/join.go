@@ -87,6 +87,10 @@ func renumberedAddress(cfg *Config, address string) (string, error) {
 		}
 	}
 	if moved, ok := renumbering[address]; ok {
+		if membership.Contradicts(cfg.Advertise, moved) {
+			return "", proto.E(proto.Invalid, "renumber", "", fmt.Sprintf(
+				"the pairs move this master from %s to %s, but its --listen or --advertise says %s", address, moved, cfg.Advertise))
+		}
 		return moved, nil
 	}
 	return address, nil

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -23,7 +24,7 @@ func TestAllMastersMove(t *testing.T) {
 			"m3:1=n3:2,m2:1=n3:2": "repeats an address",
 			"m3:1=n3:2,m2:1=n2":   "HOST:PORT",
 			"m3:1=n3:2,m2:1=:2":   "cannot reach",
-			"m3:1=n3:9":           "knows it as",
+			"m3:1=n3:9":           "to n3:9, but its --listen or --advertise says n3:2",
 		} {
 			wantRefusal(t, g.open(Config{Advertise: "n3:2", FS: third, Renumber: renumber}), proto.Invalid, says)
 		}
@@ -45,6 +46,25 @@ func TestAllMastersMove(t *testing.T) {
 			}
 			for address := range disks {
 				g.stop(address)
+			}
+		}
+	})
+}
+
+func TestMasterThatOthersKnowByItsOldAddressIsUnreachable(t *testing.T) {
+	withMasters(t, 3, func(g *masters) {
+		third, second, first := g.stop("m3:1"), g.stop("m2:1"), g.stop("m1:1")
+		const two = "m1:1=n1:2,m2:1=n2:2"
+		g.start(Config{Advertise: "n1:2", FS: first, Renumber: two})
+		g.start(Config{Advertise: "n2:2", FS: second, Renumber: two})
+		g.start(Config{Advertise: "n3:2", FS: third, Renumber: two + ",m3:1=n3:2"})
+		time.Sleep(10 * time.Second)
+		for _, asked := range []string{"n1:2", "n2:2"} {
+			list, _ := g.running[asked].List(g.t.Context(), nil)
+			for _, m := range list.Masters {
+				if lost := m.Address == "m3:1"; m.Reachable == lost || strings.Contains(m.Fault, "--renumber") != lost {
+					t.Errorf("%s lists %v", asked, m)
+				}
 			}
 		}
 	})

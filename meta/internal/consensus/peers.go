@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -39,6 +40,7 @@ type peer struct {
 	report *pb.MemberReport
 
 	reported time.Time // when report arrived
+	deaf     time.Time // since when its reports say that it does not hear this member; zero: it does
 	spoke    bool      // it has sent a Raft message, which a learner does only in answer to one
 }
 
@@ -272,6 +274,11 @@ func (n *Node) receiveReport(from uint64, report *pb.MemberReport) error {
 	case p != nil:
 		p.heard, p.closed, p.report = n.cfg.Now(), false, report
 		p.reported = p.heard
+		if !slices.Contains(report.Unreachable, n.cfg.Self) {
+			p.deaf = time.Time{}
+		} else if p.deaf.IsZero() {
+			p.deaf = p.heard
+		}
 		if report.AsksToLead && n.handOverTo(from) {
 			n.cfg.Logger.Info("handing over the leadership", "why", "an operator asked for it", "to", p.link.Address)
 		}

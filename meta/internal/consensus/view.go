@@ -31,6 +31,7 @@ type MemberState struct {
 	Member
 	Silence   time.Duration // since it was last heard from, or else since it has been known here
 	Reachable bool
+	Deaf      bool             // it is heard, but is not reached at its address
 	Match     uint64           // its last durable record, as far as is known
 	Lag       uint64           // committed records that it lacks
 	Report    *pb.MemberReport // nil before its first one; must not be modified
@@ -59,7 +60,9 @@ func (n *Node) view() View {
 			m.Silence, m.Report, m.Differs = now.Sub(p.heard), p.report, differs(n.own, p.report)
 			m.Reachable, m.Match = p.reachable(now), max(matches[member.ID], p.report.GetApplied())
 			m.ReportAge = now.Sub(p.reported)
-			if member.Learner && n.tenure != nil && !p.spoke { // its reports arrive even if its address is wrong
+			// Its reports arrive even if its address is wrong.
+			m.Deaf = m.Reachable && !p.deaf.IsZero() && p.reported.Sub(p.deaf) > unreachableAfter
+			if m.Deaf || member.Learner && n.tenure != nil && !p.spoke {
 				m.Reachable = false
 			}
 		} else if p != nil {

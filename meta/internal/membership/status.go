@@ -52,6 +52,9 @@ func Status(view consensus.View, own string) (masters []*pb.MasterStatus) {
 		} else if m.ID == view.Leader {
 			status.Role = "leader"
 		}
+		if m.Deaf && status.Fault == "" {
+			status.Fault = "it runs, but is not reached at this address; check the firewall, and that every master got all pairs of --renumber"
+		}
 		if m.Differs {
 			status.Fault = "its state differs from that of " + view.Find(view.Self).Address
 		}
