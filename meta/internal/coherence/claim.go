@@ -393,6 +393,8 @@ func (c *Claim) wait(ctx context.Context) error {
 	ready := c.queued.Granted()
 	if c.absent != nil {
 		ready = c.absent
+		c.leases.awaitingAbsent.Add(1)
+		defer c.leases.awaitingAbsent.Add(-1)
 	}
 	var ended <-chan struct{}
 	if c.call.Session != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/session"
@@ -51,6 +52,8 @@ type Leases struct {
 	cfg       LeaseConfig
 	graceOver chan struct{} // closed when all leases of earlier terms are known or void
 	endGrace  sync.Once
+
+	awaitingAbsent atomic.Int32 // requests that wait outside the table
 
 	mu         sync.Mutex // protects the fields below
 	table      *leases.Table
@@ -302,5 +305,7 @@ func (l *Leases) RecallAge(id proto.SessionID) (age time.Duration, outstanding b
 func (l *Leases) Stats() leases.Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.table.Stats()
+	stats := l.table.Stats()
+	stats.Waiting += int(l.awaitingAbsent.Load())
+	return stats
 }
