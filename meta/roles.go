@@ -133,5 +133,9 @@ func (r rule) allows(peer *auth.Peer, phase pb.SecurityPhase) error {
 	case len(r.roles) == 0:
 		return proto.E(proto.NotPermitted, "", "", "no identity may make this call")
 	}
-	return proto.E(proto.NotPermitted, "", "", fmt.Sprintf("%q has the role %s, and this needs the role %s", peer.Name, peer.Role, r.roles[0]))
+	needed := r.roles[0]
+	if slices.Contains(r.roles[1:], auth.RoleViewer) {
+		needed += " or " + auth.RoleViewer
+	}
+	return proto.E(proto.NotPermitted, "", "", fmt.Sprintf("%q has the role %s, and this needs the role %s", peer.Name, peer.Role, needed))
 }

@@ -100,6 +100,7 @@ func TestCopy(t *testing.T) {
 	if out := must("df"); !strings.Contains(out, c.Master.Address) || !strings.Contains(out, "%") {
 		t.Errorf("df printed %q", out)
 	}
+	refused("/nope", "df", ":/nope/x")
 	refused("mkdir /a: exists", "mkdir", ":/a")
 	refused("is a directory", "rm", ":/a")
 	refused("is a directory", "cat", ":/a")

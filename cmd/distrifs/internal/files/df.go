@@ -46,6 +46,9 @@ distrifs df :/scratch :/archive`,
 			name := remote.DisplayPath(at.Path)
 			label := "" // the root has none: scripts match its row
 			if name != "/" {
+				if _, err := c.Stat(ctx, at.Path); err != nil {
+					return err
+				}
 				label = "  " + output.Printable(name)
 				storage, err := ifAvailable(c.Policy(ctx, at.Path))
 				if err != nil {

@@ -77,12 +77,14 @@ func nodeState(n *pb.NodeStatus) string {
 	return strings.Join(states, ", ")
 }
 
-// diskFaults describes each out-of-service disk of a chunkserver.
+// diskFaults describes each full or failed disk of a chunkserver.
 func diskFaults(n *pb.NodeStatus) (list []string) {
 	for _, d := range n.Disks {
 		switch {
 		case d.Fault == proto.DiskFull && d.TotalInodes > 0 && d.FreeInodes == 0:
-			list = append(list, fmt.Sprintf("%s OUT OF SERVICE: full: all %s inodes are in use", d.Path, output.Count(d.TotalInodes)))
+			list = append(list, fmt.Sprintf("%s FULL: all %s inodes are in use", d.Path, output.Count(d.TotalInodes)))
+		case d.Fault == proto.DiskFull:
+			list = append(list, d.Path+" FULL")
 		case d.Fault != "":
 			list = append(list, fmt.Sprintf("%s OUT OF SERVICE: %s", d.Path, d.Fault))
 		}
