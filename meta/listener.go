@@ -21,6 +21,9 @@ func (s *shortage) active() bool {
 	return last != nil && time.Since(*last) < shortageLasts
 }
 
+// hardToReach reports whether the silence of clients may be this master's fault.
+func (m *Master) hardToReach() bool { return m.shortage.active() || m.node.CutOff() }
+
 // watchedListener records shortages.
 type watchedListener struct {
 	net.Listener

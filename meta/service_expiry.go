@@ -33,7 +33,7 @@ func (s *sessionService) expireSessions(ctx context.Context) {
 		for _, client := range s.sessions.Idle(limit.Session) {
 			s.endSession(client, endReason{text: "silent", idle: limit.Session})
 		}
-		if s.shortage.active() { // the silence may be this master's fault, so others wait longer
+		if s.hardToReach() { // so others wait longer
 			limit.Lease = limit.Session
 		}
 		s.endEvicted(limit)

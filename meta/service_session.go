@@ -29,11 +29,11 @@ import (
 // expired one.
 type sessionService struct {
 	*requests
-	cfg      *Config
-	cluster  state.Config
-	stopping <-chan struct{}
-	shortage *shortage
-	meter    *activity.Meter
+	cfg         *Config
+	cluster     state.Config
+	stopping    <-chan struct{}
+	hardToReach func() bool
+	meter       *activity.Meter
 
 	timeouts   *timeouts.Keeper
 	tombstones *session.Tombstones

@@ -100,12 +100,12 @@ type term struct {
 
 // process is what a term shares with the other terms of its master, besides the store.
 type process struct {
-	schedule *backup.Schedule
-	address  func() string
-	shortage *shortage
-	security *security.Keeper
-	events   *activity.Events
-	disputed func() bool
+	schedule    *backup.Schedule
+	address     func() string
+	hardToReach func() bool
+	security    *security.Keeper
+	events      *activity.Events
+	disputed    func() bool
 }
 
 // newTerm logs a new epoch, rebuilds the soft state and starts the background loops.
@@ -305,7 +305,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	}
 	t.coherenceService = coherenceService{clients, t.locks, t.chains, cfg.Logger}
 	t.sessionService = sessionService{
-		requests: clients, cfg: cfg, cluster: cluster, stopping: t.tasks.Done(), shortage: p.shortage, meter: t.meter,
+		requests: clients, cfg: cfg, cluster: cluster, stopping: t.tasks.Done(), hardToReach: p.hardToReach, meter: t.meter,
 		tombstones: t.tombstones, locks: t.locks, writeback: t.writeback, chains: t.chains,
 		freshness: t.freshness, levels: t.levels, capacity: t.capacity, timeouts: t.timeouts,
 	}

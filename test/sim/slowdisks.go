@@ -111,7 +111,11 @@ func (r *round) cutLeaderOff(random *rand.Rand) error {
 	r.history.note("only masters reach %s", old.name)
 	defer r.history.note("everybody reaches %s", old.name)
 	defer r.network.cut(bothWays([]string{old.name}, peers)...)()
-	if !r.undisturbed() || len(r.faults) > 1 {
+	if !r.undisturbed() { // without a successor, a longer cut would rightly cost the clients their leases
+		time.Sleep(upTo(random, leaseTime/2))
+		return nil
+	}
+	if len(r.faults) > 1 {
 		time.Sleep(faultTime(random))
 		return nil
 	}

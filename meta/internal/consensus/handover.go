@@ -86,6 +86,7 @@ func (n *Node) yieldToBetter() bool {
 		theirs := audienceOf(m.Report)
 		return theirs.exceeds(n.audience) && !own.exceeds(theirs)
 	})
+	t.cutOff = best != nil
 	if best == nil && muchSlower(n.sync, n.view().QuorumSync()) && !n.cfg.Now().Before(n.slowHandover.until) {
 		why, slow = fmt.Sprintf("its disk takes %v for a sync", n.sync.Round(time.Millisecond)), true
 		best = n.successor(false, func(m MemberState) bool {
@@ -105,6 +106,13 @@ func (n *Node) yieldToBetter() bool {
 		return n.beginHandover(best)
 	}
 	return false
+}
+
+// CutOff reports whether this member leads, but will hand over unless more peers reach it soon.
+func (n *Node) CutOff() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.tenure != nil && n.tenure.cutOff
 }
 
 // successor returns the best voter that is wanted and can win. It returns nil if there is none, if

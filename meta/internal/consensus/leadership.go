@@ -77,6 +77,7 @@ type tenure struct {
 	giveUp     uint64 // the tick at which a handover has failed; 0: none has begun
 	successor  uint64 // of that handover
 	outdone    uint64 // the tick since which another member would be a better leader; 0: none would
+	cutOff     bool   // the reason is that far more peers reach that one
 }
 
 // Leadership returns the current Leadership, or nil.
