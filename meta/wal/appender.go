@@ -43,16 +43,64 @@ func (g *Group) awaitWork() error {
 	} else if wait, due := g.speed.nextProbe(); due {
 		probe = time.After(wait)
 	}
+	var retryDue, probeDue bool
+	<-g.appending
 	select {
 	case <-g.wake:
 	case <-g.hurry:
 	case <-retry:
+		retryDue = true
+	case <-probe:
+		probeDue = true
+	}
+	g.appending <- struct{}{}
+	switch {
+	case syncx.IsClosed(g.failed): // a proposer may have met the failure (L9)
+	case retryDue:
 		_, err := g.tryRoom(g.full.bytes)
 		return err
-	case <-probe:
+	case probeDue:
 		return g.probe()
 	}
 	return nil
+}
+
+// appendNow writes, syncs and applies the waiting proposals on the caller's goroutine, which saves
+// waking three others. It leaves them to the appender unless that is idle and they fit into the
+// prepared space, so the caller never waits for another batch or for a full disk.
+func (g *Group) appendNow(l *Leadership) {
+	if !tryLock(g.appending) {
+		syncx.Notify(g.wake)
+		return
+	}
+	defer func() { <-g.appending }()
+	if g.full.since.IsZero() && !syncx.IsClosed(g.failed) {
+		g.node.SetPolled(true)
+		err := g.flush()
+		if err == nil {
+			err = g.appendBatch(l, l.queue.takeWithin(g.log.room()-reserveOf(g.log.size)))
+		}
+		if err != nil {
+			g.failLog(g.log.path, err)
+		}
+		if tryLock(g.applying) {
+			g.applyCommitted()
+			<-g.applying
+		}
+		g.node.SetPolled(false)
+	}
+	if _, slow := g.speed.nextProbe(); slow || !g.full.since.IsZero() || l.queue.isDue() {
+		syncx.Notify(g.wake)
+	}
+}
+
+func tryLock(lock chan<- struct{}) bool {
+	select {
+	case lock <- struct{}{}:
+		return true
+	default:
+		return false
+	}
 }
 
 func (g *Group) appendBatch(l *Leadership, batch []*proposal) (err error) {
