@@ -194,6 +194,7 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 	}
 	found, ok := c.cache.Lookup(from)
 	onlyName := ok && (found.Attr.IsDir() || found.Attr.Nlink == 1)
+	entryMoved := c.cache.MovingEntry(from, to, exchange)
 	m := c.cache.BeginEntryMutation(from, to)
 	defer c.cache.Unlinking(from, to)()
 	reply, _, err := session.Mutate(ctx, c.sessions, cred, "rename", subject, func(ctx context.Context, who *pb.Caller) (*pb.RenameReply, error) {
@@ -219,7 +220,7 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 	if from != to {
 		m.PutEntry(from, moved[1], reply.ParentChange)
 		m.PutEntry(to, moved[0], reply.NewParentChange)
-		c.cache.EntriesMoved(from, to)
+		entryMoved()
 	}
 	m.PutParent(reply.Parent)
 	m.PutParent(reply.NewParent)

@@ -131,6 +131,7 @@ type Cache struct {
 	returned  []*pb.Returned // to be sent
 	due       []func(Files)  // recalls for Run to start; at most one per lease
 	recalled  uint64         // inodes, for Recalls
+	turns     uint64         // recalls that were postponed
 	dirs      dirIndex
 	pool      pool
 

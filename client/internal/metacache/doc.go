@@ -31,5 +31,5 @@
 // One mutex guards everything. Callers may hold the session's lock or an open file's lock. The
 // mutex is taken before those of the Queue, the Locks and the kernel tracker, and is released
 // around every call that may block. Methods that take a context wait for the master or for a
-// recall; AwaitInvalidation and EntriesMoved wait for the kernel. Recalls run in the background.
+// recall; AwaitInvalidation and MovingEntry wait for the kernel. Recalls run in the background.
 package metacache

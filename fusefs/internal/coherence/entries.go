@@ -95,6 +95,7 @@ func (s *Tracker) BeginRename(ctx *Request, from, to backend.Entry) (end func())
 	if from.Dir == to.Dir {
 		return func() { s.pending.renames.Add(-1) }
 	}
+	s.beginChange(ctx, s.Node(to.Dir))
 	ended := s.renames.begin()
 	return func() {
 		ended()
