@@ -129,10 +129,12 @@ func exposeAttr(attr *fstypes.Attr) bool {
 	return true
 }
 
-// exposeDir returns the lease under which the kernel may cache entries of a directory, or nil.
-func (c *Cache) exposeDir(dir proto.InodeID) (l *lease, ttl time.Duration) {
+// exposeDir returns the lease under which the kernel may cache entries of a directory, or nil. In a
+// volatile one, only a subdirectory's entry pays for its invalidation, which is quick unless this
+// client changes the directory too.
+func (c *Cache) exposeDir(dir proto.InodeID, subdir bool) (l *lease, ttl time.Duration) {
 	l, ttl = c.held[dir], c.kernelTime()
-	if l == nil || ttl <= 0 || l.ending() || c.volatile.Has(dir) {
+	if l == nil || ttl <= 0 || l.ending() || c.volatile.Has(dir) && (!subdir || l.since > l.generation) {
 		return nil, 0
 	}
 	l.kernel.any = true
@@ -146,7 +148,8 @@ func (c *Cache) EntryTTL(key Key, ino proto.InodeID) time.Duration {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l, ttl := c.exposeDir(key.Dir)
+	child := c.held[ino]
+	l, ttl := c.exposeDir(key.Dir, child != nil && child.attr.IsDir() || c.searchable.Contains(ino))
 	if l == nil || !c.resolvesTo(l, key.Name, ino) {
 		return 0
 	}
@@ -165,7 +168,7 @@ func (c *Cache) PageTTL(dir proto.InodeID, version fstypes.DirVersion, entries [
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l, ttl := c.exposeDir(dir)
+	l, ttl := c.exposeDir(dir, false)
 	unchanged := l != nil && version != fstypes.DirVersion{} && version == l.version()
 	for i := range entries {
 		e := &entries[i]

@@ -2,8 +2,10 @@ package procfs
 
 import (
 	"bytes"
+	"os"
 	"slices"
 	"strconv"
+	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -22,24 +24,48 @@ var pathCalls = append([]int{
 	unix.SYS_FCHMODAT, unix.SYS_FCHOWNAT, unix.SYS_UTIMENSAT, unix.SYS_CHDIR,
 }, legacyPathCalls...)
 
+// callFiles keeps /proc/TID/syscall open for recent callers, because opening costs more than reading.
+// A file belongs to its thread, not to the number, and each read checks the right to trace it.
+type callFiles [16]callFile
+
+type callFile struct {
+	mu     sync.Mutex
+	thread uint32
+	file   *os.File // closed by the garbage collector once the mount is gone
+}
+
+// read returns the length of the text, or 0.
+func (f *callFile) read(thread uint32, text []byte) int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.file != nil {
+		if f.thread == thread {
+			if n, err := unix.Pread(int(f.file.Fd()), text, 0); err == nil {
+				return n
+			}
+		}
+		_ = f.file.Close() // nothing was written
+		f.file = nil
+	}
+	path := "/proc/" + strconv.FormatUint(uint64(thread), 10) + "/syscall"
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return 0
+	}
+	f.thread, f.file = thread, os.NewFile(uintptr(fd), path)
+	n, _ := unix.Pread(fd, text, 0)
+	return max(n, 0)
+}
+
 // inPathCall reports whether a thread is known to be blocked in one of pathCalls. Reading that takes
 // the right to trace the thread; see proc_pid_syscall(5).
-func inPathCall(thread uint32) bool {
-	if thread == 0 || checkProc() != nil {
+func (c *callFiles) inPathCall(thread uint32) bool {
+	if c == nil || thread == 0 || checkProc() != nil {
 		return false
 	}
-	fd, err := unix.Open("/proc/"+strconv.FormatUint(uint64(thread), 10)+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return false
-	}
-	defer unix.Close(fd)
 	var text [256]byte
 	for range maxRunningReads {
-		n, err := unix.Pread(fd, text[:], 0)
-		if err != nil {
-			return false
-		}
-		if !bytes.HasPrefix(text[:n], []byte("running")) {
+		if n := c[thread%uint32(len(c))].read(thread, text[:]); !bytes.HasPrefix(text[:n], []byte("running")) {
 			return isPathCall(text[:n])
 		}
 		_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0) // it has not gone to sleep yet
@@ -49,10 +75,12 @@ func inPathCall(thread uint32) bool {
 
 const maxRunningReads = 4
 
+// isPathCall parses the call's number, six arguments, the stack pointer and the program counter.
 func isPathCall(text []byte) bool {
 	field, _, complete := bytes.Cut(text, []byte(" "))
 	number, err := strconv.Atoi(string(field))
 	// An io_uring worker shows the call during which it was created, but no program counter.
 	inKernel := bytes.HasSuffix(text, []byte(" 0x0\n"))
-	return complete && !inKernel && err == nil && slices.Contains(pathCalls, number)
+	wide := len(text)-bytes.LastIndexByte(text, ' ') > len(" 0xffffffff\n")
+	return complete && !inKernel && err == nil && (slices.Contains(pathCalls, number) || wide && slices.Contains(widePathCalls, number))
 }
