@@ -54,7 +54,7 @@
 // The appender passes batches from the queue to Raft, and writes and syncs what Raft asks for; the
 // applier applies what is committed, answers the proposers, and takes snapshots in between; the
 // checkpointer writes these to disk; the ticker drives Raft's timers and never waits for the disk.
-// The proposer of a sole voter does the work of an idle appender and applier itself (appendNow).
+// For a sole voter, a proposer does the work of an idle appender, and either that of the applier.
 //
 // The order of locks is Group.appending, files, applying, memberFile; all are held across disk
 // calls. Group.mu comes before the Node's lock. It, queue.mu and log.mu are never held over a call

@@ -121,7 +121,7 @@ func (q *queue) take() []*proposal {
 func (q *queue) takeWithin(limit int64) []*proposal {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if sizeOf(q.waiting) > min(limit, maxBatch) {
+	if !q.due || sizeOf(q.waiting) > min(limit, maxBatch) {
 		return nil
 	}
 	return q.takeBatch()
