@@ -51,7 +51,7 @@ func BenchmarkCeiling(b *testing.B) {
 		{"three_masters_tls", cluster.Options{Masters: 3, Secure: true}},
 	} {
 		b.Run(setup.name, func(b *testing.B) {
-			setup.Chunkservers, setup.Memory = 1, !*ceilingDisk
+			setup.Chunkservers, setup.Plain, setup.Memory = 1, true, !*ceilingDisk
 			c := cluster.Start(b, setup.Options)
 			b.Run("lookup", func(b *testing.B) { saturate(b, c, lookUpAbsentName) })
 			b.Run("mkdir_rmdir", func(b *testing.B) { saturate(b, c, makeOrRemoveDirectory) })
