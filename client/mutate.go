@@ -195,19 +195,20 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 	found, ok := c.cache.Lookup(from)
 	onlyName := ok && (found.Attr.IsDir() || found.Attr.Nlink == 1)
 	entryMoved := c.cache.MovingEntry(from, to, exchange)
-	m := c.cache.BeginEntryMutation(from, to)
+	m, stamp := c.cache.BeginEntryMutation(from, to), c.chunks.Stamp()
 	defer c.cache.Unlinking(from, to)()
 	reply, _, err := session.Mutate(ctx, c.sessions, cred, "rename", subject, func(ctx context.Context, who *pb.Caller) (*pb.RenameReply, error) {
 		req := &pb.RenameRequest{
 			Caller: who, Parent: uint64(parent), Name: []byte(name),
 			NewParent: uint64(newParent), NewName: []byte(newName), NoReplace: noReplace, Exchange: exchange,
+			Describe: ok && found.Attr.IsRegular(),
 		}
 		if whiteout { // see RenameRequest for the two flags
 			req.Whiteout, req.NoReplace, req.Exchange = &pb.RenameWhiteout{NoReplace: noReplace}, true, true
 		}
 		return c.master.Rename(ctx, req)
 	})
-	if m.End(nil, err); err != nil {
+	if m.End(reply.GetMoved().GetGrants(), err); err != nil {
 		return moved, err
 	}
 	if moved[0] = proto.InodeID(reply.Inode); exchange {
@@ -224,9 +225,17 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 	}
 	m.PutParent(reply.Parent)
 	m.PutParent(reply.NewParent)
-	m.Touched(moved[0])
+	if now := reply.Moved; now == nil {
+		m.Touched(moved[0])
+	} else {
+		attr := wire.Attr(now.Attr)
+		m.PutMoved(to, &attr, chunkmap.First{Location: chunkmap.FromWire(now.First), Stamp: stamp, Change: attr.Change})
+		c.view.Merge(attr)
+	}
 	m.Touched(proto.InodeID(reply.Replaced))
-	c.prefetch.AfterRemove(ctx, parent)
+	if !c.cache.HoldsExclusive(parent) || !c.cache.HoldsExclusive(moved[0]) { // else only the target was shared
+		c.prefetch.AfterRemove(ctx, parent)
+	}
 	if newParent != parent {
 		c.prefetch.AfterCreate(ctx, newParent)
 	}

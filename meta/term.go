@@ -296,7 +296,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	clients := &requests{store: t.store, sessions: t.sessions, leases: t.leases, footprints: t.footprints}
 	chunks := &locator{cluster: cluster, nodes: t.nodes, chains: t.chains}
 	t.lookupService = lookupService{clients, chunks}
-	t.namespaceService = namespaceService{clients}
+	t.namespaceService = namespaceService{clients, chunks}
 	t.attrService = attrService{clients, chunks}
 	t.openService = openService{clients, chunks, &t.reflinks}
 	t.dataService = dataService{

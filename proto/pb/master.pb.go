@@ -4429,6 +4429,7 @@ type RenameRequest struct {
 	// If set, the rename leaves a whiteout at name, and no_replace and exchange above are both true
 	// and mean nothing. A master that predates this field therefore refuses the request.
 	Whiteout      *RenameWhiteout `protobuf:"bytes,8,opt,name=whiteout,proto3" json:"whiteout,omitempty"`
+	Describe      bool            `protobuf:"varint,45,opt,name=describe,proto3" json:"describe,omitempty"` // asks for RenameReply.moved
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4519,6 +4520,13 @@ func (x *RenameRequest) GetWhiteout() *RenameWhiteout {
 	return nil
 }
 
+func (x *RenameRequest) GetDescribe() bool {
+	if x != nil {
+		return x.Describe
+	}
+	return false
+}
+
 type RenameWhiteout struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NoReplace     bool                   `protobuf:"varint,1,opt,name=no_replace,json=noReplace,proto3" json:"no_replace,omitempty"`
@@ -4571,8 +4579,11 @@ type RenameReply struct {
 	NewParentChange uint64                 `protobuf:"varint,4,opt,name=new_parent_change,json=newParentChange,proto3" json:"new_parent_change,omitempty"`
 	Parent          *Attr                  `protobuf:"bytes,5,opt,name=parent,proto3" json:"parent,omitempty"` // after the change
 	NewParent       *Attr                  `protobuf:"bytes,6,opt,name=new_parent,json=newParent,proto3" json:"new_parent,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The moved inode's attr, grants and first chunk, if it still has the new name. That entry lasts
+	// as long as the lease.
+	Moved         *AttrReply `protobuf:"bytes,45,opt,name=moved,proto3" json:"moved,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RenameReply) Reset() {
@@ -4643,6 +4654,13 @@ func (x *RenameReply) GetParent() *Attr {
 func (x *RenameReply) GetNewParent() *Attr {
 	if x != nil {
 		return x.NewParent
+	}
+	return nil
+}
+
+func (x *RenameReply) GetMoved() *AttrReply {
+	if x != nil {
+		return x.Moved
 	}
 	return nil
 }
@@ -9051,7 +9069,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05nlink\x18\x02 \x01(\rR\x05nlink\x12#\n" +
 	"\rparent_change\x18\x03 \x01(\x04R\fparentChange\x12&\n" +
-	"\x06parent\x18\x04 \x01(\v2\x0e.distrifs.AttrR\x06parent\"\x90\x02\n" +
+	"\x06parent\x18\x04 \x01(\v2\x0e.distrifs.AttrR\x06parent\"\xac\x02\n" +
 	"\rRenameRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
@@ -9062,10 +9080,11 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"no_replace\x18\x06 \x01(\bR\tnoReplace\x12\x1a\n" +
 	"\bexchange\x18\a \x01(\bR\bexchange\x124\n" +
-	"\bwhiteout\x18\b \x01(\v2\x18.distrifs.RenameWhiteoutR\bwhiteout\"/\n" +
+	"\bwhiteout\x18\b \x01(\v2\x18.distrifs.RenameWhiteoutR\bwhiteout\x12\x1a\n" +
+	"\bdescribe\x18- \x01(\bR\bdescribe\"/\n" +
 	"\x0eRenameWhiteout\x12\x1d\n" +
 	"\n" +
-	"no_replace\x18\x01 \x01(\bR\tnoReplace\"\xe7\x01\n" +
+	"no_replace\x18\x01 \x01(\bR\tnoReplace\"\x92\x02\n" +
 	"\vRenameReply\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x1a\n" +
 	"\breplaced\x18\x02 \x01(\x04R\breplaced\x12#\n" +
@@ -9073,7 +9092,8 @@ const file_master_proto_rawDesc = "" +
 	"\x11new_parent_change\x18\x04 \x01(\x04R\x0fnewParentChange\x12&\n" +
 	"\x06parent\x18\x05 \x01(\v2\x0e.distrifs.AttrR\x06parent\x12-\n" +
 	"\n" +
-	"new_parent\x18\x06 \x01(\v2\x0e.distrifs.AttrR\tnewParent\"e\n" +
+	"new_parent\x18\x06 \x01(\v2\x0e.distrifs.AttrR\tnewParent\x12)\n" +
+	"\x05moved\x18- \x01(\v2\x13.distrifs.AttrReplyR\x05moved\"e\n" +
 	"\x0fGetXattrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x12\n" +
@@ -9709,145 +9729,146 @@ var file_master_proto_depIdxs = []int32{
 	54,  // 70: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
 	108, // 71: distrifs.RenameReply.parent:type_name -> distrifs.Attr
 	108, // 72: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
-	107, // 73: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	107, // 74: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	107, // 75: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	107, // 76: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	107, // 77: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	108, // 78: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	109, // 79: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 80: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	107, // 81: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	11,  // 82: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	66,  // 83: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	2,   // 84: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	107, // 85: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	68,  // 86: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	108, // 87: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	107, // 88: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	68,  // 89: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	107, // 90: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	68,  // 91: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	68,  // 92: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	107, // 93: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	109, // 94: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 95: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	107, // 96: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	107, // 97: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	37,  // 98: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	20,  // 99: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	107, // 100: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	107, // 101: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	107, // 102: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	91,  // 103: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	97,  // 104: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	111, // 105: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	99,  // 106: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	90,  // 107: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	89,  // 108: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	9,   // 109: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	87,  // 110: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	88,  // 111: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	86,  // 112: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	85,  // 113: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	112, // 114: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	87,  // 115: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	9,   // 116: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	100, // 117: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	9,   // 118: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	3,   // 119: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	94,  // 120: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	4,   // 121: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	98,  // 122: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	9,   // 123: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	107, // 124: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	108, // 125: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	108, // 126: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	18,  // 127: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	107, // 128: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	6,   // 129: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	32,  // 130: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	33,  // 131: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	36,  // 132: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	38,  // 133: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	42,  // 134: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	44,  // 135: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	45,  // 136: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	47,  // 137: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	48,  // 138: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	49,  // 139: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	50,  // 140: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	51,  // 141: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	51,  // 142: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	53,  // 143: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	56,  // 144: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	33,  // 145: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	59,  // 146: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	60,  // 147: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	61,  // 148: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	63,  // 149: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	65,  // 150: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	69,  // 151: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	73,  // 152: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	71,  // 153: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	25,  // 154: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	27,  // 155: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	29,  // 156: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	75,  // 157: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	77,  // 158: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	78,  // 159: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	79,  // 160: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	80,  // 161: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	81,  // 162: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	83,  // 163: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	95,  // 164: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	92,  // 165: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	101, // 166: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	103, // 167: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	13,  // 168: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	34,  // 169: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	34,  // 170: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	34,  // 171: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	39,  // 172: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	43,  // 173: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	46,  // 174: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	46,  // 175: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	34,  // 176: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	34,  // 177: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	34,  // 178: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	34,  // 179: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	52,  // 180: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	52,  // 181: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	55,  // 182: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	57,  // 183: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	58,  // 184: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	34,  // 185: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	34,  // 186: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	62,  // 187: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	64,  // 188: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	67,  // 189: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	70,  // 190: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	74,  // 191: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	72,  // 192: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	26,  // 193: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	28,  // 194: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	31,  // 195: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	76,  // 196: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	76,  // 197: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	34,  // 198: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	34,  // 199: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	109, // 200: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	82,  // 201: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	84,  // 202: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	96,  // 203: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	93,  // 204: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	102, // 205: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	104, // 206: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	168, // [168:207] is the sub-list for method output_type
-	129, // [129:168] is the sub-list for method input_type
-	129, // [129:129] is the sub-list for extension type_name
-	129, // [129:129] is the sub-list for extension extendee
-	0,   // [0:129] is the sub-list for field type_name
+	34,  // 73: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
+	107, // 74: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	107, // 75: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	107, // 76: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	107, // 77: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	107, // 78: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	108, // 79: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	109, // 80: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	18,  // 81: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	107, // 82: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	11,  // 83: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	66,  // 84: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	2,   // 85: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	107, // 86: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	68,  // 87: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	108, // 88: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	107, // 89: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	68,  // 90: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	107, // 91: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	68,  // 92: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	68,  // 93: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	107, // 94: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	109, // 95: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	18,  // 96: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	107, // 97: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	107, // 98: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	37,  // 99: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	20,  // 100: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	107, // 101: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	107, // 102: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	107, // 103: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	91,  // 104: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	97,  // 105: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	111, // 106: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	99,  // 107: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	90,  // 108: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	89,  // 109: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	9,   // 110: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	87,  // 111: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	88,  // 112: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	86,  // 113: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	85,  // 114: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	112, // 115: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	87,  // 116: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	9,   // 117: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	100, // 118: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	9,   // 119: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	3,   // 120: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	94,  // 121: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	4,   // 122: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	98,  // 123: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	9,   // 124: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	107, // 125: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	108, // 126: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	108, // 127: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	18,  // 128: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	107, // 129: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	6,   // 130: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	32,  // 131: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	33,  // 132: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	36,  // 133: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	38,  // 134: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	42,  // 135: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	44,  // 136: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	45,  // 137: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	47,  // 138: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	48,  // 139: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	49,  // 140: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	50,  // 141: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	51,  // 142: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	51,  // 143: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	53,  // 144: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	56,  // 145: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	33,  // 146: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	59,  // 147: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	60,  // 148: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	61,  // 149: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	63,  // 150: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	65,  // 151: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	69,  // 152: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	73,  // 153: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	71,  // 154: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	25,  // 155: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	27,  // 156: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	29,  // 157: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	75,  // 158: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	77,  // 159: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	78,  // 160: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	79,  // 161: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	80,  // 162: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	81,  // 163: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	83,  // 164: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	95,  // 165: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	92,  // 166: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	101, // 167: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	103, // 168: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	13,  // 169: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	34,  // 170: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	34,  // 171: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	34,  // 172: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	39,  // 173: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	43,  // 174: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	46,  // 175: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	46,  // 176: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	34,  // 177: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	34,  // 178: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	34,  // 179: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	34,  // 180: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	52,  // 181: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	52,  // 182: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	55,  // 183: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	57,  // 184: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	58,  // 185: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	34,  // 186: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	34,  // 187: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	62,  // 188: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	64,  // 189: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	67,  // 190: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	70,  // 191: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	74,  // 192: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	72,  // 193: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	26,  // 194: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	28,  // 195: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	31,  // 196: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	76,  // 197: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	76,  // 198: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	34,  // 199: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	34,  // 200: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	109, // 201: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	82,  // 202: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	84,  // 203: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	96,  // 204: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	93,  // 205: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	102, // 206: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	104, // 207: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	169, // [169:208] is the sub-list for method output_type
+	130, // [130:169] is the sub-list for method input_type
+	130, // [130:130] is the sub-list for extension type_name
+	130, // [130:130] is the sub-list for extension extendee
+	0,   // [0:130] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }

@@ -140,6 +140,36 @@ func TestCostOfHandingADirectoryOver(t *testing.T) {
 	})
 }
 
+// The reply to a rename describes the file under its new name, and one recall hands it over.
+func TestCostOfClaimingAJob(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		ctx, a, b := t.Context(), c.mount(), c.mount()
+		own, jobs := mkdir(t, a, proto.RootInode, "own"), mkdir(t, a, proto.RootInode, "jobs")
+		rename := func(by *client.Client, dir proto.InodeID, from, to string) {
+			_, err := by.Find(ctx, root, dir, from)
+			must(t, err)
+			_, err = by.Find(ctx, root, proto.RootInode, "jobs")
+			must(t, err)
+			if _, err := by.Find(ctx, root, jobs, to); proto.KindOf(err) != proto.NotFound {
+				t.Fatalf("look up %s: %v", to, err)
+			}
+			_, err = by.Rename(ctx, root, dir, from, jobs, to, 0)
+			must(t, err)
+		}
+		limit := counts{
+			"Lookup": 3 * rounds, "Rename": 2 * rounds, messages: rounds, operations: 2 * rounds,
+			recalls: rounds, reads: rounds, bytesRead: rounds * small,
+		}
+		c.inSteadyState("write, submit, claim and read", limit.plusSmallWrites(rounds), func(round int) {
+			written, submitted, claimed := fmt.Sprint("w", round), fmt.Sprint("s", round), fmt.Sprint("c", round)
+			put(t, a, own, written)
+			rename(a, own, written, submitted)
+			rename(b, jobs, submitted, claimed)
+			get(t, b, jobs, claimed)
+		})
+	})
+}
+
 func TestCostOfTakingTurnsOnAFile(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		mounts := c.mounts(2)

@@ -148,6 +148,8 @@ type Cache struct {
 	sharing    map[*acquisition]proto.InodeID // requests for shared leases
 	// Other clients use the directory, so its exclusive lease is not requested speculatively.
 	contended expiring.Set[proto.InodeID]
+	// Another client has read it. One look, as by a listing of its parent, is no contention.
+	lookedAt expiring.Set[proto.InodeID]
 	// Another client changed the directory, so the kernel may not cache its entries. Further
 	// recalls then have no entries to invalidate.
 	volatile expiring.Set[proto.InodeID]
@@ -209,6 +211,7 @@ func New(ctx context.Context, cfg Config) *Cache {
 		unanswered:  expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
 		sharing:     map[*acquisition]proto.InodeID{},
 		contended:   expiring.Set[proto.InodeID]{TTL: contendedTime, Limit: maxHints},
+		lookedAt:    expiring.Set[proto.InodeID]{TTL: contendedTime, Limit: maxHints},
 		interrupted: expiring.Set[proto.InodeID]{TTL: interruptedTime, Limit: maxHints},
 		volatile:    expiring.Set[proto.InodeID]{TTL: volatileTime, Limit: maxHints},
 		changedOpen: expiring.Set[proto.InodeID]{TTL: changedTime, Limit: maxHints},

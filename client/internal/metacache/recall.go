@@ -90,7 +90,10 @@ func (c *Cache) startRecall(r *pb.Recall) {
 		default:
 			if l.exclusive() && l.changes < paysAfter {
 				l.handOff = l.handOff || c.contended.Has(ino) && l.attr.IsRegular() // it keeps moving
-				c.contended.Add(ino)
+				if !l.attr.IsDir() || r.Keep == noLease || c.lookedAt.Has(ino) {
+					c.contended.Add(ino)
+				}
+				c.lookedAt.Add(ino)
 			}
 			l.recall = &recall{number: r.Number, keep: r.Keep}
 			c.schedule(func(files Files) { c.process(files, l) })

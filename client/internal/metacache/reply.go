@@ -245,6 +245,25 @@ func (m *Mutation) Touched(ino proto.InodeID) {
 	m.c.dropName(m.c.held[ino])
 }
 
+// PutMoved is Touched for a file that the reply describes under its new name. It caches that, unless
+// another mutation of this client has overtaken the reply.
+func (m *Mutation) PutMoved(key Key, attr *fstypes.Attr, first chunkmap.First) {
+	c := m.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l := c.held[attr.Inode]
+	c.dropName(l)
+	if l == nil || !l.grantedBy(m.grants) || !slices.Contains(m.leases, l) || l.since > m.ended || c.uncacheable.Has(l.ino) {
+		c.invalidateAttr(attr.Inode, false)
+		return
+	}
+	if l.putAttr(attr) && first.Chunk != 0 && len(first.Chain) > 0 {
+		l.first = &first
+	}
+	c.putName(l, key)
+	l.handOff = l.handOff || l.exclusive() && (c.searchable.Contains(key.Dir) || c.contended.Has(key.Dir))
+}
+
 // covers reports whether a lease came with the reply or was held throughout.
 func (m *Mutation) covers(l *lease) bool {
 	return l.grantedBy(m.grants) || slices.Contains(m.leases, l)
