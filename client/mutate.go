@@ -150,6 +150,7 @@ func (c *Client) Rmdir(ctx context.Context, cred Cred, parent proto.InodeID, nam
 }
 
 func (c *Client) removeEntry(ctx context.Context, cred Cred, key metacache.Key, isDir bool) error {
+	defer c.passed.forget(key)
 	attempt := func() bool { return c.cache.Remove(cred, key, isDir) }
 	if c.tryLocally(ctx, key.Dir, attempt) || c.prefetch.BeforeRemove(ctx, key.Dir) && c.tryLocally(ctx, key.Dir, attempt) {
 		c.prefetch.AfterLocalRemove(key.Dir)
@@ -180,6 +181,7 @@ func (c *Client) removeEntry(ctx context.Context, cred Cred, key metacache.Key, 
 func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, name string, newParent proto.InodeID, newName string, flags uint32) (moved [2]proto.InodeID, err error) {
 	cred = c.effective(cred)
 	from, to := metacache.Key{Dir: parent, Name: name}, metacache.Key{Dir: newParent, Name: newName}
+	defer c.passed.forget(from, to)
 	subject := wire.EntryName(parent, name) + " to " + wire.EntryName(newParent, newName)
 	noReplace, exchange := flags&hostflags.RenameNoReplace != 0, flags == hostflags.RenameExchange
 	whiteout := flags&hostflags.RenameWhiteout != 0
