@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -21,7 +22,7 @@ import (
 var pathCalls = append([]int{
 	unix.SYS_OPENAT, unix.SYS_OPENAT2, unix.SYS_MKDIRAT, unix.SYS_MKNODAT, unix.SYS_SYMLINKAT, unix.SYS_LINKAT,
 	unix.SYS_UNLINKAT, unix.SYS_RENAMEAT2, unix.SYS_READLINKAT, unix.SYS_FACCESSAT, unix.SYS_FACCESSAT2,
-	unix.SYS_FCHMODAT, unix.SYS_FCHOWNAT, unix.SYS_UTIMENSAT, unix.SYS_CHDIR,
+	unix.SYS_FCHMODAT, unix.SYS_FCHOWNAT, unix.SYS_UTIMENSAT, unix.SYS_CHDIR, unix.SYS_GETXATTR, unix.SYS_LGETXATTR,
 }, legacyPathCalls...)
 
 // callFiles keeps /proc/TID/syscall open for recent callers, because opening costs more than reading.
@@ -57,23 +58,33 @@ func (f *callFile) read(thread uint32, text []byte) int {
 	return max(n, 0)
 }
 
-// inPathCall reports whether a thread is known to be blocked in one of pathCalls. Reading that takes
-// the right to trace the thread; see proc_pid_syscall(5).
+// inPathCall reports whether a thread is known to be blocked in one of pathCalls, or in a permission
+// check. Reading that takes the right to trace the thread; see proc_pid_syscall(5).
 func (c *callFiles) inPathCall(thread uint32) bool {
 	if c == nil || thread == 0 || checkProc() != nil {
 		return false
 	}
 	var text [256]byte
-	for range maxRunningReads {
+	for reads := range maxRunningReads {
 		if n := c[thread%uint32(len(c))].read(thread, text[:]); !bytes.HasPrefix(text[:n], []byte("running")) {
-			return isPathCall(text[:n])
+			return isPathCall(text[:n]) || n > 0 && inPermissionCheck(thread)
 		}
-		_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0) // it has not gone to sleep yet
+		if reads < yieldingReads { // it has not gone to sleep yet
+			_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
+		} else {
+			time.Sleep(runningPause)
+		}
 	}
 	return false
 }
 
-const maxRunningReads = 4
+// A caller that was preempted before it went to sleep needs the processor to take the reply too, so
+// waiting for it costs little.
+const (
+	yieldingReads   = 4
+	maxRunningReads = 100
+	runningPause    = 200 * time.Microsecond
+)
 
 // isPathCall parses the call's number, six arguments, the stack pointer and the program counter.
 func isPathCall(text []byte) bool {
