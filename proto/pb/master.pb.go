@@ -3066,6 +3066,7 @@ type ReadDirRequest struct {
 	Recall        bool                   `protobuf:"varint,9,opt,name=recall,proto3" json:"recall,omitempty"`                     // recall what of others' leases stands against the grants; the answer does not wait for it
 	Also          []uint64               `protobuf:"varint,10,rep,packed,name=also,proto3" json:"also,omitempty"`                 // at most 64 directories to be listed with this one, from the start, if nobody has them exclusive
 	Deep          uint32                 `protobuf:"varint,11,opt,name=deep,proto3" json:"deep,omitempty"`                        // then so many directories are listed with this one, at most 64: its own before those of also, and what is found in these
+	Wait          bool                   `protobuf:"varint,55,opt,name=wait,proto3" json:"wait,omitempty"`                        // with recall: the answer waits while the holders keep returning those leases; older masters ignore it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3175,6 +3176,13 @@ func (x *ReadDirRequest) GetDeep() uint32 {
 		return x.Deep
 	}
 	return 0
+}
+
+func (x *ReadDirRequest) GetWait() bool {
+	if x != nil {
+		return x.Wait
+	}
+	return false
 }
 
 type ReadDirReply struct {
@@ -8938,7 +8946,7 @@ const file_master_proto_rawDesc = "" +
 	"TimeChange\x12\x10\n" +
 	"\x03now\x18\x01 \x01(\bR\x03now\x12\x10\n" +
 	"\x03sec\x18\x02 \x01(\x03R\x03sec\x12\x12\n" +
-	"\x04nsec\x18\x03 \x01(\rR\x04nsec\"\xa8\x02\n" +
+	"\x04nsec\x18\x03 \x01(\rR\x04nsec\"\xbc\x02\n" +
 	"\x0eReadDirRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x16\n" +
@@ -8952,7 +8960,8 @@ const file_master_proto_rawDesc = "" +
 	"\x06recall\x18\t \x01(\bR\x06recall\x12\x12\n" +
 	"\x04also\x18\n" +
 	" \x03(\x04R\x04also\x12\x12\n" +
-	"\x04deep\x18\v \x01(\rR\x04deep\"\x92\x02\n" +
+	"\x04deep\x18\v \x01(\rR\x04deep\x12\x12\n" +
+	"\x04wait\x187 \x01(\bR\x04wait\"\x92\x02\n" +
 	"\fReadDirReply\x12+\n" +
 	"\aentries\x18\x01 \x01(\v2\x11.distrifs.EntriesR\aentries\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\bR\x03end\x12\x16\n" +

@@ -256,3 +256,11 @@ func (c *Cache) noteEviction(ino proto.InodeID) {
 		a.settled = a.settled && wanted != ino
 	}
 }
+
+// confirmEviction makes an evicted inode cacheable again. The master answers an eviction with a
+// recall, whose number voids the grants in flight, and grants nothing more until that is answered.
+func (c *Cache) confirmEviction(ino proto.InodeID, r *pb.Recall) {
+	if r.Keep == noLease && !c.unanswered.Has(ino) {
+		c.uncacheable.Remove(ino)
+	}
+}

@@ -16,15 +16,18 @@ import (
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/expiring"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
 const (
-	defaultMaxLeases = 1 << 16
+	defaultMaxLeases = 1 << 17 // rm and find work on up to 100,000 entries at a time
 	maxEntries       = 1 << 18 // cached in all directories together
 	evictShare       = 16      // an eviction frees this fraction of a limit
+
+	parallelEvictions = parallelRecalls / 2 // so that recalls need not queue behind them
 
 	contendedTime = time.Second
 	volatileTime  = 5 * time.Second
@@ -390,6 +393,7 @@ func (c *Cache) evict() {
 		return
 	}
 	leaving := 0
+	var busy []*lease // these need what a recall does
 	tooManyLeases := func() bool { return len(c.held)-leaving > limit-limit/evictShare }
 	for e := c.lru.Back(); e != nil && (tooManyLeases() || c.dirs.entries > maxEntries-maxEntries/evictShare); {
 		l := e.Value.(*lease)
@@ -403,10 +407,15 @@ func (c *Cache) evict() {
 			c.evicting++
 			leaving++
 			c.dropEntries(l)
-			c.schedule(func(files Files) { c.process(files, l) })
+			busy = append(busy, l)
 		default:
 			c.remove(l)
 			c.release(0, noLease, l.ino)
 		}
+	}
+	if len(busy) > 0 {
+		c.schedule(func(files Files) {
+			syncx.Each(busy, parallelEvictions, func(_ int, l *lease) { c.process(files, l) })
+		})
 	}
 }

@@ -77,6 +77,7 @@ func (c *Cache) startRecall(r *pb.Recall) {
 		switch l := c.held[ino]; {
 		case c.recallChunks(ino, r):
 		case l == nil || l.lost() || l.mode <= r.Keep && l.recall == nil:
+			c.confirmEviction(ino, r)
 			if c.pool.remove(ino) {
 				unreserved = append(unreserved, ino)
 			}
@@ -147,6 +148,7 @@ func (c *Cache) process(files Files, l *lease) {
 	}
 	if l.ending() {
 		c.unlocked(func() { files.Relocate(l.ino) })
+		c.keepNames(l)
 		c.remove(l)
 	} else {
 		l.mode, l.changes, l.turn = r.keep, 0, nil

@@ -90,6 +90,8 @@ func (r Reply) PutPage(dir proto.InodeID, cookie uint64, reply *pb.ReadDirReply,
 	if l := r.lease(dir); l != nil && reply.Change != 0 {
 		fstypes.SetVersion(&page, l.version())
 		r.c.putPage(l, cookie, reply, entries)
+	} else {
+		r.putNames(dir, entries)
 	}
 	return page
 }

@@ -77,6 +77,8 @@ type Listing struct {
 	Exclusive bool
 	// Recall starts recalls of the leases that were in the way.
 	Recall bool
+
+	recalled []recalledLease // see AwaitListing
 }
 
 // Check reads the state for a request and calls Cover for each inode that the outcome depends on.
@@ -353,7 +355,9 @@ func (c *Claim) grant(t *leases.Table) {
 		switch {
 		case slices.Contains(c.unknownLength, ino):
 		case !contended || !sessions.Supports(c.call.Session, proto.FeatureLevel7):
-			add(ino, mode(ino, ino == c.WantExclusive && !c.growing[i]))
+			if want := mode(ino, ino == c.WantExclusive && !c.growing[i]); add(ino, want) < want && c.Listing.Recall {
+				c.recallForListing(t, ino, want)
+			}
 		case (mayCache || t.Holds(id, ino) != leases.None) && add(ino, leases.Shared) != leases.None,
 			grantable(ino) && t.GrantSearch(id, ino):
 			g = cmp.Or(g, &pb.Grants{Recalls: t.Sent(id)})
@@ -364,8 +368,15 @@ func (c *Claim) grant(t *leases.Table) {
 	pages := []*pb.Entries{c.Listing.Entries}
 	for _, dir := range c.Listing.Also {
 		ino := proto.InodeID(dir.Inode)
-		if dir.End = readable(ino) && add(ino, leases.Shared) != leases.None; dir.End {
+		want, got := mode(ino, c.Listing.Exclusive), leases.None
+		if readable(ino) {
+			got = add(ino, want)
+		}
+		if dir.End = got != leases.None; dir.End {
 			pages = append(pages, dir.Entries)
+		}
+		if c.Listing.Recall && got < want {
+			c.recallForListing(t, ino, want)
 		}
 	}
 	for _, page := range pages {
@@ -375,12 +386,8 @@ func (c *Claim) grant(t *leases.Table) {
 			if keep = hasAttr && readable(ino); keep {
 				got = add(ino, want)
 			}
-			switch {
-			case !c.Listing.Recall || got >= want:
-			case want == leases.Exclusive:
-				t.AskOthers(id, ino, leases.None)
-			default:
-				t.AskOthers(id, ino, leases.Shared)
+			if c.Listing.Recall && got < want {
+				c.recallForListing(t, ino, want)
 			}
 			return keep
 		})
