@@ -48,13 +48,13 @@ func (c meteredMaster) served() map[string]int {
 }
 
 // shellCosts runs a script and bounds the calls of all clients meanwhile, except those of some
-// methods. Release is sent by a timer and nobody waits for it, so it never counts.
+// methods. Release and BlockReport are sent by timers and nobody waits for them, so they never count.
 func (c meteredMaster) shellCosts(limit int, dir, script string, except ...string) (output string) {
 	c.t.Helper()
 	before := c.served()
 	output = c.Shell(dir, script)
 	calls, sum := c.served(), 0
-	for _, method := range append(except, "Release") {
+	for _, method := range append(except, "Release", "BlockReport") {
 		delete(calls, method)
 	}
 	for method := range calls {

@@ -17,6 +17,9 @@ const (
 	contentionGap  = time.Second // without a change; then the directory starts over
 	cacheAfter     = 8           // reads between two changes, or changes in a row, before a lease pays
 	soloAfter      = 32          // changes with no request of another session end the contention
+	// A client that only uses its search lease sends nothing, and shows itself only when the
+	// contention has ended. Each such relapse doubles soloAfter.
+	maxRelapses = 8
 )
 
 // contention decides which directories are contended. Leases.mu guards it.
@@ -28,6 +31,7 @@ type contention struct {
 // dirUse is the recent use of a directory in which a change has recalled a lease.
 type dirUse struct {
 	conflicts int
+	ended     int // contentions; if there is another, each was ended too early
 	changedAt time.Time
 	writer    proto.SessionID         // of the last change
 	streak    int                     // its changes in a row
@@ -64,7 +68,10 @@ func (c *contention) changed(dir proto.InodeID, by proto.SessionID, conflict boo
 		d.conflicts, d.solo = d.conflicts+1, 0
 	}
 	d.changedAt, d.writer, d.streak, d.solo = c.now(), by, d.streak+1, d.solo+1
-	if d.solo > soloAfter {
+	switch contended := d.conflicts >= contendedAfter; {
+	case contended && d.solo > soloAfter<<d.ended:
+		d.conflicts, d.solo, d.ended = 0, 0, min(d.ended+1, maxRelapses)
+	case !contended && d.solo > soloAfter:
 		c.dirs.Remove(dir)
 		return false
 	}
