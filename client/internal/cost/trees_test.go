@@ -1,7 +1,9 @@
 package cost
 
 import (
+	"fmt"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -51,5 +53,28 @@ func TestRememberedDirectoriesFollowChanges(t *testing.T) {
 		must(t, other.MkdirAll(ctx, "/a/moved/newer", 0o755))
 		time.Sleep(5 * time.Second) // the master frees the old directories
 		want("/a/moved/newer", proto.OK)
+	})
+}
+
+func TestCostOfCreatingWhileAnotherClientLists(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		const listings, between = 5, 100
+		a, b := c.mount(), c.mount()
+		dir, made := mkdir(t, a, proto.RootInode, "d"), 0
+		limit := counts{
+			"Mknod": 20 + 3*listings, "Acquire": listings, "ReadDir": 3 * listings, "Reserve": 10,
+			messages: listings * between / 10, operations: listings * between,
+		}
+		c.costs("create and list", limit, func() {
+			for range listings {
+				_, err := b.ReadDir(t.Context(), root, dir, 0, client.NoAttrs)
+				must(t, err)
+				for range between {
+					_, err := a.Mknod(t.Context(), root, dir, fmt.Sprint(made), syscall.S_IFREG|0o644, 0)
+					must(t, err)
+					made++
+				}
+			}
+		})
 	})
 }

@@ -177,6 +177,7 @@ type lease struct {
 	downgrades uint32 // from exclusive to shared
 	resets     uint32 // how often dir was dropped
 	changes    uint32 // local ones to a directory's entries, since the lease became exclusive
+	unopposed  uint32 // changes at the master under a shared lease, with no sign of other clients
 
 	removed     bool // from Cache.held
 	handOff     bool // another client will probably change it next, so a recall takes it all
@@ -337,8 +338,9 @@ func (c *Cache) admit(began uint64, g *pb.Grants) {
 		}
 	}
 	for _, dir := range g.Search {
-		if c.held[proto.InodeID(dir)] != nil {
-			c.contended.Add(proto.InodeID(dir))
+		if l := c.held[proto.InodeID(dir)]; l != nil {
+			c.contended.Add(l.ino)
+			l.unopposed = 0
 		}
 	}
 	c.evict()

@@ -305,6 +305,18 @@ func (m *Mutation) PutEntry(key Key, ino proto.InodeID, change uint64) {
 		m.c.dropEntries(l)
 	default:
 		m.c.putEntry(l, key.Name, ino, change)
+		if m.grants != nil {
+			m.c.noteUnopposed(l)
+		}
+	}
+}
+
+// noteUnopposed counts a new entry whose reply would have said that the directory is contended. Once
+// an exclusive lease would have paid, it is worth another try.
+func (c *Cache) noteUnopposed(dir *lease) {
+	if dir.unopposed++; dir.unopposed == paysAfter {
+		c.contended.Remove(dir.ino)
+		dir.unopposed = 0
 	}
 }
 

@@ -263,7 +263,7 @@ func (c *Claim) tryAdmit(t *leases.Table, want leases.Want) (ready bool) {
 		c.queued.Session = id
 		for _, ino := range c.covered() {
 			scope := c.scope(ino, want)
-			if scope == leases.Entries && !c.leases.contention.changed(ino, id, t.CachedByOthers(id, ino)) {
+			if scope == leases.Entries && !c.changesEntries(t, ino) {
 				scope = leases.Whole // search leases would keep the directory from being leased exclusively
 			}
 			c.queued.AddScoped(ino, want, scope)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
+	"github.com/distrifs/distrifs/meta/leases"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -33,6 +34,7 @@ type dirUse struct {
 	conflicts int
 	ended     int // contentions; if there is another, each was ended too early
 	changedAt time.Time
+	counter   uint64                  // the directory's at the last change
 	writer    proto.SessionID         // of the last change
 	streak    int                     // its changes in a row
 	solo      int                     // those of them since another session's last request
@@ -78,6 +80,26 @@ func (c *contention) changed(dir proto.InodeID, by proto.SessionID, conflict boo
 	clear(d.reads)
 	c.dirs.Add(dir, d)
 	return d.conflicts >= contendedAfter
+}
+
+// counted is changed for a directory whose change counter is known. That shows the changes that
+// were written back: if an exclusive lease has paid since the last conflict, the directory starts over.
+func (c *contention) counted(dir proto.InodeID, counter uint64, by proto.SessionID, conflict bool) (contended bool) {
+	if d := c.find(dir); d != nil && d.conflicts < contendedAfter && counter > d.counter+soloAfter {
+		c.dirs.Remove(dir)
+	}
+	contended = c.changed(dir, by, conflict)
+	if d, ok := c.dirs.Peek(dir); ok {
+		d.counter = counter
+	}
+	return contended
+}
+
+// changesEntries records the request as a change of a directory's entries. It needs Leases.mu.
+func (c *Claim) changesEntries(t *leases.Table, dir proto.InodeID) (contended bool) {
+	id := c.call.SessionID()
+	attr, _ := c.st.Attr(dir) // the check has found it
+	return c.leases.contention.counted(dir, attr.Change, id, t.CachedByOthers(id, dir))
 }
 
 // read records a reply that describes an inode. mayCache says that a shared lease would pay for this
