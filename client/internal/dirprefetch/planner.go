@@ -22,7 +22,8 @@ const (
 )
 
 const (
-	maxDirs = 1 << 14 // directories with a history
+	maxDirs       = 1 << 14 // directories with a history
+	maxConsidered = 256     // directories for one request
 
 	statAheadAfter = 2             // misses before stat-ahead starts
 	maxBackoffs    = 6             // a contended batch is retried after 2, 4, ... 64 misses
@@ -39,6 +40,7 @@ const (
 var (
 	statAheadWindow = window.Doubling[int]{Min: 64, Max: attrsPage} // entries
 	walkWindow      = window.Doubling[int]{Min: 4, Max: 64}         // directories
+	removalWindow   = window.Doubling[int]{Min: removalAfter, Max: walkWindow.Max}
 )
 
 // Cache is the planner's view of the metadata cache.
@@ -100,6 +102,7 @@ type removal struct {
 	dirs int
 	last proto.InodeID
 	at   time.Time
+	size int // directories taken over with the last one
 }
 
 func newPlanner(cache Cache, now func() time.Time) *planner {
@@ -211,7 +214,25 @@ func (p *planner) beforeRemove(dir proto.InodeID) *pb.ReadDirRequest {
 	}
 	p.removal.at = p.now()
 	*s = scan{inFlight: true, exclusive: true, takenOver: true}
-	return &pb.ReadDirRequest{Inode: uint64(dir), MaxEntries: firstAttrPage, Attrs: true, Alone: true, Recall: true, Wait: true}
+	req := &pb.ReadDirRequest{Inode: uint64(dir), MaxEntries: firstAttrPage, Attrs: true, Alone: true, Recall: true, Wait: true}
+	if p.addSiblings(req, state.Parent); len(req.Also) > 0 {
+		req.MaxEntries = attrsPage
+	}
+	return req
+}
+
+// addSiblings adds the directories that a tree removal will probably reach next: as many as it has
+// passed, so that a wrong guess at most doubles its cost. p.mu is held.
+func (p *planner) addSiblings(req *pb.ReadDirRequest, parent proto.InodeID) {
+	r, siblings := &p.removal, p.cache.Dir(parent).Subdirs
+	r.size = removalWindow.Next(r.size)
+	at := slices.Index(siblings, proto.InodeID(req.Inode))
+	for i := 1; i < min(len(siblings), maxConsidered) && len(req.Also) < r.size; i++ {
+		dir := siblings[(at+i)%len(siblings)]
+		if state := p.cache.Dir(dir); state.Acquirable && !state.Exclusive {
+			req.Also = append(req.Also, uint64(dir))
+		}
+	}
 }
 
 // batchDone takes the outcome of a request from beforeLookup, missed or beforeRemove. missed is the
@@ -292,7 +313,7 @@ func (p *planner) mutated(dir proto.InodeID) (acquire bool) {
 	}
 	r, now := &p.removal, p.now()
 	if now.Sub(r.at) > removalGap {
-		r.dirs = 0
+		r.dirs, r.size = 0, 0
 	}
 	if dir != r.last {
 		r.dirs++
@@ -389,7 +410,8 @@ func (p *planner) addUnlisted(req *pb.ReadDirRequest, dirs []proto.InodeID) {
 	}
 }
 
-// after returns the directories that follow one, or all if it is not among them.
+// after returns the next directories after one, or the first if it is not among them.
 func after(dirs []proto.InodeID, dir proto.InodeID) []proto.InodeID {
-	return dirs[slices.Index(dirs, dir)+1:]
+	dirs = dirs[slices.Index(dirs, dir)+1:]
+	return dirs[:min(len(dirs), maxConsidered)]
 }

@@ -249,3 +249,19 @@ func TestStatAheadHasNoLimitForACallerThatFollowsIt(t *testing.T) {
 		c.dirs[1].Resets++
 	}
 }
+
+func TestATreeRemovalTakesSiblingsAlong(t *testing.T) {
+	p, c, _ := setup()
+	c.list(1, 12)
+	for dir := range proto.InodeID(removalAfter) {
+		c.dirs[100+dir].Exclusive = true
+		p.mutated(100 + dir)
+	}
+	c.dirs[111].Acquirable = false
+	if req := p.beforeRemove(109); !slices.Equal(req.GetAlso(), []uint64{110, 103, 104}) {
+		t.Errorf("first request: %v", req)
+	}
+	if req := p.beforeRemove(105); len(req.GetAlso()) != 2*removalAfter {
+		t.Errorf("second request: %v", req)
+	}
+}

@@ -12,7 +12,7 @@ import (
 const (
 	parallelRecalls  = 64
 	maxLoggedRecalls = 1 << 14
-	maxReturnedBatch = 1024 // evicted inodes in one message
+	maxReturnedBatch = 1024 // inodes in one message
 )
 
 // recall is a recall or an eviction in progress. Reads are served from the cache until it ends, and
@@ -215,7 +215,7 @@ func (c *Cache) release(number uint64, keep pb.LeaseMode, inodes ...proto.InodeI
 	if n := len(c.returned); n > 0 {
 		r = c.returned[n-1]
 	}
-	if r == nil || number != 0 || r.Number != 0 || r.Keep != keep || len(r.Inodes) >= maxReturnedBatch {
+	if r == nil || r.Number != number || r.Keep != keep || len(r.Inodes) >= maxReturnedBatch {
 		r = &pb.Returned{Number: number, Keep: keep}
 		c.returned = append(c.returned, r)
 	}
