@@ -72,17 +72,14 @@ func (t *Table) Ask(inodes []proto.InodeID) (leased []proto.InodeID) {
 }
 
 // AskOthers recalls what other sessions have of an inode beyond keep, before anybody waits for it.
-// It reports whether they have any.
-func (t *Table) AskOthers(id proto.SessionID, ino proto.InodeID, keep Mode) (asked bool) {
+func (t *Table) AskOthers(id proto.SessionID, ino proto.InodeID, keep Mode) {
 	for place := t.byInode[ino]; place != 0; {
 		l := t.leases.at(place)
 		if a := t.places[l.account()]; a.id != id && l.mode() > keep {
 			t.charge(a, l, keep)
-			asked = true
 		}
 		place = l.next
 	}
-	return asked
 }
 
 // tell notes that there is a recall to be sent.

@@ -221,8 +221,10 @@ func TestStatAheadWithoutALeaseFollowsAListing(t *testing.T) {
 		t.Fatalf("without a listing: %v", req)
 	}
 	p.listedWithout(1, 500, 100)
-	if p.missed(1, missAbsent) != nil || p.missed(1, missAbsent) != nil {
-		t.Fatal("lookups of absent names triggered a request")
+	for range statAheadAfter {
+		if p.missed(1, missAbsent) != nil {
+			t.Fatal("lookups of absent names triggered a request")
+		}
 	}
 	misses, req := missesUntilBatch(p)
 	if misses != statAheadAfter || req.Cookie != 500 || !req.Wait {

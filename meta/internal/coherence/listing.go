@@ -29,7 +29,8 @@ func (c *Claim) recallForListing(t *leases.Table, ino proto.InodeID, mode leases
 	if mode == leases.Exclusive {
 		keep, want = leases.None, leases.Write
 	}
-	if t.AskOthers(c.call.SessionID(), ino, keep) {
+	id := c.call.SessionID()
+	if t.AskOthers(id, ino, keep); !t.Free(id, ino, keep) && !t.HoldsChunks(id, ino) {
 		c.Listing.recalled = append(c.Listing.recalled, recalledLease{ino, want})
 	}
 }
