@@ -9,7 +9,6 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/wire"
-	"github.com/distrifs/distrifs/meta/leases"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -48,8 +47,8 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 			if kind == proto.OK && exclusive && !r.Peer.MayWrite(st, ino) {
 				return proto.Access
 			}
-			if r.Chunks = (leases.Span{}); kind == proto.OK && exclusive {
-				r.Chunks = leasableChunks(st, reply.Attr, req.Chunks)
+			if r.Write = (coherence.Write{}); kind == proto.OK && exclusive && allowsRangeLeases(st, reply.Attr) {
+				r.Write = coherence.WriteOf(st, req, reply.Attr.Size)
 			}
 			return kind
 		})
@@ -62,18 +61,14 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 	return covered(s.footprints, r, reply, err)
 }
 
-// leasableChunks returns the chunks that a request names, unless the file cannot have chunk leases.
-// A write must clear set-ID bits and capabilities first, which takes the whole file. Below feature
-// level 7, the next leader might not know such leases.
-func leasableChunks(st *state.State, attr *pb.Attr, wanted *pb.ChunkLease) leases.Span {
-	if wanted.GetFirst() >= wanted.GetEnd() || st.FeatureLevel() < proto.FeatureLevel7 ||
-		attr.Mode&(posix.TypeMask|posix.SetIDs) != posix.TypeRegular {
-		return leases.Span{}
+// allowsRangeLeases reports whether a file has neither set-ID bits nor capabilities. A write must clear
+// those first, which takes the whole file.
+func allowsRangeLeases(st *state.State, attr *pb.Attr) bool {
+	if attr.Mode&(posix.TypeMask|posix.SetIDs) != posix.TypeRegular {
+		return false
 	}
-	if _, kind := st.GetXattr(proto.InodeID(attr.Inode), []byte(proto.CapabilityXattr), state.Cred{}); kind != proto.NoAttr {
-		return leases.Span{}
-	}
-	return leases.Span{First: wanted.First, End: wanted.End}
+	_, kind := st.GetXattr(proto.InodeID(attr.Inode), []byte(proto.CapabilityXattr), state.Cred{})
+	return kind == proto.NoAttr
 }
 
 func (s *coherenceService) SetLock(ctx context.Context, r *request, req *pb.SetLockRequest) (*pb.SetLockReply, error) {

@@ -44,8 +44,8 @@ const (
 type Master interface {
 	// Acquire requests a lease, and waits until other clients have returned conflicting ones.
 	Acquire(ctx context.Context, ino proto.InodeID, mode pb.LeaseMode) (*pb.AcquireReply, error)
-	// AcquireChunks is Acquire of an exclusive lease, or of a chunk lease if other clients write too.
-	AcquireChunks(ctx context.Context, chunks *pb.ChunkLease) (*pb.AcquireReply, error)
+	// AcquireRange is Acquire of an exclusive lease, or of a range lease if other clients write too.
+	AcquireRange(ctx context.Context, req *pb.AcquireRequest) (*pb.AcquireReply, error)
 	// HandLocks transfers delegated locks, unless their session has ended.
 	HandLocks(ctx context.Context, session proto.SessionID, ino proto.InodeID, locks []*pb.Lock) error
 	// Reserve requests inodes, which then count as open.
@@ -138,7 +138,7 @@ type Cache struct {
 	dirs      dirIndex
 	pool      pool
 
-	chunkLeases map[proto.InodeID]*chunkLease
+	rangeLeases map[proto.InodeID]*rangeLease
 	searchable  *simplelru.LRU[proto.InodeID, fstypes.Attr] // directories under search leases
 	named       map[Key]*lease                              // entries of such directories; at most one for each lease
 	// The clock at which inodes without a lease were last mutated. A grant in flight then is stale.
@@ -209,7 +209,7 @@ func New(ctx context.Context, cfg Config) *Cache {
 		held:        map[proto.InodeID]*lease{},
 		acquiring:   map[proto.InodeID]*acquisition{},
 		named:       map[Key]*lease{},
-		chunkLeases: map[proto.InodeID]*chunkLease{},
+		rangeLeases: map[proto.InodeID]*rangeLease{},
 		dirs:        dirIndex{unlinking: map[Key]int{}, parents: map[proto.InodeID]proto.InodeID{}},
 		uncacheable: expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
 		unanswered:  expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
@@ -330,7 +330,7 @@ func (c *Cache) admit(began uint64, g *pb.Grants) {
 		for _, ino := range g.Exclusive {
 			c.grant(began, proto.InodeID(ino), exclusive, g)
 		}
-		c.grantChunks(g)
+		c.grantRanges(g)
 	}
 	for _, ino := range g.WriteShared {
 		if l := c.held[proto.InodeID(ino)]; l != nil {
@@ -368,8 +368,8 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 	}
 	l.mode, l.grants, l.writeShared = max(l.mode, mode), g, false
 	// Only its own reply pins: until then the request may be queued behind a recall of this lease.
-	if a != nil && a.grants == g && a.unpin == nil && l.exclusive() {
-		a.unpin, l.turn = c.unpinner(&l.pins), newTurn()
+	if a != nil && a.grants == g && !a.pin.Held && l.exclusive() {
+		a.pin, l.turn = fstypes.Pin{Release: c.unpinner(&l.pins), Held: true}, newTurn()
 	}
 }
 

@@ -7,8 +7,8 @@
 // keepalives, and end when they are recalled or evicted, or with the session.
 //
 // Where clients share an inode, the master grants partial leases, which are kept apart from the
-// others: search leases on contended directories (search.go) and chunk leases on files that have
-// several writers (chunklease.go). To all other code, such an inode has no lease.
+// others: search leases on contended directories (search.go) and range leases on files that have
+// several writers (rangelease.go). To all other code, such an inode has no lease.
 //
 // # Invariants
 //

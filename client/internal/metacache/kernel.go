@@ -54,7 +54,7 @@ func (c *Cache) watchExpiry() {
 		} else if !until.Equal(handled) {
 			handled = until
 			c.discardKernel(everyLease)
-			c.discardChunkPages()
+			c.discardRangePages()
 		}
 		c.mu.Unlock()
 		timer.Reset(pause)
@@ -279,9 +279,9 @@ func (c *Cache) OwnsPages(ino proto.InodeID, generation fstypes.LeaseGeneration)
 func (c *Cache) KeepsPages(ino proto.InodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if l := c.chunkLeases[ino]; l != nil {
+	if l := c.rangeLeases[ino]; l != nil {
 		// The first write has all pages dropped, in case one from an earlier lease was in progress.
-		keeps := l.pages && l.recall == nil && c.validChunks(ino) == l
+		keeps := l.pages && l.recall == nil && c.validRanges(ino) == l
 		l.pages = true
 		return keeps
 	}

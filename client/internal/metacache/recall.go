@@ -75,7 +75,7 @@ func (c *Cache) startRecall(r *pb.Recall) {
 		c.session.recalls.add(ino, r.Number)
 		c.searchable.Remove(ino)
 		switch l := c.held[ino]; {
-		case c.recallChunks(ino, r):
+		case c.recallRanges(ino, r):
 		case l == nil || l.lost() || l.mode <= r.Keep && l.recall == nil:
 			c.confirmEviction(ino, r)
 			if c.pool.remove(ino) {

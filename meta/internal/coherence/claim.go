@@ -32,11 +32,11 @@ type Claim struct {
 	// NeedLength fails the request if the length of a covered file cannot be recovered. Writers
 	// set it. Readers see the last known length instead, without a lease.
 	NeedLength bool
-	// Chunks is set by Acquire's check if a chunk lease on them would do.
-	Chunks leases.Span
+	// Write is set by Acquire's check if a range lease would do.
+	Write Write
 	// WillWrite marks an Acquire that a write is waiting for; see announce.go.
 	WillWrite bool
-	// DataPath marks a request that the holder of a chunk lease makes to write its data.
+	// DataPath marks a request that the holder of a range lease makes to write its data.
 	DataPath bool
 	// EntryIn is set by a request that returns one entry of this directory.
 	EntryIn proto.InodeID
@@ -57,6 +57,7 @@ type Claim struct {
 	count         int
 	unknownLength []proto.InodeID // length recovery has failed for these
 	unannounced   bool            // the lease is free, but the write must be logged first
+	tail          tailCheck
 	queued        leases.Claim
 	absent        <-chan struct{} // the absence that it waits for rather than for queued, or nil
 	restated      <-chan struct{} // also ends that wait
@@ -207,7 +208,7 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 		var unrecovered proto.InodeID
 		ready := true
 		l.cfg.Store.Read(func(st *state.State) {
-			c.count, c.st, c.unannounced = 0, st, false
+			c.count, c.st, c.unannounced, c.tail.due = 0, st, false, false
 			kind = check(st)
 			c.noteGrowing(st)
 			switch {
@@ -231,6 +232,8 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 			err = c.recoverLength(ctx, unrecovered)
 		case c.unannounced:
 			err = c.announce()
+		case c.tail.due:
+			c.checkTail(ctx)
 		default:
 			return c.call.Fail(kind, "")
 		}
@@ -285,14 +288,17 @@ func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
 			return true
 		}
 	}
-	if c.Chunks == (leases.Span{}) && !c.queued.Covers(ino, want) {
+	partial := c.Write != Write{}
+	usable := c.queued.Covers(ino, want) ||
+		partial && c.queued.CoversScoped(ino, want, leases.Ranges) && !(c.queued.IsGranted() && t.Outdated(&c.queued))
+	if !usable {
 		t.Release(&c.queued)
 	}
 	if !c.queued.Queued() {
 		c.queued.Reset()
 		c.queued.Session = id
-		if c.Chunks != (leases.Span{}) && t.HasOtherWriters(id, ino) {
-			t.AddChunks(&c.queued, ino, c.Chunks)
+		if partial && t.HasOtherWriters(id, ino) {
+			c.addWrite(t, ino)
 		} else {
 			c.queued.Add(ino, want)
 		}
@@ -306,9 +312,7 @@ func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
 		t.Acquire(&c.queued)
 		c.grant(t)
 	default:
-		if span, ok := t.AcquireChunks(&c.queued); ok {
-			c.Grants = &pb.Grants{Recalls: t.Sent(id), Chunks: &pb.ChunkLease{Inode: uint64(ino), First: span.First, End: span.End}}
-		}
+		c.grantWrite(t, ino)
 	}
 	return ready
 }
