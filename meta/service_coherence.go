@@ -6,7 +6,6 @@ import (
 
 	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/posix"
-	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
@@ -17,9 +16,9 @@ import (
 // coherenceService grants leases and file locks on request.
 type coherenceService struct {
 	*requests
-	locks  *coherence.Locks
-	chains *chain.Manager
-	log    *slog.Logger
+	*locator
+	locks *coherence.Locks
+	log   *slog.Logger
 }
 
 // Acquire begins its own request, because it must not release its claim with the reply.
@@ -72,6 +71,14 @@ func allowsRangeLeases(st *state.State, attr *pb.Attr) bool {
 }
 
 func (s *coherenceService) SetLock(ctx context.Context, r *request, req *pb.SetLockRequest) (*pb.SetLockReply, error) {
+	ino := proto.InodeID(req.Lock.GetInode())
+	wantsLease := req.Lease && req.Lock.GetMode() == pb.LockMode_LOCK_EXCLUSIVE && s.sessions.HasWritable(r.Session, ino)
+	if wantsLease && s.locks.Unused(ino) { // one recall then serves the lock and the lease
+		if reply := s.leaseForLock(ctx, r, ino); reply != nil && s.locks.Delegable(&r.Claim, ino) {
+			reply.Alone = true
+			return reply, nil
+		}
+	}
 	queued, delegated, err := s.locks.Set(ctx, &r.Claim, req)
 	if req.Lock.GetMode() == 0 {
 		s.footprints.Released(r.Session)
@@ -80,11 +87,37 @@ func (s *coherenceService) SetLock(ctx context.Context, r *request, req *pb.SetL
 	if queued || err != nil || req.Lock.Mode == 0 {
 		return reply, err
 	}
-	ino := proto.InodeID(req.Lock.Inode)
 	if err := r.DowngradeIfReclaimable(ctx, ino); delegated || err != nil {
 		return reply, err
 	}
+	if wantsLease {
+		if reply := s.leaseForLock(ctx, r, ino); reply != nil {
+			return reply, nil
+		}
+	}
 	return reply, r.AdmitRead(ctx, r.readAttr(ino, &reply.Attr))
+}
+
+// leaseForLock acquires the exclusive lease for a lock's holder. It returns nil if that fails, which
+// must not fail the lock.
+func (s *coherenceService) leaseForLock(ctx context.Context, r *request, ino proto.InodeID) *pb.SetLockReply {
+	reply := &pb.SetLockReply{}
+	err := r.Acquire(ctx, true, func(st *state.State) proto.Kind {
+		attr, kind := st.Attr(ino)
+		if kind != proto.OK || !isRegular(&attr) || !r.Peer.MayWrite(st, ino) || r.MustAsk(st, ino) {
+			return proto.Access
+		}
+		r.Cover(ino)
+		reply.Attr, reply.First = wire.Attr(attr), s.locateFirst(st, &attr)
+		return proto.OK
+	})
+	if r.NeedLength = false; err != nil {
+		r.Release()
+		return nil
+	}
+	reply.Grants = r.Grants
+	s.addBlockMap(r, reply.Attr)
+	return reply
 }
 
 func (s *coherenceService) TestLock(ctx context.Context, r *request, req *pb.TestLockRequest) (*pb.TestLockReply, error) {

@@ -5343,6 +5343,7 @@ type OpenReply struct {
 	Grants *Grants                `protobuf:"bytes,3,opt,name=grants,proto3" json:"grants,omitempty"` // exclusive, if it was opened for writing and nobody else has a lease
 	// A hint: another session has the file open for writing, or at all if this open is for writing.
 	WriteShared   bool `protobuf:"varint,4,opt,name=write_shared,json=writeShared,proto3" json:"write_shared,omitempty"`
+	Alone         bool `protobuf:"varint,50,opt,name=alone,proto3" json:"alone,omitempty"` // as in SetLockReply, under the exclusive lease in grants
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5401,6 +5402,13 @@ func (x *OpenReply) GetGrants() *Grants {
 func (x *OpenReply) GetWriteShared() bool {
 	if x != nil {
 		return x.WriteShared
+	}
+	return false
+}
+
+func (x *OpenReply) GetAlone() bool {
+	if x != nil {
+		return x.Alone
 	}
 	return false
 }
@@ -5670,12 +5678,14 @@ func (x *Lock) GetProcess() uint32 {
 // LockTurn says so and after the session was resumed. Asking again for what was given
 // already is safe. Asking without wait takes the ticket out of the queue.
 type SetLockRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Lock          *Lock                  `protobuf:"bytes,2,opt,name=lock,proto3" json:"lock,omitempty"`
-	Wait          bool                   `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
-	Ticket        uint64                 `protobuf:"varint,4,opt,name=ticket,proto3" json:"ticket,omitempty"` // chosen by the client, never used again in the session; 0: none
-	Keep          bool                   `protobuf:"varint,5,opt,name=keep,proto3" json:"keep,omitempty"`     // the client will keep the locks on the file itself, if it may
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Caller *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Lock   *Lock                  `protobuf:"bytes,2,opt,name=lock,proto3" json:"lock,omitempty"`
+	Wait   bool                   `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	Ticket uint64                 `protobuf:"varint,4,opt,name=ticket,proto3" json:"ticket,omitempty"` // chosen by the client, never used again in the session; 0: none
+	Keep   bool                   `protobuf:"varint,5,opt,name=keep,proto3" json:"keep,omitempty"`     // the client will keep the locks on the file itself, if it may
+	// With an exclusive lock: the client expects to write, and wants the exclusive lease too.
+	Lease         bool `protobuf:"varint,50,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5745,13 +5755,22 @@ func (x *SetLockRequest) GetKeep() bool {
 	return false
 }
 
+func (x *SetLockRequest) GetLease() bool {
+	if x != nil {
+		return x.Lease
+	}
+	return false
+}
+
 type SetLockReply struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Queued bool                   `protobuf:"varint,1,opt,name=queued,proto3" json:"queued,omitempty"` // the lock is not there yet
 	Attr   *Attr                  `protobuf:"bytes,2,opt,name=attr,proto3" json:"attr,omitempty"`      // of the file, as of the lock
 	// alone, only to keep: nothing was done, for nobody has locks on the file, which the session
 	// has exclusive. As long as that lasts, its locks are the client's own affair.
-	Alone         bool `protobuf:"varint,3,opt,name=alone,proto3" json:"alone,omitempty"`
+	Alone         bool           `protobuf:"varint,3,opt,name=alone,proto3" json:"alone,omitempty"`
+	Grants        *Grants        `protobuf:"bytes,50,opt,name=grants,proto3" json:"grants,omitempty"` // only to lease
+	First         *ChunkLocation `protobuf:"bytes,51,opt,name=first,proto3" json:"first,omitempty"`   // with grants: the file's first chunk, if all its replicas are readable
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5805,6 +5824,20 @@ func (x *SetLockReply) GetAlone() bool {
 		return x.Alone
 	}
 	return false
+}
+
+func (x *SetLockReply) GetGrants() *Grants {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
+func (x *SetLockReply) GetFirst() *ChunkLocation {
+	if x != nil {
+		return x.First
+	}
+	return nil
 }
 
 // HandLocksRequest gives the master all locks of the session on files whose locks the client
@@ -9340,12 +9373,13 @@ const file_master_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05flags\x18\x03 \x01(\rR\x05flags\x12\x1c\n" +
-	"\tlocations\x18\x04 \x01(\rR\tlocations\"\xad\x01\n" +
+	"\tlocations\x18\x04 \x01(\rR\tlocations\"\xc3\x01\n" +
 	"\tOpenReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12/\n" +
 	"\x06chunks\x18\x02 \x03(\v2\x17.distrifs.ChunkLocationR\x06chunks\x12(\n" +
 	"\x06grants\x18\x03 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12!\n" +
-	"\fwrite_shared\x18\x04 \x01(\bR\vwriteShared\"\x95\x01\n" +
+	"\fwrite_shared\x18\x04 \x01(\bR\vwriteShared\x12\x14\n" +
+	"\x05alone\x182 \x01(\bR\x05alone\"\x95\x01\n" +
 	"\x0eReleaseRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12+\n" +
 	"\x06closed\x18\x02 \x03(\v2\x13.distrifs.OpenCountR\x06closed\x12,\n" +
@@ -9363,17 +9397,20 @@ const file_master_proto_rawDesc = "" +
 	"\x04mode\x18\x04 \x01(\x0e2\x12.distrifs.LockModeR\x04mode\x12\x14\n" +
 	"\x05start\x18\x05 \x01(\x04R\x05start\x12\x10\n" +
 	"\x03end\x18\x06 \x01(\x04R\x03end\x12\x18\n" +
-	"\aprocess\x18\a \x01(\rR\aprocess\"\x9e\x01\n" +
+	"\aprocess\x18\a \x01(\rR\aprocess\"\xb4\x01\n" +
 	"\x0eSetLockRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\"\n" +
 	"\x04lock\x18\x02 \x01(\v2\x0e.distrifs.LockR\x04lock\x12\x12\n" +
 	"\x04wait\x18\x03 \x01(\bR\x04wait\x12\x16\n" +
 	"\x06ticket\x18\x04 \x01(\x04R\x06ticket\x12\x12\n" +
-	"\x04keep\x18\x05 \x01(\bR\x04keep\"`\n" +
+	"\x04keep\x18\x05 \x01(\bR\x04keep\x12\x14\n" +
+	"\x05lease\x182 \x01(\bR\x05lease\"\xb9\x01\n" +
 	"\fSetLockReply\x12\x16\n" +
 	"\x06queued\x18\x01 \x01(\bR\x06queued\x12\"\n" +
 	"\x04attr\x18\x02 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12\x14\n" +
-	"\x05alone\x18\x03 \x01(\bR\x05alone\"b\n" +
+	"\x05alone\x18\x03 \x01(\bR\x05alone\x12(\n" +
+	"\x06grants\x182 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12-\n" +
+	"\x05first\x183 \x01(\v2\x17.distrifs.ChunkLocationR\x05first\"b\n" +
 	"\x10HandLocksRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12$\n" +
 	"\x05locks\x18\x02 \x03(\v2\x0e.distrifs.LockR\x05locks\"\x10\n" +
@@ -9962,130 +9999,132 @@ var file_master_proto_depIdxs = []int32{
 	109, // 89: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
 	70,  // 90: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
 	110, // 91: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	109, // 92: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	70,  // 93: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	109, // 94: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	70,  // 95: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	70,  // 96: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	109, // 97: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	111, // 98: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 99: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	109, // 100: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	109, // 101: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	39,  // 102: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	22,  // 103: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	109, // 104: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	109, // 105: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	109, // 106: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	93,  // 107: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	99,  // 108: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	113, // 109: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	101, // 110: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	92,  // 111: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	91,  // 112: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	9,   // 113: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	89,  // 114: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	90,  // 115: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	88,  // 116: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	87,  // 117: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	114, // 118: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	89,  // 119: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	9,   // 120: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	102, // 121: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	9,   // 122: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	3,   // 123: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	96,  // 124: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	4,   // 125: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	100, // 126: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	9,   // 127: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	109, // 128: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	110, // 129: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	110, // 130: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	18,  // 131: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	109, // 132: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	6,   // 133: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	34,  // 134: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	35,  // 135: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	38,  // 136: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	40,  // 137: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	44,  // 138: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	46,  // 139: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	47,  // 140: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	49,  // 141: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	50,  // 142: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	51,  // 143: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	52,  // 144: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	53,  // 145: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	53,  // 146: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	55,  // 147: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	58,  // 148: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	35,  // 149: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	61,  // 150: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	62,  // 151: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	63,  // 152: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	65,  // 153: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	67,  // 154: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	71,  // 155: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	75,  // 156: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	73,  // 157: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	27,  // 158: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	29,  // 159: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	31,  // 160: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	77,  // 161: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	79,  // 162: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	80,  // 163: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	81,  // 164: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	82,  // 165: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	83,  // 166: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	85,  // 167: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	97,  // 168: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	94,  // 169: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	103, // 170: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	105, // 171: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	13,  // 172: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	36,  // 173: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	36,  // 174: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	36,  // 175: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	41,  // 176: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	45,  // 177: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	48,  // 178: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	48,  // 179: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	36,  // 180: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	36,  // 181: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	36,  // 182: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	36,  // 183: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	54,  // 184: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	54,  // 185: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	57,  // 186: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	59,  // 187: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	60,  // 188: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	36,  // 189: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	36,  // 190: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	64,  // 191: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	66,  // 192: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	69,  // 193: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	72,  // 194: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	76,  // 195: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	74,  // 196: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	28,  // 197: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	30,  // 198: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	33,  // 199: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	78,  // 200: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	78,  // 201: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	36,  // 202: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	36,  // 203: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	111, // 204: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	84,  // 205: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	86,  // 206: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	98,  // 207: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	95,  // 208: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	104, // 209: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	106, // 210: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	172, // [172:211] is the sub-list for method output_type
-	133, // [133:172] is the sub-list for method input_type
-	133, // [133:133] is the sub-list for extension type_name
-	133, // [133:133] is the sub-list for extension extendee
-	0,   // [0:133] is the sub-list for field type_name
+	18,  // 92: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
+	111, // 93: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	109, // 94: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	70,  // 95: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	109, // 96: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	70,  // 97: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	70,  // 98: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	109, // 99: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	111, // 100: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	18,  // 101: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	109, // 102: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	109, // 103: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	39,  // 104: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	22,  // 105: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	109, // 106: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	109, // 107: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	109, // 108: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	93,  // 109: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	99,  // 110: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	113, // 111: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	101, // 112: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	92,  // 113: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	91,  // 114: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	9,   // 115: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	89,  // 116: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	90,  // 117: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	88,  // 118: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	87,  // 119: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	114, // 120: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	89,  // 121: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	9,   // 122: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	102, // 123: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	9,   // 124: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	3,   // 125: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	96,  // 126: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	4,   // 127: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	100, // 128: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	9,   // 129: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	109, // 130: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	110, // 131: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	110, // 132: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	18,  // 133: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	109, // 134: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	6,   // 135: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	34,  // 136: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	35,  // 137: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	38,  // 138: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	40,  // 139: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	44,  // 140: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	46,  // 141: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	47,  // 142: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	49,  // 143: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	50,  // 144: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	51,  // 145: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	52,  // 146: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	53,  // 147: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	53,  // 148: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	55,  // 149: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	58,  // 150: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	35,  // 151: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	61,  // 152: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	62,  // 153: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	63,  // 154: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	65,  // 155: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	67,  // 156: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	71,  // 157: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	75,  // 158: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	73,  // 159: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	27,  // 160: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	29,  // 161: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	31,  // 162: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	77,  // 163: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	79,  // 164: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	80,  // 165: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	81,  // 166: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	82,  // 167: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	83,  // 168: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	85,  // 169: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	97,  // 170: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	94,  // 171: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	103, // 172: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	105, // 173: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	13,  // 174: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	36,  // 175: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	36,  // 176: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	36,  // 177: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	41,  // 178: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	45,  // 179: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	48,  // 180: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	48,  // 181: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	36,  // 182: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	36,  // 183: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	36,  // 184: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	36,  // 185: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	54,  // 186: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	54,  // 187: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	57,  // 188: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	59,  // 189: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	60,  // 190: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	36,  // 191: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	36,  // 192: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	64,  // 193: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	66,  // 194: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	69,  // 195: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	72,  // 196: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	76,  // 197: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	74,  // 198: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	28,  // 199: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	30,  // 200: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	33,  // 201: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	78,  // 202: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	78,  // 203: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	36,  // 204: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	36,  // 205: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	111, // 206: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	84,  // 207: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	86,  // 208: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	98,  // 209: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	95,  // 210: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	104, // 211: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	106, // 212: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	174, // [174:213] is the sub-list for method output_type
+	135, // [135:174] is the sub-list for method input_type
+	135, // [135:135] is the sub-list for extension type_name
+	135, // [135:135] is the sub-list for extension extendee
+	0,   // [0:135] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }

@@ -176,7 +176,7 @@ func TestCostOfTakingTurnsOnAFile(t *testing.T) {
 		mkdir(t, mounts[0], proto.RootInode, "d")
 		writeFile(t, mounts[0], "/d/f", noise(0, small))
 		limit := counts{
-			"Lookup": rounds, "Open": rounds, "SetLock": rounds, messages: rounds, operations: rounds,
+			"Lookup": rounds, "Open": rounds, messages: rounds, operations: rounds,
 			recalls: rounds, reads: rounds, bytesRead: rounds * small,
 		}
 		c.inSteadyState("open, lock, read, write and close", limit.plusSmallWrites(rounds), func(round int) {
@@ -188,6 +188,34 @@ func TestCostOfTakingTurnsOnAFile(t *testing.T) {
 			must(t, f.Unlock(t.Context(), 1, false))
 			must(t, f.Close())
 		})
+	})
+}
+
+func TestCostOfTakingTurnsOnAnOpenFile(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		ctx, mounts := t.Context(), c.mounts(2)
+		writeFile(t, mounts[0], "/f", noise(0, small))
+		files := []*client.File{open(t, mounts[0], "/f", os.O_RDWR), open(t, mounts[1], "/f", os.O_RDWR)}
+		lock := client.Lock{Owner: 1, Mode: client.LockExclusive, End: client.LockEnd}
+		limit := counts{"SetLock": rounds, "Commit": rounds, recalls: rounds, reads: rounds, bytesRead: rounds * small}
+		c.inSteadyState("lock, read, write and unlock", limit.plusSmallWrites(rounds), func(round int) {
+			f := files[round%2]
+			_, err := f.SetLock(ctx, lock, true)
+			must(t, err)
+			wantBytes(t, f, noise(round, small), 0)
+			write(t, f, noise(round+1, small), 0)
+			must(t, f.Unlock(ctx, 1, false))
+		})
+
+		// A lock that came with the lease keeps out those who ask for the lease in any way.
+		_, err := files[0].SetLock(ctx, lock, false)
+		must(t, err)
+		for _, f := range []*client.File{files[1], open(t, mounts[1], "/f", os.O_RDWR), open(t, mounts[0], "/f", os.O_RDWR)} {
+			lock.Owner++
+			if _, err := f.SetLock(ctx, lock, false); proto.KindOf(err) != proto.Conflict {
+				t.Errorf("owner %d locks the locked file: %v", lock.Owner, err)
+			}
+		}
 	})
 }
 

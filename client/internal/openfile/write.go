@@ -231,7 +231,7 @@ func (i *Inode) adopt(ctx context.Context, piece *pipeline.Buffer, n int, off in
 func (i *Inode) wrote(st *stream, off, end int64) {
 	i.noteBlocks(off, end)
 	i.end, i.lastEnd, i.modified = max(i.end, end), end, i.modified.With(off, end)
-	i.retention.drop()
+	i.retention.changedHere()
 	if i.mtime = i.Session.Now(); !i.mtime.After(i.attr.Ctime) {
 		i.mtime = i.attr.Ctime.Add(1) // the write must show even if this clock lags the master's
 	}
