@@ -89,21 +89,7 @@ func (c *Client) openDelegated(ino proto.InodeID, may func(Attr) bool) (attr Att
 	return attr, ok
 }
 
-// openRemotely asks the master. An open for writing may bring the delegation of the file's locks.
-func (c *Client) openRemotely(ctx context.Context, cred Cred, i *openfile.Inode, ino proto.InodeID, flags uint32) (f *File, err error) {
-	open := func() (reply *pb.OpenReply) {
-		f, reply, err = c.requestOpen(ctx, cred, i, ino, flags)
-		return reply
-	}
-	if flags&syscall.O_ACCMODE == syscall.O_RDONLY {
-		open()
-	} else {
-		c.locker.Open(ino, open)
-	}
-	return f, err
-}
-
-func (c *Client) requestOpen(ctx context.Context, cred Cred, i *openfile.Inode, ino proto.InodeID, flags uint32) (*File, *pb.OpenReply, error) {
+func (c *Client) openRemotely(ctx context.Context, cred Cred, i *openfile.Inode, ino proto.InodeID, flags uint32) (*File, error) {
 	var truncation *metacache.Mutation
 	if flags&syscall.O_TRUNC != 0 {
 		truncation = c.cache.BeginMutation(ino)
@@ -114,12 +100,12 @@ func (c *Client) requestOpen(ctx context.Context, cred Cred, i *openfile.Inode, 
 		truncation.End(reply.GetGrants(), err)
 	}
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	attr := wire.Attr(reply.Attr)
 	if flags&syscall.O_ACCMODE != syscall.O_RDONLY || truncation != nil {
 		if err := c.refuseUnlinked("open", &attr); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	}
 	if truncation != nil {
@@ -131,7 +117,7 @@ func (c *Client) requestOpen(ctx context.Context, cred Cred, i *openfile.Inode, 
 	for _, chunk := range reply.Chunks {
 		c.chunks.Fill(stamp, ino, chunk.Index, chunkmap.FromWire(chunk))
 	}
-	return f, reply, nil
+	return f, nil
 }
 
 // newFile opens an existing file whose attributes were requested at stamp. writeShared is the

@@ -5,7 +5,6 @@ import (
 	"syscall"
 
 	"github.com/distrifs/distrifs/internal/posix"
-	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
@@ -18,7 +17,6 @@ type openService struct {
 	*requests
 	*locator
 	reflinks *session.Reflinks
-	locks    *coherence.Locks
 }
 
 const (
@@ -171,7 +169,6 @@ func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest)
 		reply.Chunks = nil // its first read asks for them
 	}
 	reply.Grants, reply.WriteShared = r.Grants, s.sessions.WriteShared(r.Session, ino, forWriting(req.Flags))
-	reply.Alone = err == nil && s.locks.Delegable(&r.Claim, ino)
 	s.addBlockMap(r, reply.Attr)
 	return reply, err
 }

@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/distrifs/distrifs/internal/callstream"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -55,11 +54,7 @@ func (c *Conn) update(change func()) {
 
 func (c *Conn) newRoute(m *member, refusal error) *route {
 	ctx, end := context.WithCancel(c.ctx)
-	r := &route{member: m, refusal: refusal, ctx: ctx, end: end}
-	if m != nil {
-		r.calls = callstream.NewClient(ctx, m.conn)
-	}
-	return r
+	return &route{member: m, refusal: refusal, ctx: ctx, end: end}
 }
 
 // trusts reports whether m has a view that may be of the caller's cluster.

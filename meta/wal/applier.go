@@ -27,11 +27,13 @@ func (g *Group) applyAll() {
 	for appended := g.appended; ; {
 		select {
 		case <-g.applyDue:
-			g.applyThen(func() {})
+			g.applyCommitted()
 		case call := <-g.calls:
-			g.applyThen(call)
+			g.applyCommitted()
+			call()
 		case <-appended:
-			g.applyThen(g.node.Stop)
+			g.applyCommitted()
+			g.node.Stop()
 			if l := g.lead.Load(); l != nil {
 				l.abort()
 			}
@@ -41,13 +43,6 @@ func (g *Group) applyAll() {
 			return
 		}
 	}
-}
-
-func (g *Group) applyThen(call func()) {
-	g.applying <- struct{}{}
-	defer func() { <-g.applying }()
-	g.applyCommitted()
-	call()
 }
 
 // betweenRecords runs call on the applier, once that has applied all that is committed.

@@ -8,7 +8,6 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/wire"
-	"github.com/distrifs/distrifs/internal/late"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -41,9 +40,9 @@ func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject
 			return none, budget.Exhausted(op, subject, errors.Join(last, err))
 		}
 		rerouted := m.Rerouted()
-		attempt := late.WithTimeout(budget.Context(), AttemptTimeout)
+		attempt, cancel := context.WithTimeout(budget.Context(), AttemptTimeout)
 		reply, err := send(attempt, s.caller(cred))
-		attempt.End()
+		cancel()
 		if err == nil {
 			return reply, nil
 		}
@@ -131,8 +130,13 @@ func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subje
 // attemptMutation sends a mutation once. It outlives ctx by InterruptGrace, so that a mutation that
 // was applied is usually reported as successful.
 func attemptMutation[R any](ctx context.Context, who *pb.Caller, send func(context.Context, *pb.Caller) (R, error)) (R, error) {
-	attempt := late.WithGrace(ctx, AttemptTimeout, InterruptGrace)
-	defer attempt.End()
+	attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), AttemptTimeout)
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() {
+		timer := time.AfterFunc(InterruptGrace, cancel)
+		context.AfterFunc(attempt, func() { timer.Stop() })
+	})
+	defer stop()
 	return send(attempt, who)
 }
 
@@ -185,21 +189,13 @@ func (m *Manager) takeSlot(ctx context.Context, commit bool) (*Session, *slot, e
 			reserved = s.slots.commits
 		}
 		var sl *slot
-		if ctx.Err() == nil { // Done is expensive, and a slot is usually free
-			select {
-			case sl = <-s.slots.general:
-			default:
-			}
-		}
-		if sl == nil {
-			select {
-			case sl = <-s.slots.general:
-			case sl = <-reserved:
-			case <-s.gone:
-				continue
-			case <-ctx.Done():
-				return nil, nil, wire.Interrupted(ctx, "wait for a slot")
-			}
+		select {
+		case sl = <-s.slots.general:
+		case sl = <-reserved:
+		case <-s.gone:
+			continue
+		case <-ctx.Done():
+			return nil, nil, wire.Interrupted(ctx, "wait for a slot")
 		}
 		sl.sequence++
 		return s, sl, nil
@@ -224,9 +220,6 @@ type boundContext struct {
 	context.Context
 	session *Session
 }
-
-// Hint implements late.Hinter.
-func (b *boundContext) Hint() <-chan struct{} { return late.HintOf(b.Context) }
 
 // Value implements context.Context.
 func (b *boundContext) Value(key any) any {

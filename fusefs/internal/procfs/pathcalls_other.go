@@ -3,5 +3,3 @@
 package procfs
 
 var legacyPathCalls []int
-
-var widePathCalls []int

@@ -164,9 +164,8 @@ func (s *stream) scheduleReport() {
 	time.AfterFunc(delay, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.timerSet = false; s.reported < s.received || s.logFull {
-			syncx.Notify(s.wake)
-		}
+		s.timerSet = false
+		syncx.Notify(s.wake)
 	})
 }
 
