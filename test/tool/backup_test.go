@@ -90,5 +90,8 @@ func TestRestoreRunbook(t *testing.T) {
 	c.Master.Stop()
 	c.Master.Args[1] = c.Master.Dir
 	c.Master.Launch()
-	await("REFUSES TO SERVE", "status")
+	// It refuses to serve at first, and exits as soon as a chunkserver tells it of its successor.
+	if code := c.Master.Wait(cluster.StartLimit); code == 0 || !strings.Contains(c.Master.Output(), "has replaced this one") {
+		t.Errorf("the old master exited with %d:\n%s", code, c.Master.Output())
+	}
 }
