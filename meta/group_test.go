@@ -420,7 +420,8 @@ func TestEpochRanksTheDirectoriesOfSurvivors(t *testing.T) {
 		proposals.Wait()
 		g.start(Config{Advertise: "m2:1", FS: second})
 		g.start(Config{Advertise: "m3:1", FS: third})
-		time.Sleep(5 * time.Second)
+		g.serving(time.Minute)
+		synctest.Wait()
 
 		deposed, err1 := backup.Inspect(first, "/master")
 		current, err2 := backup.Inspect(g.stop("m2:1"), "/master")
