@@ -33,7 +33,7 @@ func (s *fileSystem) GetXAttr(cancel <-chan struct{}, in *fuse.InHeader, name st
 	}
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
-	value, err := s.getXattr(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), name)
+	value, err := s.getXattr(ctx, s.backend.Cred(&in.Caller, 0), s.caches.RealInode(in.NodeId), name)
 	if name == proto.CapabilityXattr { // the kernel asks before a buffered write
 		s.caches.BeforeBufferedWrite(&ctx.req, in.NodeId)
 	}

@@ -10,7 +10,6 @@ import (
 // ReplyAttr precedes the reply to GETATTR or STATX, and returns its timeout. It may replace attr
 // with newer attributes.
 func (s *Tracker) ReplyAttr(ctx *Request, attr *client.Attr) time.Duration {
-	s.noteRestart(ctx, s.Node(attr.Inode))
 	s.preparePages(ctx, attr)
 	if !s.nodes.report(ctx, s.Node(attr.Inode), attr) {
 		return 0
@@ -20,7 +19,6 @@ func (s *Tracker) ReplyAttr(ctx *Request, attr *client.Attr) time.Duration {
 
 // ReplySearchAttr precedes a reply with attributes that serve only one permission check.
 func (s *Tracker) ReplySearchAttr(ctx *Request, attr *client.Attr) {
-	s.noteRestart(ctx, s.Node(attr.Inode))
 	s.nodes.report(ctx, s.Node(attr.Inode), attr)
 }
 
@@ -36,15 +34,25 @@ func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) 
 	return s.leases.CacheTTL()
 }
 
-// Changed precedes the reply to a request that changed nodes. The kernel then distrusts their
-// attributes, but would trust them again after an older reply that another thread applies late
-// (fuse_change_attributes). A notification cancels that reply. It costs another GETATTR, so it is
-// sent only if such a reply may exist.
+// Changed precedes the reply to a request that changed nodes with their locks held.
 func (s *Tracker) Changed(ctx *Request, nodes ...uint64) {
 	for _, node := range nodes {
-		if s.nodes.changedBy(ctx.Thread, node) {
-			s.notify(node, -1, 0)
-		}
+		s.nodes.with(node, func(n *nodeState) {
+			if n.dir != nil {
+				n.dir.freeAt = s.nodes.clock.Add(1)
+			}
+		})
+		s.cancelOlderAttrs(ctx, node)
+	}
+}
+
+// cancelOlderAttrs follows a change of a node. The kernel then distrusts its attributes, but would
+// trust them again after an older reply that another thread applies late (fuse_change_attributes).
+// A notification cancels that reply. It costs another GETATTR, so it is sent only if such a reply
+// may exist.
+func (s *Tracker) cancelOlderAttrs(ctx *Request, node uint64) {
+	if s.nodes.changedBy(ctx.Thread, node) {
+		s.notify(node, -1, 0)
 	}
 }
 
@@ -53,6 +61,7 @@ func (s *Tracker) InvalidateLater(node uint64) { s.notifier.drop(node) }
 
 // Forget subtracts from a node's lookup count.
 func (s *Tracker) Forget(node, lookups uint64) {
+	s.decoys.forget(node)
 	if s.nodes.forget(node, lookups) {
 		// Older kernels lose track of a notification when they evict the inode.
 		go s.invalidateAttrs(context.Background(), node)

@@ -16,12 +16,12 @@ func (s *Tracker) AwaitEntries(ctx context.Context, dir proto.InodeID) {
 	for _, r := range s.pending.list(func(r *reply) bool { return r.dir == dir }) {
 		s.awaitReply(ctx, r)
 	}
-	s.probe(s.Node(dir))
 }
 
 // Revoke implements client.KernelCaches.
 func (s *Tracker) Revoke(ctx context.Context, ino proto.InodeID, writesBlocked <-chan struct{}) (resume func()) {
 	node := s.Node(ino)
+	s.probe(node)
 	resume = s.nodes.holdReads(node)
 	revocation{Tracker: s, id: node, writesBlocked: writesBlocked}.run(ctx)
 	return resume
@@ -29,6 +29,7 @@ func (s *Tracker) Revoke(ctx context.Context, ino proto.InodeID, writesBlocked <
 
 // Discard implements client.KernelCaches.
 func (s *Tracker) Discard(ctx context.Context, ino proto.InodeID) {
+	s.probe(s.Node(ino))
 	revocation{Tracker: s, id: s.Node(ino), leaseLost: true}.run(ctx)
 }
 

@@ -27,9 +27,13 @@ type fakeKernel struct {
 	before   func(off int64)
 	inFlight func(request uint64) bool
 	extended uint64
+	dirLock  chan struct{} // of any directory
 }
 
-func (k *fakeKernel) ExpireEntry(uint64, string) {}
+func (k *fakeKernel) ExpireEntry(uint64, string) {
+	k.dirLock <- struct{}{}
+	<-k.dirLock
+}
 
 func (k *fakeKernel) InodeNotify(_ uint64, off, _ int64) fuse.Status {
 	if k.before != nil {
@@ -107,7 +111,7 @@ func (*fixture) Visible(uint32) bool                      { return true }
 func (f *fixture) Activity(thread uint32) procfs.Activity { return f.activity(thread) }
 
 func newFixture(t *testing.T) *fixture {
-	f := &fixture{t: t, kernel: &fakeKernel{}, id: 2}
+	f := &fixture{t: t, kernel: &fakeKernel{dirLock: make(chan struct{}, 1)}, id: 2}
 	f.file = &fakeFile{ttl: time.Second, attr: client.Attr{Inode: 2, Mode: unix.S_IFREG | 0o644, Nlink: 1, Change: 1}}
 	f.activity = func(uint32) procfs.Activity { return procfs.Activity{Idle: true} }
 	f.Tracker = New(Config{Kernel: f.kernel, Threads: f, Leases: f.file, Now: time.Now, Log: slog.New(slog.DiscardHandler)})

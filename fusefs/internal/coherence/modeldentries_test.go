@@ -121,7 +121,7 @@ func (m *dentryModel) rename(t *thread, from, to string) (err error) {
 		defer m.tracker.BeginRename(r, backend.Entry{Dir: proto.RootInode, Name: from}, backend.Entry{Dir: proto.RootInode, Name: to})()
 		var moved proto.InodeID
 		if m.locked(func() { moved, err = m.move(from, to) }); err == nil {
-			m.tracker.Renamed(r, moved, backend.Entry{Dir: proto.RootInode, Name: to})
+			m.tracker.Renamed(r, moved, backend.Entry{Dir: proto.RootInode, Name: from}, backend.Entry{Dir: proto.RootInode, Name: to})
 		}
 		m.tracker.Changed(r, fuse.FUSE_ROOT_ID)
 	})
@@ -154,6 +154,7 @@ func (m *dentryModel) renameElsewhere(from, to string) error {
 			m.tracker.DropNames(proto.RootInode, []string{from, to})
 		}()
 		waitFor(m.t.Context(), expired, modelEntryTTL)
+		m.tracker.Revoke(m.t.Context(), proto.RootInode, nil)()
 	})
 	_, err := m.move(from, to)
 	return err
@@ -194,32 +195,4 @@ func TestDentryModel(t *testing.T) {
 			time.Sleep(time.Minute)
 		})
 	}
-}
-
-// A decoy lasts only while the call that saw the other name may be in progress.
-func TestDecoysEnd(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t)
-		f.file.ttl = 0
-		find := func(name string) uint64 {
-			at := backend.Entry{Dir: proto.RootInode, Name: name}
-			decoy := f.CheckLookup(f.request(7), at, new(f.file.attr))
-			if decoy == 0 {
-				f.sight(f.request(7), f.id, at, true, false)
-			}
-			return decoy
-		}
-		find("a")
-		if decoy := find("b"); decoy == 0 || f.Inode(decoy).Slot() != 0 {
-			t.Errorf("the new name has decoy %#x", decoy)
-		}
-		f.ReplyAttr(f.request(7), &client.Attr{Inode: proto.RootInode, Mode: unix.S_IFDIR})
-		if find("b") != 0 {
-			t.Error("a decoy after the call has restarted")
-		}
-		time.Sleep(3 * sweepDelay)
-		if find("a") != 0 {
-			t.Error("a decoy after the directory's lock was free")
-		}
-	})
 }

@@ -16,7 +16,7 @@ import (
 // not wait for it (__d_unalias): it retries the path once, and then fails with ESTALE. So before the
 // second lookup is answered, the old dentry is invalidated. If it is in use and stays, the lookup
 // waits for the rename in progress. If the caller is itself a rename that keeps the old dentry's
-// directory locked, it gets a decoy (samefile.go).
+// directory locked, it gets a decoy (decoys.go).
 
 const (
 	furtherLookups = 4                      // of a moved directory, which may be such retries

@@ -17,10 +17,9 @@ type nodeTable struct {
 
 	threads Threads
 
-	mu       sync.Mutex
-	nodes    map[uint64]*nodeState
-	revoked  map[uint64]int      // nodes whose READs are held back until their lease is gone
-	refusals map[uint32]*refusal // by thread
+	mu      sync.Mutex
+	nodes   map[uint64]*nodeState
+	revoked map[uint64]int // nodes whose READs are held back until their lease is gone
 
 	// The nodes that matter to locks.
 	stale     map[uint64]bool   // have pages without a lease
@@ -49,7 +48,7 @@ type nodeState struct {
 	written       uint64 // and will reach this by local writes
 	truncations   int32  // in progress
 
-	names  [2]sighting // the last first
+	names  []sighting  // the oldest first
 	dir    *dirState   // of a directory with entries; may be nil
 	dentry *lastDentry // of a directory; may be nil
 	pages  *pageState  // nil until the file is opened or resized
@@ -65,7 +64,7 @@ const severalThreads = math.MaxUint32
 func newNodeTable(threads Threads) nodeTable {
 	return nodeTable{
 		threads: threads, nodes: map[uint64]*nodeState{fuse.FUSE_ROOT_ID: {lookups: 1}}, revoked: map[uint64]int{},
-		refusals: map[uint32]*refusal{}, stale: map[uint64]bool{}, unowned: map[uint64]uint64{}, appenders: map[uint64]int{},
+		stale: map[uint64]bool{}, unowned: map[uint64]uint64{}, appenders: map[uint64]int{},
 	}
 }
 
@@ -141,7 +140,7 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 			n.size, n.maxSize = min(n.size, attr.Size), max(n.maxSize, attr.Size)
 		}
 	}
-	return n.changedAt <= ctx.began && (n.dir == nil || n.dir.refusals == 0)
+	return n.changedAt <= ctx.began
 }
 
 // changedBy records a change and tells whether another thread may have older attributes in flight.

@@ -86,7 +86,7 @@ type Tracker struct {
 	notifier    *notifier
 	appendPins  sync.Map // node to *appendPin
 	strictAtime atomic.Bool
-	decoys      atomic.Uint32
+	decoys      decoyTable
 	dropping    atomic.Int32 // WRITEs that wait for pages to be dropped
 }
 
@@ -98,6 +98,7 @@ func New(cfg Config) *Tracker {
 		expires: cfg.ExpiresEntries, noDirectMmap: cfg.NoDirectMmap, bypassNewFiles: cfg.BypassNewFiles,
 		nodes:   newNodeTable(cfg.Threads),
 		pending: pendingReplies{byThread: map[uint32]*reply{}},
+		decoys:  decoyTable{byNode: map[uint64]decoy{}},
 	}
 	s.notifier = newNotifier(s.dropAll)
 	return s
@@ -136,15 +137,19 @@ type Request struct {
 	finish func() // may be nil
 }
 
-// Opcodes that a thread can send while it applies a reply: for a page fault or a security module.
-const opRead, opGetXattr = 15, 22
+const opGetAttr, opRead, opGetXattr = 3, 15, 22
 
 // Begin starts a request.
 func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
+	// A thread can send these while it applies a reply: for a page fault or a security module.
 	if header.Opcode != opRead && header.Opcode != opGetXattr {
 		s.movedOn(header.Pid)
 	}
-	return Request{Context: ctx, Number: header.Unique, Thread: header.Pid, began: s.nodes.clock.Load()}
+	r := Request{Context: ctx, Number: header.Unique, Thread: header.Pid, began: s.nodes.clock.Load()}
+	if d, ok := s.decoys.get(header.NodeId); ok && header.Opcode != opGetXattr {
+		s.prepareRestart(r, d, header.Opcode)
+	}
+	return r
 }
 
 // End is called when the handler returns.
