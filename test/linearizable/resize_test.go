@@ -2,6 +2,7 @@ package linearizable
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -120,6 +121,11 @@ func (f *resizedFile) observe(h *handle) error {
 		n = known - offset
 	}
 	got, err := h.read(offset, n)
+	if f.truncated.Load() && h.access != direct && interrupted(offset+len(got), err) && len(got) < n {
+		var rest []byte
+		rest, err = h.read(offset+len(got), n-len(got))
+		got = append(got, rest...)
+	}
 	if err != nil {
 		return err
 	}
@@ -139,6 +145,12 @@ func (f *resizedFile) observe(h *handle) error {
 		}
 	}
 	return nil
+}
+
+// interrupted reports whether a read may have ended as it does at a signal, which a truncation
+// elsewhere can cause (fuse_read_update_size; see GUARANTEES.md). The next read must succeed.
+func interrupted(end int, err error) bool {
+	return errors.Is(err, unix.EINTR) || err == nil && end%pageSize == 0
 }
 
 func (h *handle) size(bySeeking bool) (call string, size int, err error) {

@@ -153,7 +153,7 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 		return
 	}
 	off := uint64(max(headerSize, len(m.file.data())-random.IntN(300)))
-	size := min(600, kernelPage-int(off-pageStart(off)))
+	const size = 600
 	got, err := m.read(t, h, off, size)
 	if err != nil && !m.mayFail(err) {
 		m.fail("read at %d: %v", off, err)

@@ -70,9 +70,9 @@ func (k *modelKernel) newThread() *thread {
 
 const modelNode = 2
 
-// errOnlyAttempt is EIO for a page that a buffered write or an extension has left empty. The kernel
+// errOnlyAttempt is EINTR for a page that a buffered write or an extension has left empty. The kernel
 // does not read it ahead first (filemap_read_folio).
-var errOnlyAttempt = fmt.Errorf("%w in the only attempt", unix.EIO)
+var errOnlyAttempt = fmt.Errorf("%w in the only attempt", unix.EINTR)
 
 var (
 	running = procfs.Activity{Running: true}
@@ -253,11 +253,10 @@ func (k *modelKernel) getattr(t *thread) (size uint64) {
 	return attr.Size
 }
 
-// fill returns the handler of a READ for a locked page, and fuse_readpages_end with fuse_short_read.
-func (k *modelKernel) fill(h *Handle, off uint64, p *page) (handler func(*Request), done func()) {
-	version, buf := k.version, make([]byte, kernelPage)
-	p.attempted = true
-	k.trace(nil, "READ", off)
+// fill returns the handler of a READ for locked pages, and fuse_readpages_end with fuse_short_read.
+func (k *modelKernel) fill(h *Handle, off uint64, pages ...*page) (handler func(*Request), done func()) {
+	version, buf := k.version, make([]byte, len(pages)*kernelPage)
+	k.trace(nil, "READ", off, len(buf))
 	var n int
 	var err error
 	return func(r *Request) {
@@ -265,17 +264,20 @@ func (k *modelKernel) fill(h *Handle, off uint64, p *page) (handler func(*Reques
 		},
 		func() {
 			k.trace(nil, "READ of version", version, "ends at", off+uint64(n), err)
-			if p.locked = false; err != nil {
+			clear(buf[n:])
+			for i, p := range pages {
+				if p.locked, p.attempted, p.uptodate = false, true, err == nil; p.uptodate {
+					copy(p.data, buf[i*kernelPage:])
+				}
+			}
+			if err != nil || n == len(buf) {
 				return
 			}
-			clear(p.data[copy(p.data, buf[:n]):])
-			if n < len(buf) && k.sizeUnstable {
+			if end := off + uint64(n); k.sizeUnstable {
 				k.blindSpots++
-			}
-			if end := off + uint64(n); n < len(buf) && end < k.size && k.version == version && !k.sizeUnstable {
+			} else if end < k.size && k.version == version {
 				k.size, k.version = end, k.version+1
 			}
-			p.uptodate = true
 		}
 }
 
@@ -286,7 +288,11 @@ func (k *modelKernel) getPage(t *thread, h *Handle, off uint64) (*page, error) {
 		p := k.pages[off]
 		switch {
 		case p == nil:
-			handler, done := k.fill(h, off, k.lockPage(t, off, true))
+			pages := []*page{k.lockPage(t, off, true)}
+			for next := off + uint64(kernelPage); next < k.size && k.pages[next] == nil; next += uint64(kernelPage) {
+				pages = append(pages, k.lockPage(t, next, true))
+			}
+			handler, done := k.fill(h, off, pages...)
 			k.send(t, handler, done)
 		case p.locked:
 			k.sleep(t, onPage, func() bool { return !p.locked })
@@ -296,14 +302,14 @@ func (k *modelKernel) getPage(t *thread, h *Handle, off uint64) (*page, error) {
 			handler, done := k.fill(h, off, p)
 			k.call(t, handler)
 			if done(); !p.uptodate {
-				return nil, map[bool]error{true: errOnlyAttempt, false: unix.EIO}[onlyAttempt]
+				return nil, map[bool]error{true: errOnlyAttempt, false: unix.EINTR}[onlyAttempt]
 			}
 		}
 	}
 	return k.pages[off], nil
 }
 
-// read is fuse_file_read_iter, within one page.
+// read is fuse_file_read_iter. After some bytes, it would return their count in place of the error.
 func (k *modelKernel) read(t *thread, h *Handle, off uint64, size int) (data []byte, err error) {
 	if h.bypasses {
 		in, n := readIn(modelNode, off, uint32(size), 0), 0
@@ -312,14 +318,18 @@ func (k *modelKernel) read(t *thread, h *Handle, off uint64, size int) (data []b
 		return data[:n], nil
 	}
 	k.getattr(t)
-	if k.preempt(t); off >= k.size {
-		return nil, nil
+	for k.preempt(t); len(data) < size && off < k.size; {
+		p, err := k.getPage(t, h, pageStart(off))
+		if err != nil || off >= k.size {
+			return data, err
+		}
+		rest := p.data[off-pageStart(off):]
+		n := min(len(rest), size-len(data), int(k.size-off))
+		if data, off = append(data, rest[:n]...), off+uint64(n); n < len(rest) {
+			break
+		}
 	}
-	p, err := k.getPage(t, h, pageStart(off))
-	if err != nil || off >= k.size {
-		return nil, err
-	}
-	return slices.Clone(p.data[off-pageStart(off):][:min(uint64(size), k.size-off)]), nil
+	return data, nil
 }
 
 func (k *modelKernel) serveWrite(r *Request, h *Handle, off uint64, data []byte, flags uint32) error {

@@ -123,7 +123,7 @@ func (t *nodeTable) endPages(r *pageRequest) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r.pages.requests = slices.DeleteFunc(r.pages.requests, func(other *pageRequest) bool { return other == r })
-	if short := r.pages.short; short.repeatedBy(r) {
+	if r.pages.short.endedBy(r) {
 		r.pages.short = nil
 	}
 }

@@ -18,9 +18,10 @@ import (
 // A READ locks its pages before it is issued. So it is known to be newer than a change if one of
 // its pages has been dropped since, or was locked by another READ. Such pages are settled. Any
 // other READ settles its pages and fails, which ends only a read-ahead, and the kernel reads them
-// again. Until it has applied that count, everything else that changes attr_version waits.
+// again one by one. Until it has applied the short count, everything else that changes attr_version
+// waits.
 
-var errTruncated = proto.E(proto.IO, "read", "", "another client truncated the file during the read")
+var errTruncated = proto.E(proto.Interrupted, "read", "", "another client truncated the file during the read")
 
 // retryPatience bounds the waits for a READ that may never come. A later one fails again.
 const retryPatience = 250 * time.Millisecond
@@ -29,11 +30,17 @@ const retryPatience = 250 * time.Millisecond
 type shortRead struct {
 	*reply
 	failed *pageRequest // nil if it was answered with its count
+	end    uint64       // of the file
 }
 
 // repeatedBy reports whether a request has locked the pages of a failed READ again.
 func (r *shortRead) repeatedBy(other *pageRequest) bool {
 	return r != nil && r.failed != nil && r.failed != other && other.locksPages() && r.failed.overlaps(&other.span)
+}
+
+// endedBy reports whether such a request has the page at which the count was short.
+func (r *shortRead) endedBy(other *pageRequest) bool {
+	return r.repeatedBy(other) && other.start <= r.end && other.end > pageStart(r.end)
 }
 
 // notification is one that is being sent.
@@ -48,7 +55,7 @@ func (s *Tracker) afterShortReads(node uint64, own *pageRequest, fn func(*nodeSt
 	for {
 		var r *shortRead
 		s.nodes.with(node, func(n *nodeState) {
-			if n.pages == nil || n.pages.short == nil || own != nil && n.pages.short.repeatedBy(own) {
+			if n.pages == nil || n.pages.short == nil || own != nil && n.pages.short.endedBy(own) {
 				fn(n)
 			} else {
 				r = n.pages.short
@@ -123,7 +130,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	s.awaitUnapplied(ctx, r.node)
 	var sent *notification
 	s.afterShortReads(r.node, r, func(n *nodeState) {
-		p.short = &shortRead{reply: &reply{thread: ctx.Thread, request: ctx.Number}}
+		p.short = &shortRead{reply: &reply{thread: ctx.Thread, request: ctx.Number}, end: end}
 		if p.settled.overlaps(&r.span) && p.lastWrite == nil || end >= n.maxSize {
 			n.maxSize, n.written = min(n.maxSize, end), 0
 			s.nodes.cancelReplies(n)

@@ -22,7 +22,7 @@ func TestShortReadThatMayPredateAChangeIsRepeated(t *testing.T) { // G5
 			withSharedFile(t, func(f *fixture, page uint64) {
 				f.dropAll(f.id)
 				change(f, page)
-				f.readPage(0, unix.EIO)
+				f.readPage(0, unix.EINTR)
 				f.readPage(0, 0)
 			})
 		})
@@ -46,11 +46,25 @@ func TestNotificationWaitsForARepeatedRead(t *testing.T) {
 		var applied atomic.Bool
 		f.activity = func(uint32) procfs.Activity { return procfs.Activity{Idle: applied.Load()} }
 		f.resizeElsewhere(100)
-		f.readPage(0, unix.EIO)
+		f.readPage(0, unix.EINTR)
 		waitsFor(t, func() { f.notify(f.id, -1, 0) }, func() {
 			f.readPage(0, 0)
 			applied.Store(true)
 		})
+	})
+}
+
+// After a failed read-ahead, the kernel reads each page by itself, and only once.
+func TestNotificationWaitsForThePageWithTheEnd(t *testing.T) {
+	withSharedFile(t, func(f *fixture, page uint64) {
+		f.resizeElsewhere(page + 100)
+		_, err := f.Read(f.request(8), f.h, readIn(f.id, 0, uint32(3*page), 0), make([]byte, 3*page))
+		f.want("read-ahead", err, unix.EINTR)
+		f.readPage(0, 0)
+		go f.notify(f.id, -1, 0)
+		time.Sleep(retryPatience / 2)
+		f.readPage(page, 0)
+		time.Sleep(retryPatience)
 	})
 }
 
@@ -78,7 +92,7 @@ func TestShortCountsAfterIgnoredAttributes(t *testing.T) { // G5
 		first, _ := f.nodes.beginPages(f.request(9), spanOf(f.id, 0, kernelPage), phaseReading, nil)
 		first.expected = 3 * page
 		f.notify(f.id, -1, 0)
-		f.readPage(page, unix.EIO)
+		f.readPage(page, unix.EINTR)
 		f.readPage(page, 0)
 		ctx := f.request(9)
 		if err := f.reachedEnd(ctx, first, 100); err != errTruncated {
@@ -112,18 +126,18 @@ func TestShortReadAfterALocalTruncationSucceeds(t *testing.T) {
 func TestNotificationOutlastsAReadThatIsNotRepeated(t *testing.T) {
 	withSharedFile(t, func(f *fixture, _ uint64) {
 		f.resizeElsewhere(100)
-		f.readPage(0, unix.EIO)
+		f.readPage(0, unix.EINTR)
 		began := time.Now()
 		if f.notify(f.id, -1, 0); time.Since(began) != retryPatience {
 			t.Errorf("it waited %v", time.Since(began))
 		}
-		f.readPage(0, unix.EIO)
+		f.readPage(0, unix.EINTR)
 	})
 }
 
 // A notification that sleeps has changed attr_version. One that is only runnable may still do so.
 func TestShortReadDuringANotification(t *testing.T) { // G5
-	for asleep, want := range map[bool]syscall.Errno{true: 0, false: unix.EIO} {
+	for asleep, want := range map[bool]syscall.Errno{true: 0, false: unix.EINTR} {
 		withSharedFile(t, func(f *fixture, _ uint64) {
 			f.activity = func(thread uint32) procfs.Activity { return procfs.Activity{Idle: thread == 8, Blocked: asleep} }
 			f.file.ttl = 0
@@ -131,7 +145,7 @@ func TestShortReadDuringANotification(t *testing.T) { // G5
 			f.stat() // which the kernel may have ignored
 			f.kernel.before = func(off int64) {
 				if off == 0 {
-					f.readPage(0, unix.EIO)
+					f.readPage(0, unix.EINTR)
 					f.readPage(0, want)
 				}
 			}

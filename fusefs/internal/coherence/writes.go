@@ -119,7 +119,7 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest) {
 		s.dropLater(w.node)
 	}
 	s.nodes.with(w.node, func(*nodeState) {
-		if r.pages.short.repeatedBy(r) {
+		if r.pages.short.endedBy(r) {
 			r.pages.short = nil
 		}
 		r.phase = phaseDirect
