@@ -116,7 +116,7 @@ func TestABrokenChainWaitsForALaterVersion(t *testing.T) { // G3
 	wantFailure(t, c.client.Write(testContext(t), w), proto.NoSpace, 3)
 	c.members[2].store.setSize(1 << 20)
 
-	wantFailure(t, c.client.Write(testContext(t), w), proto.ChainBroken, 3)
+	wantFailure(t, c.client.Write(testContext(t), w), proto.NoSpace, 3)
 	for i := range 2 {
 		_, err := c.read(t, i, chunk, 1, 8192, 10)
 		wantFailure(t, err, proto.ChainBroken, 3)
@@ -130,7 +130,7 @@ func TestABrokenChainWaitsForALaterVersion(t *testing.T) { // G3
 	for _, m := range c.members {
 		m.store.setVersion(chunk, 2)
 	}
-	wantFailure(t, c.client.Write(testContext(t), w), proto.ChainBroken, 3)
+	wantFailure(t, c.client.Write(testContext(t), w), proto.NoSpace, 3)
 	w.Version = 2
 	c.write(t, w)
 	for i := range c.members {
@@ -141,6 +141,20 @@ func TestABrokenChainWaitsForALaterVersion(t *testing.T) { // G3
 	for i, m := range c.members {
 		if m.remembered() != 0 {
 			t.Errorf("member %d remembers the failure", i)
+		}
+	}
+}
+
+// The refusal of a later write may be the first error that a writer gets, and the one that it reports.
+func TestARefusalTellsAFullMemberFromAFaultyOne(t *testing.T) {
+	for cause, want := range map[proto.Kind]proto.Kind{proto.NoSpace: proto.NoSpace, proto.IO: proto.ChainBroken} {
+		for i := range 3 {
+			c := newCluster(t, 3, clusterOptions{})
+			m := c.members[i]
+			m.store.set(func(s *memStore) { s.onWrite = func(uuid.UUID, uint64, int) error { return cause } })
+			w := &WriteRequest{Chunk: testChunk(1), Version: 1, Data: pattern(1, 4096), Create: true, Chain: c.chain()}
+			wantFailure(t, c.client.Write(testContext(t), w), cause, m.hop.Node)
+			wantFailure(t, c.client.Write(testContext(t), w), want, m.hop.Node)
 		}
 	}
 }

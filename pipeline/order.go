@@ -26,8 +26,20 @@ type order struct {
 // makes the replicas equal.
 type breakage struct {
 	version proto.Version
-	err     error
+	node    proto.NodeID // where the write failed
+	full    bool         // for lack of space
 	ranges  []span
+}
+
+// refusal is the error for a later request. A writer may get it before the error of the write that
+// failed, or never see that one, so it must tell a full member from a faulty one too.
+func (b *breakage) refusal(r *request) error {
+	kind := proto.ChainBroken
+	if b.full && !r.kind.onlyReads() {
+		kind = proto.NoSpace
+	}
+	detail := fmt.Sprintf("a write of version %d failed at node %d; a newer version is required", b.version, b.node)
+	return &ChainError{Err: proto.E(kind, "", "", detail), FailedNode: b.node}
 }
 
 type span struct{ from, to uint64 } // bytes of the chunk; to is excluded
@@ -64,7 +76,7 @@ func (sh *shard) join(r *request) (*order, error) {
 		sh.orders[r.chunk] = o
 	}
 	if o.broken != nil && o.broken.version == r.version {
-		return nil, o.broken.err
+		return nil, o.broken.refusal(r)
 	}
 	sh.arrivals++
 	r.arrival = sh.arrivals
@@ -125,7 +137,7 @@ func (o *order) settle(r *request) (first bool) {
 		return false
 	}
 	if o.broken == nil || o.broken.version < r.version {
-		o.broken = &breakage{version: r.version, err: r.brokenErr()}
+		o.broken = &breakage{version: r.version, node: r.failedNode(), full: proto.KindOf(r.result()) == proto.NoSpace}
 		first = true
 	}
 	if o.broken.version == r.version && r.length > 0 {
@@ -134,14 +146,12 @@ func (o *order) settle(r *request) (first bool) {
 	return first
 }
 
-// brokenErr is what later requests are refused with.
-func (r *request) brokenErr() error {
-	node := r.node
+// failedNode is the node that the result of r blames.
+func (r *request) failedNode() proto.NodeID {
 	if ce, ok := r.remoteErr.(*ChainError); ok && r.localErr == nil {
-		node = ce.FailedNode
+		return ce.FailedNode
 	}
-	e := proto.E(proto.ChainBroken, "", "", fmt.Sprintf("a write of version %d failed at node %d; a newer version is required", r.version, node))
-	return &ChainError{Err: e, FailedNode: node}
+	return r.node
 }
 
 // result is the error of r, nil if all parts went well. This node's own comes first.
@@ -163,7 +173,7 @@ func (sh *shard) conflict(r *request, limit uint64) (changed <-chan struct{}, er
 	if b := o.broken; b != nil && b.version == r.version {
 		for _, s := range b.ranges {
 			if s.overlaps(r.span()) {
-				return nil, b.err
+				return nil, b.refusal(r)
 			}
 		}
 	}
