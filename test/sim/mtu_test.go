@@ -108,7 +108,7 @@ func TestChunkserverThatOnlyAClientMisses(t *testing.T) {
 	stage(t, func(s *scene) {
 		m := s.mount()
 		defer s.c.network.cut(bothWays([]string{m.process.host}, []string{"chunk2"})...)()
-		first := s.writeFiles(m, "/first", 532) // more than the client can have reserved
+		first := s.writeFiles(m, "/first", 100)
 		if later := s.writeFiles(m, "/later", 20); first < prompt || later > prompt || len(s.unreachable(m)) > 0 {
 			s.Errorf("a file took %v at first and %v later; unreachable: %v", first, later, s.unreachable(m))
 		}

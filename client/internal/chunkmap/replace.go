@@ -32,6 +32,15 @@ type Failure struct {
 	Cause     error
 }
 
+// BrokenHead returns the head of the chain if the failure is that it could not be used at all.
+func (f Failure) BrokenHead() (proto.NodeID, bool) {
+	e, ok := errors.AsType[*pipeline.ChainError](f.Cause)
+	if !ok || proto.KindOf(e) != proto.ChainBroken || len(f.Chain) == 0 {
+		return 0, false
+	}
+	return e.FailedNode, e.FailedNode == f.Chain[0].Node
+}
+
 // Replace returns the location that takes the place of a failed one: the same chunk at a higher
 // version, another chunk, or a hole. After TokenRefused it may be the same version with new tokens,
 // so the cause must be that only if no request failed otherwise. It retries until the budget is

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -306,6 +308,17 @@ func TestReservedInodesAreGivenBack(t *testing.T) {
 		f.pool.files, f.pool.others = map[uint32][]reserved{0: {{ino: 1}, {ino: 2}}}, []reserved{{ino: 3}, {ino: 4}}
 		f.Recall(&pb.Recall{Number: 1, Inodes: []uint64{1, 4}, Unnamed: true})
 		f.wantPool([]proto.InodeID{2, 3}, []proto.InodeID{1, 4})
+	})
+}
+
+func TestReservedFilesWithAnUnreachableHeadAreGivenBack(t *testing.T) {
+	run(t, func(f *fixture) {
+		on := func(head, tail proto.NodeID) chunkmap.Location {
+			return chunkmap.Location{Chain: []pipeline.Hop{{Node: head}, {Node: tail}}}
+		}
+		f.pool.files, f.pool.others = map[uint32][]reserved{0: {{1, on(7, 8)}, {2, on(8, 7)}, {3, on(7, 9)}}}, []reserved{{ino: 4}}
+		f.AvoidHead(7)
+		f.wantPool([]proto.InodeID{2, 4}, []proto.InodeID{1, 3})
 	})
 }
 

@@ -97,6 +97,19 @@ func (p *pool) remove(ino proto.InodeID) (found bool) {
 	return i >= 0
 }
 
+func (p *pool) removeHeadedBy(node proto.NodeID) (removed []proto.InodeID) {
+	for policy, files := range p.files {
+		p.files[policy] = slices.DeleteFunc(files, func(r reserved) bool {
+			headed := len(r.first.Chain) > 0 && r.first.Chain[0].Node == node
+			if headed {
+				removed = append(removed, r.ino)
+			}
+			return headed
+		})
+	}
+	return removed
+}
+
 func (p *pool) each(visit func(proto.InodeID)) {
 	for _, list := range append(slices.Collect(maps.Values(p.files)), p.others) {
 		for _, r := range list {
@@ -133,6 +146,14 @@ func (c *Cache) reserve(req *pb.ReserveRequest) {
 		usable[ino] = current && !c.session.recalls.voids(proto.InodeID(ino), reply.Grants.Recalls)
 	}
 	c.unreserve(c.pool.stock(req.GetPolicy(), reply, usable))
+}
+
+// AvoidHead gives back the reserved files whose chains start at a chunkserver that this client has
+// failed to reach. Each would wait for it again. The master avoids that head once it has been told.
+func (c *Cache) AvoidHead(node proto.NodeID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.unreserve(c.pool.removeHeadedBy(node))
 }
 
 // unreserve works in the background because the session's lock comes before c.mu.

@@ -90,6 +90,8 @@ type Cache interface {
 	ExclusiveSize(proto.InodeID) (uint64, bool)
 	// Commit applies a commit locally and queues it, if its outcome is certain.
 	Commit(proto.InodeID, *commit.Request) (fstypes.Attr, writeback.Mark, bool)
+	// AvoidHead keeps new files from starting with a chain that has this head.
+	AvoidHead(proto.NodeID)
 	// InvalidateKernelAttrs follows a change of size or times that the kernel did not request.
 	InvalidateKernelAttrs(proto.InodeID)
 }

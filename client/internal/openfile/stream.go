@@ -364,7 +364,12 @@ func (st *stream) recover() {
 		failure := chunkmap.Failure{Inode: i.id, Index: st.index, Location: st.loc, Unwritten: !st.created, Cause: st.failure}
 		var loc chunkmap.Location
 		var err error
-		i.unlocked(func() { loc, err = i.Chunks.Replace(recovery, failure) })
+		i.unlocked(func() {
+			loc, err = i.Chunks.Replace(recovery, failure)
+			if head, ok := failure.BrokenHead(); ok {
+				i.Cache.AvoidHead(head)
+			}
+		})
 		if err == nil && loc.ReadOnly() && !loc.Shared {
 			err = proto.E(proto.Access, "write", st.subject(), "the master does not let this client write to the file")
 		}
