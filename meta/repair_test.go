@@ -322,3 +322,44 @@ func TestWhoHasAReplicaIsTakenBack(t *testing.T) {
 			master -> 2: copy version 3 from [1 3] = ok`)
 	})
 }
+
+// Two chunkservers are down, and the third is lost for good while repair copies from it.
+func TestSoleSourceIsLostDuringItsRepair(t *testing.T) { // G7
+	for _, failedCopies := range []int{0, 3} {
+		inCluster(t, 4, Config{}, func(c *cluster) {
+			one := c.connect(&pb.Hello{})
+			defer one.vanish()
+			f := one.file("f")
+			one.write(f)
+			time.Sleep(time.Minute)
+			chain, target, attempts := c.chainOf(f.Chunk), c.node(4), 0
+			target.set(func() {
+				target.copying = time.Second
+				target.refuse = func(command *pb.NodeCommand) proto.Kind {
+					if command.GetCopy() == nil {
+						return proto.OK
+					}
+					attempts++
+					return proto.IO
+				}
+			})
+			for _, n := range chain[1:] {
+				n.set(func() { n.refuses = true })
+				n.kill()
+			}
+			for tried := 0; tried <= failedCopies; target.set(func() { tried = attempts }) {
+				time.Sleep(100 * time.Millisecond)
+			}
+			chain[0].kill()
+			target.set(func() { target.refuse = nil })
+			for _, n := range chain[1:] {
+				n.set(func() { n.refuses = false })
+				n.start()
+			}
+			time.Sleep(2 * time.Minute)
+			if chunks := c.status().Chunks; chunks.Missing+chunks.UnderReplicated > 0 {
+				c.t.Errorf("after %d failed copies: %v at %s", failedCopies, chunks, show(one.locate(f)))
+			}
+		})
+	}
+}

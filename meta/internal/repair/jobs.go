@@ -113,16 +113,46 @@ func (s *Scheduler) repairJob(c state.Chunk, it item) job {
 	}
 	return job{nodes: slices.Concat(sources[:1], targets), targets: targets, bytes: it.bytes, run: func(ctx context.Context) int {
 		targets := s.withoutNewer(c, targets)
-		members := slices.Concat(p.Keep, targets)
-		if len(targets) == 0 || len(members) < min(int(c.Policy.MinReplicas), len(c.Chain)) || !s.cfg.Chains.VerifySoleSource(ctx, c, sources) {
-			return 0
-		}
-		_, copies := s.extend(ctx, c, it, members, sources, targets, chain.Repair)
-		if copies == len(targets) && !it.hot { // after a failure it stays hot, which paces the retries
+		copies := s.repair(ctx, c, it, p.Keep, sources, targets)
+		if copies > 0 && copies == len(targets) && !it.hot { // after a failure it stays hot, which paces the retries
 			s.cfg.Nodes.Cool(c.ID)
 		}
 		return copies
 	}}
+}
+
+// repair copies a chunk to targets, and drops the members that are neither those nor in keep.
+//
+// A sole source may be lost during the copy, and the absent members may return (G7). They count only
+// in the chain and at most one version behind. So they stay until the copy is done, and members
+// that an earlier attempt has left without a replica get theirs at the same version. No write is
+// acknowledged at that version before they have it.
+func (s *Scheduler) repair(ctx context.Context, c state.Chunk, it item, keep, sources, targets []proto.NodeID) (copies int) {
+	var absent []proto.NodeID
+	if len(sources) == 1 {
+		absent = health.Filter(c.Chain, func(node proto.NodeID) bool { return !s.cfg.Nodes.Connected(node) })
+	}
+	if len(absent) > 0 {
+		empty := health.Filter(targets, func(node proto.NodeID) bool {
+			return slices.Contains(c.Chain, node) && !health.UpToDate(s.cfg.Nodes.Holds(node, c), c)
+		})
+		if copies = len(empty) - len(s.cfg.Commands.Copy(ctx, empty, c, sources, s.copyRate(it.hot))); copies > 0 || len(empty) == len(targets) {
+			return copies
+		}
+	}
+	members := slices.Concat(keep, targets)
+	if len(targets) == 0 || len(members) < min(int(c.Policy.MinReplicas), len(c.Chain)) || !s.cfg.Chains.VerifySoleSource(ctx, c, sources) {
+		return 0
+	}
+	absent = health.Without(absent, members...)
+	absent = absent[:min(len(absent), max(0, health.MaxReplicas-len(members)))]
+	c, copies = s.extend(ctx, c, it, slices.Concat(members, absent), sources, targets, chain.Repair)
+	if len(absent) > 0 && copies == len(targets) {
+		if next, ok := s.setChain(c, members, chain.Repair); ok {
+			s.cfg.Chains.Resync(ctx, next, slices.Concat(sources, targets))
+		}
+	}
+	return copies
 }
 
 func (s *Scheduler) moveJob(c state.Chunk, it item) job {
