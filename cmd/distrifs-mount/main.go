@@ -128,7 +128,6 @@ func (s *settings) serve(ctx context.Context, p plan) (err error) {
 	if err != nil {
 		return errors.Join(err, c.Close())
 	}
-	go c.ReadRootAhead(ctx)
 	log.Info("mounted", "source", p.options.FSName, "mountpoint", server.Mountpoint(), "version", version.Current().ID())
 	endpoints.Started(monitor.Service{Ready: readiness(server, c)})
 	go func() { // the next mount may need the port while this one still flushes
