@@ -88,8 +88,16 @@ func (g *Collector) Run(ctx context.Context) {
 	})
 }
 
-// Pending returns the number of queued deletions.
-func (g *Collector) Pending() uint64 { return g.queue.len() }
+// Pending returns the number of deletions that are queued for connected chunkservers. The others
+// may never return.
+func (g *Collector) Pending() (count uint64) {
+	for _, node := range g.queue.nodes() {
+		if g.cfg.Nodes.Connected(node) {
+			count += g.queue.lenOf(node)
+		}
+	}
+	return count
+}
 
 // Deleted counts the replicas of freed chunks that chunkservers have been told to delete.
 func (g *Collector) Deleted() uint64 { return g.deleted.Load() }

@@ -198,3 +198,16 @@ func TestMoreChunksThanARoundDrops(t *testing.T) {
 		t.Errorf("the round after, %d are due, and %d are not", len(due), len(unused))
 	}
 }
+
+func TestReplicasOfADeadChunkserverAreNotPending(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, w := nodetest.New(t, 3), &world{}
+		w.Store(safeMode)
+		g := start(c, w)
+		g.Freed([]state.Chunk{c.AddChunk(100, 1, 2, 3)})
+		all := g.Pending()
+		if c.Kill(3); all != 3 || g.Pending() != 2 {
+			t.Errorf("%d deletions are pending, and %d after a death", all, g.Pending())
+		}
+	})
+}

@@ -88,6 +88,12 @@ func (q *deleteQueue) len() uint64 {
 	return uint64(q.count)
 }
 
+func (q *deleteQueue) lenOf(node proto.NodeID) uint64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return uint64(len(q.byNode[node]))
+}
+
 // nodes lists the chunkservers with queued deletions.
 func (q *deleteQueue) nodes() (list []proto.NodeID) {
 	q.mu.Lock()
