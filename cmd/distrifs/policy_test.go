@@ -74,3 +74,12 @@ func TestPolicyComesOnlyFromTheCommandLine(t *testing.T) {
 		t.Error("the environment should set --json, but not -r")
 	}
 }
+
+func TestCapitalRIsRecursive(t *testing.T) {
+	for _, name := range []string{"policy", "rm", "cp"} {
+		c, _, _ := rootCommand().Find([]string{name})
+		if err := c.ParseFlags([]string{"-R"}); err != nil || c.Flags().Lookup("recursive").Value.String() != "true" {
+			t.Errorf("%s -R is not recursive: %v", name, err)
+		}
+	}
+}

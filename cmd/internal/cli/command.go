@@ -216,3 +216,10 @@ func setFromEnvironment(flags *pflag.FlagSet, lookup func(string) (string, bool)
 	})
 	return failed
 }
+
+// AcceptCapitalR makes -R a hidden synonym of the flag --recursive, as in coreutils.
+func AcceptCapitalR(flags *pflag.FlagSet) {
+	synonym := *flags.Lookup("recursive")
+	synonym.Name, synonym.Shorthand, synonym.Hidden = "recurse", "R", true
+	flags.AddFlag(&synonym)
+}

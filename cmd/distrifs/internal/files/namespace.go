@@ -25,8 +25,7 @@ func RemoveCommand(master *string) *cobra.Command {
 distrifs rm -r :/docs`,
 	}
 	recursive := c.Flags().BoolP("recursive", "r", false, "remove directories and their contents; also -R")
-	c.Flags().BoolVarP(recursive, "recurse", "R", false, "same as -r")
-	c.Flags().Lookup("recurse").Hidden = true
+	cli.AcceptCapitalR(c.Flags())
 	force := c.Flags().BoolP("force", "f", false, "ignore paths that do not exist")
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		if len(args) == 0 && !*force {

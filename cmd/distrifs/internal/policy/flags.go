@@ -30,7 +30,7 @@ var setFlags = append([]string{"recursive", "default"}, settingFlags...)
 
 func newPolicyFlags(flags *pflag.FlagSet) *policyFlags {
 	f := &policyFlags{flags: flags}
-	flags.BoolVarP(&f.recursive, "recursive", "r", false, "also convert everything below PATH, in the background")
+	flags.BoolVarP(&f.recursive, "recursive", "r", false, "also convert everything below PATH, in the background; also -R")
 	flags.IntVar(&f.replicas, "replicas", 0, "`number` of replicas of each chunk, 1 to 8 (default 3, or M+1 with --erasure)")
 	flags.IntVar(&f.minReplicas, "min-replicas", 0, "`number` of replicas that a write must reach (default 2, or 1 with one replica)")
 	flags.StringArrayVar(&f.labels, "label", nil, "use only the chunkservers with this `label`")
@@ -45,6 +45,7 @@ func newPolicyFlags(flags *pflag.FlagSet) *policyFlags {
 			flag.Value = &singleValue{Value: flag.Value}
 		}
 	}
+	cli.AcceptCapitalR(flags)
 	return f
 }
 

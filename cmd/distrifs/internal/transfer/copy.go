@@ -83,8 +83,7 @@ tar c docs | distrifs cp - :/docs.tar`,
 	cp.files.SetLimit(parallelFiles)
 	flags := c.Flags()
 	flags.BoolVarP(&cp.recursive, "recursive", "r", false, "copy directories recursively, and symlinks and special files as they are; also -R")
-	flags.BoolVarP(&cp.recursive, "recurse", "R", false, "same as -r")
-	flags.Lookup("recurse").Hidden = true
+	cli.AcceptCapitalR(flags)
 	flags.BoolVarP(&cp.keepAttrs, "preserve", "p", false, "preserve mode, ACLs, timestamps and, where permitted, ownership")
 	flags.BoolVarP(&cp.archive, "archive", "a", false, "like -r -p, and also preserve hard links and extended attributes")
 	flags.BoolVarP(&cp.force, "force", "f", false, "replace a destination that cannot be opened for writing")
