@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -43,6 +44,24 @@ func TestMasterWithAFullDisk(t *testing.T) {
 		}
 		if st := c.status(); st.LogFault != "" {
 			t.Errorf("it says %q with room", st.LogFault)
+		}
+	})
+}
+
+func TestStatusShowsAFailingCheckpoint(t *testing.T) {
+	inCluster(t, 3, Config{CheckpointEvery: 10 * time.Second}, func(c *cluster) {
+		one := c.connect(&pb.Hello{})
+		defer one.vanish()
+		mend := c.disk.Inject(disk.Fault{Op: disk.OpOpen, Path: "checkpoint-*"})
+		one.file("f")
+		for _, failing := range []bool{true, false} {
+			time.Sleep(15 * time.Second)
+			if m := c.status().Masters[0]; (m.CheckpointFault != "") != failing || m.Fault != "" {
+				t.Errorf("failing: %v; the master is %v", failing, m)
+			}
+			if failing {
+				mend()
+			}
 		}
 	})
 }

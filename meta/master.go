@@ -152,7 +152,7 @@ func (m *Master) start() (err error) {
 	m.tasks.Go(m.lead)
 	m.tasks.Go(m.countAudience)
 	m.tasks.Go(m.schedule.Run)
-	m.tasks.Go(m.reportBackups)
+	m.tasks.Go(m.reportSaves)
 	m.register()
 	return nil
 }

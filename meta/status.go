@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/membership"
@@ -26,11 +27,18 @@ func (m *Master) addOwnStatus(reply *pb.StatusReply) *pb.StatusReply {
 	return reply
 }
 
-// reportBackups keeps the other masters informed of this one's backups, because any of them may
-// have to answer for the cluster.
-func (m *Master) reportBackups(ctx context.Context) {
-	for m.cfg.BackupDir != "" {
-		m.node.SetBackup(m.schedule.Status())
+// reportSaves keeps the other masters informed of this one's backups and checkpoints, because any of
+// them may have to answer for the cluster.
+func (m *Master) reportSaves(ctx context.Context) {
+	for {
+		if m.cfg.BackupDir != "" {
+			m.node.SetBackup(m.schedule.Status())
+		}
+		fault := ""
+		if err := m.store.Status().CheckpointError; err != nil {
+			fault = strings.ToValidUTF8(err.Error(), "\uFFFD") // as protobuf requires
+		}
+		m.node.SetCheckpointFault(fault)
 		select {
 		case <-time.After(time.Second):
 		case <-ctx.Done():

@@ -46,6 +46,15 @@ func hasFullDisk(n *pb.NodeStatus) bool {
 	return slices.ContainsFunc(n.Disks, func(d *pb.DiskStatus) bool { return d.Fault == proto.DiskFull })
 }
 
+// canRebalance reports whether a disk has room for replicas of a chunkserver. Another server's
+// counts only if there are more servers than replicas, or it would have those chunks already.
+func canRebalance(s *pb.StatusReply, from *pb.NodeStatus) bool {
+	hasRoom := func(d *pb.DiskStatus) bool { return d.Fault == "" && !d.Sick && d.FreeBytes > d.TotalBytes/lowSpace }
+	return slices.ContainsFunc(s.Nodes, func(n *pb.NodeStatus) bool {
+		return (n == from || InService(s) > s.Replicas) && staying(n) && !n.Unreachable && slices.ContainsFunc(n.Disks, hasRoom)
+	})
+}
+
 func filter[T any](all []T, keep func(T) bool) (kept []T) {
 	for _, v := range all {
 		if keep(v) {

@@ -255,6 +255,7 @@ func (j *judge) chunkservers() {
 func (j *judge) disks() {
 	var failed, full, sick, inodes []string
 	var quarantined uint64
+	makeRoom := makeSpace
 	for _, n := range filter(j.Nodes, func(n *pb.NodeStatus) bool { return n.Alive && !Emptied(n) }) {
 		for _, d := range n.Disks {
 			name := func() string { return d.Path + " on " + nodeName(n) }
@@ -264,7 +265,9 @@ func (j *judge) disks() {
 			case d.FreeInodes < d.TotalInodes/lowSpace:
 				inodes = append(inodes, name())
 			case d.Fault != "":
-				full = append(full, name())
+				if full = append(full, name()); canRebalance(j.StatusReply, n) {
+					makeRoom = "Free space on the disk, or run 'distrifs rebalance'."
+				}
 			case d.Sick:
 				sick = append(sick, name())
 			}
@@ -276,7 +279,7 @@ func (j *judge) disks() {
 	}{
 		{failed, "failed_disks", "out of service", "Repair or replace the disk, then restart its chunkserver."},
 		{sick, "sick_disks", "slow or failing", "Check the disk. Its replicas are being moved elsewhere."},
-		{full, "full_disks", "full", "Free space on the disk, or run 'distrifs rebalance'."},
+		{full, "full_disks", "full", makeRoom},
 		{inodes, "low_inodes", "short of inodes", "Delete small files, or add disks: each replica takes an inode."},
 	} {
 		if len(group.disks) > 0 {
@@ -298,6 +301,10 @@ func (j *judge) masters() {
 			"Add a third with 'distrifs-master --join'.")
 	}
 	for _, m := range j.Masters {
+		if m.Reachable && m.CheckpointFault != "" {
+			j.add(Warning, "checkpoint_failed", fmt.Sprintf("Master %s cannot write a checkpoint, so its log keeps growing: %.300s", m.Address, m.CheckpointFault),
+				"Check its disk and free space there; it then tries again by itself.")
+		}
 		if m.Reachable && m.Fault != "" {
 			j.add(Warning, "faulty_master", "Master "+m.Address+": "+m.Fault, "Check its disk and its log.")
 		} else if m.Reachable && m.SlowSyncMs != 0 {

@@ -70,6 +70,7 @@ func TestVerdicts(t *testing.T) {
 		{func(s *status) { s.Refused = []*pb.RefusedNode{{}} }, Warning, "refused_chunkservers", true},
 		{func(s *status) { s.Masters = []*pb.MasterStatus{{}, {Reachable: true, Fault: "x"}} }, Warning, "unreachable_masters faulty_master", true},
 		{func(s *status) { s.Masters = []*pb.MasterStatus{{Reachable: true, SlowSyncMs: 700}} }, Warning, "slow_master", true},
+		{func(s *status) { s.Masters = []*pb.MasterStatus{{Reachable: true, CheckpointFault: "EIO"}} }, Warning, "checkpoint_failed", true},
 		{func(s *status) {
 			for _, role := range []string{"leader", "follower", "learner"} {
 				s.Masters = append(s.Masters, &pb.MasterStatus{Role: role, Reachable: true})
@@ -145,6 +146,23 @@ func TestAdviceOnLostChunksStartsOnlyWhatIsDown(t *testing.T) {
 		s.Chunks.Missing, s.Chunks.Coding = 1, &pb.CodingStatus{Coded: 1, Lost: 1}
 		if remedy := Of(s, time.Now()).Problems[0].Remedy; strings.Contains(remedy, "Start") != (down > 0) {
 			t.Errorf("%d down: %s", down, remedy)
+		}
+	}
+}
+
+func TestRebalanceIsAdvisedOnlyIfItCanHelp(t *testing.T) {
+	for _, c := range []struct {
+		nodes, full         int
+		secondDisk, advised bool
+	}{{4, 1, false, true}, {4, 4, false, false}, {3, 1, false, false}, {3, 1, true, true}} {
+		s := healthy(c.nodes)
+		each(func(n *pb.NodeStatus) { n.Disks[0].TotalBytes, n.Disks[0].FreeBytes = 100, 50 }, c.nodes)(s)
+		each(func(n *pb.NodeStatus) { n.Disks[0].Fault, n.Disks[0].FreeBytes = proto.DiskFull, 0 }, c.full)(s)
+		if c.secondDisk {
+			s.Nodes[0].Disks = append(s.Nodes[0].Disks, &pb.DiskStatus{TotalBytes: 100, FreeBytes: 50})
+		}
+		if problems := fmt.Sprint(Of(s, time.Now()).Problems); strings.Contains(problems, "rebalance") != c.advised {
+			t.Errorf("%+v: %s", c, problems)
 		}
 	}
 }

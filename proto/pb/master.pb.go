@@ -6870,21 +6870,22 @@ func (x *SecurityStatus) GetCertificateExpires() int64 {
 
 // MasterStatus describes one member of the group of masters.
 type MasterStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	Role          string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`      // "leader", "follower" or "learner"
-	Lag           uint64                 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`       // log records that it lacks
-	Backup        *BackupStatus          `protobuf:"bytes,20,opt,name=backup,proto3" json:"backup,omitempty"` // only in StatusReply; absent: it takes none, or is too old to say
-	Reachable     bool                   `protobuf:"varint,4,opt,name=reachable,proto3" json:"reachable,omitempty"`
-	LastHeardMs   uint64                 `protobuf:"varint,5,opt,name=last_heard_ms,json=lastHeardMs,proto3" json:"last_heard_ms,omitempty"`
-	Fault         string                 `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"` // a full or hanging disk, or a state that differs; empty: none
-	Version       string                 `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
-	Levels        *LevelRange            `protobuf:"bytes,8,opt,name=levels,proto3" json:"levels,omitempty"`
-	WebAddress    string                 `protobuf:"bytes,9,opt,name=web_address,json=webAddress,proto3" json:"web_address,omitempty"`           // host:port of its web page; empty: none
-	ClockAheadMs  int64                  `protobuf:"varint,10,opt,name=clock_ahead_ms,json=clockAheadMs,proto3" json:"clock_ahead_ms,omitempty"` // of the answering member, to within a second
-	SlowSyncMs    uint64                 `protobuf:"varint,21,opt,name=slow_sync_ms,json=slowSyncMs,proto3" json:"slow_sync_ms,omitempty"`       // what a sync of its disk takes, if that is slow; else 0
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Address         string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Role            string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`      // "leader", "follower" or "learner"
+	Lag             uint64                 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`       // log records that it lacks
+	Backup          *BackupStatus          `protobuf:"bytes,20,opt,name=backup,proto3" json:"backup,omitempty"` // only in StatusReply; absent: it takes none, or is too old to say
+	Reachable       bool                   `protobuf:"varint,4,opt,name=reachable,proto3" json:"reachable,omitempty"`
+	LastHeardMs     uint64                 `protobuf:"varint,5,opt,name=last_heard_ms,json=lastHeardMs,proto3" json:"last_heard_ms,omitempty"`
+	Fault           string                 `protobuf:"bytes,6,opt,name=fault,proto3" json:"fault,omitempty"` // a full or hanging disk, or a state that differs; empty: none
+	Version         string                 `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
+	Levels          *LevelRange            `protobuf:"bytes,8,opt,name=levels,proto3" json:"levels,omitempty"`
+	WebAddress      string                 `protobuf:"bytes,9,opt,name=web_address,json=webAddress,proto3" json:"web_address,omitempty"`                 // host:port of its web page; empty: none
+	ClockAheadMs    int64                  `protobuf:"varint,10,opt,name=clock_ahead_ms,json=clockAheadMs,proto3" json:"clock_ahead_ms,omitempty"`       // of the answering member, to within a second
+	SlowSyncMs      uint64                 `protobuf:"varint,21,opt,name=slow_sync_ms,json=slowSyncMs,proto3" json:"slow_sync_ms,omitempty"`             // what a sync of its disk takes, if that is slow; else 0
+	CheckpointFault string                 `protobuf:"bytes,27,opt,name=checkpoint_fault,json=checkpointFault,proto3" json:"checkpoint_fault,omitempty"` // why its last checkpoint failed; empty: it did not
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *MasterStatus) Reset() {
@@ -6999,6 +7000,13 @@ func (x *MasterStatus) GetSlowSyncMs() uint64 {
 		return x.SlowSyncMs
 	}
 	return 0
+}
+
+func (x *MasterStatus) GetCheckpointFault() string {
+	if x != nil {
+		return x.CheckpointFault
+	}
+	return ""
 }
 
 // BackupStatus describes the master's scheduled backups.
@@ -9254,7 +9262,7 @@ const file_master_proto_rawDesc = "" +
 	"identities\x18\x02 \x01(\rR\n" +
 	"identities\x12\x1a\n" +
 	"\brotating\x18\x03 \x01(\bR\brotating\x12/\n" +
-	"\x13certificate_expires\x18\x04 \x01(\x03R\x12certificateExpires\"\x87\x03\n" +
+	"\x13certificate_expires\x18\x04 \x01(\x03R\x12certificateExpires\"\xb2\x03\n" +
 	"\fMasterStatus\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x10\n" +
@@ -9270,7 +9278,8 @@ const file_master_proto_rawDesc = "" +
 	"\x0eclock_ahead_ms\x18\n" +
 	" \x01(\x03R\fclockAheadMs\x12 \n" +
 	"\fslow_sync_ms\x18\x15 \x01(\x04R\n" +
-	"slowSyncMs\"\xb0\x01\n" +
+	"slowSyncMs\x12)\n" +
+	"\x10checkpoint_fault\x18\x1b \x01(\tR\x0fcheckpointFault\"\xb0\x01\n" +
 	"\fBackupStatus\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x12\x1f\n" +

@@ -804,13 +804,14 @@ type MemberReport struct {
 	Version         string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
 	Levels          *LevelRange            `protobuf:"bytes,7,opt,name=levels,proto3" json:"levels,omitempty"`
 	WebAddress      string                 `protobuf:"bytes,8,opt,name=web_address,json=webAddress,proto3" json:"web_address,omitempty"`
-	UnixMs          int64                  `protobuf:"varint,9,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                // its clock
-	SyncUs          uint64                 `protobuf:"varint,26,opt,name=sync_us,json=syncUs,proto3" json:"sync_us,omitempty"`               // what a sync of its disk typically takes; 0: unknown
-	Slow            bool                   `protobuf:"varint,21,opt,name=slow,proto3" json:"slow,omitempty"`                                 // that has been too long for some seconds
-	Unreachable     []uint64               `protobuf:"fixed64,22,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`           // the members that it does not hear from
-	Clients         uint32                 `protobuf:"varint,23,opt,name=clients,proto3" json:"clients,omitempty"`                           // that are in contact with it
-	Chunkservers    uint32                 `protobuf:"varint,24,opt,name=chunkservers,proto3" json:"chunkservers,omitempty"`                 // likewise
-	AsksToLead      bool                   `protobuf:"varint,25,opt,name=asks_to_lead,json=asksToLead,proto3" json:"asks_to_lead,omitempty"` // for an operator who cannot reach the leader; sent once
+	UnixMs          int64                  `protobuf:"varint,9,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                            // its clock
+	CheckpointFault string                 `protobuf:"bytes,27,opt,name=checkpoint_fault,json=checkpointFault,proto3" json:"checkpoint_fault,omitempty"` // why its last checkpoint failed; empty: it did not
+	SyncUs          uint64                 `protobuf:"varint,26,opt,name=sync_us,json=syncUs,proto3" json:"sync_us,omitempty"`                           // what a sync of its disk typically takes; 0: unknown
+	Slow            bool                   `protobuf:"varint,21,opt,name=slow,proto3" json:"slow,omitempty"`                                             // that has been too long for some seconds
+	Unreachable     []uint64               `protobuf:"fixed64,22,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`                       // the members that it does not hear from
+	Clients         uint32                 `protobuf:"varint,23,opt,name=clients,proto3" json:"clients,omitempty"`                                       // that are in contact with it
+	Chunkservers    uint32                 `protobuf:"varint,24,opt,name=chunkservers,proto3" json:"chunkservers,omitempty"`                             // likewise
+	AsksToLead      bool                   `protobuf:"varint,25,opt,name=asks_to_lead,json=asksToLead,proto3" json:"asks_to_lead,omitempty"`             // for an operator who cannot reach the leader; sent once
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -913,6 +914,13 @@ func (x *MemberReport) GetUnixMs() int64 {
 		return x.UnixMs
 	}
 	return 0
+}
+
+func (x *MemberReport) GetCheckpointFault() string {
+	if x != nil {
+		return x.CheckpointFault
+	}
+	return ""
 }
 
 func (x *MemberReport) GetSyncUs() uint64 {
@@ -1050,7 +1058,7 @@ const file_masters_proto_rawDesc = "" +
 	"\x02to\x18\x04 \x01(\x06R\x02to\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05leads\x18\x06 \x01(\bR\x05leads\x12\x14\n" +
-	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\x8a\x04\n" +
+	"\x05epoch\x18\a \x01(\x04R\x05epoch\"\xb5\x04\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12.\n" +
 	"\x06backup\x18\x14 \x01(\v2\x16.distrifs.BackupStatusR\x06backup\x12)\n" +
@@ -1064,7 +1072,8 @@ const file_masters_proto_rawDesc = "" +
 	"\x06levels\x18\a \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12\x1f\n" +
 	"\vweb_address\x18\b \x01(\tR\n" +
 	"webAddress\x12\x17\n" +
-	"\aunix_ms\x18\t \x01(\x03R\x06unixMs\x12\x17\n" +
+	"\aunix_ms\x18\t \x01(\x03R\x06unixMs\x12)\n" +
+	"\x10checkpoint_fault\x18\x1b \x01(\tR\x0fcheckpointFault\x12\x17\n" +
 	"\async_us\x18\x1a \x01(\x04R\x06syncUs\x12\x12\n" +
 	"\x04slow\x18\x15 \x01(\bR\x04slow\x12 \n" +
 	"\vunreachable\x18\x16 \x03(\x06R\vunreachable\x12\x18\n" +

@@ -14,6 +14,17 @@ func (n *Node) SetBackup(status *pb.BackupStatus) {
 	n.own.Backup = status
 }
 
+// SetCheckpointFault says in this member's next reports why its last checkpoint failed. Unlike the
+// fault of Tick, that does not keep it from leading.
+func (n *Node) SetCheckpointFault(fault string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if fault != n.own.CheckpointFault {
+		n.own = protobuf.CloneOf(n.own)
+		n.own.CheckpointFault = fault
+	}
+}
+
 // Backup describes the member's scheduled backups, or returns nil if it has reported none. Its
 // newest one keeps aging while the member is silent.
 func (m MemberState) Backup() *pb.BackupStatus {
