@@ -77,10 +77,12 @@ func (d *Dir) Refresh() (changed bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	changed = d.total != 0 && (differs(d.free, free) || differs(d.info.FreeInodes, info.FreeInodes))
+	first := d.total == 0
 	d.total, d.free, d.info, d.placed = total, free, info, 0
 	d.queued = queued
 	switch {
-	case info.Inodes > 0 && info.FreeInodes == 0:
+	case info.Inodes > 0 && info.FreeInodes == 0,
+		first && free < MinFree: // it gets no new replicas, so no write may come to show that again
 		d.full = true
 	case usable:
 		d.full = d.unsaved.Load()

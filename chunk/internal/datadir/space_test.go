@@ -38,3 +38,27 @@ func TestReclaimFinishesDeferredUnlinks(t *testing.T) {
 	}
 	Must(t, s.Close())
 }
+
+func TestDiskIsStillFullAfterARestart(t *testing.T) {
+	mem := disk.NewMem()
+	mem.SetCapacity(2 << 20)
+	s := OpenJoined(t, DirOptions(mem, "/data"))
+	var err error
+	for n := range 2 { // both are placed while there is space
+		Must(t, Write(s, Chunk(n), 1, 0, []byte("x"), true))
+	}
+	for i := 0; err == nil; i++ {
+		err = Write(s, Chunk(i%2), 1, uint64(i/2)<<18, RandomContent(1<<18), false)
+	}
+	WantKind(t, "the last write", err, proto.NoSpace)
+	Must(t, s.Close())
+	mem.SetCapacity(2<<20 + 64<<10) // enough for the superblock
+	vol := Reopen(t, mem).Volumes()[0]
+	if fault := vol.Status().Fault; fault != proto.DiskFull {
+		t.Errorf("the fault is %q", fault)
+	}
+	mem.SetCapacity(8 << 20)
+	if vol.Refresh(); vol.Status().Fault != "" {
+		t.Errorf("with space, the fault is %q", vol.Status().Fault)
+	}
+}
