@@ -1,6 +1,8 @@
 package main
 
 import (
+	"slices"
+
 	"github.com/spf13/cobra"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/admin"
@@ -11,12 +13,16 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/inspect"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/policy"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/security"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/transfer"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
 const fileGroup = "File Commands:"
+
+// reports are the commands that find their cluster from the working directory.
+var reports = []string{"df", "ls", "status", "health", "top", "events"}
 
 func main() { cli.Main(rootCommand()) }
 
@@ -41,6 +47,9 @@ distrifs down`,
 		root.AddGroup(&cobra.Group{ID: title, Title: title})
 		for _, c := range commands {
 			c.GroupID = title
+			if slices.Contains(reports, c.Name()) {
+				remote.DefaultToMount(c, master)
+			}
 			if title == fileGroup || c.Name() == "df" {
 				login.Attach(c, credentials, login.FileRoles)
 			} else {

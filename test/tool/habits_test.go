@@ -77,6 +77,23 @@ func TestPathInsideAMountOfAnExport(t *testing.T) {
 		is "$(distrifs ls %s:/team/data)" $'as-admin\nas-mount'`, m.Path, c.MasterList()))
 }
 
+func TestReportsFindTheClusterOfTheWorkingDirectory(t *testing.T) {
+	c, other := cluster.Start(t, cluster.Options{Memory: true, Open: true}), cluster.Start(t, cluster.Options{Memory: true, Open: true})
+	script(t, c, fmt.Sprintf(`cd %s; mkdir d; sync .; cd d; HERE=%s OTHER=%s
+		is "$(distrifs ls)" d
+		distrifs df | grep -F ${HERE%%%%,*}
+		distrifs status | grep -F ${HERE%%%%,*}
+		is "$(distrifs ls --master $OTHER)" ''
+		is "$(DISTRIFS_MASTER=$OTHER distrifs ls)" '' `, c.Mount().Path, c.MasterList(), other.MasterList()))
+}
+
+func TestViewerIsToldWhyDfIsRefused(t *testing.T) {
+	c := cluster.Start(t, cluster.Options{Memory: true, Secure: true})
+	script(t, c, fmt.Sprintf(`export DISTRIFS_MASTER=%s; V=%s
+		fails 'has the role viewer' distrifs df --credentials $V
+		DISTRIFS_CREDENTIALS_PATH=$V fails 'has the role viewer' distrifs df`, c.MasterList(), c.Join("watcher", auth.RoleViewer, nil)))
+}
+
 func TestHabitualFlagsAndErrors(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Memory: true, Open: true})
 	script(t, c, `export DISTRIFS_MASTER=`+c.MasterList()+`

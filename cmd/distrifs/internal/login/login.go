@@ -3,6 +3,7 @@ package login
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
@@ -62,6 +63,21 @@ func (l Login) Option(masters string) (string, error) {
 		return found.Path, nil
 	}
 	return l.Dir, nil
+}
+
+// ExplainViewer replaces the error of a session that could not be opened, if the user has only a
+// viewer's credentials. It would tell them to get credentials.
+func (l Login) ExplainViewer(masters string, err error) error {
+	find := func(roles ...auth.Role) *auth.Credentials {
+		if source, err := (Login{l.Dir, roles}).Open(masters); err == nil {
+			return source.Credentials()
+		}
+		return nil
+	}
+	if viewer := find(auth.RoleViewer); viewer != nil && find(FileRoles...) == nil {
+		return fmt.Errorf("%q has the role viewer, and this needs the role client or admin; 'distrifs status' shows a viewer the free space", viewer.Peer.Name)
+	}
+	return err
 }
 
 // Destination returns the directory in which a command saves new credentials.

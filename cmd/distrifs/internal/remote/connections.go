@@ -50,7 +50,7 @@ func (c *Connections) Open(ctx context.Context, l Location) (*client.Client, Loc
 	}
 	if c.clients[l.Master] == nil && c.failed[l.Master] == nil {
 		if open, err := c.dial(ctx, l.Master); err != nil {
-			c.failed[l.Master] = err
+			c.failed[l.Master] = login.From(ctx).ExplainViewer(l.Master, err)
 		} else {
 			c.clients[l.Master] = open
 		}
