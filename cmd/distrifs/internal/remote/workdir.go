@@ -1,7 +1,6 @@
 package remote
 
 import (
-	"errors"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -31,9 +30,9 @@ func DefaultToMount(c *cobra.Command, master *string) {
 				*master = l.Master
 				c.SetContext(withMountCredentials(c.Context(), l))
 			}
-			return run(c, args)
 		case <-time.After(mountTimeout):
-			return errors.New("the working directory does not respond, so its cluster is unknown; use --master, or change to another directory")
+			c.PrintErrf("warning: the working directory does not respond, so its cluster is unknown; asking %s\n", *master)
 		}
+		return run(c, args)
 	}
 }
