@@ -59,6 +59,7 @@ type Client struct {
 	files    *openfile.Table
 	view     *view.View
 	prefetch *dirprefetch.Prefetcher
+	passed   *passedDirs // nil without Options.RememberDirs
 
 	background context.Context // of work that no call waits for; ends with Close
 	stop       context.CancelFunc
@@ -152,7 +153,7 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 	return &Client{
 		opts: opts, cred: opts.Cred, conn: conn, master: sessions.Master(), data: data,
 		queue: queue, sessions: sessions, locks: locks, atimes: atimes, cache: cache, locker: locker,
-		chunks: chunks, replicas: replicas, files: files, view: metadata, prefetch: prefetch,
+		chunks: chunks, replicas: replicas, files: files, view: metadata, prefetch: prefetch, passed: newPassedDirs(opts.RememberDirs),
 		background: background, stop: stop, workers: workers, releaseNow: make(chan chan struct{}),
 	}
 }

@@ -3,9 +3,12 @@ package client
 import (
 	"context"
 
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // SetLock acquires, converts or releases an advisory lock. With wait it blocks until the lock is
@@ -22,10 +25,35 @@ func (f *File) SetLock(ctx context.Context, l Lock, wait bool) (seen Seen, err e
 	if l.Mode != LockNone {
 		f.h.AddOwner(filelock.OwnerOf(l))
 	}
-	if seen, err = f.c.locker.Set(ctx, f.h, l, wait); err == nil && l.Mode != LockNone {
+	if seen, err = f.c.locker.Set(ctx, lockedFile{f}, l, wait); err == nil && l.Mode != LockNone {
 		f.h.Locked(l)
 	}
 	return seen, err
+}
+
+// lockedFile implements filelock.File. With one field, that takes no allocation.
+type lockedFile struct{ *File }
+
+func (f lockedFile) Commit(ctx context.Context) error { return f.h.Commit(ctx) }
+func (f lockedFile) Revalidate(attr Attr) Seen        { return f.h.Revalidate(attr) }
+func (f lockedFile) Hold() (release func())           { return f.h.Hold() }
+
+// ExpectLease asks for the lease if this client has written to the file, and so will probably again.
+func (f lockedFile) ExpectLease() (admit func(*pb.SetLockReply)) {
+	c := f.c
+	if !c.cache.Enabled() || !f.h.HasWritten() {
+		return nil
+	}
+	began := c.cache.Begin()
+	return func(reply *pb.SetLockReply) {
+		attr := wire.Attr(reply.Attr)
+		c.files.Refresh(attr)     // before any writer relies on the lease
+		stamp := c.chunks.Stamp() // from here on, its recall invalidates the location
+		c.cache.Admit(began, reply.Grants).PutAttr(&attr)
+		if c.files.Refresh(attr); fstypes.LeaseOf(&attr) != nil && reply.First != nil {
+			c.chunks.FillFirst(attr.Inode, chunkmap.First{Change: attr.Change, Stamp: stamp, Location: chunkmap.FromWire(reply.First)})
+		}
+	}
 }
 
 // TestLock returns a lock that conflicts with l; ok is false if there is none. With LockNone it

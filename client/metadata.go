@@ -55,7 +55,7 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 	fill := c.cache.Admit(began, reply.Grants)
 	if cacheable {
 		fill.PutEntry(key, proto.InodeID(reply.Attr.GetInode()), reply.ParentChange)
-		defer c.prefetch.AfterLookup(ctx, key.Dir)
+		defer c.prefetch.AfterLookup(ctx, key.Dir, key.Name, reply.Attr != nil)
 	}
 	if reply.Attr == nil {
 		return metacache.Found{}, proto.NotFound

@@ -150,6 +150,7 @@ func (c *Client) Rmdir(ctx context.Context, cred Cred, parent proto.InodeID, nam
 }
 
 func (c *Client) removeEntry(ctx context.Context, cred Cred, key metacache.Key, isDir bool) error {
+	defer c.passed.forget(key)
 	attempt := func() bool { return c.cache.Remove(cred, key, isDir) }
 	if c.tryLocally(ctx, key.Dir, attempt) || c.prefetch.BeforeRemove(ctx, key.Dir) && c.tryLocally(ctx, key.Dir, attempt) {
 		c.prefetch.AfterLocalRemove(key.Dir)
@@ -180,6 +181,7 @@ func (c *Client) removeEntry(ctx context.Context, cred Cred, key metacache.Key, 
 func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, name string, newParent proto.InodeID, newName string, flags uint32) (moved [2]proto.InodeID, err error) {
 	cred = c.effective(cred)
 	from, to := metacache.Key{Dir: parent, Name: name}, metacache.Key{Dir: newParent, Name: newName}
+	defer c.passed.forget(from, to)
 	subject := wire.EntryName(parent, name) + " to " + wire.EntryName(newParent, newName)
 	noReplace, exchange := flags&hostflags.RenameNoReplace != 0, flags == hostflags.RenameExchange
 	whiteout := flags&hostflags.RenameWhiteout != 0
@@ -194,19 +196,21 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 	}
 	found, ok := c.cache.Lookup(from)
 	onlyName := ok && (found.Attr.IsDir() || found.Attr.Nlink == 1)
-	m := c.cache.BeginEntryMutation(from, to)
+	entryMoved := c.cache.MovingEntry(from, to, exchange)
+	m, stamp := c.cache.BeginEntryMutation(from, to), c.chunks.Stamp()
 	defer c.cache.Unlinking(from, to)()
 	reply, _, err := session.Mutate(ctx, c.sessions, cred, "rename", subject, func(ctx context.Context, who *pb.Caller) (*pb.RenameReply, error) {
 		req := &pb.RenameRequest{
 			Caller: who, Parent: uint64(parent), Name: []byte(name),
 			NewParent: uint64(newParent), NewName: []byte(newName), NoReplace: noReplace, Exchange: exchange,
+			Describe: ok && found.Attr.IsRegular(),
 		}
 		if whiteout { // see RenameRequest for the two flags
 			req.Whiteout, req.NoReplace, req.Exchange = &pb.RenameWhiteout{NoReplace: noReplace}, true, true
 		}
 		return c.master.Rename(ctx, req)
 	})
-	if m.End(nil, err); err != nil {
+	if m.End(reply.GetMoved().GetGrants(), err); err != nil {
 		return moved, err
 	}
 	if moved[0] = proto.InodeID(reply.Inode); exchange {
@@ -219,13 +223,21 @@ func (c *Client) Rename(ctx context.Context, cred Cred, parent proto.InodeID, na
 	if from != to {
 		m.PutEntry(from, moved[1], reply.ParentChange)
 		m.PutEntry(to, moved[0], reply.NewParentChange)
-		c.cache.EntriesMoved(from, to)
+		entryMoved()
 	}
 	m.PutParent(reply.Parent)
 	m.PutParent(reply.NewParent)
-	m.Touched(moved[0])
+	if now := reply.Moved; now == nil {
+		m.Touched(moved[0])
+	} else {
+		attr := wire.Attr(now.Attr)
+		m.PutMoved(to, &attr, chunkmap.First{Location: chunkmap.FromWire(now.First), Stamp: stamp, Change: attr.Change})
+		c.view.Merge(attr)
+	}
 	m.Touched(proto.InodeID(reply.Replaced))
-	c.prefetch.AfterRemove(ctx, parent)
+	if !c.cache.HoldsExclusive(parent) || !c.cache.HoldsExclusive(moved[0]) { // else only the target was shared
+		c.prefetch.AfterRemove(ctx, parent)
+	}
 	if newParent != parent {
 		c.prefetch.AfterCreate(ctx, newParent)
 	}

@@ -89,7 +89,21 @@ func (c *Client) openDelegated(ino proto.InodeID, may func(Attr) bool) (attr Att
 	return attr, ok
 }
 
-func (c *Client) openRemotely(ctx context.Context, cred Cred, i *openfile.Inode, ino proto.InodeID, flags uint32) (*File, error) {
+// openRemotely asks the master. An open for writing may bring the delegation of the file's locks.
+func (c *Client) openRemotely(ctx context.Context, cred Cred, i *openfile.Inode, ino proto.InodeID, flags uint32) (f *File, err error) {
+	open := func() (reply *pb.OpenReply) {
+		f, reply, err = c.requestOpen(ctx, cred, i, ino, flags)
+		return reply
+	}
+	if flags&syscall.O_ACCMODE == syscall.O_RDONLY {
+		open()
+	} else {
+		c.locker.Open(ino, open)
+	}
+	return f, err
+}
+
+func (c *Client) requestOpen(ctx context.Context, cred Cred, i *openfile.Inode, ino proto.InodeID, flags uint32) (*File, *pb.OpenReply, error) {
 	var truncation *metacache.Mutation
 	if flags&syscall.O_TRUNC != 0 {
 		truncation = c.cache.BeginMutation(ino)
@@ -100,12 +114,12 @@ func (c *Client) openRemotely(ctx context.Context, cred Cred, i *openfile.Inode,
 		truncation.End(reply.GetGrants(), err)
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	attr := wire.Attr(reply.Attr)
 	if flags&syscall.O_ACCMODE != syscall.O_RDONLY || truncation != nil {
 		if err := c.refuseUnlinked("open", &attr); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 	if truncation != nil {
@@ -117,7 +131,7 @@ func (c *Client) openRemotely(ctx context.Context, cred Cred, i *openfile.Inode,
 	for _, chunk := range reply.Chunks {
 		c.chunks.Fill(stamp, ino, chunk.Index, chunkmap.FromWire(chunk))
 	}
-	return f, nil
+	return f, reply, nil
 }
 
 // newFile opens an existing file whose attributes were requested at stamp. writeShared is the

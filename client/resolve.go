@@ -81,6 +81,14 @@ func followIfSlash(name string) pathMode {
 // walkPath follows a path from the client's root as Linux does: ".." leads to the parent of the
 // directory reached, not to the previous component. The last component need not exist.
 func (c *Client) walkPath(ctx context.Context, name string, mode pathMode) (resolved, error) {
+	at, err := c.walkFromRoot(ctx, name, mode)
+	if proto.KindOf(err) == proto.Stale && c.passed.forgetAll() { // one of them is gone
+		return c.walkFromRoot(ctx, name, mode)
+	}
+	return at, err
+}
+
+func (c *Client) walkFromRoot(ctx context.Context, name string, mode pathMode) (resolved, error) {
 	parts, dirs := components(name), []entered{{inode: c.Root()}}
 	at, links := resolved{slash: strings.HasSuffix(name, "/")}, 0
 	depth := 0 // see descend
@@ -111,8 +119,13 @@ func (c *Client) walkPath(ctx context.Context, name string, mode pathMode) (reso
 				return resolved{}, cmp.Or(c.checkSearch(ctx, dir), error(proto.IsDir))
 			}
 			lookup = c.Lookup
+		} else if ino, ok := c.passed.find(dir, at.name); ok {
+			dirs = append(dirs, entered{ino, at.name})
+			continue
 		}
+		epoch := c.passed.begin()
 		attr, err := lookup(ctx, c.cred, dir, at.name)
+		c.passed.found(epoch, dir, at.name, &attr)
 		switch {
 		case last && proto.KindOf(err) == proto.NotFound:
 			at.parent = dir

@@ -22,6 +22,9 @@ type Stats struct {
 	Entries, Attributes, Listings CacheStats
 	// Recalls counts the leases that the master has asked back.
 	Recalls uint64
+	// EntryWaits counts the calls and recalls that waited for a timer because the kernel had cached
+	// directory entries, and TurnWaits the recalls that were postponed for a busy reader or writer.
+	EntryWaits, TurnWaits uint64
 
 	// DirtyBytes is the written data that chunkservers have yet to acknowledge.
 	DirtyBytes int64
@@ -39,6 +42,7 @@ func (c *Client) Stats() Stats {
 		Entries: cache(&c.view.Entries), Attributes: cache(&c.view.Attributes), Listings: cache(&c.view.Listings),
 		Recalls: c.cache.Recalls(), DirtyBytes: c.files.DirtyBytes(),
 	}
+	s.EntryWaits, s.TurnWaits = c.cache.TimerWaits()
 	s.LocalReads, s.RemoteReads, s.HedgedReads = c.replicas.Counts()
 	if own := c.opts.source.Credentials(); own != nil {
 		s.CertificateExpires = own.Peer.Expires

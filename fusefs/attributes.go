@@ -30,6 +30,7 @@ func preferredIO(attr *client.Attr) uint32 {
 func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	s.caches.AwaitFence(&ctx.req, in.NodeId)
 	if attr, ok := s.backend.SearchAttr(s.inode(in.NodeId)); ok && s.threads.InPathCall(in.Pid) {
 		s.caches.ReplySearchAttr(&ctx.req, &attr)
 		out.SetTimeout(0)

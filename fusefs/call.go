@@ -30,7 +30,7 @@ type call struct {
 	xattrSets uint64 // noXattrsTable.sets when it began
 
 	mu     sync.Mutex
-	ctx    context.Context // nil until Done or Value
+	ctx    context.Context // nil until Done
 	cancel context.CancelFunc
 }
 
@@ -116,5 +116,13 @@ func (c *call) Err() error {
 	return c.ctx.Err()
 }
 
-// Value implements context.Context. Derived contexts find their parent through it.
-func (c *call) Value(key any) any { return c.context().Value(key) }
+// Value implements context.Context. Derived contexts find their parent through it, after they have
+// called Done.
+func (c *call) Value(key any) any {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ctx == nil {
+		return nil
+	}
+	return c.ctx.Value(key)
+}

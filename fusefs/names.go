@@ -137,11 +137,14 @@ func (s *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, new
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
-	defer s.caches.BeginRename(&ctx.req, s.entry(in.NodeId, name), s.entry(in.Newdir, newName))()
-	moved, err := s.backend.Rename(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), name, s.inode(in.Newdir), newName, in.Flags)
+	from, to := s.entry(in.NodeId, name), s.entry(in.Newdir, newName)
+	defer s.caches.BeginRename(&ctx.req, from, to)()
+	moved, err := s.backend.Rename(ctx, s.backend.Cred(&in.Caller, 0), from.Dir, name, to.Dir, newName, in.Flags)
 	if err == nil {
-		s.caches.Renamed(&ctx.req, moved[0], s.entry(in.Newdir, newName))
-		s.caches.Renamed(&ctx.req, moved[1], s.entry(in.NodeId, name))
+		s.caches.Renamed(&ctx.req, moved[0], from, to)
+	}
+	if err == nil && moved[1] != 0 {
+		s.caches.Renamed(&ctx.req, moved[1], to, from)
 	}
 	return s.changed(ctx, err, in.NodeId, in.Newdir, s.caches.Node(moved[0]), s.caches.Node(moved[1]))
 }

@@ -39,6 +39,8 @@ type gatedConn struct {
 	net.Conn
 	entry *auth.Entry
 	reads atomic.Uint64 // shows that the peer is still heard
+
+	carried atomic.Int32 // calls in progress on its streams of calls
 }
 
 func (c *gatedConn) Read(p []byte) (int, error) {

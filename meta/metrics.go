@@ -40,19 +40,25 @@ func newInstruments(r prometheus.Registerer) *instruments {
 	return in
 }
 
-// serverOptions precedes options with the interceptors that measure, so that they see refusals too.
+// serverOptions precedes options with the interceptor that measures streams.
 func (in *instruments) serverOptions(options ...grpc.ServerOption) []grpc.ServerOption {
 	if in == nil {
 		return options
 	}
-	return append([]grpc.ServerOption{grpc.ChainUnaryInterceptor(in.unary), grpc.ChainStreamInterceptor(in.stream)}, options...)
+	return append([]grpc.ServerOption{grpc.ChainStreamInterceptor(in.stream)}, options...)
 }
 
-func (in *instruments) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-	began := metrics.Now()
-	reply, err := handle(ctx, req)
-	in.requests.Observe(path.Base(info.FullMethod), began, metrics.Failure(proto.FromStatus(err)))
-	return reply, err
+// measured surrounds an interceptor, so that refusals are measured too.
+func (in *instruments) measured(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
+	if in == nil {
+		return next
+	}
+	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+		began := metrics.Now()
+		reply, err := next(ctx, req, info, handle)
+		in.requests.Observe(path.Base(info.FullMethod), began, metrics.Failure(proto.FromStatus(err)))
+		return reply, err
+	}
 }
 
 func (in *instruments) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {

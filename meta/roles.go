@@ -79,6 +79,9 @@ var rules = map[string]rule{
 	pb.Master_CopyRange_FullMethodName:          forFiles,
 	pb.Recovery_Reclaim_FullMethodName:          forFiles,
 
+	// Each call that it carries is checked against its own row too.
+	pb.Calls_Carry_FullMethodName: forFiles,
+
 	// The rights of chmod apply, within the caller's export.
 	pb.Policies_SetPolicy_FullMethodName: {fileRoles, untilSecure, true},
 	pb.Policies_GetPolicy_FullMethodName: forFiles,

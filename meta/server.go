@@ -2,11 +2,14 @@ package meta
 
 import (
 	"context"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/distrifs/distrifs/internal/callstream"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -22,7 +25,8 @@ const (
 )
 
 func newServer(m *Master, d door, peers pb.PeersServer) *grpc.Server {
-	server := grpc.NewServer(m.metrics.serverOptions(
+	intercept := m.metrics.measured(m.checkUnary)
+	direct := grpc.NewServer(m.metrics.serverOptions(
 		grpc.Creds(d),
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxHeaderListSize(maxHeaders),
@@ -32,9 +36,17 @@ func newServer(m *Master, d door, peers pb.PeersServer) *grpc.Server {
 		grpc.ConnectionTimeout(pingTimeout),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPingEvery, PermitWithoutStream: true}),
-		grpc.ChainUnaryInterceptor(unaryErrors, m.authorizeUnary),
+		grpc.UnaryInterceptor(intercept),
 		grpc.ChainStreamInterceptor(streamErrors, m.authorizeStream),
 	)...)
+	calls := callstream.NewServer(callstream.Config{
+		Intercept: intercept,
+		Carries:   func(method string) bool { return slices.Equal(rules[method].roles, fileRoles) },
+		Running:   func(ctx context.Context) *atomic.Int32 { return &connOf(ctx).carried },
+		Stopping:  m.tasks.Done(),
+	})
+	server := registrars{direct, calls}
+	pb.RegisterCallsServer(server, calls)
 	pb.RegisterMasterServer(server, m)
 	pb.RegisterRecoveryServer(server, recoveryServer{master: m})
 	pb.RegisterBackupsServer(server, backupServer{master: m})
@@ -46,7 +58,23 @@ func newServer(m *Master, d door, peers pb.PeersServer) *grpc.Server {
 	pb.RegisterSecurityServer(server, securityServer{master: m})
 	pb.RegisterHandoverServer(server, handoverServer{master: m})
 	pb.RegisterPeersServer(server, peers)
-	return server
+	return direct
+}
+
+// registrars registers each service with several servers.
+type registrars []grpc.ServiceRegistrar
+
+func (all registrars) RegisterService(desc *grpc.ServiceDesc, service any) {
+	for _, r := range all {
+		r.RegisterService(desc, service)
+	}
+}
+
+// checkUnary surrounds every call, whether it is a unary RPC or a stream has carried it.
+func (m *Master) checkUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	return unaryErrors(ctx, req, info, func(ctx context.Context, req any) (any, error) {
+		return m.authorizeUnary(ctx, req, info, handle)
+	})
 }
 
 // The interceptors convert the errors of handlers to their wire form.

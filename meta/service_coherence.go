@@ -6,10 +6,8 @@ import (
 
 	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/posix"
-	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/wire"
-	"github.com/distrifs/distrifs/meta/leases"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -18,9 +16,9 @@ import (
 // coherenceService grants leases and file locks on request.
 type coherenceService struct {
 	*requests
-	locks  *coherence.Locks
-	chains *chain.Manager
-	log    *slog.Logger
+	*locator
+	locks *coherence.Locks
+	log   *slog.Logger
 }
 
 // Acquire begins its own request, because it must not release its claim with the reply.
@@ -48,8 +46,8 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 			if kind == proto.OK && exclusive && !r.Peer.MayWrite(st, ino) {
 				return proto.Access
 			}
-			if r.Chunks = (leases.Span{}); kind == proto.OK && exclusive {
-				r.Chunks = leasableChunks(st, reply.Attr, req.Chunks)
+			if r.Write = (coherence.Write{}); kind == proto.OK && exclusive && allowsRangeLeases(st, reply.Attr) {
+				r.Write = coherence.WriteOf(st, req, reply.Attr.Size)
 			}
 			return kind
 		})
@@ -62,21 +60,25 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 	return covered(s.footprints, r, reply, err)
 }
 
-// leasableChunks returns the chunks that a request names, unless the file cannot have chunk leases.
-// A write must clear set-ID bits and capabilities first, which takes the whole file. Below feature
-// level 7, the next leader might not know such leases.
-func leasableChunks(st *state.State, attr *pb.Attr, wanted *pb.ChunkLease) leases.Span {
-	if wanted.GetFirst() >= wanted.GetEnd() || st.FeatureLevel() < proto.FeatureLevel7 ||
-		attr.Mode&(posix.TypeMask|posix.SetIDs) != posix.TypeRegular {
-		return leases.Span{}
+// allowsRangeLeases reports whether a file has neither set-ID bits nor capabilities. A write must clear
+// those first, which takes the whole file.
+func allowsRangeLeases(st *state.State, attr *pb.Attr) bool {
+	if attr.Mode&(posix.TypeMask|posix.SetIDs) != posix.TypeRegular {
+		return false
 	}
-	if _, kind := st.GetXattr(proto.InodeID(attr.Inode), []byte(proto.CapabilityXattr), state.Cred{}); kind != proto.NoAttr {
-		return leases.Span{}
-	}
-	return leases.Span{First: wanted.First, End: wanted.End}
+	_, kind := st.GetXattr(proto.InodeID(attr.Inode), []byte(proto.CapabilityXattr), state.Cred{})
+	return kind == proto.NoAttr
 }
 
 func (s *coherenceService) SetLock(ctx context.Context, r *request, req *pb.SetLockRequest) (*pb.SetLockReply, error) {
+	ino := proto.InodeID(req.Lock.GetInode())
+	wantsLease := req.Lease && req.Lock.GetMode() == pb.LockMode_LOCK_EXCLUSIVE && s.sessions.HasWritable(r.Session, ino)
+	if wantsLease && s.locks.Unused(ino) { // one recall then serves the lock and the lease
+		if reply := s.leaseForLock(ctx, r, ino); reply != nil && s.locks.Delegable(&r.Claim, ino) {
+			reply.Alone = true
+			return reply, nil
+		}
+	}
 	queued, delegated, err := s.locks.Set(ctx, &r.Claim, req)
 	if req.Lock.GetMode() == 0 {
 		s.footprints.Released(r.Session)
@@ -85,11 +87,37 @@ func (s *coherenceService) SetLock(ctx context.Context, r *request, req *pb.SetL
 	if queued || err != nil || req.Lock.Mode == 0 {
 		return reply, err
 	}
-	ino := proto.InodeID(req.Lock.Inode)
 	if err := r.DowngradeIfReclaimable(ctx, ino); delegated || err != nil {
 		return reply, err
 	}
+	if wantsLease {
+		if reply := s.leaseForLock(ctx, r, ino); reply != nil {
+			return reply, nil
+		}
+	}
 	return reply, r.AdmitRead(ctx, r.readAttr(ino, &reply.Attr))
+}
+
+// leaseForLock acquires the exclusive lease for a lock's holder. It returns nil if that fails, which
+// must not fail the lock.
+func (s *coherenceService) leaseForLock(ctx context.Context, r *request, ino proto.InodeID) *pb.SetLockReply {
+	reply := &pb.SetLockReply{}
+	err := r.Acquire(ctx, true, func(st *state.State) proto.Kind {
+		attr, kind := st.Attr(ino)
+		if kind != proto.OK || !isRegular(&attr) || !r.Peer.MayWrite(st, ino) || r.MustAsk(st, ino) {
+			return proto.Access
+		}
+		r.Cover(ino)
+		reply.Attr, reply.First = wire.Attr(attr), s.locateFirst(st, &attr)
+		return proto.OK
+	})
+	if r.NeedLength = false; err != nil {
+		r.Release()
+		return nil
+	}
+	reply.Grants = r.Grants
+	s.addBlockMap(r, reply.Attr)
+	return reply
 }
 
 func (s *coherenceService) TestLock(ctx context.Context, r *request, req *pb.TestLockRequest) (*pb.TestLockReply, error) {

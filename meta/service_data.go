@@ -236,7 +236,7 @@ func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequ
 	if kind := cmp.Or(wire.FillCommit(c, req.Chunks, req.Mtime), wire.FillWritten(c, req.Written, s.store.FeatureLevel)); kind != proto.OK {
 		return nil, r.Fail(kind, "")
 	}
-	if s.leases.HoldsChunks(r.Session.ID, c.Inode) { // another writer may have committed a later time
+	if s.leases.HoldsRanges(r.Session.ID, c.Inode) { // another writer may have committed a later time
 		c.Mtime = c.Now
 	}
 	r.NeedLength, r.DataPath = true, true

@@ -63,7 +63,7 @@ const (
 func (s *lookupService) ReadDir(ctx context.Context, r *request, req *pb.ReadDirRequest) (*pb.ReadDirReply, error) {
 	var reply *pb.ReadDirReply
 	ino := proto.InodeID(req.Inode)
-	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
+	list := func(st *state.State) (kind proto.Kind) {
 		if len(req.Also) > maxAlso || req.Deep > maxAlso {
 			return proto.TooLarge
 		}
@@ -83,7 +83,11 @@ func (s *lookupService) ReadDir(ctx context.Context, r *request, req *pb.ReadDir
 		reply.Chains = p.firsts.table
 		r.Listing = coherence.Listing{Entries: reply.Entries, Also: reply.Also, Exclusive: req.Alone, Recall: req.Recall}
 		return proto.OK
-	})
+	}
+	err := r.AdmitRead(ctx, list)
+	if err == nil && req.Wait && r.AwaitListing(ctx) {
+		err = r.AdmitRead(ctx, list)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,10 @@ import (
 )
 
 // namespaceService adds, moves and removes directory entries.
-type namespaceService struct{ *requests }
+type namespaceService struct {
+	*requests
+	*locator
+}
 
 // checkAdd is the check before an entry is added: the name is free and the parent writable.
 func (r *request) checkAdd(st *state.State, parent proto.InodeID, name []byte) proto.Kind {
@@ -166,5 +169,23 @@ func (s *namespaceService) Rename(ctx context.Context, r *request, req *pb.Renam
 			reply.NewParent = attrOf(st, c.NewParent)
 		}
 	})
+	if req.Describe {
+		reply.Moved = s.describeMoved(r, c, result.Inode)
+	}
 	return reply, nil
+}
+
+// describeMoved answers the lookup that tends to follow a rename, unless the name has changed again.
+func (s *namespaceService) describeMoved(r *request, c *state.Rename, ino proto.InodeID) (moved *pb.AttrReply) {
+	r.Grant(func(st *state.State) {
+		if attr, kind := st.Lookup(c.NewParent, c.NewName, r.Cred); kind == proto.OK && attr.Inode == ino {
+			moved = &pb.AttrReply{Attr: wire.Attr(attr), First: s.locateFirst(st, &attr)}
+			r.Cover(ino)
+		}
+	})
+	if moved == nil || r.Grants == nil {
+		return nil
+	}
+	moved.Grants = r.Grants
+	return moved
 }

@@ -5,6 +5,7 @@ import (
 	"syscall"
 
 	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
@@ -17,6 +18,7 @@ type openService struct {
 	*requests
 	*locator
 	reflinks *session.Reflinks
+	locks    *coherence.Locks
 }
 
 const (
@@ -169,6 +171,7 @@ func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest)
 		reply.Chunks = nil // its first read asks for them
 	}
 	reply.Grants, reply.WriteShared = r.Grants, s.sessions.WriteShared(r.Session, ino, forWriting(req.Flags))
+	reply.Alone = err == nil && s.locks.Delegable(&r.Claim, ino)
 	s.addBlockMap(r, reply.Attr)
 	return reply, err
 }

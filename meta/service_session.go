@@ -223,7 +223,7 @@ func (s *sessionService) resume(who *access.Caller, hello *pb.Hello) (*session.S
 		s.chains.FenceIfSuspect(ino)
 	}
 	if hello.Leases {
-		s.leases.OpenSession(client, hello.Exclusive, hello.ChunkLeases...)
+		s.leases.OpenSession(client, hello)
 	}
 	if s.sessions.IsAbsent(client) {
 		s.restoreWriter(client)

@@ -296,14 +296,14 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	clients := &requests{store: t.store, sessions: t.sessions, leases: t.leases, footprints: t.footprints}
 	chunks := &locator{cluster: cluster, nodes: t.nodes, chains: t.chains}
 	t.lookupService = lookupService{clients, chunks}
-	t.namespaceService = namespaceService{clients}
+	t.namespaceService = namespaceService{clients, chunks}
 	t.attrService = attrService{clients, chunks}
-	t.openService = openService{clients, chunks, &t.reflinks}
+	t.openService = openService{clients, chunks, &t.reflinks, t.locks}
 	t.dataService = dataService{
 		requests: clients, locator: chunks, reflinks: &t.reflinks,
 		collector: t.collector, capacity: t.capacity, repairWake: t.repairWake, log: cfg.Logger,
 	}
-	t.coherenceService = coherenceService{clients, t.locks, t.chains, cfg.Logger}
+	t.coherenceService = coherenceService{clients, chunks, t.locks, cfg.Logger}
 	t.sessionService = sessionService{
 		requests: clients, cfg: cfg, cluster: cluster, stopping: t.tasks.Done(), hardToReach: p.hardToReach, meter: t.meter,
 		tombstones: t.tombstones, locks: t.locks, writeback: t.writeback, chains: t.chains,

@@ -11,9 +11,10 @@ type Lease any
 
 // Pin is a writer's hold on a lease, which delays its recall.
 type Pin struct {
-	Release func()
-	Held    bool // otherwise the master grants none, and the write must be committed at once
-	Partial bool // it is a chunk lease
+	Release  func()
+	Held     bool // otherwise the master grants none, and the write must be committed at once
+	Partial  bool // it is a range lease
+	ZeroTail bool // under which a write may leave a gap without zeroing it
 }
 
 // LeaseOf returns the lease that covered the attributes when the client returned them.

@@ -11,26 +11,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The live heap of a mount is small and its garbage is large buffers, which are
-// pooled until the next collection: so it collects seldom, unless memory is short.
+// The live heap of a mount is usually small, and its garbage is large buffers that are pooled until
+// the next collection, so it should collect seldom. A high GOGC would do that, but also multiply the
+// memory of full caches. A ballast adds a constant to the heap's target instead.
 const (
-	gcPercent   = 400
-	memoryLimit = 2 << 30 // bytes, at most
-
-	firstHeap = 4 << 20 * gcPercent / 100 // bytes, which it has before the first collection (runtime: GOGC)
+	ballastSize = 32 << 20 // bytes
+	memoryLimit = 2 << 30  // bytes, at most
+	firstHeap   = 16 << 20 // bytes that populateHeap maps
 )
 
-// tuneMemory sets how often garbage is collected, where the environment does not. Ballast is to be kept, and never touched: it
-// counts as live, so that no collection is due before the heap is twice firstHeap. One in the middle of the first listings
-// would hold up requests for milliseconds.
+// tuneMemory sets the memory limit, unless the environment does. The caller keeps the ballast alive.
+// It is never touched, so it takes no memory.
 func tuneMemory() (ballast []byte) {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(gcPercent)
-	}
 	if os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(min(memoryLimit, ram()/4))
 	}
-	return make([]byte, firstHeap/4)
+	return make([]byte, ballastSize)
 }
 
 // populateHeap has the kernel give the heap the memory at once that it takes before its first collection. Page by page, as

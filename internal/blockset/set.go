@@ -63,6 +63,12 @@ func (s Set) Contains(r Run) bool {
 	return len(s) > 0 && s[0].Start <= r.Start && r.End <= s[0].End
 }
 
+// Overlaps reports whether the set has any block of a run that is not empty.
+func (s Set) Overlaps(r Run) bool {
+	s = s.from(r.Start)
+	return len(s) > 0 && s[0].Start < r.End
+}
+
 // Add inserts a run in place and returns the set, as append does.
 func (s Set) Add(r Run) Set {
 	if r.Start >= r.End {

@@ -35,6 +35,9 @@ func (s *Set[K]) Add(key K) {
 	s.queue = append(s.queue, addition[K]{key, until})
 }
 
+// Remove ends a key's lifetime early.
+func (s *Set[K]) Remove(key K) { delete(s.until, key) }
+
 // Has reports whether a key was added less than TTL ago.
 func (s *Set[K]) Has(key K) bool {
 	until, ok := s.until[key]

@@ -17,7 +17,7 @@ type Hold uint8
 // The holds. Written implies Cached.
 const (
 	Cached  Hold = iota // under any lease, or open
-	Written             // under an exclusive lease or a chunk lease, or open for writing without leases
+	Written             // under an exclusive lease or a range lease, or open for writing without leases
 	Locked              // by a file lock that the master has granted or queued
 	holds
 )

@@ -61,6 +61,38 @@ func TestTheDeadlineIsTheEarliest(t *testing.T) {
 	})
 }
 
+func TestWaitingAndValuesAskNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		type key struct{}
+		parent := &dear{Context: context.WithValue(context.Background(), key{}, 7)}
+		c, done := WithGrace(WithTimeout(parent, time.Hour), time.Minute, time.Second), make(chan struct{})
+		defer c.End()
+		time.AfterFunc(time.Second, func() { close(done) })
+		if err := Wait(c, done); err != nil || c.Value(key{}) != 7 || parent.asked != 0 {
+			t.Errorf("error %v, value %v, asked %d times for Done", err, c.Value(key{}), parent.asked)
+		}
+		if err := Wait(c, nil); err != context.DeadlineExceeded {
+			t.Errorf("at the deadline: %v", err)
+		}
+	})
+}
+
+func TestGraceOutlivesTheParent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		canceled, cancel := context.WithCancel(context.Background())
+		time.AfterFunc(time.Second, cancel)
+		expired, stop := context.WithTimeout(context.Background(), 5*time.Second)
+		defer stop()
+		for _, parent := range []context.Context{canceled, expired} {
+			began, c := time.Now(), WithGrace(parent, time.Hour, 3*time.Second)
+			if err := Wait(c, nil); err == nil || time.Since(began) != 4*time.Second {
+				t.Errorf("ended after %v with %v", time.Since(began), err)
+			}
+			c.End()
+		}
+	})
+}
+
 func TestEndLeavesNothingBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // which fails if a goroutine remains
 		c := WithTimeout(&dear{Context: context.Background()}, time.Hour)

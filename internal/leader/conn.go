@@ -3,6 +3,7 @@ package leader
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	protobuf "google.golang.org/protobuf/proto"
 
+	"github.com/distrifs/distrifs/internal/callstream"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -49,8 +51,9 @@ type Conn struct {
 
 // route is a period during which calls go to one member, or to none.
 type route struct {
-	member  *member // nil: no leader is known
-	refusal error   // if member is nil and waiting is futile
+	member  *member            // nil: no leader is known
+	refusal error              // if member is nil and waiting is futile
+	calls   *callstream.Client // to member
 	ctx     context.Context
 	end     context.CancelFunc
 }
@@ -71,7 +74,8 @@ func DialAs(self *pb.WatchMastersRequest, addresses string, opts ...grpc.DialOpt
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{given: strings.Join(given, ","), options: opts, self: self, cluster: self.Cluster, contacted: make(chan struct{})}
+	c := &Conn{given: strings.Join(given, ","), self: self, cluster: self.Cluster, contacted: make(chan struct{})}
+	c.options = append(slices.Clip(opts), grpc.WithChainUnaryInterceptor(c.transmit))
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	c.route.Store(c.newRoute(nil, nil))
 	c.update(func() {
@@ -140,10 +144,31 @@ func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, opts 
 	if err != nil {
 		return err
 	}
+	return c.explain(ctx, r, r.member.conn.Invoke(ctx, method, args, reply, opts...))
+}
+
+// clientRequest is a request for the filesystem, as opposed to one of an operator or a server.
+type clientRequest interface {
+	protobuf.Message
+	GetCaller() *pb.Caller
+}
+
+// transmit sends a call that ends with the route. It is the last interceptor, so that those of the
+// dial options see each call, whether the route's stream carries it or not.
+func (c *Conn) transmit(ctx context.Context, method string, args, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	r := c.route.Load()
+	if r.member == nil || r.member.conn != conn {
+		return notLeader(conn.Target()[len(scheme):])
+	}
+	if request, ok := args.(clientRequest); ok {
+		if carried, err := r.calls.Invoke(ctx, method, request, reply.(protobuf.Message)); carried {
+			return err
+		}
+	}
 	call, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.ctx, cancel)()
-	return c.explain(ctx, r, r.member.conn.Invoke(call, method, args, reply, opts...))
+	return invoke(call, method, args, reply, conn, opts...)
 }
 
 // NewStream implements grpc.ClientConnInterface.
@@ -201,7 +226,11 @@ func (c *Conn) explain(caller context.Context, r *route, err error) error {
 	if err == nil || r.ctx.Err() == nil || caller.Err() != nil || c.ctx.Err() != nil || status.Code(err) != codes.Canceled {
 		return err
 	}
-	return proto.ToStatus(proto.E(proto.Unavailable, "", "", "master "+printable(r.member.address)+" is not the leader, or is unreachable"))
+	return notLeader(r.member.address)
+}
+
+func notLeader(address string) error {
+	return proto.ToStatus(proto.E(proto.Unavailable, "", "", "master "+printable(address)+" is not the leader, or is unreachable"))
 }
 
 func (c *Conn) hasMet() bool {

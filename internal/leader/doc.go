@@ -2,7 +2,8 @@
 //
 // A Conn keeps a connection and a Masters.Watch stream to every address that it was given or that a
 // member announces. It routes to the member that serves with the highest epoch. Routing affects
-// only availability: the masters themselves refuse to answer without authority.
+// only availability: the masters themselves refuse to answer without authority. Each route
+// carries the requests of clients on a stream of its own; see package callstream.
 //
 // Invariants:
 //   - Only the views of open Watch streams count. No epoch is remembered, because a master that is

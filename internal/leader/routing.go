@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/distrifs/distrifs/internal/callstream"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -54,7 +55,11 @@ func (c *Conn) update(change func()) {
 
 func (c *Conn) newRoute(m *member, refusal error) *route {
 	ctx, end := context.WithCancel(c.ctx)
-	return &route{member: m, refusal: refusal, ctx: ctx, end: end}
+	r := &route{member: m, refusal: refusal, ctx: ctx, end: end}
+	if m != nil {
+		r.calls = callstream.NewClient(ctx, m.conn)
+	}
+	return r
 }
 
 // trusts reports whether m has a view that may be of the caller's cluster.

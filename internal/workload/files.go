@@ -19,12 +19,13 @@ var ErrStale = errors.New("stale or lost data")
 const (
 	blockSize  = 4 << 10
 	pieceSize  = 64 << 10
+	stripeSize = 256 << 10
 	recordSize = 100
 )
 
 // noise is incompressible filler.
 var noise = func() []byte {
-	b := make([]byte, pieceSize)
+	b := make([]byte, stripeSize)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(b) // never fails
 	return b
 }()
@@ -70,6 +71,11 @@ func open(path string, flags int) (*os.File, error) {
 // rename differs from os.Rename in that it does not stat the destination first.
 func rename(from, to string) error {
 	return retry("rename", from, func() error { return unix.Rename(from, to) })
+}
+
+// rmdir differs from os.Remove in that it does not try unlink first.
+func rmdir(path string) error {
+	return retry("rmdir", path, func() error { return unix.Rmdir(path) })
 }
 
 func withFile(path string, flags int, use func(*os.File) error) error {

@@ -31,10 +31,13 @@ func sharedWorkloads(c Config) []*Workload {
 		{"locked_counter", c.lockedCounter, false},
 		{"read_others_tree", c.readOthersTree, false},
 		{"remove_others_tree", c.removeOthersTree, false},
+		{"interleaved_write", c.interleavedWrite, false},
+		{"maildir", c.maildir, false},
+		{"mkdir_lock", c.mkdirLock, false},
 	} {
 		// What the others write depends on the speed, so their size is a guess.
 		bytes := c.Size / 8
-		if s.name == "write_one_file" {
+		if s.name == "write_one_file" || s.name == "interleaved_write" {
 			bytes = c.Size
 		}
 		w := sharedWorkload(s.name, 2, bytes, s.run, Shared)

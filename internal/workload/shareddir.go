@@ -25,7 +25,7 @@ func (c Config) createWhileListed(ctx context.Context, dirs []string) (Result, e
 		_, err := os.ReadDir(dirs[1])
 		return err
 	}
-	result, err := rateBeside(ctx, list, func(ctx context.Context) (_ int, err error) {
+	result, err := rateBeside(ctx, pollInterval, list, func(ctx context.Context) (_ int, err error) {
 		created, err = c.createFiles(ctx, dirs[0], 0)
 		return created, err
 	})

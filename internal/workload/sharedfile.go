@@ -95,7 +95,7 @@ func (c Config) logWhileTailed(ctx context.Context, dirs []string) (result Resul
 	var appended int
 	err = withFile(dirs[1]+sharedFile, os.O_RDONLY, func(f *os.File) (err error) {
 		tail := newLogReader(f)
-		result, err = rateBeside(ctx, func(int) error { return tail.catchUp() }, func(ctx context.Context) (_ int, err error) {
+		result, err = rateBeside(ctx, pollInterval, func(int) error { return tail.catchUp() }, func(ctx context.Context) (_ int, err error) {
 			appended, err = c.appendRecords(ctx, dirs[0], 0)
 			return appended, err
 		})
@@ -110,13 +110,29 @@ func (c Config) logWhileTailed(ctx context.Context, dirs []string) (result Resul
 // writeOneFile has every mount write its own region of one file and sync it, as a parallel
 // checkpoint does. A mount that reaches the end of its region starts again.
 func (c Config) writeOneFile(ctx context.Context, dirs []string) (Result, error) {
+	pieces := int(c.Size / pieceSize / int64(len(dirs)))
+	return c.writePieces(ctx, dirs, pieceSize, pieces, func(mount, i int) int64 {
+		return int64(mount)*max(1<<30, c.Size) + int64(i%pieces)*pieceSize
+	})
+}
+
+// interleavedWrite has the mounts write alternate stripes of one file, as the ranks of an MPI-IO
+// job do. They start again after at most 128 MiB.
+func (c Config) interleavedWrite(ctx context.Context, dirs []string) (Result, error) {
+	stripes := int(min(c.Size, 128<<20) / stripeSize / int64(len(dirs)))
+	return c.writePieces(ctx, dirs, stripeSize, stripes, func(mount, i int) int64 {
+		return int64(i%stripes*len(dirs)+mount) * stripeSize
+	})
+}
+
+// writePieces has every mount write pieces of one file and sync it. A mount's offsets repeat after
+// so many pieces.
+func (c Config) writePieces(ctx context.Context, dirs []string, size, pieces int, offset func(mount, i int) int64) (Result, error) {
 	if err := create(dirs[0]+sharedFile, nil); err != nil {
 		return Result{}, err
 	}
-	pieces := int(c.Size / pieceSize / int64(len(dirs)))
-	offset := func(mount, i int) int64 { return int64(mount)*max(1<<30, c.Size) + int64(i%pieces)*pieceSize }
 	result, counts, err := contend(ctx, dirs, func(ctx context.Context, k int) (n int, err error) {
-		piece := make([]byte, pieceSize)
+		piece := make([]byte, size)
 		err = withFile(dirs[k]+sharedFile, os.O_RDWR, func(f *os.File) (err error) {
 			n, err = repeat(ctx, c.Duration, func(i int) error {
 				_, err := f.WriteAt(stamp(piece, i*ManyMounts+k), offset(k, i))
@@ -132,7 +148,7 @@ func (c Config) writeOneFile(ctx context.Context, dirs []string) (Result, error)
 	if err != nil {
 		return result, err
 	}
-	v := newVerifier(pieceSize)
+	v := newVerifier(size)
 	return result, verifyEventually(ctx, func() error {
 		_, err := times(ctx, len(dirs), func(k int) error {
 			return withFile(other(dirs, k)+sharedFile, os.O_RDONLY, func(f *os.File) error {
@@ -171,7 +187,7 @@ func (c Config) readWhileAppended(ctx context.Context, dirs []string) (result Re
 			if _, err := times(ctx, blocks, func(i int) error { return check(reader, i) }); err != nil {
 				return err
 			}
-			result, err = rateBeside(ctx, grow, func(ctx context.Context) (int, error) {
+			result, err = rateBeside(ctx, pollInterval, grow, func(ctx context.Context) (int, error) {
 				return repeat(ctx, c.Duration, func(i int) error { return check(reader, i%blocks) })
 			})
 			return err

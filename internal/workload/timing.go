@@ -78,8 +78,8 @@ func sum(counts []int) (total int) {
 
 const pollInterval = 100 * time.Millisecond
 
-// rateBeside returns the rate of a job while background is called ten times a second.
-func rateBeside(ctx context.Context, background func(i int) error, run job) (result Result, err error) {
+// rateBeside returns the rate of a job while background is called with pauses in between.
+func rateBeside(ctx context.Context, pause time.Duration, background func(i int) error, run job) (result Result, err error) {
 	group, ctx := errgroup.WithContext(ctx)
 	done := make(chan struct{})
 	group.Go(func() (err error) {
@@ -95,7 +95,7 @@ func rateBeside(ctx context.Context, background func(i int) error, run job) (res
 			select {
 			case <-done:
 				return nil
-			case <-time.After(pollInterval):
+			case <-time.After(pause):
 			}
 		}
 	})

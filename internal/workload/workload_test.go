@@ -16,7 +16,7 @@ func nothing() error { return nil }
 
 func TestSelect(t *testing.T) {
 	for only, want := range map[string]int{
-		"": 49, "seq": 4, "seq,": 4, "seq, seq_read,rm": 5, "shared": 11, "scaling": 6, "direct-write": 3, "seq,absent": 0,
+		"": 52, "seq": 4, "seq,": 4, "seq, seq_read,rm": 5, "shared": 14, "scaling": 6, "direct-write": 3, "seq,absent": 0,
 	} {
 		list, err := Select(All(tiny), only)
 		if len(list) != want || (err != nil) != (want == 0) {

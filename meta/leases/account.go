@@ -17,6 +17,8 @@ type account struct {
 	debts  map[proto.InodeID]debt
 	unsent []proto.InodeID // whose debts have no number yet, or had none
 	news   bool            // it is listed in Table.news
+
+	rangeCount int // in its range leases
 }
 
 // debt is an answer that a session owes to a recall.
@@ -43,7 +45,7 @@ func (t *Table) Open(id proto.SessionID) {
 	t.accounts[id] = a
 }
 
-// Exclusive lists the inodes on which a session has an exclusive lease or a chunk lease, in the
+// Exclusive lists the inodes on which a session has an exclusive lease or a range lease, in the
 // order of the grants.
 func (t *Table) Exclusive(id proto.SessionID) (list []proto.InodeID) {
 	_, list = t.Held(id)
@@ -78,6 +80,7 @@ func (t *Table) End(id proto.SessionID) {
 	for a.oldest != 0 {
 		ino := t.leases.at(a.oldest).inode
 		t.remove(a.oldest)
+		t.finalizeRanges(ino)
 		t.settle(ino)
 	}
 	delete(t.accounts, id)

@@ -1,6 +1,9 @@
 package leases
 
-import "github.com/distrifs/distrifs/proto"
+import (
+	"github.com/distrifs/distrifs/internal/byterange"
+	"github.com/distrifs/distrifs/proto"
+)
 
 // Want is what a claim on an inode is for.
 type Want uint8
@@ -38,7 +41,8 @@ type Claim struct {
 
 	items   [maxItems]item
 	count   int
-	chunks  Span // of an item with the scope Chunks
+	bytes   byterange.Range // of an item with the scope Ranges
+	gap     bool            // likewise; see AddRange
 	queued  bool
 	unclear int           // items
 	granted chan struct{} // closed when it is; nil: it did not have to wait
@@ -144,8 +148,12 @@ func (t *Table) Release(c *Claim) {
 	}
 }
 
-// IsAwaited tells whether there are claims that wait on an inode of a claim's.
+// IsAwaited tells whether there are claims that wait on an inode of a claim's. If it
+// has led to a range lease, only those count that would recall it.
 func (t *Table) IsAwaited(c *Claim) bool {
+	if it := &c.items[0]; c.queued && it.scope == Ranges && t.HoldsRanges(c.Session, it.inode) {
+		return t.threatened(t.placeOfRanges(c.Session, it.inode))
+	}
 	for i := range c.items[:c.count] {
 		if p := t.points[c.items[i].inode]; p != nil && p.unclear > 0 {
 			return true
@@ -282,8 +290,8 @@ func (t *Table) try(p *point, it *item) {
 	if it.clear {
 		return
 	}
-	// A recall of the chunk lease may be waiting for this request.
-	writesBack := it.scope == Data && t.HoldsChunks(it.claim.Session, it.inode)
+	// A recall of the range lease may be waiting for this request.
+	writesBack := it.scope == Data && t.HoldsRanges(it.claim.Session, it.inode)
 	if !writesBack && t.mustWait(p, it) {
 		return
 	}
@@ -297,7 +305,7 @@ func (t *Table) try(p *point, it *item) {
 }
 
 // mustWait tells whether anything stands in an item's way. It recalls leases only when its turn has
-// come, except that the commits of chunk leases pass it, and could keep it waiting forever.
+// come, except that the commits of range leases pass it, and could keep it waiting forever.
 func (t *Table) mustWait(p *point, it *item) bool {
 	switch {
 	case !t.blocked(p, it, false):
@@ -309,7 +317,7 @@ func (t *Table) mustWait(p *point, it *item) bool {
 }
 
 // blocked tells whether a claim of another session is before an item. With exceptWriteBack, those of
-// sessions that write under a chunk lease do not count.
+// sessions that write under a range lease do not count.
 func (t *Table) blocked(p *point, it *item, exceptWriteBack bool) bool {
 	switch it.want {
 	case Read:
@@ -327,7 +335,7 @@ func (t *Table) blocked(p *point, it *item, exceptWriteBack bool) bool {
 	ahead := true
 	for other := p.first; other != nil; other = other.next {
 		ahead = ahead && other != it
-		if exceptWriteBack && other.scope == Data && t.HoldsChunks(other.claim.Session, it.inode) {
+		if exceptWriteBack && other.scope == Data && t.HoldsRanges(other.claim.Session, it.inode) {
 			continue
 		}
 		if (ahead || other.clear) && other.claim.Session != it.claim.Session && excludes(other.want, it.want) {

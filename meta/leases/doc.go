@@ -16,7 +16,7 @@
 // # Invariants
 //
 //   - Of one inode, either one session has an exclusive lease, or any number have shared
-//     leases and search leases, or any number have chunk leases that do not overlap (partial.go).
+//     leases and search leases, or any number have range leases that do not overlap (ranges.go).
 //   - While a claim is queued, waiting or granted, other sessions are granted no lease
 //     that it excludes. Claims that change something go together: the log puts them in
 //     order. Only claims that end in a lease (Share, Own) exclude claims.

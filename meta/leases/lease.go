@@ -27,7 +27,7 @@ const (
 	modeBits    = 3
 	bitUsed     = 1 << 2 // granted again since it was last looked at for giving back
 	bitOwed     = 1 << 3 // the session has a debt for it
-	bitPartial  = 1 << 4 // a search lease or a chunk lease; see partial.go
+	bitPartial  = 1 << 4 // a search lease or a range lease; see partial.go
 	accountBits = 5      // where the place of the account begins
 )
 

@@ -121,7 +121,7 @@ func TestRandomClaimsOnChunks(t *testing.T) {
 				}
 			case it.want == Own || it.want == Share:
 				x.Acquire(c)
-			case it.scope == Whole && x.any(7, func(l *lease, id proto.SessionID) bool { return l.isChunks() && id != c.Session }):
+			case it.scope == Whole && x.any(7, func(l *lease, id proto.SessionID) bool { return l.isRanges() && id != c.Session }):
 				t.Fatalf("seed %d: a claim was granted beside a chunk lease", seed)
 			}
 			x.Release(c)
@@ -147,7 +147,7 @@ func TestRandomClaimsOnChunks(t *testing.T) {
 					continue
 				}
 				if x.any(7, func(l *lease, other proto.SessionID) bool {
-					return other != id && (!l.isChunks() || spans[other].overlaps(span))
+					return other != id && (!l.isRanges() || spans[other].First < span.End && span.First < spans[other].End)
 				}) {
 					t.Fatalf("seed %d: the chunks %v of session %d conflict with another lease", seed, span, id)
 				}

@@ -198,7 +198,7 @@ func (t *Table) giveBack(a *account, l *lease, keep Mode) {
 	ino := l.inode
 	if keep == None {
 		t.remove(t.placeOf(l))
-	} else if l.isChunks() { // only an answer that keeps nothing ends it
+	} else if l.isRanges() { // only an answer that keeps nothing ends it
 		return
 	} else {
 		l.setMode(min(l.mode(), keep))

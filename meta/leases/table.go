@@ -20,7 +20,6 @@ type Table struct {
 	leases   slab
 	held     int
 	byInode  map[proto.InodeID]uint32 // place of a lease; the others are linked by next
-	spans    map[uint32]Span          // of chunk leases, by place
 	points   map[proto.InodeID]*point
 	spare    *point // points to be used again, linked
 	accounts map[proto.SessionID]*account
@@ -31,12 +30,16 @@ type Table struct {
 	recalls  uint64   // sent so far
 	pressed  *account // was asked last for leases because there were too many; nil: nobody was
 	paused   int      // see Pause
+
+	ranges     map[uint32]*rangeLease // by place
+	rangeCount int                    // in all of them
+	zeroTail   map[proto.InodeID]bool // see ZeroTail
 }
 
 // New makes an empty table.
 func New(limits Limits, now func() time.Time) *Table {
 	return &Table{
-		limits: limits, now: now, spans: map[uint32]Span{},
+		limits: limits, now: now, ranges: map[uint32]*rangeLease{}, zeroTail: map[proto.InodeID]bool{},
 		byInode: map[proto.InodeID]uint32{}, points: map[proto.InodeID]*point{}, accounts: map[proto.SessionID]*account{},
 	}
 }
@@ -71,12 +74,12 @@ func (t *Table) Holds(id proto.SessionID, ino proto.InodeID) Mode {
 	return None
 }
 
-// Free tells whether no other session has a lease on an inode beyond the mode. A chunk
+// Free tells whether no other session has a lease on an inode beyond the mode. A range
 // lease counts even if it is the session's own.
 func (t *Table) Free(id proto.SessionID, ino proto.InodeID, beyond Mode) bool {
 	for place := t.byInode[ino]; place != 0; {
 		l := t.leases.at(place)
-		if l.mode() > beyond && (t.places[l.account()].id != id || l.isChunks()) {
+		if l.mode() > beyond && (t.places[l.account()].id != id || l.isRanges()) {
 			return false
 		}
 		if beyond == Shared && l.mode() == Shared {
@@ -206,8 +209,8 @@ func (t *Table) remove(place uint32) {
 	if l.has(bitOwed) {
 		delete(a.debts, ino)
 	}
-	if l.isChunks() {
-		delete(t.spans, place)
+	if l.isRanges() {
+		t.removeRanges(a, place)
 	}
 	t.unlink(a, place)
 	t.leases.release(place)

@@ -16,6 +16,9 @@ func (g *Group) appendAll() {
 	for closing := false; !syncx.IsClosed(g.failed); closing = syncx.IsClosed(g.hurry) {
 		var batch []*proposal
 		l := g.lead.Load()
+		if l != nil && l.tenure.Sole() && g.appendAndApply(l) {
+			continue
+		}
 		if l != nil {
 			batch = l.queue.take()
 		}
@@ -43,16 +46,75 @@ func (g *Group) awaitWork() error {
 	} else if wait, due := g.speed.nextProbe(); due {
 		probe = time.After(wait)
 	}
+	var retryDue, probeDue bool
+	<-g.appending
 	select {
 	case <-g.wake:
 	case <-g.hurry:
 	case <-retry:
+		retryDue = true
+	case <-probe:
+		probeDue = true
+	}
+	g.appending <- struct{}{}
+	switch {
+	case syncx.IsClosed(g.failed): // a proposer may have met the failure (L9)
+	case retryDue:
 		_, err := g.tryRoom(g.full.bytes)
 		return err
-	case <-probe:
+	case probeDue:
 		return g.probe()
 	}
 	return nil
+}
+
+// appendNow does the work of an idle appender on a proposer's goroutine.
+func (g *Group) appendNow(l *Leadership) {
+	if !tryLock(g.appending) {
+		syncx.Notify(g.wake)
+		return
+	}
+	defer func() { <-g.appending }()
+	g.appendAndApply(l)
+	if _, slow := g.speed.nextProbe(); slow || !g.full.since.IsZero() || l.queue.isDue() {
+		syncx.Notify(g.wake)
+	}
+}
+
+// appendAndApply takes the due proposals of a sole voter from the queue to their answers, without
+// waking another goroutine. It reports whether there were any. It leaves them unless they fit into
+// the prepared space, because nothing is applied while it waits for the disk.
+func (g *Group) appendAndApply(l *Leadership) bool {
+	if !g.full.since.IsZero() || syncx.IsClosed(g.failed) {
+		return false
+	}
+	batch := l.queue.takeWithin(g.log.room() - reserveOf(g.log.size))
+	if len(batch) == 0 {
+		return false
+	}
+	g.node.SetPolled(true)
+	defer g.node.SetPolled(false)
+	err := g.flush()
+	if err == nil {
+		err = g.appendBatch(l, batch)
+	}
+	if err != nil {
+		g.failLog(g.log.path, err)
+	}
+	if !l.queue.isDue() && tryLock(g.applying) { // under load, applying overlaps the next sync
+		g.applyCommitted()
+		<-g.applying
+	}
+	return true
+}
+
+func tryLock(lock chan<- struct{}) bool {
+	select {
+	case lock <- struct{}{}:
+		return true
+	default:
+		return false
+	}
 }
 
 func (g *Group) appendBatch(l *Leadership, batch []*proposal) (err error) {

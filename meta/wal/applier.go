@@ -27,13 +27,11 @@ func (g *Group) applyAll() {
 	for appended := g.appended; ; {
 		select {
 		case <-g.applyDue:
-			g.applyCommitted()
+			g.applyThen(func() {})
 		case call := <-g.calls:
-			g.applyCommitted()
-			call()
+			g.applyThen(call)
 		case <-appended:
-			g.applyCommitted()
-			g.node.Stop()
+			g.applyThen(g.node.Stop)
 			if l := g.lead.Load(); l != nil {
 				l.abort()
 			}
@@ -43,6 +41,13 @@ func (g *Group) applyAll() {
 			return
 		}
 	}
+}
+
+func (g *Group) applyThen(call func()) {
+	g.applying <- struct{}{}
+	defer func() { <-g.applying }()
+	g.applyCommitted()
+	call()
 }
 
 // betweenRecords runs call on the applier, once that has applied all that is committed.

@@ -18,7 +18,7 @@
 //
 //   - A proposal is answered after its record is durable on a majority of the voters and applied
 //     here (L7), or with Unavailable when its Leadership ends.
-//   - Records are applied in order of index, each exactly once, on one goroutine.
+//   - Records are applied in order of index, each exactly once, one at a time.
 //   - At most one batch is not yet durable, and it is the last in the log. Each
 //     record carries the index that was durable when it was written: so recovery
 //     tells a torn tail, which it cuts off, from damage, which it refuses (G8).
@@ -54,10 +54,11 @@
 // The appender passes batches from the queue to Raft, and writes and syncs what Raft asks for; the
 // applier applies what is committed, answers the proposers, and takes snapshots in between; the
 // checkpointer writes these to disk; the ticker drives Raft's timers and never waits for the disk.
+// For a sole voter, a proposer does the work of an idle appender, and either that of the applier.
 //
-// Group.files comes before Group.memberFile; both are held across disk calls, and files while
-// waiting for the applier. Group.mu comes before the Node's lock. It, queue.mu and log.mu are never
-// held over a call to the disk or the Machine.
+// The order of locks is Group.appending, files, applying, memberFile; all are held across disk
+// calls. Group.mu comes before the Node's lock. It, queue.mu and log.mu are never held over a call
+// to the disk or the Machine.
 //
 // Propose blocks while the queue is full and until its batch is applied. A disk
 // that hangs blocks Propose until its context ends.

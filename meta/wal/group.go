@@ -26,12 +26,12 @@ type Group struct {
 
 	renumbering *consensus.Renumbering // a pointer, because Group must stay comparable
 
-	// The appender's.
+	// Guarded by appending.
 	log      *segmentLog
 	full     fullness
 	admitted int64 // bytes for which admit has made room
 
-	// The applier's.
+	// Guarded by applying.
 	appliedTerm uint64
 	halted      bool // a record could not be applied
 
@@ -40,6 +40,8 @@ type Group struct {
 	older  uint64 // index of the checkpoint before newest; 0: none
 
 	// Channels of capacity one that are held as locks across disk calls.
+	appending  chan struct{} // the appender has it unless it waits for work
+	applying   chan struct{}
 	files      chan struct{} // checkpoints and old segments
 	memberFile chan struct{}
 	incoming   chan struct{} // the file of a snapshot that is being received
@@ -119,6 +121,7 @@ func Open(opts Options, m Machine) (*Group, error) {
 	g.setRetention()
 	g.noteSync(r.syncTime)
 	g.nudge(r.replayed)
+	g.appending <- struct{}{}
 	g.running.Go(g.appendAll)
 	g.running.Go(g.applyAll)
 	g.running.Go(g.checkpointAll)
@@ -131,7 +134,7 @@ func newGroup(r *recovery, lock io.Closer) *Group {
 	g := &Group{
 		opts: r.opts, machine: r.machine, lock: lock,
 		log: r.log, newest: r.newest, older: r.older, appliedTerm: r.appliedTerm,
-		files: one(), memberFile: one(), incoming: one(), auditing: one(),
+		appending: one(), applying: one(), files: one(), memberFile: one(), incoming: one(), auditing: one(),
 		wake: one(), applyDue: one(), kick: one(), commitDue: one(), installed: one(),
 		founded: one(), appended: one(), drained: one(), hurry: one(), failed: one(), quit: one(),
 		calls: make(chan func()), requests: make(chan chan error),

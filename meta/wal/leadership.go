@@ -82,9 +82,14 @@ func (l *Leadership) Propose(ctx context.Context, op uint8, data []byte) (any, e
 
 // Append is Propose for any kind of record.
 func (l *Leadership) Append(ctx context.Context, r consensus.Record) (any, error) {
-	p := &proposal{record: r, done: make(chan outcome, 1)}
+	// A caller that waits for the disk itself can neither give up nor see a successor take over.
+	direct := ctx.Done() == nil && l.tenure.Sole()
+	p := &proposal{record: r, done: make(chan outcome, 1), direct: direct}
 	if err := l.put(ctx, p); err != nil {
 		return nil, err
+	}
+	if direct {
+		l.group.appendNow(l)
 	}
 	select {
 	case o := <-p.done:

@@ -19,6 +19,7 @@ type proposal struct {
 	done   chan outcome     // of one place, so that answering never blocks
 	then   func(any, error) // instead of done: nobody waits
 
+	direct    bool // its proposer calls appendNow
 	essential bool // never refused for lack of space
 	answered  atomic.Bool
 }
@@ -78,7 +79,9 @@ func (q *queue) put(ctx context.Context, p *proposal) error {
 		return q.closed
 	}
 	q.waiting = append(q.waiting, p)
-	if p.then == nil {
+	if p.direct {
+		q.due = true
+	} else if p.then == nil {
 		q.call()
 	} else if !q.timed {
 		q.timed = true
@@ -111,6 +114,27 @@ func (q *queue) call() {
 func (q *queue) take() []*proposal {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	return q.takeBatch()
+}
+
+// takeWithin is take, but returns nothing unless the whole queue is one batch of at most limit bytes.
+func (q *queue) takeWithin(limit int64) []*proposal {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.due || sizeOf(q.waiting) > min(limit, maxBatch) {
+		return nil
+	}
+	return q.takeBatch()
+}
+
+func (q *queue) isDue() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.due
+}
+
+// takeBatch needs mu.
+func (q *queue) takeBatch() []*proposal {
 	bytes, n := int64(0), 0
 	for q.due && n < len(q.waiting) {
 		if bytes += q.waiting[n].size(); n > 0 && bytes > maxBatch {

@@ -352,7 +352,7 @@ func (x ChangeBehind_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeBehind_Kind.Descriptor instead.
 func (ChangeBehind_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{24, 0}
+	return file_master_proto_rawDescGZIP(), []int{26, 0}
 }
 
 type SessionRequest struct {
@@ -469,6 +469,7 @@ type Hello struct {
 	Levels        *LevelRange            `protobuf:"bytes,12,opt,name=levels,proto3" json:"levels,omitempty"`
 	Opening       *Opening               `protobuf:"bytes,13,opt,name=opening,proto3" json:"opening,omitempty"`                            // without resume
 	ChunkLeases   []*ChunkLease          `protobuf:"bytes,14,rep,name=chunk_leases,json=chunkLeases,proto3" json:"chunk_leases,omitempty"` // with resume; like exclusive
+	RangeLeases   []*RangeLease          `protobuf:"bytes,50,rep,name=range_leases,json=rangeLeases,proto3" json:"range_leases,omitempty"` // likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -597,6 +598,13 @@ func (x *Hello) GetOpening() *Opening {
 func (x *Hello) GetChunkLeases() []*ChunkLease {
 	if x != nil {
 		return x.ChunkLeases
+	}
+	return nil
+}
+
+func (x *Hello) GetRangeLeases() []*RangeLease {
+	if x != nil {
+		return x.RangeLeases
 	}
 	return nil
 }
@@ -1358,7 +1366,8 @@ type Grants struct {
 	Entry bool `protobuf:"varint,6,opt,name=entry,proto3" json:"entry,omitempty"`
 	// Those of shared and exclusive that another session has open for writing. The client asks the
 	// master to open them, so that it learns OpenReply.write_shared.
-	WriteShared   []uint64 `protobuf:"varint,7,rep,packed,name=write_shared,json=writeShared,proto3" json:"write_shared,omitempty"`
+	WriteShared   []uint64    `protobuf:"varint,7,rep,packed,name=write_shared,json=writeShared,proto3" json:"write_shared,omitempty"`
+	Ranges        *RangeLease `protobuf:"bytes,50,opt,name=ranges,proto3" json:"ranges,omitempty"` // in addition to those that the session holds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1442,6 +1451,13 @@ func (x *Grants) GetWriteShared() []uint64 {
 	return nil
 }
 
+func (x *Grants) GetRanges() *RangeLease {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
 // ChunkLease is the right to buffer writes to the chunks at first <= index < end of a file that has
 // neither set-ID bits nor capabilities. Other sessions may hold other chunks of it, so the lease
 // covers nothing else. It is recalled for any request about the file, the holder's own too, except
@@ -1506,6 +1522,164 @@ func (x *ChunkLease) GetEnd() uint64 {
 	return 0
 }
 
+// RangeLease is a ChunkLease on any bytes of a file. It is granted from feature level 9.
+type RangeLease struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Inode uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	// Two numbers for each range: its distance from the end of the previous one, and its length.
+	Ranges []uint64 `protobuf:"varint,2,rep,packed,name=ranges,proto3" json:"ranges,omitempty"`
+	// Beyond the end of the file, the replicas have only zeros and what holders of such leases wrote.
+	// So a write may leave a gap without zeroing it.
+	ZeroTail      bool `protobuf:"varint,3,opt,name=zero_tail,json=zeroTail,proto3" json:"zero_tail,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RangeLease) Reset() {
+	*x = RangeLease{}
+	mi := &file_master_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RangeLease) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RangeLease) ProtoMessage() {}
+
+func (x *RangeLease) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
+func (*RangeLease) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *RangeLease) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *RangeLease) GetRanges() []uint64 {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
+func (x *RangeLease) GetZeroTail() bool {
+	if x != nil {
+		return x.ZeroTail
+	}
+	return false
+}
+
+// WriteRange is the write at start <= offset < end that needs a lease.
+type WriteRange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Start uint64                 `protobuf:"varint,1,opt,name=start,proto3" json:"start,omitempty"`
+	End   uint64                 `protobuf:"varint,2,opt,name=end,proto3" json:"end,omitempty"`
+	Gap   bool                   `protobuf:"varint,3,opt,name=gap,proto3" json:"gap,omitempty"` // it starts beyond the end that the client knows
+	// The stripes that the client expects to write next. It gets those of their bytes that are free.
+	NextStart     uint64 `protobuf:"varint,4,opt,name=next_start,json=nextStart,proto3" json:"next_start,omitempty"`
+	NextLength    uint64 `protobuf:"varint,5,opt,name=next_length,json=nextLength,proto3" json:"next_length,omitempty"`
+	NextStride    uint64 `protobuf:"varint,6,opt,name=next_stride,json=nextStride,proto3" json:"next_stride,omitempty"` // from the start of one to that of the next
+	NextCount     uint64 `protobuf:"varint,7,opt,name=next_count,json=nextCount,proto3" json:"next_count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriteRange) Reset() {
+	*x = WriteRange{}
+	mi := &file_master_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteRange) ProtoMessage() {}
+
+func (x *WriteRange) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteRange.ProtoReflect.Descriptor instead.
+func (*WriteRange) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *WriteRange) GetStart() uint64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *WriteRange) GetEnd() uint64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *WriteRange) GetGap() bool {
+	if x != nil {
+		return x.Gap
+	}
+	return false
+}
+
+func (x *WriteRange) GetNextStart() uint64 {
+	if x != nil {
+		return x.NextStart
+	}
+	return 0
+}
+
+func (x *WriteRange) GetNextLength() uint64 {
+	if x != nil {
+		return x.NextLength
+	}
+	return 0
+}
+
+func (x *WriteRange) GetNextStride() uint64 {
+	if x != nil {
+		return x.NextStride
+	}
+	return 0
+}
+
+func (x *WriteRange) GetNextCount() uint64 {
+	if x != nil {
+		return x.NextCount
+	}
+	return 0
+}
+
 // ByteRange is the bytes at start <= offset < end.
 type ByteRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1517,7 +1691,7 @@ type ByteRange struct {
 
 func (x *ByteRange) Reset() {
 	*x = ByteRange{}
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1529,7 +1703,7 @@ func (x *ByteRange) String() string {
 func (*ByteRange) ProtoMessage() {}
 
 func (x *ByteRange) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1542,7 +1716,7 @@ func (x *ByteRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ByteRange.ProtoReflect.Descriptor instead.
 func (*ByteRange) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{14}
+	return file_master_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ByteRange) GetStart() uint64 {
@@ -1570,7 +1744,7 @@ type DataVersion struct {
 
 func (x *DataVersion) Reset() {
 	*x = DataVersion{}
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1582,7 +1756,7 @@ func (x *DataVersion) String() string {
 func (*DataVersion) ProtoMessage() {}
 
 func (x *DataVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1595,7 +1769,7 @@ func (x *DataVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataVersion.ProtoReflect.Descriptor instead.
 func (*DataVersion) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{15}
+	return file_master_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DataVersion) GetJournal() uint64 {
@@ -1624,7 +1798,7 @@ type DataChanges struct {
 
 func (x *DataChanges) Reset() {
 	*x = DataChanges{}
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1636,7 +1810,7 @@ func (x *DataChanges) String() string {
 func (*DataChanges) ProtoMessage() {}
 
 func (x *DataChanges) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1649,7 +1823,7 @@ func (x *DataChanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataChanges.ProtoReflect.Descriptor instead.
 func (*DataChanges) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{16}
+	return file_master_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DataChanges) GetVersion() *DataVersion {
@@ -1695,7 +1869,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1707,7 +1881,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1720,7 +1894,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{17}
+	return file_master_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Recall) GetNumber() uint64 {
@@ -1778,7 +1952,7 @@ type Returned struct {
 
 func (x *Returned) Reset() {
 	*x = Returned{}
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1790,7 +1964,7 @@ func (x *Returned) String() string {
 func (*Returned) ProtoMessage() {}
 
 func (x *Returned) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1803,7 +1977,7 @@ func (x *Returned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Returned.ProtoReflect.Descriptor instead.
 func (*Returned) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{18}
+	return file_master_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Returned) GetNumber() uint64 {
@@ -1857,14 +2031,15 @@ type AcquireRequest struct {
 	IfFree bool                   `protobuf:"varint,4,opt,name=if_free,json=ifFree,proto3" json:"if_free,omitempty"` // none is asked; what there is to be had is granted
 	// With an exclusive mode: these chunks are enough if other sessions write to the file too.
 	Chunks        *ChunkLease  `protobuf:"bytes,5,opt,name=chunks,proto3" json:"chunks,omitempty"`
-	Since         *DataVersion `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"` // with if_free: asks for AcquireReply.changes
+	Since         *DataVersion `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`  // with if_free: asks for AcquireReply.changes
+	Write         *WriteRange  `protobuf:"bytes,50,opt,name=write,proto3" json:"write,omitempty"` // replaces chunks from feature level 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AcquireRequest) Reset() {
 	*x = AcquireRequest{}
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1876,7 +2051,7 @@ func (x *AcquireRequest) String() string {
 func (*AcquireRequest) ProtoMessage() {}
 
 func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1889,7 +2064,7 @@ func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireRequest.ProtoReflect.Descriptor instead.
 func (*AcquireRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{19}
+	return file_master_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AcquireRequest) GetCaller() *Caller {
@@ -1934,6 +2109,13 @@ func (x *AcquireRequest) GetSince() *DataVersion {
 	return nil
 }
 
+func (x *AcquireRequest) GetWrite() *WriteRange {
+	if x != nil {
+		return x.Write
+	}
+	return nil
+}
+
 type AcquireReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attr          *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"`     // as of the grant
@@ -1945,7 +2127,7 @@ type AcquireReply struct {
 
 func (x *AcquireReply) Reset() {
 	*x = AcquireReply{}
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1957,7 +2139,7 @@ func (x *AcquireReply) String() string {
 func (*AcquireReply) ProtoMessage() {}
 
 func (x *AcquireReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1970,7 +2152,7 @@ func (x *AcquireReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireReply.ProtoReflect.Descriptor instead.
 func (*AcquireReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{20}
+	return file_master_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AcquireReply) GetAttr() *Attr {
@@ -2009,7 +2191,7 @@ type ReserveRequest struct {
 
 func (x *ReserveRequest) Reset() {
 	*x = ReserveRequest{}
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2021,7 +2203,7 @@ func (x *ReserveRequest) String() string {
 func (*ReserveRequest) ProtoMessage() {}
 
 func (x *ReserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2034,7 +2216,7 @@ func (x *ReserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveRequest.ProtoReflect.Descriptor instead.
 func (*ReserveRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{21}
+	return file_master_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReserveRequest) GetCaller() *Caller {
@@ -2079,7 +2261,7 @@ type ReserveReply struct {
 
 func (x *ReserveReply) Reset() {
 	*x = ReserveReply{}
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2091,7 +2273,7 @@ func (x *ReserveReply) String() string {
 func (*ReserveReply) ProtoMessage() {}
 
 func (x *ReserveReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2104,7 +2286,7 @@ func (x *ReserveReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveReply.ProtoReflect.Descriptor instead.
 func (*ReserveReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{22}
+	return file_master_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReserveReply) GetFiles() []uint64 {
@@ -2168,7 +2350,7 @@ type ChangesBehind struct {
 
 func (x *ChangesBehind) Reset() {
 	*x = ChangesBehind{}
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2180,7 +2362,7 @@ func (x *ChangesBehind) String() string {
 func (*ChangesBehind) ProtoMessage() {}
 
 func (x *ChangesBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2193,7 +2375,7 @@ func (x *ChangesBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesBehind.ProtoReflect.Descriptor instead.
 func (*ChangesBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{23}
+	return file_master_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ChangesBehind) GetSession() uint64 {
@@ -2268,7 +2450,7 @@ type ChangeBehind struct {
 
 func (x *ChangeBehind) Reset() {
 	*x = ChangeBehind{}
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2280,7 +2462,7 @@ func (x *ChangeBehind) String() string {
 func (*ChangeBehind) ProtoMessage() {}
 
 func (x *ChangeBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2293,7 +2475,7 @@ func (x *ChangeBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeBehind.ProtoReflect.Descriptor instead.
 func (*ChangeBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{24}
+	return file_master_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ChangeBehind) GetKind() ChangeBehind_Kind {
@@ -2502,7 +2684,7 @@ type DurableBehind struct {
 
 func (x *DurableBehind) Reset() {
 	*x = DurableBehind{}
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2514,7 +2696,7 @@ func (x *DurableBehind) String() string {
 func (*DurableBehind) ProtoMessage() {}
 
 func (x *DurableBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2527,7 +2709,7 @@ func (x *DurableBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DurableBehind.ProtoReflect.Descriptor instead.
 func (*DurableBehind) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{25}
+	return file_master_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DurableBehind) GetReceived() uint64 {
@@ -2592,7 +2774,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2604,7 +2786,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2617,7 +2799,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{26}
+	return file_master_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *LookupRequest) GetCaller() *Caller {
@@ -2665,7 +2847,7 @@ type GetAttrRequest struct {
 
 func (x *GetAttrRequest) Reset() {
 	*x = GetAttrRequest{}
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2677,7 +2859,7 @@ func (x *GetAttrRequest) String() string {
 func (*GetAttrRequest) ProtoMessage() {}
 
 func (x *GetAttrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2690,7 +2872,7 @@ func (x *GetAttrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAttrRequest.ProtoReflect.Descriptor instead.
 func (*GetAttrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{27}
+	return file_master_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetAttrRequest) GetCaller() *Caller {
@@ -2723,7 +2905,7 @@ type AttrReply struct {
 
 func (x *AttrReply) Reset() {
 	*x = AttrReply{}
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2735,7 +2917,7 @@ func (x *AttrReply) String() string {
 func (*AttrReply) ProtoMessage() {}
 
 func (x *AttrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2748,7 +2930,7 @@ func (x *AttrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttrReply.ProtoReflect.Descriptor instead.
 func (*AttrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{28}
+	return file_master_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AttrReply) GetAttr() *Attr {
@@ -2820,7 +3002,7 @@ type BlockMapPatch struct {
 
 func (x *BlockMapPatch) Reset() {
 	*x = BlockMapPatch{}
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2832,7 +3014,7 @@ func (x *BlockMapPatch) String() string {
 func (*BlockMapPatch) ProtoMessage() {}
 
 func (x *BlockMapPatch) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2845,7 +3027,7 @@ func (x *BlockMapPatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockMapPatch.ProtoReflect.Descriptor instead.
 func (*BlockMapPatch) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{29}
+	return file_master_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BlockMapPatch) GetStart() uint64 {
@@ -2888,7 +3070,7 @@ type SetAttrRequest struct {
 
 func (x *SetAttrRequest) Reset() {
 	*x = SetAttrRequest{}
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2900,7 +3082,7 @@ func (x *SetAttrRequest) String() string {
 func (*SetAttrRequest) ProtoMessage() {}
 
 func (x *SetAttrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2913,7 +3095,7 @@ func (x *SetAttrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttrRequest.ProtoReflect.Descriptor instead.
 func (*SetAttrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{30}
+	return file_master_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SetAttrRequest) GetCaller() *Caller {
@@ -3004,7 +3186,7 @@ type TimeChange struct {
 
 func (x *TimeChange) Reset() {
 	*x = TimeChange{}
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3016,7 +3198,7 @@ func (x *TimeChange) String() string {
 func (*TimeChange) ProtoMessage() {}
 
 func (x *TimeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3029,7 +3211,7 @@ func (x *TimeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeChange.ProtoReflect.Descriptor instead.
 func (*TimeChange) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{31}
+	return file_master_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TimeChange) GetNow() bool {
@@ -3066,13 +3248,14 @@ type ReadDirRequest struct {
 	Recall        bool                   `protobuf:"varint,9,opt,name=recall,proto3" json:"recall,omitempty"`                     // recall what of others' leases stands against the grants; the answer does not wait for it
 	Also          []uint64               `protobuf:"varint,10,rep,packed,name=also,proto3" json:"also,omitempty"`                 // at most 64 directories to be listed with this one, from the start, if nobody has them exclusive
 	Deep          uint32                 `protobuf:"varint,11,opt,name=deep,proto3" json:"deep,omitempty"`                        // then so many directories are listed with this one, at most 64: its own before those of also, and what is found in these
+	Wait          bool                   `protobuf:"varint,55,opt,name=wait,proto3" json:"wait,omitempty"`                        // with recall: the answer waits while the holders keep returning those leases; older masters ignore it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadDirRequest) Reset() {
 	*x = ReadDirRequest{}
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3084,7 +3267,7 @@ func (x *ReadDirRequest) String() string {
 func (*ReadDirRequest) ProtoMessage() {}
 
 func (x *ReadDirRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3097,7 +3280,7 @@ func (x *ReadDirRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDirRequest.ProtoReflect.Descriptor instead.
 func (*ReadDirRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{32}
+	return file_master_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ReadDirRequest) GetCaller() *Caller {
@@ -3177,6 +3360,13 @@ func (x *ReadDirRequest) GetDeep() uint32 {
 	return 0
 }
 
+func (x *ReadDirRequest) GetWait() bool {
+	if x != nil {
+		return x.Wait
+	}
+	return false
+}
+
 type ReadDirReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Entries       *Entries               `protobuf:"bytes,1,opt,name=entries,proto3" json:"entries,omitempty"`
@@ -3193,7 +3383,7 @@ type ReadDirReply struct {
 
 func (x *ReadDirReply) Reset() {
 	*x = ReadDirReply{}
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3205,7 +3395,7 @@ func (x *ReadDirReply) String() string {
 func (*ReadDirReply) ProtoMessage() {}
 
 func (x *ReadDirReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3218,7 +3408,7 @@ func (x *ReadDirReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadDirReply.ProtoReflect.Descriptor instead.
 func (*ReadDirReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{33}
+	return file_master_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ReadDirReply) GetEntries() *Entries {
@@ -3323,7 +3513,7 @@ type Entries struct {
 
 func (x *Entries) Reset() {
 	*x = Entries{}
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3335,7 +3525,7 @@ func (x *Entries) String() string {
 func (*Entries) ProtoMessage() {}
 
 func (x *Entries) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3348,7 +3538,7 @@ func (x *Entries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entries.ProtoReflect.Descriptor instead.
 func (*Entries) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{34}
+	return file_master_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Entries) GetCount() uint32 {
@@ -3592,7 +3782,7 @@ type Chain struct {
 
 func (x *Chain) Reset() {
 	*x = Chain{}
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3604,7 +3794,7 @@ func (x *Chain) String() string {
 func (*Chain) ProtoMessage() {}
 
 func (x *Chain) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3617,7 +3807,7 @@ func (x *Chain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chain.ProtoReflect.Descriptor instead.
 func (*Chain) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{35}
+	return file_master_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Chain) GetReplicas() []*Replica {
@@ -3637,7 +3827,7 @@ type ReadLinkRequest struct {
 
 func (x *ReadLinkRequest) Reset() {
 	*x = ReadLinkRequest{}
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3649,7 +3839,7 @@ func (x *ReadLinkRequest) String() string {
 func (*ReadLinkRequest) ProtoMessage() {}
 
 func (x *ReadLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3662,7 +3852,7 @@ func (x *ReadLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLinkRequest.ProtoReflect.Descriptor instead.
 func (*ReadLinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{36}
+	return file_master_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReadLinkRequest) GetCaller() *Caller {
@@ -3689,7 +3879,7 @@ type ReadLinkReply struct {
 
 func (x *ReadLinkReply) Reset() {
 	*x = ReadLinkReply{}
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3701,7 +3891,7 @@ func (x *ReadLinkReply) String() string {
 func (*ReadLinkReply) ProtoMessage() {}
 
 func (x *ReadLinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3714,7 +3904,7 @@ func (x *ReadLinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLinkReply.ProtoReflect.Descriptor instead.
 func (*ReadLinkReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{37}
+	return file_master_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ReadLinkReply) GetTarget() []byte {
@@ -3748,7 +3938,7 @@ type CreateRequest struct {
 
 func (x *CreateRequest) Reset() {
 	*x = CreateRequest{}
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3760,7 +3950,7 @@ func (x *CreateRequest) String() string {
 func (*CreateRequest) ProtoMessage() {}
 
 func (x *CreateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3773,7 +3963,7 @@ func (x *CreateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateRequest.ProtoReflect.Descriptor instead.
 func (*CreateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{38}
+	return file_master_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CreateRequest) GetCaller() *Caller {
@@ -3853,7 +4043,7 @@ type CreateUnnamedRequest struct {
 
 func (x *CreateUnnamedRequest) Reset() {
 	*x = CreateUnnamedRequest{}
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3865,7 +4055,7 @@ func (x *CreateUnnamedRequest) String() string {
 func (*CreateUnnamedRequest) ProtoMessage() {}
 
 func (x *CreateUnnamedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3878,7 +4068,7 @@ func (x *CreateUnnamedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUnnamedRequest.ProtoReflect.Descriptor instead.
 func (*CreateUnnamedRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{39}
+	return file_master_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CreateUnnamedRequest) GetCaller() *Caller {
@@ -3924,7 +4114,7 @@ type CreateReply struct {
 
 func (x *CreateReply) Reset() {
 	*x = CreateReply{}
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3936,7 +4126,7 @@ func (x *CreateReply) String() string {
 func (*CreateReply) ProtoMessage() {}
 
 func (x *CreateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3949,7 +4139,7 @@ func (x *CreateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReply.ProtoReflect.Descriptor instead.
 func (*CreateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{40}
+	return file_master_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CreateReply) GetAttr() *Attr {
@@ -4014,7 +4204,7 @@ type MkdirRequest struct {
 
 func (x *MkdirRequest) Reset() {
 	*x = MkdirRequest{}
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4026,7 +4216,7 @@ func (x *MkdirRequest) String() string {
 func (*MkdirRequest) ProtoMessage() {}
 
 func (x *MkdirRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4039,7 +4229,7 @@ func (x *MkdirRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MkdirRequest.ProtoReflect.Descriptor instead.
 func (*MkdirRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{41}
+	return file_master_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *MkdirRequest) GetCaller() *Caller {
@@ -4090,7 +4280,7 @@ type MknodRequest struct {
 
 func (x *MknodRequest) Reset() {
 	*x = MknodRequest{}
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4102,7 +4292,7 @@ func (x *MknodRequest) String() string {
 func (*MknodRequest) ProtoMessage() {}
 
 func (x *MknodRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4115,7 +4305,7 @@ func (x *MknodRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MknodRequest.ProtoReflect.Descriptor instead.
 func (*MknodRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{42}
+	return file_master_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *MknodRequest) GetCaller() *Caller {
@@ -4165,7 +4355,7 @@ type SymlinkRequest struct {
 
 func (x *SymlinkRequest) Reset() {
 	*x = SymlinkRequest{}
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4177,7 +4367,7 @@ func (x *SymlinkRequest) String() string {
 func (*SymlinkRequest) ProtoMessage() {}
 
 func (x *SymlinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4190,7 +4380,7 @@ func (x *SymlinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SymlinkRequest.ProtoReflect.Descriptor instead.
 func (*SymlinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{43}
+	return file_master_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SymlinkRequest) GetCaller() *Caller {
@@ -4233,7 +4423,7 @@ type LinkRequest struct {
 
 func (x *LinkRequest) Reset() {
 	*x = LinkRequest{}
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4245,7 +4435,7 @@ func (x *LinkRequest) String() string {
 func (*LinkRequest) ProtoMessage() {}
 
 func (x *LinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4258,7 +4448,7 @@ func (x *LinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkRequest.ProtoReflect.Descriptor instead.
 func (*LinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{44}
+	return file_master_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LinkRequest) GetCaller() *Caller {
@@ -4300,7 +4490,7 @@ type UnlinkRequest struct {
 
 func (x *UnlinkRequest) Reset() {
 	*x = UnlinkRequest{}
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4312,7 +4502,7 @@ func (x *UnlinkRequest) String() string {
 func (*UnlinkRequest) ProtoMessage() {}
 
 func (x *UnlinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4325,7 +4515,7 @@ func (x *UnlinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlinkRequest.ProtoReflect.Descriptor instead.
 func (*UnlinkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{45}
+	return file_master_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *UnlinkRequest) GetCaller() *Caller {
@@ -4361,7 +4551,7 @@ type UnlinkReply struct {
 
 func (x *UnlinkReply) Reset() {
 	*x = UnlinkReply{}
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4373,7 +4563,7 @@ func (x *UnlinkReply) String() string {
 func (*UnlinkReply) ProtoMessage() {}
 
 func (x *UnlinkReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4386,7 +4576,7 @@ func (x *UnlinkReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlinkReply.ProtoReflect.Descriptor instead.
 func (*UnlinkReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{46}
+	return file_master_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *UnlinkReply) GetInode() uint64 {
@@ -4429,13 +4619,14 @@ type RenameRequest struct {
 	// If set, the rename leaves a whiteout at name, and no_replace and exchange above are both true
 	// and mean nothing. A master that predates this field therefore refuses the request.
 	Whiteout      *RenameWhiteout `protobuf:"bytes,8,opt,name=whiteout,proto3" json:"whiteout,omitempty"`
+	Describe      bool            `protobuf:"varint,45,opt,name=describe,proto3" json:"describe,omitempty"` // asks for RenameReply.moved
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4447,7 +4638,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4460,7 +4651,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{47}
+	return file_master_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RenameRequest) GetCaller() *Caller {
@@ -4519,6 +4710,13 @@ func (x *RenameRequest) GetWhiteout() *RenameWhiteout {
 	return nil
 }
 
+func (x *RenameRequest) GetDescribe() bool {
+	if x != nil {
+		return x.Describe
+	}
+	return false
+}
+
 type RenameWhiteout struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NoReplace     bool                   `protobuf:"varint,1,opt,name=no_replace,json=noReplace,proto3" json:"no_replace,omitempty"`
@@ -4528,7 +4726,7 @@ type RenameWhiteout struct {
 
 func (x *RenameWhiteout) Reset() {
 	*x = RenameWhiteout{}
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4540,7 +4738,7 @@ func (x *RenameWhiteout) String() string {
 func (*RenameWhiteout) ProtoMessage() {}
 
 func (x *RenameWhiteout) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[48]
+	mi := &file_master_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4553,7 +4751,7 @@ func (x *RenameWhiteout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameWhiteout.ProtoReflect.Descriptor instead.
 func (*RenameWhiteout) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{48}
+	return file_master_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RenameWhiteout) GetNoReplace() bool {
@@ -4571,13 +4769,16 @@ type RenameReply struct {
 	NewParentChange uint64                 `protobuf:"varint,4,opt,name=new_parent_change,json=newParentChange,proto3" json:"new_parent_change,omitempty"`
 	Parent          *Attr                  `protobuf:"bytes,5,opt,name=parent,proto3" json:"parent,omitempty"` // after the change
 	NewParent       *Attr                  `protobuf:"bytes,6,opt,name=new_parent,json=newParent,proto3" json:"new_parent,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The moved inode's attr, grants and first chunk, if it still has the new name. That entry lasts
+	// as long as the lease.
+	Moved         *AttrReply `protobuf:"bytes,45,opt,name=moved,proto3" json:"moved,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RenameReply) Reset() {
 	*x = RenameReply{}
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4589,7 +4790,7 @@ func (x *RenameReply) String() string {
 func (*RenameReply) ProtoMessage() {}
 
 func (x *RenameReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[49]
+	mi := &file_master_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4602,7 +4803,7 @@ func (x *RenameReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameReply.ProtoReflect.Descriptor instead.
 func (*RenameReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{49}
+	return file_master_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RenameReply) GetInode() uint64 {
@@ -4647,6 +4848,13 @@ func (x *RenameReply) GetNewParent() *Attr {
 	return nil
 }
 
+func (x *RenameReply) GetMoved() *AttrReply {
+	if x != nil {
+		return x.Moved
+	}
+	return nil
+}
+
 type GetXattrRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -4658,7 +4866,7 @@ type GetXattrRequest struct {
 
 func (x *GetXattrRequest) Reset() {
 	*x = GetXattrRequest{}
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4670,7 +4878,7 @@ func (x *GetXattrRequest) String() string {
 func (*GetXattrRequest) ProtoMessage() {}
 
 func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[50]
+	mi := &file_master_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4683,7 +4891,7 @@ func (x *GetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrRequest.ProtoReflect.Descriptor instead.
 func (*GetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{50}
+	return file_master_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GetXattrRequest) GetCaller() *Caller {
@@ -4716,7 +4924,7 @@ type GetXattrReply struct {
 
 func (x *GetXattrReply) Reset() {
 	*x = GetXattrReply{}
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4728,7 +4936,7 @@ func (x *GetXattrReply) String() string {
 func (*GetXattrReply) ProtoMessage() {}
 
 func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[51]
+	mi := &file_master_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4741,7 +4949,7 @@ func (x *GetXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetXattrReply.ProtoReflect.Descriptor instead.
 func (*GetXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{51}
+	return file_master_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *GetXattrReply) GetValue() []byte {
@@ -4760,7 +4968,7 @@ type ListXattrReply struct {
 
 func (x *ListXattrReply) Reset() {
 	*x = ListXattrReply{}
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4772,7 +4980,7 @@ func (x *ListXattrReply) String() string {
 func (*ListXattrReply) ProtoMessage() {}
 
 func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[52]
+	mi := &file_master_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4785,7 +4993,7 @@ func (x *ListXattrReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListXattrReply.ProtoReflect.Descriptor instead.
 func (*ListXattrReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{52}
+	return file_master_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListXattrReply) GetNames() [][]byte {
@@ -4809,7 +5017,7 @@ type SetXattrRequest struct {
 
 func (x *SetXattrRequest) Reset() {
 	*x = SetXattrRequest{}
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4821,7 +5029,7 @@ func (x *SetXattrRequest) String() string {
 func (*SetXattrRequest) ProtoMessage() {}
 
 func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[53]
+	mi := &file_master_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4834,7 +5042,7 @@ func (x *SetXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattrRequest.ProtoReflect.Descriptor instead.
 func (*SetXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{53}
+	return file_master_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SetXattrRequest) GetCaller() *Caller {
@@ -4890,7 +5098,7 @@ type RemoveXattrRequest struct {
 
 func (x *RemoveXattrRequest) Reset() {
 	*x = RemoveXattrRequest{}
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4902,7 +5110,7 @@ func (x *RemoveXattrRequest) String() string {
 func (*RemoveXattrRequest) ProtoMessage() {}
 
 func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[54]
+	mi := &file_master_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4915,7 +5123,7 @@ func (x *RemoveXattrRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveXattrRequest.ProtoReflect.Descriptor instead.
 func (*RemoveXattrRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{54}
+	return file_master_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RemoveXattrRequest) GetCaller() *Caller {
@@ -4949,7 +5157,7 @@ type StatFSRequest struct {
 
 func (x *StatFSRequest) Reset() {
 	*x = StatFSRequest{}
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4961,7 +5169,7 @@ func (x *StatFSRequest) String() string {
 func (*StatFSRequest) ProtoMessage() {}
 
 func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[55]
+	mi := &file_master_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4974,7 +5182,7 @@ func (x *StatFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSRequest.ProtoReflect.Descriptor instead.
 func (*StatFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{55}
+	return file_master_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *StatFSRequest) GetCaller() *Caller {
@@ -5004,7 +5212,7 @@ type StatFSReply struct {
 
 func (x *StatFSReply) Reset() {
 	*x = StatFSReply{}
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5016,7 +5224,7 @@ func (x *StatFSReply) String() string {
 func (*StatFSReply) ProtoMessage() {}
 
 func (x *StatFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[56]
+	mi := &file_master_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5029,7 +5237,7 @@ func (x *StatFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFSReply.ProtoReflect.Descriptor instead.
 func (*StatFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{56}
+	return file_master_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *StatFSReply) GetTotalBytes() uint64 {
@@ -5072,7 +5280,7 @@ type OpenRequest struct {
 
 func (x *OpenRequest) Reset() {
 	*x = OpenRequest{}
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5084,7 +5292,7 @@ func (x *OpenRequest) String() string {
 func (*OpenRequest) ProtoMessage() {}
 
 func (x *OpenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[57]
+	mi := &file_master_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5097,7 +5305,7 @@ func (x *OpenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenRequest.ProtoReflect.Descriptor instead.
 func (*OpenRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{57}
+	return file_master_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *OpenRequest) GetCaller() *Caller {
@@ -5135,13 +5343,14 @@ type OpenReply struct {
 	Grants *Grants                `protobuf:"bytes,3,opt,name=grants,proto3" json:"grants,omitempty"` // exclusive, if it was opened for writing and nobody else has a lease
 	// A hint: another session has the file open for writing, or at all if this open is for writing.
 	WriteShared   bool `protobuf:"varint,4,opt,name=write_shared,json=writeShared,proto3" json:"write_shared,omitempty"`
+	Alone         bool `protobuf:"varint,50,opt,name=alone,proto3" json:"alone,omitempty"` // as in SetLockReply, under the exclusive lease in grants
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OpenReply) Reset() {
 	*x = OpenReply{}
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5153,7 +5362,7 @@ func (x *OpenReply) String() string {
 func (*OpenReply) ProtoMessage() {}
 
 func (x *OpenReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[58]
+	mi := &file_master_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5166,7 +5375,7 @@ func (x *OpenReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenReply.ProtoReflect.Descriptor instead.
 func (*OpenReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{58}
+	return file_master_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *OpenReply) GetAttr() *Attr {
@@ -5197,6 +5406,13 @@ func (x *OpenReply) GetWriteShared() bool {
 	return false
 }
 
+func (x *OpenReply) GetAlone() bool {
+	if x != nil {
+		return x.Alone
+	}
+	return false
+}
+
 type ReleaseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -5208,7 +5424,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5220,7 +5436,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[59]
+	mi := &file_master_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5233,7 +5449,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{59}
+	return file_master_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ReleaseRequest) GetCaller() *Caller {
@@ -5271,7 +5487,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5283,7 +5499,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[60]
+	mi := &file_master_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5296,7 +5512,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{60}
+	return file_master_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Access) GetInode() uint64 {
@@ -5335,7 +5551,7 @@ type ReleaseReply struct {
 
 func (x *ReleaseReply) Reset() {
 	*x = ReleaseReply{}
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5347,7 +5563,7 @@ func (x *ReleaseReply) String() string {
 func (*ReleaseReply) ProtoMessage() {}
 
 func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[61]
+	mi := &file_master_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5360,7 +5576,7 @@ func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseReply.ProtoReflect.Descriptor instead.
 func (*ReleaseReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{61}
+	return file_master_proto_rawDescGZIP(), []int{63}
 }
 
 // Lock is a lock on a range of bytes. Locks of flock(2) and of fcntl(2) do not see
@@ -5380,7 +5596,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5392,7 +5608,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[62]
+	mi := &file_master_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5405,7 +5621,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{62}
+	return file_master_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Lock) GetInode() uint64 {
@@ -5462,19 +5678,21 @@ func (x *Lock) GetProcess() uint32 {
 // LockTurn says so and after the session was resumed. Asking again for what was given
 // already is safe. Asking without wait takes the ticket out of the queue.
 type SetLockRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Lock          *Lock                  `protobuf:"bytes,2,opt,name=lock,proto3" json:"lock,omitempty"`
-	Wait          bool                   `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
-	Ticket        uint64                 `protobuf:"varint,4,opt,name=ticket,proto3" json:"ticket,omitempty"` // chosen by the client, never used again in the session; 0: none
-	Keep          bool                   `protobuf:"varint,5,opt,name=keep,proto3" json:"keep,omitempty"`     // the client will keep the locks on the file itself, if it may
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Caller *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Lock   *Lock                  `protobuf:"bytes,2,opt,name=lock,proto3" json:"lock,omitempty"`
+	Wait   bool                   `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	Ticket uint64                 `protobuf:"varint,4,opt,name=ticket,proto3" json:"ticket,omitempty"` // chosen by the client, never used again in the session; 0: none
+	Keep   bool                   `protobuf:"varint,5,opt,name=keep,proto3" json:"keep,omitempty"`     // the client will keep the locks on the file itself, if it may
+	// With an exclusive lock: the client expects to write, and wants the exclusive lease too.
+	Lease         bool `protobuf:"varint,50,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetLockRequest) Reset() {
 	*x = SetLockRequest{}
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5486,7 +5704,7 @@ func (x *SetLockRequest) String() string {
 func (*SetLockRequest) ProtoMessage() {}
 
 func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[63]
+	mi := &file_master_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5499,7 +5717,7 @@ func (x *SetLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockRequest.ProtoReflect.Descriptor instead.
 func (*SetLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{63}
+	return file_master_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SetLockRequest) GetCaller() *Caller {
@@ -5537,20 +5755,29 @@ func (x *SetLockRequest) GetKeep() bool {
 	return false
 }
 
+func (x *SetLockRequest) GetLease() bool {
+	if x != nil {
+		return x.Lease
+	}
+	return false
+}
+
 type SetLockReply struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Queued bool                   `protobuf:"varint,1,opt,name=queued,proto3" json:"queued,omitempty"` // the lock is not there yet
 	Attr   *Attr                  `protobuf:"bytes,2,opt,name=attr,proto3" json:"attr,omitempty"`      // of the file, as of the lock
 	// alone, only to keep: nothing was done, for nobody has locks on the file, which the session
 	// has exclusive. As long as that lasts, its locks are the client's own affair.
-	Alone         bool `protobuf:"varint,3,opt,name=alone,proto3" json:"alone,omitempty"`
+	Alone         bool           `protobuf:"varint,3,opt,name=alone,proto3" json:"alone,omitempty"`
+	Grants        *Grants        `protobuf:"bytes,50,opt,name=grants,proto3" json:"grants,omitempty"` // only to lease
+	First         *ChunkLocation `protobuf:"bytes,51,opt,name=first,proto3" json:"first,omitempty"`   // with grants: the file's first chunk, if all its replicas are readable
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetLockReply) Reset() {
 	*x = SetLockReply{}
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5562,7 +5789,7 @@ func (x *SetLockReply) String() string {
 func (*SetLockReply) ProtoMessage() {}
 
 func (x *SetLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[64]
+	mi := &file_master_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5575,7 +5802,7 @@ func (x *SetLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLockReply.ProtoReflect.Descriptor instead.
 func (*SetLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{64}
+	return file_master_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SetLockReply) GetQueued() bool {
@@ -5599,6 +5826,20 @@ func (x *SetLockReply) GetAlone() bool {
 	return false
 }
 
+func (x *SetLockReply) GetGrants() *Grants {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
+func (x *SetLockReply) GetFirst() *ChunkLocation {
+	if x != nil {
+		return x.First
+	}
+	return nil
+}
+
 // HandLocksRequest gives the master all locks of the session on files whose locks the client
 // has kept. It may be repeated.
 type HandLocksRequest struct {
@@ -5611,7 +5852,7 @@ type HandLocksRequest struct {
 
 func (x *HandLocksRequest) Reset() {
 	*x = HandLocksRequest{}
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5623,7 +5864,7 @@ func (x *HandLocksRequest) String() string {
 func (*HandLocksRequest) ProtoMessage() {}
 
 func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[65]
+	mi := &file_master_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5636,7 +5877,7 @@ func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksRequest.ProtoReflect.Descriptor instead.
 func (*HandLocksRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{65}
+	return file_master_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *HandLocksRequest) GetCaller() *Caller {
@@ -5661,7 +5902,7 @@ type HandLocksReply struct {
 
 func (x *HandLocksReply) Reset() {
 	*x = HandLocksReply{}
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5673,7 +5914,7 @@ func (x *HandLocksReply) String() string {
 func (*HandLocksReply) ProtoMessage() {}
 
 func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[66]
+	mi := &file_master_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5686,7 +5927,7 @@ func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksReply.ProtoReflect.Descriptor instead.
 func (*HandLocksReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{66}
+	return file_master_proto_rawDescGZIP(), []int{68}
 }
 
 type TestLockRequest struct {
@@ -5699,7 +5940,7 @@ type TestLockRequest struct {
 
 func (x *TestLockRequest) Reset() {
 	*x = TestLockRequest{}
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5711,7 +5952,7 @@ func (x *TestLockRequest) String() string {
 func (*TestLockRequest) ProtoMessage() {}
 
 func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5724,7 +5965,7 @@ func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockRequest.ProtoReflect.Descriptor instead.
 func (*TestLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{67}
+	return file_master_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *TestLockRequest) GetCaller() *Caller {
@@ -5752,7 +5993,7 @@ type TestLockReply struct {
 
 func (x *TestLockReply) Reset() {
 	*x = TestLockReply{}
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5764,7 +6005,7 @@ func (x *TestLockReply) String() string {
 func (*TestLockReply) ProtoMessage() {}
 
 func (x *TestLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5777,7 +6018,7 @@ func (x *TestLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockReply.ProtoReflect.Descriptor instead.
 func (*TestLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{68}
+	return file_master_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *TestLockReply) GetConflict() bool {
@@ -5814,7 +6055,7 @@ type GetChunkLocationRequest struct {
 
 func (x *GetChunkLocationRequest) Reset() {
 	*x = GetChunkLocationRequest{}
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5826,7 +6067,7 @@ func (x *GetChunkLocationRequest) String() string {
 func (*GetChunkLocationRequest) ProtoMessage() {}
 
 func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5839,7 +6080,7 @@ func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetChunkLocationRequest.ProtoReflect.Descriptor instead.
 func (*GetChunkLocationRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{69}
+	return file_master_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GetChunkLocationRequest) GetCaller() *Caller {
@@ -5888,7 +6129,7 @@ type ChunkLocations struct {
 
 func (x *ChunkLocations) Reset() {
 	*x = ChunkLocations{}
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5900,7 +6141,7 @@ func (x *ChunkLocations) String() string {
 func (*ChunkLocations) ProtoMessage() {}
 
 func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5913,7 +6154,7 @@ func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkLocations.ProtoReflect.Descriptor instead.
 func (*ChunkLocations) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{70}
+	return file_master_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ChunkLocations) GetChunks() []*ChunkLocation {
@@ -5945,7 +6186,7 @@ type AssignChunkRequest struct {
 
 func (x *AssignChunkRequest) Reset() {
 	*x = AssignChunkRequest{}
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5957,7 +6198,7 @@ func (x *AssignChunkRequest) String() string {
 func (*AssignChunkRequest) ProtoMessage() {}
 
 func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5970,7 +6211,7 @@ func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignChunkRequest.ProtoReflect.Descriptor instead.
 func (*AssignChunkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{71}
+	return file_master_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *AssignChunkRequest) GetCaller() *Caller {
@@ -6019,7 +6260,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6031,7 +6272,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6044,7 +6285,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{72}
+	return file_master_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CommitRequest) GetCaller() *Caller {
@@ -6127,7 +6368,7 @@ type FallocateRequest struct {
 
 func (x *FallocateRequest) Reset() {
 	*x = FallocateRequest{}
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6139,7 +6380,7 @@ func (x *FallocateRequest) String() string {
 func (*FallocateRequest) ProtoMessage() {}
 
 func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6152,7 +6393,7 @@ func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FallocateRequest.ProtoReflect.Descriptor instead.
 func (*FallocateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{73}
+	return file_master_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *FallocateRequest) GetCaller() *Caller {
@@ -6243,7 +6484,7 @@ type ReportChainFailureRequest struct {
 
 func (x *ReportChainFailureRequest) Reset() {
 	*x = ReportChainFailureRequest{}
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6255,7 +6496,7 @@ func (x *ReportChainFailureRequest) String() string {
 func (*ReportChainFailureRequest) ProtoMessage() {}
 
 func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6268,7 +6509,7 @@ func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportChainFailureRequest.ProtoReflect.Descriptor instead.
 func (*ReportChainFailureRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{74}
+	return file_master_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ReportChainFailureRequest) GetCaller() *Caller {
@@ -6340,7 +6581,7 @@ type ReportCorruptRequest struct {
 
 func (x *ReportCorruptRequest) Reset() {
 	*x = ReportCorruptRequest{}
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6352,7 +6593,7 @@ func (x *ReportCorruptRequest) String() string {
 func (*ReportCorruptRequest) ProtoMessage() {}
 
 func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6365,7 +6606,7 @@ func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptRequest.ProtoReflect.Descriptor instead.
 func (*ReportCorruptRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{75}
+	return file_master_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ReportCorruptRequest) GetCaller() *Caller {
@@ -6411,7 +6652,7 @@ type ReportCorruptReply struct {
 
 func (x *ReportCorruptReply) Reset() {
 	*x = ReportCorruptReply{}
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6423,7 +6664,7 @@ func (x *ReportCorruptReply) String() string {
 func (*ReportCorruptReply) ProtoMessage() {}
 
 func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6436,7 +6677,7 @@ func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptReply.ProtoReflect.Descriptor instead.
 func (*ReportCorruptReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{76}
+	return file_master_proto_rawDescGZIP(), []int{78}
 }
 
 type StatusRequest struct {
@@ -6447,7 +6688,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6459,7 +6700,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6472,7 +6713,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{77}
+	return file_master_proto_rawDescGZIP(), []int{79}
 }
 
 type StatusReply struct {
@@ -6519,7 +6760,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6531,7 +6772,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6544,7 +6785,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{78}
+	return file_master_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *StatusReply) GetCluster() string {
@@ -6812,7 +7053,7 @@ type SecurityStatus struct {
 
 func (x *SecurityStatus) Reset() {
 	*x = SecurityStatus{}
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6824,7 +7065,7 @@ func (x *SecurityStatus) String() string {
 func (*SecurityStatus) ProtoMessage() {}
 
 func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6837,7 +7078,7 @@ func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityStatus.ProtoReflect.Descriptor instead.
 func (*SecurityStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{79}
+	return file_master_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SecurityStatus) GetMode() string {
@@ -6889,7 +7130,7 @@ type MasterStatus struct {
 
 func (x *MasterStatus) Reset() {
 	*x = MasterStatus{}
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6901,7 +7142,7 @@ func (x *MasterStatus) String() string {
 func (*MasterStatus) ProtoMessage() {}
 
 func (x *MasterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6914,7 +7155,7 @@ func (x *MasterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
 func (*MasterStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{80}
+	return file_master_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *MasterStatus) GetAddress() string {
@@ -7016,7 +7257,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7028,7 +7269,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7041,7 +7282,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{81}
+	return file_master_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -7098,7 +7339,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7110,7 +7351,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7123,7 +7364,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{82}
+	return file_master_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -7158,7 +7399,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7170,7 +7411,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7183,7 +7424,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{83}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -7220,7 +7461,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7232,7 +7473,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7245,7 +7486,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -7352,7 +7593,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7364,7 +7605,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7377,7 +7618,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -7522,7 +7763,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7534,7 +7775,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7547,7 +7788,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -7574,7 +7815,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7586,7 +7827,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7599,7 +7840,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -7675,7 +7916,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7687,7 +7928,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7700,7 +7941,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -7780,7 +8021,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7792,7 +8033,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7805,7 +8046,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -7854,7 +8095,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7866,7 +8107,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7879,7 +8120,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -7920,7 +8161,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7932,7 +8173,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7945,7 +8186,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -8025,7 +8266,7 @@ type CodingStatus struct {
 
 func (x *CodingStatus) Reset() {
 	*x = CodingStatus{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8037,7 +8278,7 @@ func (x *CodingStatus) String() string {
 func (*CodingStatus) ProtoMessage() {}
 
 func (x *CodingStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8050,7 +8291,7 @@ func (x *CodingStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
 func (*CodingStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *CodingStatus) GetCoded() uint64 {
@@ -8102,7 +8343,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8114,7 +8355,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8127,7 +8368,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{93}
+	return file_master_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -8196,7 +8437,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8208,7 +8449,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8221,7 +8462,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{94}
+	return file_master_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -8358,7 +8599,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8370,7 +8611,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8383,7 +8624,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{95}
+	return file_master_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -8453,7 +8694,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8465,7 +8706,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8478,7 +8719,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{96}
+	return file_master_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -8523,7 +8764,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8535,7 +8776,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8548,7 +8789,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{97}
+	return file_master_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -8637,7 +8878,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8649,7 +8890,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8662,7 +8903,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{98}
+	return file_master_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -8682,7 +8923,7 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"keep_alive\x18\x02 \x01(\v2\x13.distrifs.KeepAliveH\x00R\tkeepAlive\x120\n" +
 	"\breturned\x18\x03 \x01(\v2\x12.distrifs.ReturnedH\x00R\breturnedB\t\n" +
-	"\arequest\"\xd8\x03\n" +
+	"\arequest\"\x91\x04\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -8699,7 +8940,8 @@ const file_master_proto_rawDesc = "" +
 	"\tlog_index\x18\v \x01(\x04R\blogIndex\x12,\n" +
 	"\x06levels\x18\f \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12+\n" +
 	"\aopening\x18\r \x01(\v2\x11.distrifs.OpeningR\aopening\x127\n" +
-	"\fchunk_leases\x18\x0e \x03(\v2\x14.distrifs.ChunkLeaseR\vchunkLeases\"9\n" +
+	"\fchunk_leases\x18\x0e \x03(\v2\x14.distrifs.ChunkLeaseR\vchunkLeases\x127\n" +
+	"\frange_leases\x182 \x03(\v2\x14.distrifs.RangeLeaseR\vrangeLeases\"9\n" +
 	"\aOpening\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x06R\x05nonce\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x04R\aattempt\"0\n" +
@@ -8753,7 +8995,7 @@ const file_master_proto_rawDesc = "" +
 	"\bsecurity\x18\x02 \x01(\v2\x17.distrifs.SecurityStateR\bsecurity\"\t\n" +
 	"\aExpired\"\"\n" +
 	"\bLockTurn\x12\x16\n" +
-	"\x06ticket\x18\x01 \x01(\x04R\x06ticket\"\xd7\x01\n" +
+	"\x06ticket\x18\x01 \x01(\x04R\x06ticket\"\x85\x02\n" +
 	"\x06Grants\x12\x18\n" +
 	"\arecalls\x18\x01 \x01(\x04R\arecalls\x12\x16\n" +
 	"\x06shared\x18\x02 \x03(\x04R\x06shared\x12\x1c\n" +
@@ -8761,12 +9003,31 @@ const file_master_proto_rawDesc = "" +
 	"\x06search\x18\x04 \x03(\x04R\x06search\x12,\n" +
 	"\x06chunks\x18\x05 \x01(\v2\x14.distrifs.ChunkLeaseR\x06chunks\x12\x14\n" +
 	"\x05entry\x18\x06 \x01(\bR\x05entry\x12!\n" +
-	"\fwrite_shared\x18\a \x03(\x04R\vwriteShared\"J\n" +
+	"\fwrite_shared\x18\a \x03(\x04R\vwriteShared\x12,\n" +
+	"\x06ranges\x182 \x01(\v2\x14.distrifs.RangeLeaseR\x06ranges\"J\n" +
 	"\n" +
 	"ChunkLease\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\x04R\x03end\"3\n" +
+	"\x03end\x18\x03 \x01(\x04R\x03end\"W\n" +
+	"\n" +
+	"RangeLease\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
+	"\x06ranges\x18\x02 \x03(\x04R\x06ranges\x12\x1b\n" +
+	"\tzero_tail\x18\x03 \x01(\bR\bzeroTail\"\xc6\x01\n" +
+	"\n" +
+	"WriteRange\x12\x14\n" +
+	"\x05start\x18\x01 \x01(\x04R\x05start\x12\x10\n" +
+	"\x03end\x18\x02 \x01(\x04R\x03end\x12\x10\n" +
+	"\x03gap\x18\x03 \x01(\bR\x03gap\x12\x1d\n" +
+	"\n" +
+	"next_start\x18\x04 \x01(\x04R\tnextStart\x12\x1f\n" +
+	"\vnext_length\x18\x05 \x01(\x04R\n" +
+	"nextLength\x12\x1f\n" +
+	"\vnext_stride\x18\x06 \x01(\x04R\n" +
+	"nextStride\x12\x1d\n" +
+	"\n" +
+	"next_count\x18\a \x01(\x04R\tnextCount\"3\n" +
 	"\tByteRange\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x04R\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x04R\x03end\"?\n" +
@@ -8791,14 +9052,15 @@ const file_master_proto_rawDesc = "" +
 	"openedHere\x12\x1f\n" +
 	"\vclosed_here\x18\x05 \x03(\x04R\n" +
 	"closedHere\x12'\n" +
-	"\x04uses\x18\x06 \x03(\v2\x13.distrifs.OpenCountR\x04uses\"\xed\x01\n" +
+	"\x04uses\x18\x06 \x03(\v2\x13.distrifs.OpenCountR\x04uses\"\x99\x02\n" +
 	"\x0eAcquireRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12'\n" +
 	"\x04mode\x18\x03 \x01(\x0e2\x13.distrifs.LeaseModeR\x04mode\x12\x17\n" +
 	"\aif_free\x18\x04 \x01(\bR\x06ifFree\x12,\n" +
 	"\x06chunks\x18\x05 \x01(\v2\x14.distrifs.ChunkLeaseR\x06chunks\x12+\n" +
-	"\x05since\x18\x06 \x01(\v2\x15.distrifs.DataVersionR\x05since\"\x8d\x01\n" +
+	"\x05since\x18\x06 \x01(\v2\x15.distrifs.DataVersionR\x05since\x12*\n" +
+	"\x05write\x182 \x01(\v2\x14.distrifs.WriteRangeR\x05write\"\x8d\x01\n" +
 	"\fAcquireReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12(\n" +
 	"\x06grants\x18\x02 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12/\n" +
@@ -8920,7 +9182,7 @@ const file_master_proto_rawDesc = "" +
 	"TimeChange\x12\x10\n" +
 	"\x03now\x18\x01 \x01(\bR\x03now\x12\x10\n" +
 	"\x03sec\x18\x02 \x01(\x03R\x03sec\x12\x12\n" +
-	"\x04nsec\x18\x03 \x01(\rR\x04nsec\"\xa8\x02\n" +
+	"\x04nsec\x18\x03 \x01(\rR\x04nsec\"\xbc\x02\n" +
 	"\x0eReadDirRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x16\n" +
@@ -8934,7 +9196,8 @@ const file_master_proto_rawDesc = "" +
 	"\x06recall\x18\t \x01(\bR\x06recall\x12\x12\n" +
 	"\x04also\x18\n" +
 	" \x03(\x04R\x04also\x12\x12\n" +
-	"\x04deep\x18\v \x01(\rR\x04deep\"\x92\x02\n" +
+	"\x04deep\x18\v \x01(\rR\x04deep\x12\x12\n" +
+	"\x04wait\x187 \x01(\bR\x04wait\"\x92\x02\n" +
 	"\fReadDirReply\x12+\n" +
 	"\aentries\x18\x01 \x01(\v2\x11.distrifs.EntriesR\aentries\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\bR\x03end\x12\x16\n" +
@@ -9051,7 +9314,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05nlink\x18\x02 \x01(\rR\x05nlink\x12#\n" +
 	"\rparent_change\x18\x03 \x01(\x04R\fparentChange\x12&\n" +
-	"\x06parent\x18\x04 \x01(\v2\x0e.distrifs.AttrR\x06parent\"\x90\x02\n" +
+	"\x06parent\x18\x04 \x01(\v2\x0e.distrifs.AttrR\x06parent\"\xac\x02\n" +
 	"\rRenameRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
@@ -9062,10 +9325,11 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"no_replace\x18\x06 \x01(\bR\tnoReplace\x12\x1a\n" +
 	"\bexchange\x18\a \x01(\bR\bexchange\x124\n" +
-	"\bwhiteout\x18\b \x01(\v2\x18.distrifs.RenameWhiteoutR\bwhiteout\"/\n" +
+	"\bwhiteout\x18\b \x01(\v2\x18.distrifs.RenameWhiteoutR\bwhiteout\x12\x1a\n" +
+	"\bdescribe\x18- \x01(\bR\bdescribe\"/\n" +
 	"\x0eRenameWhiteout\x12\x1d\n" +
 	"\n" +
-	"no_replace\x18\x01 \x01(\bR\tnoReplace\"\xe7\x01\n" +
+	"no_replace\x18\x01 \x01(\bR\tnoReplace\"\x92\x02\n" +
 	"\vRenameReply\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x1a\n" +
 	"\breplaced\x18\x02 \x01(\x04R\breplaced\x12#\n" +
@@ -9073,7 +9337,8 @@ const file_master_proto_rawDesc = "" +
 	"\x11new_parent_change\x18\x04 \x01(\x04R\x0fnewParentChange\x12&\n" +
 	"\x06parent\x18\x05 \x01(\v2\x0e.distrifs.AttrR\x06parent\x12-\n" +
 	"\n" +
-	"new_parent\x18\x06 \x01(\v2\x0e.distrifs.AttrR\tnewParent\"e\n" +
+	"new_parent\x18\x06 \x01(\v2\x0e.distrifs.AttrR\tnewParent\x12)\n" +
+	"\x05moved\x18- \x01(\v2\x13.distrifs.AttrReplyR\x05moved\"e\n" +
 	"\x0fGetXattrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x12\n" +
@@ -9108,12 +9373,13 @@ const file_master_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05flags\x18\x03 \x01(\rR\x05flags\x12\x1c\n" +
-	"\tlocations\x18\x04 \x01(\rR\tlocations\"\xad\x01\n" +
+	"\tlocations\x18\x04 \x01(\rR\tlocations\"\xc3\x01\n" +
 	"\tOpenReply\x12\"\n" +
 	"\x04attr\x18\x01 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12/\n" +
 	"\x06chunks\x18\x02 \x03(\v2\x17.distrifs.ChunkLocationR\x06chunks\x12(\n" +
 	"\x06grants\x18\x03 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12!\n" +
-	"\fwrite_shared\x18\x04 \x01(\bR\vwriteShared\"\x95\x01\n" +
+	"\fwrite_shared\x18\x04 \x01(\bR\vwriteShared\x12\x14\n" +
+	"\x05alone\x182 \x01(\bR\x05alone\"\x95\x01\n" +
 	"\x0eReleaseRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12+\n" +
 	"\x06closed\x18\x02 \x03(\v2\x13.distrifs.OpenCountR\x06closed\x12,\n" +
@@ -9131,17 +9397,20 @@ const file_master_proto_rawDesc = "" +
 	"\x04mode\x18\x04 \x01(\x0e2\x12.distrifs.LockModeR\x04mode\x12\x14\n" +
 	"\x05start\x18\x05 \x01(\x04R\x05start\x12\x10\n" +
 	"\x03end\x18\x06 \x01(\x04R\x03end\x12\x18\n" +
-	"\aprocess\x18\a \x01(\rR\aprocess\"\x9e\x01\n" +
+	"\aprocess\x18\a \x01(\rR\aprocess\"\xb4\x01\n" +
 	"\x0eSetLockRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\"\n" +
 	"\x04lock\x18\x02 \x01(\v2\x0e.distrifs.LockR\x04lock\x12\x12\n" +
 	"\x04wait\x18\x03 \x01(\bR\x04wait\x12\x16\n" +
 	"\x06ticket\x18\x04 \x01(\x04R\x06ticket\x12\x12\n" +
-	"\x04keep\x18\x05 \x01(\bR\x04keep\"`\n" +
+	"\x04keep\x18\x05 \x01(\bR\x04keep\x12\x14\n" +
+	"\x05lease\x182 \x01(\bR\x05lease\"\xb9\x01\n" +
 	"\fSetLockReply\x12\x16\n" +
 	"\x06queued\x18\x01 \x01(\bR\x06queued\x12\"\n" +
 	"\x04attr\x18\x02 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12\x14\n" +
-	"\x05alone\x18\x03 \x01(\bR\x05alone\"b\n" +
+	"\x05alone\x18\x03 \x01(\bR\x05alone\x12(\n" +
+	"\x06grants\x182 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12-\n" +
+	"\x05first\x183 \x01(\v2\x17.distrifs.ChunkLocationR\x05first\"b\n" +
 	"\x10HandLocksRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12$\n" +
 	"\x05locks\x18\x02 \x03(\v2\x0e.distrifs.LockR\x05locks\"\x10\n" +
@@ -9519,7 +9788,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
 	(LeaseMode)(0),                    // 1: distrifs.LeaseMode
@@ -9541,313 +9810,321 @@ var file_master_proto_goTypes = []any{
 	(*LockTurn)(nil),                  // 17: distrifs.LockTurn
 	(*Grants)(nil),                    // 18: distrifs.Grants
 	(*ChunkLease)(nil),                // 19: distrifs.ChunkLease
-	(*ByteRange)(nil),                 // 20: distrifs.ByteRange
-	(*DataVersion)(nil),               // 21: distrifs.DataVersion
-	(*DataChanges)(nil),               // 22: distrifs.DataChanges
-	(*Recall)(nil),                    // 23: distrifs.Recall
-	(*Returned)(nil),                  // 24: distrifs.Returned
-	(*AcquireRequest)(nil),            // 25: distrifs.AcquireRequest
-	(*AcquireReply)(nil),              // 26: distrifs.AcquireReply
-	(*ReserveRequest)(nil),            // 27: distrifs.ReserveRequest
-	(*ReserveReply)(nil),              // 28: distrifs.ReserveReply
-	(*ChangesBehind)(nil),             // 29: distrifs.ChangesBehind
-	(*ChangeBehind)(nil),              // 30: distrifs.ChangeBehind
-	(*DurableBehind)(nil),             // 31: distrifs.DurableBehind
-	(*LookupRequest)(nil),             // 32: distrifs.LookupRequest
-	(*GetAttrRequest)(nil),            // 33: distrifs.GetAttrRequest
-	(*AttrReply)(nil),                 // 34: distrifs.AttrReply
-	(*BlockMapPatch)(nil),             // 35: distrifs.BlockMapPatch
-	(*SetAttrRequest)(nil),            // 36: distrifs.SetAttrRequest
-	(*TimeChange)(nil),                // 37: distrifs.TimeChange
-	(*ReadDirRequest)(nil),            // 38: distrifs.ReadDirRequest
-	(*ReadDirReply)(nil),              // 39: distrifs.ReadDirReply
-	(*Entries)(nil),                   // 40: distrifs.Entries
-	(*Chain)(nil),                     // 41: distrifs.Chain
-	(*ReadLinkRequest)(nil),           // 42: distrifs.ReadLinkRequest
-	(*ReadLinkReply)(nil),             // 43: distrifs.ReadLinkReply
-	(*CreateRequest)(nil),             // 44: distrifs.CreateRequest
-	(*CreateUnnamedRequest)(nil),      // 45: distrifs.CreateUnnamedRequest
-	(*CreateReply)(nil),               // 46: distrifs.CreateReply
-	(*MkdirRequest)(nil),              // 47: distrifs.MkdirRequest
-	(*MknodRequest)(nil),              // 48: distrifs.MknodRequest
-	(*SymlinkRequest)(nil),            // 49: distrifs.SymlinkRequest
-	(*LinkRequest)(nil),               // 50: distrifs.LinkRequest
-	(*UnlinkRequest)(nil),             // 51: distrifs.UnlinkRequest
-	(*UnlinkReply)(nil),               // 52: distrifs.UnlinkReply
-	(*RenameRequest)(nil),             // 53: distrifs.RenameRequest
-	(*RenameWhiteout)(nil),            // 54: distrifs.RenameWhiteout
-	(*RenameReply)(nil),               // 55: distrifs.RenameReply
-	(*GetXattrRequest)(nil),           // 56: distrifs.GetXattrRequest
-	(*GetXattrReply)(nil),             // 57: distrifs.GetXattrReply
-	(*ListXattrReply)(nil),            // 58: distrifs.ListXattrReply
-	(*SetXattrRequest)(nil),           // 59: distrifs.SetXattrRequest
-	(*RemoveXattrRequest)(nil),        // 60: distrifs.RemoveXattrRequest
-	(*StatFSRequest)(nil),             // 61: distrifs.StatFSRequest
-	(*StatFSReply)(nil),               // 62: distrifs.StatFSReply
-	(*OpenRequest)(nil),               // 63: distrifs.OpenRequest
-	(*OpenReply)(nil),                 // 64: distrifs.OpenReply
-	(*ReleaseRequest)(nil),            // 65: distrifs.ReleaseRequest
-	(*Access)(nil),                    // 66: distrifs.Access
-	(*ReleaseReply)(nil),              // 67: distrifs.ReleaseReply
-	(*Lock)(nil),                      // 68: distrifs.Lock
-	(*SetLockRequest)(nil),            // 69: distrifs.SetLockRequest
-	(*SetLockReply)(nil),              // 70: distrifs.SetLockReply
-	(*HandLocksRequest)(nil),          // 71: distrifs.HandLocksRequest
-	(*HandLocksReply)(nil),            // 72: distrifs.HandLocksReply
-	(*TestLockRequest)(nil),           // 73: distrifs.TestLockRequest
-	(*TestLockReply)(nil),             // 74: distrifs.TestLockReply
-	(*GetChunkLocationRequest)(nil),   // 75: distrifs.GetChunkLocationRequest
-	(*ChunkLocations)(nil),            // 76: distrifs.ChunkLocations
-	(*AssignChunkRequest)(nil),        // 77: distrifs.AssignChunkRequest
-	(*CommitRequest)(nil),             // 78: distrifs.CommitRequest
-	(*FallocateRequest)(nil),          // 79: distrifs.FallocateRequest
-	(*ReportChainFailureRequest)(nil), // 80: distrifs.ReportChainFailureRequest
-	(*ReportCorruptRequest)(nil),      // 81: distrifs.ReportCorruptRequest
-	(*ReportCorruptReply)(nil),        // 82: distrifs.ReportCorruptReply
-	(*StatusRequest)(nil),             // 83: distrifs.StatusRequest
-	(*StatusReply)(nil),               // 84: distrifs.StatusReply
-	(*SecurityStatus)(nil),            // 85: distrifs.SecurityStatus
-	(*MasterStatus)(nil),              // 86: distrifs.MasterStatus
-	(*BackupStatus)(nil),              // 87: distrifs.BackupStatus
-	(*RestoreStatus)(nil),             // 88: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 89: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 90: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 91: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 92: distrifs.FsckRequest
-	(*FsckFinding)(nil),               // 93: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 94: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 95: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 96: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 97: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 98: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 99: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 100: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 101: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 102: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 103: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 104: distrifs.ReclaimReply
-	(*SecurityState)(nil),             // 105: distrifs.SecurityState
-	(*Export)(nil),                    // 106: distrifs.Export
-	(*Caller)(nil),                    // 107: distrifs.Caller
-	(*Attr)(nil),                      // 108: distrifs.Attr
-	(*ChunkLocation)(nil),             // 109: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 110: distrifs.Replica
-	(*UsableSpace)(nil),               // 111: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 112: distrifs.PolicyStatus
+	(*RangeLease)(nil),                // 20: distrifs.RangeLease
+	(*WriteRange)(nil),                // 21: distrifs.WriteRange
+	(*ByteRange)(nil),                 // 22: distrifs.ByteRange
+	(*DataVersion)(nil),               // 23: distrifs.DataVersion
+	(*DataChanges)(nil),               // 24: distrifs.DataChanges
+	(*Recall)(nil),                    // 25: distrifs.Recall
+	(*Returned)(nil),                  // 26: distrifs.Returned
+	(*AcquireRequest)(nil),            // 27: distrifs.AcquireRequest
+	(*AcquireReply)(nil),              // 28: distrifs.AcquireReply
+	(*ReserveRequest)(nil),            // 29: distrifs.ReserveRequest
+	(*ReserveReply)(nil),              // 30: distrifs.ReserveReply
+	(*ChangesBehind)(nil),             // 31: distrifs.ChangesBehind
+	(*ChangeBehind)(nil),              // 32: distrifs.ChangeBehind
+	(*DurableBehind)(nil),             // 33: distrifs.DurableBehind
+	(*LookupRequest)(nil),             // 34: distrifs.LookupRequest
+	(*GetAttrRequest)(nil),            // 35: distrifs.GetAttrRequest
+	(*AttrReply)(nil),                 // 36: distrifs.AttrReply
+	(*BlockMapPatch)(nil),             // 37: distrifs.BlockMapPatch
+	(*SetAttrRequest)(nil),            // 38: distrifs.SetAttrRequest
+	(*TimeChange)(nil),                // 39: distrifs.TimeChange
+	(*ReadDirRequest)(nil),            // 40: distrifs.ReadDirRequest
+	(*ReadDirReply)(nil),              // 41: distrifs.ReadDirReply
+	(*Entries)(nil),                   // 42: distrifs.Entries
+	(*Chain)(nil),                     // 43: distrifs.Chain
+	(*ReadLinkRequest)(nil),           // 44: distrifs.ReadLinkRequest
+	(*ReadLinkReply)(nil),             // 45: distrifs.ReadLinkReply
+	(*CreateRequest)(nil),             // 46: distrifs.CreateRequest
+	(*CreateUnnamedRequest)(nil),      // 47: distrifs.CreateUnnamedRequest
+	(*CreateReply)(nil),               // 48: distrifs.CreateReply
+	(*MkdirRequest)(nil),              // 49: distrifs.MkdirRequest
+	(*MknodRequest)(nil),              // 50: distrifs.MknodRequest
+	(*SymlinkRequest)(nil),            // 51: distrifs.SymlinkRequest
+	(*LinkRequest)(nil),               // 52: distrifs.LinkRequest
+	(*UnlinkRequest)(nil),             // 53: distrifs.UnlinkRequest
+	(*UnlinkReply)(nil),               // 54: distrifs.UnlinkReply
+	(*RenameRequest)(nil),             // 55: distrifs.RenameRequest
+	(*RenameWhiteout)(nil),            // 56: distrifs.RenameWhiteout
+	(*RenameReply)(nil),               // 57: distrifs.RenameReply
+	(*GetXattrRequest)(nil),           // 58: distrifs.GetXattrRequest
+	(*GetXattrReply)(nil),             // 59: distrifs.GetXattrReply
+	(*ListXattrReply)(nil),            // 60: distrifs.ListXattrReply
+	(*SetXattrRequest)(nil),           // 61: distrifs.SetXattrRequest
+	(*RemoveXattrRequest)(nil),        // 62: distrifs.RemoveXattrRequest
+	(*StatFSRequest)(nil),             // 63: distrifs.StatFSRequest
+	(*StatFSReply)(nil),               // 64: distrifs.StatFSReply
+	(*OpenRequest)(nil),               // 65: distrifs.OpenRequest
+	(*OpenReply)(nil),                 // 66: distrifs.OpenReply
+	(*ReleaseRequest)(nil),            // 67: distrifs.ReleaseRequest
+	(*Access)(nil),                    // 68: distrifs.Access
+	(*ReleaseReply)(nil),              // 69: distrifs.ReleaseReply
+	(*Lock)(nil),                      // 70: distrifs.Lock
+	(*SetLockRequest)(nil),            // 71: distrifs.SetLockRequest
+	(*SetLockReply)(nil),              // 72: distrifs.SetLockReply
+	(*HandLocksRequest)(nil),          // 73: distrifs.HandLocksRequest
+	(*HandLocksReply)(nil),            // 74: distrifs.HandLocksReply
+	(*TestLockRequest)(nil),           // 75: distrifs.TestLockRequest
+	(*TestLockReply)(nil),             // 76: distrifs.TestLockReply
+	(*GetChunkLocationRequest)(nil),   // 77: distrifs.GetChunkLocationRequest
+	(*ChunkLocations)(nil),            // 78: distrifs.ChunkLocations
+	(*AssignChunkRequest)(nil),        // 79: distrifs.AssignChunkRequest
+	(*CommitRequest)(nil),             // 80: distrifs.CommitRequest
+	(*FallocateRequest)(nil),          // 81: distrifs.FallocateRequest
+	(*ReportChainFailureRequest)(nil), // 82: distrifs.ReportChainFailureRequest
+	(*ReportCorruptRequest)(nil),      // 83: distrifs.ReportCorruptRequest
+	(*ReportCorruptReply)(nil),        // 84: distrifs.ReportCorruptReply
+	(*StatusRequest)(nil),             // 85: distrifs.StatusRequest
+	(*StatusReply)(nil),               // 86: distrifs.StatusReply
+	(*SecurityStatus)(nil),            // 87: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 88: distrifs.MasterStatus
+	(*BackupStatus)(nil),              // 89: distrifs.BackupStatus
+	(*RestoreStatus)(nil),             // 90: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 91: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 92: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 93: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 94: distrifs.FsckRequest
+	(*FsckFinding)(nil),               // 95: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 96: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 97: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 98: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 99: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 100: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 101: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 102: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 103: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 104: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 105: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 106: distrifs.ReclaimReply
+	(*SecurityState)(nil),             // 107: distrifs.SecurityState
+	(*Export)(nil),                    // 108: distrifs.Export
+	(*Caller)(nil),                    // 109: distrifs.Caller
+	(*Attr)(nil),                      // 110: distrifs.Attr
+	(*ChunkLocation)(nil),             // 111: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 112: distrifs.Replica
+	(*UsableSpace)(nil),               // 113: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 114: distrifs.PolicyStatus
 }
 var file_master_proto_depIdxs = []int32{
 	7,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
 	12,  // 1: distrifs.SessionRequest.keep_alive:type_name -> distrifs.KeepAlive
-	24,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
+	26,  // 2: distrifs.SessionRequest.returned:type_name -> distrifs.Returned
 	11,  // 3: distrifs.Hello.open:type_name -> distrifs.OpenCount
-	68,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
+	70,  // 4: distrifs.Hello.locks:type_name -> distrifs.Lock
 	9,   // 5: distrifs.Hello.levels:type_name -> distrifs.LevelRange
 	8,   // 6: distrifs.Hello.opening:type_name -> distrifs.Opening
 	19,  // 7: distrifs.Hello.chunk_leases:type_name -> distrifs.ChunkLease
-	0,   // 8: distrifs.OpenCount.use:type_name -> distrifs.OpenUse
-	14,  // 9: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
-	15,  // 10: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
-	16,  // 11: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
-	17,  // 12: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
-	23,  // 13: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
-	10,  // 14: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	105, // 15: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	106, // 16: distrifs.Welcome.export:type_name -> distrifs.Export
-	105, // 17: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	19,  // 18: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
-	21,  // 19: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
-	20,  // 20: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
-	1,   // 21: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
-	1,   // 22: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	11,  // 23: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	107, // 24: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
-	1,   // 25: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	19,  // 26: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
-	21,  // 27: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
-	108, // 28: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
-	18,  // 29: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	22,  // 30: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	107, // 31: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	109, // 32: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 33: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
-	30,  // 34: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
-	5,   // 35: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
-	37,  // 36: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
-	37,  // 37: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	20,  // 38: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	107, // 39: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	107, // 40: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	108, // 41: distrifs.AttrReply.attr:type_name -> distrifs.Attr
-	18,  // 42: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	109, // 43: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	108, // 44: distrifs.AttrReply.parent:type_name -> distrifs.Attr
-	35,  // 45: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
-	107, // 46: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	37,  // 47: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	37,  // 48: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	107, // 49: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	40,  // 50: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	18,  // 51: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	41,  // 52: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	39,  // 53: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	110, // 54: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	107, // 55: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	18,  // 56: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	107, // 57: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	107, // 58: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	108, // 59: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	109, // 60: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	18,  // 61: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	108, // 62: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	107, // 63: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	107, // 64: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	107, // 65: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	107, // 66: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	107, // 67: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	108, // 68: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	107, // 69: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	54,  // 70: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	108, // 71: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	108, // 72: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
-	107, // 73: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	107, // 74: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	107, // 75: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	107, // 76: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	107, // 77: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	108, // 78: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	109, // 79: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 80: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	107, // 81: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	11,  // 82: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	66,  // 83: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	2,   // 84: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	107, // 85: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	68,  // 86: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	108, // 87: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	107, // 88: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	68,  // 89: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	107, // 90: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	68,  // 91: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	68,  // 92: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	107, // 93: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	109, // 94: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 95: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	107, // 96: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	107, // 97: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	37,  // 98: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	20,  // 99: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	107, // 100: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	107, // 101: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	107, // 102: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	91,  // 103: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	97,  // 104: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	111, // 105: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	99,  // 106: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	90,  // 107: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	89,  // 108: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	9,   // 109: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	87,  // 110: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	88,  // 111: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	86,  // 112: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	85,  // 113: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	112, // 114: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	87,  // 115: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	9,   // 116: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	100, // 117: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	9,   // 118: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	3,   // 119: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	94,  // 120: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	4,   // 121: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	98,  // 122: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	9,   // 123: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	107, // 124: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	108, // 125: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	108, // 126: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	18,  // 127: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	107, // 128: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	6,   // 129: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	32,  // 130: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	33,  // 131: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	36,  // 132: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	38,  // 133: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	42,  // 134: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	44,  // 135: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	45,  // 136: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	47,  // 137: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	48,  // 138: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	49,  // 139: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	50,  // 140: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	51,  // 141: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	51,  // 142: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	53,  // 143: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	56,  // 144: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	33,  // 145: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	59,  // 146: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	60,  // 147: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	61,  // 148: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	63,  // 149: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	65,  // 150: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	69,  // 151: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	73,  // 152: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	71,  // 153: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	25,  // 154: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	27,  // 155: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	29,  // 156: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	75,  // 157: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	77,  // 158: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	78,  // 159: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	79,  // 160: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	80,  // 161: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	81,  // 162: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	83,  // 163: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	95,  // 164: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	92,  // 165: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	101, // 166: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	103, // 167: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	13,  // 168: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	34,  // 169: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	34,  // 170: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	34,  // 171: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	39,  // 172: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	43,  // 173: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	46,  // 174: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	46,  // 175: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	34,  // 176: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	34,  // 177: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	34,  // 178: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	34,  // 179: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	52,  // 180: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	52,  // 181: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	55,  // 182: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	57,  // 183: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	58,  // 184: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	34,  // 185: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	34,  // 186: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	62,  // 187: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	64,  // 188: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	67,  // 189: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	70,  // 190: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	74,  // 191: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	72,  // 192: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	26,  // 193: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	28,  // 194: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	31,  // 195: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	76,  // 196: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	76,  // 197: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	34,  // 198: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	34,  // 199: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	109, // 200: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	82,  // 201: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	84,  // 202: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	96,  // 203: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	93,  // 204: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	102, // 205: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	104, // 206: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	168, // [168:207] is the sub-list for method output_type
-	129, // [129:168] is the sub-list for method input_type
-	129, // [129:129] is the sub-list for extension type_name
-	129, // [129:129] is the sub-list for extension extendee
-	0,   // [0:129] is the sub-list for field type_name
+	20,  // 8: distrifs.Hello.range_leases:type_name -> distrifs.RangeLease
+	0,   // 9: distrifs.OpenCount.use:type_name -> distrifs.OpenUse
+	14,  // 10: distrifs.SessionEvent.welcome:type_name -> distrifs.Welcome
+	15,  // 11: distrifs.SessionEvent.alive:type_name -> distrifs.Alive
+	16,  // 12: distrifs.SessionEvent.expired:type_name -> distrifs.Expired
+	17,  // 13: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
+	25,  // 14: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
+	10,  // 15: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
+	107, // 16: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	108, // 17: distrifs.Welcome.export:type_name -> distrifs.Export
+	107, // 18: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	19,  // 19: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
+	20,  // 20: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
+	23,  // 21: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
+	22,  // 22: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
+	1,   // 23: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
+	1,   // 24: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
+	11,  // 25: distrifs.Returned.uses:type_name -> distrifs.OpenCount
+	109, // 26: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	1,   // 27: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
+	19,  // 28: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
+	23,  // 29: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
+	21,  // 30: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
+	110, // 31: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	18,  // 32: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
+	24,  // 33: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
+	109, // 34: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	111, // 35: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	18,  // 36: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
+	32,  // 37: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
+	5,   // 38: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
+	39,  // 39: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
+	39,  // 40: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
+	22,  // 41: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
+	109, // 42: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	109, // 43: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	110, // 44: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	18,  // 45: distrifs.AttrReply.grants:type_name -> distrifs.Grants
+	111, // 46: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	110, // 47: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	37,  // 48: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
+	109, // 49: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	39,  // 50: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	39,  // 51: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	109, // 52: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	42,  // 53: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	18,  // 54: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	43,  // 55: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	41,  // 56: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	112, // 57: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	109, // 58: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	18,  // 59: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	109, // 60: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	109, // 61: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	110, // 62: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	111, // 63: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	18,  // 64: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	110, // 65: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	109, // 66: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	109, // 67: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	109, // 68: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	109, // 69: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	109, // 70: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	110, // 71: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	109, // 72: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	56,  // 73: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
+	110, // 74: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	110, // 75: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	36,  // 76: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
+	109, // 77: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	109, // 78: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	109, // 79: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	109, // 80: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	109, // 81: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	110, // 82: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	111, // 83: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	18,  // 84: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	109, // 85: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	11,  // 86: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	68,  // 87: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	2,   // 88: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	109, // 89: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	70,  // 90: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	110, // 91: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	18,  // 92: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
+	111, // 93: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	109, // 94: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	70,  // 95: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	109, // 96: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	70,  // 97: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	70,  // 98: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	109, // 99: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	111, // 100: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	18,  // 101: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	109, // 102: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	109, // 103: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	39,  // 104: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	22,  // 105: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	109, // 106: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	109, // 107: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	109, // 108: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	93,  // 109: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	99,  // 110: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	113, // 111: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	101, // 112: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	92,  // 113: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	91,  // 114: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	9,   // 115: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	89,  // 116: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	90,  // 117: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	88,  // 118: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	87,  // 119: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	114, // 120: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	89,  // 121: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	9,   // 122: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	102, // 123: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	9,   // 124: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	3,   // 125: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	96,  // 126: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	4,   // 127: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	100, // 128: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	9,   // 129: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	109, // 130: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	110, // 131: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	110, // 132: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	18,  // 133: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	109, // 134: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	6,   // 135: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	34,  // 136: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	35,  // 137: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	38,  // 138: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	40,  // 139: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	44,  // 140: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	46,  // 141: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	47,  // 142: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	49,  // 143: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	50,  // 144: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	51,  // 145: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	52,  // 146: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	53,  // 147: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	53,  // 148: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	55,  // 149: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	58,  // 150: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	35,  // 151: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	61,  // 152: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	62,  // 153: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	63,  // 154: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	65,  // 155: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	67,  // 156: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	71,  // 157: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	75,  // 158: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	73,  // 159: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	27,  // 160: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	29,  // 161: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	31,  // 162: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	77,  // 163: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	79,  // 164: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	80,  // 165: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	81,  // 166: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	82,  // 167: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	83,  // 168: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	85,  // 169: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	97,  // 170: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	94,  // 171: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	103, // 172: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	105, // 173: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	13,  // 174: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	36,  // 175: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	36,  // 176: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	36,  // 177: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	41,  // 178: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	45,  // 179: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	48,  // 180: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	48,  // 181: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	36,  // 182: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	36,  // 183: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	36,  // 184: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	36,  // 185: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	54,  // 186: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	54,  // 187: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	57,  // 188: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	59,  // 189: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	60,  // 190: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	36,  // 191: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	36,  // 192: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	64,  // 193: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	66,  // 194: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	69,  // 195: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	72,  // 196: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	76,  // 197: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	74,  // 198: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	28,  // 199: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	30,  // 200: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	33,  // 201: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	78,  // 202: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	78,  // 203: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	36,  // 204: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	36,  // 205: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	111, // 206: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	84,  // 207: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	86,  // 208: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	98,  // 209: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	95,  // 210: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	104, // 211: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	106, // 212: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	174, // [174:213] is the sub-list for method output_type
+	135, // [135:174] is the sub-list for method input_type
+	135, // [135:135] is the sub-list for extension type_name
+	135, // [135:135] is the sub-list for extension extendee
+	0,   // [0:135] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -9871,15 +10148,15 @@ func file_master_proto_init() {
 		(*SessionEvent_Position)(nil),
 		(*SessionEvent_Full)(nil),
 	}
-	file_master_proto_msgTypes[21].OneofWrappers = []any{}
-	file_master_proto_msgTypes[30].OneofWrappers = []any{}
+	file_master_proto_msgTypes[23].OneofWrappers = []any{}
+	file_master_proto_msgTypes[32].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   99,
+			NumMessages:   101,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

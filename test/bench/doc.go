@@ -18,5 +18,8 @@
 // BenchmarkErasure (`make bench-erasure`) compares 4+2 with three replicas. Its flags are
 // -erasure.mib and -erasure.rounds.
 //
+// BenchmarkCeiling measures the operations a second that the master serves to 64 SDK clients. Its
+// flags are -ceiling.clients, -ceiling.time and -ceiling.disk.
+//
 // Figures depend on the machine. `make bench-peers` measures other filesystems in the same run.
 package bench

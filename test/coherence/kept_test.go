@@ -19,12 +19,13 @@ import (
 func init() {
 	cluster.Register("told", told)
 	cluster.Register("together", together)
+	cluster.Register("fenced", fenced)
 }
 
 // The kernel of one mount goes by the names that it was told, until the other mount changes them.
 func TestNamesThatTheKernelKeeps(t *testing.T) { // G4
 	c, a, b := two(t)
-	for _, what := range []string{"told", "together"} {
+	for _, what := range []string{"told", "together", "fenced"} {
 		t.Run(what, func(t *testing.T) {
 			if out, err := c.Job(what, a.Path, b.Path).Wait(cluster.JobLimit); err != nil {
 				t.Errorf("%v: %s", err, out)
@@ -131,6 +132,42 @@ func together(args []string) error {
 			c.done(err, "list")
 			c.that(len(list) == 2*names, "%s has %d names", dir, len(list))
 		}
+	}
+	return c.err()
+}
+
+// fenced has one mount remove a name that the other's kernel has cached, while a thread there keeps
+// the directory locked: an exchange always goes to the master.
+func fenced(args []string) error {
+	const rounds, names = 10, 50
+	c := &check{}
+	for round := range rounds {
+		a, b := fmt.Sprint(args[0], "/fenced-", round, "/"), fmt.Sprint(args[1], "/fenced-", round, "/")
+		c.done(os.Mkdir(b, 0o755), "mkdir")
+		for i := range names {
+			c.done(os.Symlink("target", fmt.Sprint(b, i)), "symlink")
+		}
+		var stop atomic.Bool
+		busy, last := make(chan struct{}), fmt.Sprint(names-1) // it is expired last
+		c.done(onThreads(func() (err error) {
+			for i := 0; err == nil && !stop.Load(); i++ {
+				if err = unix.Renameat2(unix.AT_FDCWD, b+"0", unix.AT_FDCWD, b+"1", unix.RENAME_EXCHANGE); i == 0 {
+					close(busy)
+				}
+			}
+			return err
+		}, func() error {
+			defer stop.Store(true)
+			<-busy
+			_, err := os.Lstat(b + last)
+			if err = errors.Join(err, os.Remove(a+last)); err != nil {
+				return err
+			}
+			if _, err := os.Lstat(b + last); !errors.Is(err, os.ErrNotExist) {
+				return fmt.Errorf("lstat of a removed name: %v", err)
+			}
+			return nil
+		}), fmt.Sprint("round ", round))
 	}
 	return c.err()
 }

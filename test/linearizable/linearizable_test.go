@@ -41,6 +41,7 @@ var workloads = []workload{
 	{"bytes", 6, registers(buffered, direct)},
 	{"bytes-mapped", 6, registers(buffered, direct, mapped)},
 	{"disjoint-stores", 6, disjointStores},
+	{"stripes", 6, stripes},
 	{"counter", 4, counter(onFile, buffered, direct)},
 	{"counter-lock-file", 4, counter(onLockFile, buffered, direct)},
 	{"counter-mapped", 4, counter(onFile, mapped, mapped, mapped, buffered, direct)},

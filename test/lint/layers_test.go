@@ -10,7 +10,7 @@ import (
 // may import only packages of earlier rows, and never the package that wires them together.
 var layers = map[string][][]string{
 	"client": {
-		{"wire", "window", "retry", "commit", "kernelcache"},
+		{"wire", "window", "retry", "stride", "commit", "kernelcache"},
 		{"session", "chunkmap", "atime"},
 		{"writeback", "filelock", "replica", "readahead", "datacache", "unsynced"},
 		{"metacache", "openfile"},

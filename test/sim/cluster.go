@@ -196,7 +196,9 @@ func (c *cluster) dial(ctx context.Context, host string, timeout time.Duration) 
 		Name: host, Cred: root, Logger: c.log.With("on", host), DialTimeout: timeout, IOTimeout: timeout,
 		PermissionsChecked: true, KeepSetIDs: true, Atime: client.RelAtime, NamesBehind: c.namesBehind,
 		Credentials: c.clientCredentials(host), Dial: p.dial,
-		DialOptions: []grpc.DialOption{grpc.WithContextDialer(p.dial), grpc.WithChainUnaryInterceptor(c.history.countSharing)},
+		DialOptions: []grpc.DialOption{
+			grpc.WithContextDialer(p.dial), grpc.WithChainUnaryInterceptor(c.history.countSharing), grpc.WithChainStreamInterceptor(c.watchCalls(host)),
+		},
 	})
 	if err != nil {
 		p.kill()

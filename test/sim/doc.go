@@ -8,7 +8,7 @@
 //
 //   - The workers' history is linearizable (G3, G4) and has no errors (G7, G8), except ENOSPC
 //     from a full master disk. A call refused that way has no effect.
-//     In every other run, the workers contend for a file and the directories (sharing.go).
+//     In every other run, the workers contend for files and the directories (sharing.go).
 //   - Synced data survives a blackout (G1, G2), also in files that were closed before their client
 //     synced (closed.go). Closed files survive a full master disk (fulllog.go).
 //   - A client that was away overwrites nothing newer, cannot write under a lost lock, and loses

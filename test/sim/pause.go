@@ -113,6 +113,7 @@ func (p *pause) prepare(random *rand.Rand) (files []*pausedFile, scripts []pause
 			kind{"private", oneOf[uint32](random, 0, unix.O_APPEND), (*pausedFile).private},
 			kind{"a shared log", unix.O_APPEND, (*pausedFile).sharedLog},
 			kind{"overwritten", 0, (*pausedFile).overwritten},
+			kind{"striped", 0, (*pausedFile).striped},
 			kind{"locked", 0, (*pausedFile).locked})
 		f := &pausedFile{pause: p, random: fork(random)}
 		if f.file, err = p.createFile(p.absent, k.flags); err != nil {

@@ -124,6 +124,42 @@ func (f *pausedFile) overwritten() pauseScript {
 	}
 }
 
+// striped: both clients write alternate records under range leases. Then the rival, which still has
+// its own, overwrites the other's. No late write of the client may undo that.
+func (f *pausedFile) striped() pauseScript {
+	const records = 12
+	ctx, size := context.Background(), 1+f.random.Int64N(6000)
+	var theirs *client.File
+	return pauseScript{
+		before: func() (err error) {
+			theirs, err = f.rival.client.OpenInode(ctx, root, f.file.Inode(), unix.O_RDWR)
+			for k := int64(0); k < records && err == nil; k += 2 {
+				if err = writeRun(theirs, run{size, rivalNumber}, k*size); err == nil {
+					_, err = f.write(run{size, 1}, (k+1)*size)
+				}
+			}
+			return err
+		},
+		during: func() error { _ = f.file.Sync(ctx); return nil },
+		rival: func() (err error) {
+			if theirs == nil {
+				return nil
+			}
+			for k := int64(1); k < records && err == nil; k += 2 {
+				err = writeRun(theirs, run{size, rivalNumber}, k*size)
+			}
+			if err = errors.Join(err, theirs.SyncData(ctx)); f.rivalDies {
+				return err
+			}
+			return errors.Join(err, theirs.Close())
+		},
+		after: func() error { _ = f.file.Close(); return nil },
+		check: func(reader *mount) error {
+			return reader.expect(f.file.Inode(), content{{records * size, rivalNumber}})
+		},
+	}
+}
+
 // locked: both clients write under an exclusive lock, and the rival gets it second. From then on
 // every write of the client must fail.
 func (f *pausedFile) locked() pauseScript {

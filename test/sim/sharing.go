@@ -16,8 +16,10 @@ func (w *worker) shareCall(call int) (made bool) {
 	switch stretch := call / 6 % 5; {
 	case w.cluster.seed/4%2 == 1:
 		return false
-	case stretch == 1:
+	case stretch == 1 && (w.cluster.seed/8+uint64(call/30))%3 == 0:
 		w.writeOwnChunk()
+	case stretch == 1:
+		w.writeStripes(call)
 	case stretch == 3:
 		for range 3 {
 			w.nameCall()
@@ -40,12 +42,31 @@ func (w *worker) writeOwnChunk() {
 	}
 }
 
+// writeStripes writes the worker's next few of the records that all write in turn, as in MPI-IO. They
+// share checksum blocks, often extend the file, and cross into another chunk in every other stretch.
+func (w *worker) writeStripes(call int) {
+	const record, burst = 1500, 4
+	name := dataFiles[1]
+	first := int64(call%6*burst*mountCount + w.id)
+	base := int64(w.cluster.seed/8+uint64(call/30)) % 2 * (chunkSize - 20*record)
+	if number := w.number(name); number < maxWrites {
+		for k := range int64(burst) {
+			w.makeFileCall(name, fileCall{what: "write", off: base + (first+k*mountCount)*record, n: record, number: number})
+		}
+	}
+	if w.random.IntN(6) == 0 {
+		w.makeFileCall(name, fileCall{what: "sync"})
+	}
+}
+
 // countSharing is a client's interceptor. It counts the replies that only shared inodes get.
 func (h *history) countSharing(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	err := invoke(ctx, method, req, reply, conn, opts...)
 	if r, ok := reply.(interface{ GetGrants() *pb.Grants }); ok && err == nil {
-		if r.GetGrants().GetChunks() != nil {
-			h.count("chunk leases")
+		if ranges := r.GetGrants().GetRanges(); ranges.GetZeroTail() {
+			h.count("range leases that allow gaps")
+		} else if ranges != nil {
+			h.count("other range leases")
 		}
 		if len(r.GetGrants().GetSearch()) > 0 {
 			h.count("replies about contended directories")

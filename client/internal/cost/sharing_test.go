@@ -140,13 +140,43 @@ func TestCostOfHandingADirectoryOver(t *testing.T) {
 	})
 }
 
+// The reply to a rename describes the file under its new name, and one recall hands it over.
+func TestCostOfClaimingAJob(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		ctx, a, b := t.Context(), c.mount(), c.mount()
+		own, jobs := mkdir(t, a, proto.RootInode, "own"), mkdir(t, a, proto.RootInode, "jobs")
+		rename := func(by *client.Client, dir proto.InodeID, from, to string) {
+			_, err := by.Find(ctx, root, dir, from)
+			must(t, err)
+			_, err = by.Find(ctx, root, proto.RootInode, "jobs")
+			must(t, err)
+			if _, err := by.Find(ctx, root, jobs, to); proto.KindOf(err) != proto.NotFound {
+				t.Fatalf("look up %s: %v", to, err)
+			}
+			_, err = by.Rename(ctx, root, dir, from, jobs, to, 0)
+			must(t, err)
+		}
+		limit := counts{
+			"Lookup": 3 * rounds, "Rename": 2 * rounds, messages: rounds, operations: 2 * rounds,
+			recalls: rounds, reads: rounds, bytesRead: rounds * small,
+		}
+		c.inSteadyState("write, submit, claim and read", limit.plusSmallWrites(rounds), func(round int) {
+			written, submitted, claimed := fmt.Sprint("w", round), fmt.Sprint("s", round), fmt.Sprint("c", round)
+			put(t, a, own, written)
+			rename(a, own, written, submitted)
+			rename(b, jobs, submitted, claimed)
+			get(t, b, jobs, claimed)
+		})
+	})
+}
+
 func TestCostOfTakingTurnsOnAFile(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		mounts := c.mounts(2)
 		mkdir(t, mounts[0], proto.RootInode, "d")
 		writeFile(t, mounts[0], "/d/f", noise(0, small))
 		limit := counts{
-			"Lookup": rounds, "Open": rounds, "SetLock": rounds, messages: rounds, operations: rounds,
+			"Lookup": rounds, "Open": rounds, messages: rounds, operations: rounds,
 			recalls: rounds, reads: rounds, bytesRead: rounds * small,
 		}
 		c.inSteadyState("open, lock, read, write and close", limit.plusSmallWrites(rounds), func(round int) {
@@ -158,6 +188,34 @@ func TestCostOfTakingTurnsOnAFile(t *testing.T) {
 			must(t, f.Unlock(t.Context(), 1, false))
 			must(t, f.Close())
 		})
+	})
+}
+
+func TestCostOfTakingTurnsOnAnOpenFile(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		ctx, mounts := t.Context(), c.mounts(2)
+		writeFile(t, mounts[0], "/f", noise(0, small))
+		files := []*client.File{open(t, mounts[0], "/f", os.O_RDWR), open(t, mounts[1], "/f", os.O_RDWR)}
+		lock := client.Lock{Owner: 1, Mode: client.LockExclusive, End: client.LockEnd}
+		limit := counts{"SetLock": rounds, "Commit": rounds, recalls: rounds, reads: rounds, bytesRead: rounds * small}
+		c.inSteadyState("lock, read, write and unlock", limit.plusSmallWrites(rounds), func(round int) {
+			f := files[round%2]
+			_, err := f.SetLock(ctx, lock, true)
+			must(t, err)
+			wantBytes(t, f, noise(round, small), 0)
+			write(t, f, noise(round+1, small), 0)
+			must(t, f.Unlock(ctx, 1, false))
+		})
+
+		// A lock that came with the lease keeps out those who ask for the lease in any way.
+		_, err := files[0].SetLock(ctx, lock, false)
+		must(t, err)
+		for _, f := range []*client.File{files[1], open(t, mounts[1], "/f", os.O_RDWR), open(t, mounts[0], "/f", os.O_RDWR)} {
+			lock.Owner++
+			if _, err := f.SetLock(ctx, lock, false); proto.KindOf(err) != proto.Conflict {
+				t.Errorf("owner %d locks the locked file: %v", lock.Owner, err)
+			}
+		}
 	})
 }
 

@@ -22,12 +22,13 @@ const (
 )
 
 const (
-	maxDirs = 1 << 14 // directories with a history
+	maxDirs       = 1 << 14 // directories with a history
+	maxConsidered = 256     // directories for one request
 
 	statAheadAfter = 2             // misses before stat-ahead starts
 	maxBackoffs    = 6             // a contended batch is retried after 2, 4, ... 64 misses
-	maxShared      = 1 << 14       // entries read of one directory: a quarter of all leases
-	maxExclusive   = 3 * maxShared // if exclusive, where each missing entry costs a log sync
+	maxShared      = 1 << 14       // entries read of one directory: an eighth of all leases
+	maxWanted      = 7 * maxShared // if it was listed, or if each missing entry costs a log sync
 	entriesPerMiss = 16            // after a full pass, one miss in so many is not a pattern
 	walkAfter      = 2             // subdirectories read before a walk is assumed
 	walkSample     = 32            // prefetched listings before the hit rate is judged
@@ -39,6 +40,7 @@ const (
 var (
 	statAheadWindow = window.Doubling[int]{Min: 64, Max: attrsPage} // entries
 	walkWindow      = window.Doubling[int]{Min: 4, Max: 64}         // directories
+	removalWindow   = window.Doubling[int]{Min: removalAfter, Max: walkWindow.Max}
 )
 
 // Cache is the planner's view of the metadata cache.
@@ -84,6 +86,8 @@ type scan struct {
 	inFlight  bool
 	failed    bool
 	takenOver bool // it was requested as part of a tree removal
+	listed    bool // a caller has listed entries from cookie on, and got them without attributes
+	inOrder   bool // the last batch had the name that missed, so the caller follows the listing
 }
 
 // walk is the progress through a tree.
@@ -98,6 +102,7 @@ type removal struct {
 	dirs int
 	last proto.InodeID
 	at   time.Time
+	size int // directories taken over with the last one
 }
 
 func newPlanner(cache Cache, now func() time.Time) *planner {
@@ -105,11 +110,17 @@ func newPlanner(cache Cache, now func() time.Time) *planner {
 	return &planner{cache: cache, now: now, dirs: dirs}
 }
 
-// history returns the history of a leased directory. It starts over with each lease, and the scan
-// does whenever the cache has dropped the entries. p.mu is held.
+// history returns the history of a directory. It starts over with each lease, and the scan
+// does whenever the cache has dropped the entries, unless the caller is working through them. The
+// files' own leases then cover those that were read. p.mu is held.
 func (p *planner) history(dir proto.InodeID, state *metacache.DirState) *history {
 	h, _ := p.dirs.Get(dir)
 	switch {
+	case h != nil && (h.scan.inOrder || h.scan.listed && h.generation != state.Generation):
+		if h.generation != state.Generation {
+			h.mutations = 0
+		}
+		h.generation, h.resets = state.Generation, state.Resets
 	case h == nil || h.generation != state.Generation:
 		h = &history{generation: state.Generation, resets: state.Resets}
 		p.dirs.Add(dir, h)
@@ -121,7 +132,7 @@ func (p *planner) history(dir proto.InodeID, state *metacache.DirState) *history
 
 // idleScan returns the scan of a directory if another batch may be read now. p.mu is held.
 func (p *planner) idleScan(dir proto.InodeID, state *metacache.DirState) *scan {
-	if !state.Cacheable {
+	if h, ok := p.dirs.Peek(dir); !state.Cacheable && !(ok && h.scan.listed && state.Leasing) {
 		return nil
 	}
 	if s := &p.history(dir, state).scan; !s.inFlight {
@@ -147,19 +158,29 @@ func (p *planner) beforeLookup(dir proto.InodeID) *pb.ReadDirRequest {
 	return p.nextBatch(dir, state.Parent, s)
 }
 
-// missed handles a lookup, or with mutation a removal or rename, that went to the master.
-func (p *planner) missed(dir proto.InodeID, mutation bool) *pb.ReadDirRequest {
+// miss is a kind of operation on an entry that went to the master.
+type miss int
+
+const (
+	missFound miss = iota
+	missAbsent
+	missMutation // a removal or rename
+)
+
+// missed handles an operation that went to the master. Without a lease on the directory, a batch
+// saves only lookups of names that exist.
+func (p *planner) missed(dir proto.InodeID, kind miss) *pb.ReadDirRequest {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	state := p.cache.Dir(dir)
 	s := p.idleScan(dir, &state)
-	if s == nil || state.Single || mutation && !state.Exclusive {
+	if s == nil || state.Single || kind == missMutation && !state.Exclusive || kind == missAbsent && !state.Cacheable {
 		return nil
 	}
 	if s.exclusive != state.Exclusive { // contention under the other kind of lease means nothing
-		*s = scan{misses: max(s.misses, 0), exclusive: state.Exclusive, takenOver: s.takenOver}
+		*s = scan{misses: max(s.misses, 0), exclusive: state.Exclusive, takenOver: s.takenOver, listed: s.listed}
 	}
-	enough := s.read >= maxExclusive || !s.exclusive && s.read >= maxShared
+	enough := !s.inOrder && (s.read >= maxWanted || s.read >= maxShared && !s.exclusive && !s.listed)
 	if s.misses++; s.misses < statAheadAfter || s.failed || enough {
 		return nil
 	}
@@ -170,7 +191,7 @@ func (p *planner) nextBatch(dir, parent proto.InodeID, s *scan) *pb.ReadDirReque
 	s.size, s.inFlight = statAheadWindow.Next(s.size), true
 	req := &pb.ReadDirRequest{
 		Inode: uint64(dir), Cookie: s.cookie, MaxEntries: uint32(s.size),
-		Attrs: true, Alone: s.exclusive, Recall: true,
+		Attrs: true, Alone: s.exclusive, Recall: true, Wait: true,
 	}
 	if s.cookie == 0 && !s.exclusive && p.step(req, parent) { // lookups can walk a tree too
 		req.MaxEntries = attrsPage
@@ -193,19 +214,36 @@ func (p *planner) beforeRemove(dir proto.InodeID) *pb.ReadDirRequest {
 	}
 	p.removal.at = p.now()
 	*s = scan{inFlight: true, exclusive: true, takenOver: true}
-	return &pb.ReadDirRequest{Inode: uint64(dir), MaxEntries: firstAttrPage, Attrs: true, Alone: true, Recall: true}
+	req := &pb.ReadDirRequest{Inode: uint64(dir), MaxEntries: firstAttrPage, Attrs: true, Alone: true, Recall: true, Wait: true}
+	if p.addSiblings(req, state.Parent); len(req.Also) > 0 {
+		req.MaxEntries = attrsPage
+	}
+	return req
 }
 
-// batchDone takes the outcome of a request from beforeLookup, missed or beforeRemove.
-func (p *planner) batchDone(dir proto.InodeID, page *fstypes.DirPage, err error) {
+// addSiblings adds the directories that a tree removal will probably reach next: as many as it has
+// passed, so that a wrong guess at most doubles its cost. p.mu is held.
+func (p *planner) addSiblings(req *pb.ReadDirRequest, parent proto.InodeID) {
+	r, siblings := &p.removal, p.cache.Dir(parent).Subdirs
+	r.size = removalWindow.Next(r.size)
+	at := slices.Index(siblings, proto.InodeID(req.Inode))
+	for i := 1; i < min(len(siblings), maxConsidered) && len(req.Also) < r.size; i++ {
+		dir := siblings[(at+i)%len(siblings)]
+		if state := p.cache.Dir(dir); state.Acquirable && !state.Exclusive {
+			req.Also = append(req.Also, uint64(dir))
+		}
+	}
+}
+
+// batchDone takes the outcome of a request from beforeLookup, missed or beforeRemove. missed is the
+// name that caused it, or empty.
+func (p *planner) batchDone(dir proto.InodeID, missed string, page *fstypes.DirPage, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	state := p.cache.Dir(dir)
-	if state.Generation == 0 {
-		return
-	}
 	s := &p.history(dir, &state).scan
 	s.inFlight = false
+	s.inOrder = missed != "" && slices.ContainsFunc(page.Entries, func(e fstypes.DirEntry) bool { return e.Name == missed })
 	n, contended := len(page.Entries), 0
 	for i := range page.Entries {
 		if e := &page.Entries[i]; e.Attr == nil || s.exclusive && !p.cache.HoldsExclusive(e.Inode) {
@@ -218,7 +256,7 @@ func (p *planner) batchDone(dir proto.InodeID, page *fstypes.DirPage, err error)
 	retryPays := 0 < s.backoffs && s.backoffs < maxBackoffs && contended > 2<<s.backoffs
 	switch {
 	case err != nil:
-		s.failed = true
+		s.failed, s.listed = true, false
 	case contended > n/2 || retryPays:
 		s.size, s.backoffs = s.size/2, min(s.backoffs+1, maxBackoffs)
 		s.misses = statAheadAfter - 1<<s.backoffs
@@ -226,6 +264,20 @@ func (p *planner) batchDone(dir proto.InodeID, page *fstypes.DirPage, err error)
 		*s = scan{misses: -(s.read + n) / entriesPerMiss, exclusive: s.exclusive, takenOver: s.takenOver}
 	default:
 		s.cookie, s.read, s.backoffs = page.Entries[n-1].Cookie, s.read+n, 0
+	}
+}
+
+// listedWithout handles a page that a caller got after a cookie, with so many entries that lack
+// attributes. If it looks them up, stat-ahead starts there.
+func (p *planner) listedWithout(dir proto.InodeID, cookie uint64, missing int) {
+	if missing <= statAheadAfter {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	state := p.cache.Dir(dir)
+	if s := &p.history(dir, &state).scan; !s.inFlight && !s.exclusive && (cookie == 0 || !s.listed) {
+		*s = scan{listed: true, cookie: cookie}
 	}
 }
 
@@ -261,7 +313,7 @@ func (p *planner) mutated(dir proto.InodeID) (acquire bool) {
 	}
 	r, now := &p.removal, p.now()
 	if now.Sub(r.at) > removalGap {
-		r.dirs = 0
+		r.dirs, r.size = 0, 0
 	}
 	if dir != r.last {
 		r.dirs++
@@ -280,8 +332,9 @@ func (p *planner) acquired(dir *fstypes.Attr) *pb.ReadDirRequest {
 }
 
 // list returns the request for a page that a caller wants.
-func (p *planner) list(dir proto.InodeID, cookie uint64, attrs bool) *pb.ReadDirRequest {
-	req := &pb.ReadDirRequest{Inode: uint64(dir), Cookie: cookie, MaxEntries: pageSize(attrs), Attrs: attrs}
+func (p *planner) list(dir proto.InodeID, cookie uint64, want fstypes.ListAttrs) *pb.ReadDirRequest {
+	attrs, all := want != fstypes.NoAttrs, want == fstypes.AllAttrs
+	req := &pb.ReadDirRequest{Inode: uint64(dir), Cookie: cookie, MaxEntries: pageSize(attrs), Attrs: attrs, Recall: all, Wait: all}
 	if cookie != 0 {
 		return req
 	}
@@ -303,7 +356,7 @@ func nextPage(dir proto.InodeID, page *fstypes.DirPage, want fstypes.ListAttrs) 
 	return &pb.ReadDirRequest{
 		Inode: uint64(dir), Cookie: page.Entries[n-1].Cookie,
 		MaxEntries: window.Doubling[uint32]{Max: pageSize(attrs)}.Next(uint32(n)),
-		Attrs:      attrs, Recall: want == fstypes.AllAttrs,
+		Attrs:      attrs, Recall: want == fstypes.AllAttrs, Wait: want == fstypes.AllAttrs,
 	}
 }
 
@@ -357,7 +410,8 @@ func (p *planner) addUnlisted(req *pb.ReadDirRequest, dirs []proto.InodeID) {
 	}
 }
 
-// after returns the directories that follow one, or all if it is not among them.
+// after returns the next directories after one, or the first if it is not among them.
 func after(dirs []proto.InodeID, dir proto.InodeID) []proto.InodeID {
-	return dirs[slices.Index(dirs, dir)+1:]
+	dirs = dirs[slices.Index(dirs, dir)+1:]
+	return dirs[:min(len(dirs), maxConsidered)]
 }

@@ -64,24 +64,24 @@ func fullPage(req *pb.ReadDirRequest, attr *fstypes.Attr) *fstypes.DirPage {
 // missesUntilBatch reports lookup misses in directory 1 until one triggers a request.
 func missesUntilBatch(p *planner) (misses int, req *pb.ReadDirRequest) {
 	for req == nil && misses < 1000 {
-		req, misses = p.missed(1, false), misses+1
+		req, misses = p.missed(1, missFound), misses+1
 	}
 	return misses, req
 }
 
 func TestStatAheadDoublesUpToItsShare(t *testing.T) {
 	p, _, _ := setup()
-	if p.missed(1, false) != nil {
+	if p.missed(1, missFound) != nil {
 		t.Fatal("the first miss triggered a request")
 	}
 	var sizes []uint32
 	read := uint64(0)
-	for req := p.missed(1, false); req != nil; req = p.missed(1, false) {
-		if req.Cookie != read || req.Alone || p.missed(1, false) != nil {
+	for req := p.missed(1, missFound); req != nil; req = p.missed(1, missFound) {
+		if req.Cookie != read || req.Alone || p.missed(1, missFound) != nil {
 			t.Fatalf("after %d entries: request %v, or a second one while it is in flight", read, req)
 		}
 		sizes, read = append(sizes, req.MaxEntries), read+uint64(req.MaxEntries)
-		p.batchDone(1, fullPage(req, &fstypes.Attr{}), nil)
+		p.batchDone(1, "", fullPage(req, &fstypes.Attr{}), nil)
 	}
 	if !slices.Equal(sizes[:6], []uint32{64, 128, 256, 512, 1024, 1024}) || read < maxShared || read >= maxShared+attrsPage {
 		t.Errorf("read %d entries in batches of %v", read, sizes)
@@ -95,7 +95,7 @@ func TestStatAheadBacksOffUnderContention(t *testing.T) {
 		if misses != want || req.Cookie != 0 {
 			t.Fatalf("request %v after %d misses, want %d", req, misses, want)
 		}
-		p.batchDone(1, fullPage(req, nil), nil)
+		p.batchDone(1, "", fullPage(req, nil), nil)
 	}
 	if p.entries == 0 || p.wastedEntries != p.entries {
 		t.Errorf("%d of %d entries count as wasted", p.wastedEntries, p.entries)
@@ -113,7 +113,7 @@ func TestStatAheadStartsOver(t *testing.T) {
 	} {
 		p, c, _ := setup()
 		_, req := missesUntilBatch(p)
-		p.batchDone(1, fullPage(req, &fstypes.Attr{}), nil)
+		p.batchDone(1, "", fullPage(req, &fstypes.Attr{}), nil)
 		test.event(c.dirs[1])
 		if misses, req := missesUntilBatch(p); misses != test.misses || req.Cookie != 0 || req.Alone != c.dirs[1].Exclusive {
 			t.Errorf("%s: request %v after %d misses", name, req, misses)
@@ -124,7 +124,7 @@ func TestStatAheadStartsOver(t *testing.T) {
 func TestStatAheadStopsAfterAnError(t *testing.T) {
 	p, _, _ := setup()
 	missesUntilBatch(p)
-	p.batchDone(1, &fstypes.DirPage{}, proto.Access)
+	p.batchDone(1, "", &fstypes.DirPage{}, proto.Access)
 	if _, req := missesUntilBatch(p); req != nil {
 		t.Errorf("requested %v", req)
 	}
@@ -134,10 +134,10 @@ func TestAWalkPrefetchesWhatFollows(t *testing.T) {
 	p, c, _ := setup()
 	c.list(1, 20)
 	c.dirs[103].ListingCurrent, c.dirs[104].Uncacheable = true, true
-	if req := p.list(100, 0, true); len(req.Also) > 0 || req.MaxEntries != firstAttrPage || p.beforeLookup(119) != nil {
+	if req := p.list(100, 0, fstypes.KnownAttrs); len(req.Also) > 0 || req.MaxEntries != firstAttrPage || p.beforeLookup(119) != nil {
 		t.Errorf("first step: %v", req)
 	}
-	if req := p.list(101, 0, true); !slices.Equal(req.Also, []uint64{102, 105, 106, 107}) || req.Deep != 0 {
+	if req := p.list(101, 0, fstypes.KnownAttrs); !slices.Equal(req.Also, []uint64{102, 105, 106, 107}) || req.Deep != 0 {
 		t.Errorf("second step: %v", req)
 	}
 	if req := p.beforeLookup(108); len(req.GetAlso()) != 8 || req.Deep != 8 {
@@ -150,8 +150,8 @@ func TestAWalkContinuesInTheNextSubtree(t *testing.T) {
 	c.list(1, 2)
 	c.list(100, 3)
 	c.list(101, 9)
-	p.list(10000, 0, false)
-	if req := p.list(10001, 0, false); !slices.Equal(req.Also, []uint64{10002, 10100, 10101, 10102}) {
+	p.list(10000, 0, fstypes.NoAttrs)
+	if req := p.list(10001, 0, fstypes.NoAttrs); !slices.Equal(req.Also, []uint64{10002, 10100, 10101, 10102}) {
 		t.Errorf("prefetched %v", req.Also)
 	}
 }
@@ -161,7 +161,7 @@ func TestUnusedPrefetchesEndAWalk(t *testing.T) {
 	c.list(1, 99)
 	restarts := 0
 	for dir := range proto.InodeID(40) {
-		req := p.list(100+dir, 0, false)
+		req := p.list(100+dir, 0, fstypes.NoAttrs)
 		c.cached += len(req.Also)
 		if unused := c.cached - p.walk.cached; unused > walkWindow.Max {
 			t.Fatalf("%d unused listings in one walk", unused)
@@ -203,13 +203,67 @@ func TestATreeRemovalTakesDirectoriesOver(t *testing.T) {
 		p.removedLocally(10)
 	}
 	req := p.beforeRemove(1)
-	if !req.GetAlone() || !p.list(2, 0, true).Alone {
+	if !req.GetAlone() || !p.list(2, 0, fstypes.KnownAttrs).Alone {
 		t.Fatalf("not exclusive: %v", req)
 	}
-	if p.batchDone(1, &fstypes.DirPage{End: true}, nil); p.beforeRemove(1) != nil {
+	if p.batchDone(1, "", &fstypes.DirPage{End: true}, nil); p.beforeRemove(1) != nil {
 		t.Error("took a directory over twice")
 	}
 	if *now = now.Add(removalGap + 1); p.beforeRemove(10) != nil {
 		t.Error("took over after a pause")
+	}
+}
+
+func TestStatAheadWithoutALeaseFollowsAListing(t *testing.T) {
+	p, c, _ := setup()
+	*c.dirs[1] = metacache.DirState{Leasing: true}
+	if _, req := missesUntilBatch(p); req != nil {
+		t.Fatalf("without a listing: %v", req)
+	}
+	p.listedWithout(1, 500, 100)
+	for range statAheadAfter {
+		if p.missed(1, missAbsent) != nil {
+			t.Fatal("lookups of absent names triggered a request")
+		}
+	}
+	misses, req := missesUntilBatch(p)
+	if misses != statAheadAfter || req.Cookie != 500 || !req.Wait {
+		t.Fatalf("request %v after %d misses", req, misses)
+	}
+	p.batchDone(1, "", fullPage(req, &fstypes.Attr{}), nil)
+	c.lease(1)
+	if next := p.missed(1, missFound); next.GetCookie() != 500+uint64(req.MaxEntries) {
+		t.Errorf("under a new lease: %v", next)
+	}
+}
+
+func TestStatAheadHasNoLimitForACallerThatFollowsIt(t *testing.T) {
+	p, c, _ := setup()
+	_, req := missesUntilBatch(p)
+	for read := uint64(0); read < 2*maxWanted; req = p.missed(1, missFound) {
+		if req.GetCookie() != read {
+			t.Fatalf("after %d entries: %v", read, req)
+		}
+		page := fullPage(req, &fstypes.Attr{})
+		page.Entries[0].Name = "missed"
+		p.batchDone(1, "missed", page, nil)
+		read += uint64(req.MaxEntries)
+		c.dirs[1].Resets++
+	}
+}
+
+func TestATreeRemovalTakesSiblingsAlong(t *testing.T) {
+	p, c, _ := setup()
+	c.list(1, 12)
+	for dir := range proto.InodeID(removalAfter) {
+		c.dirs[100+dir].Exclusive = true
+		p.mutated(100 + dir)
+	}
+	c.dirs[111].Acquirable = false
+	if req := p.beforeRemove(109); !slices.Equal(req.GetAlso(), []uint64{110, 103, 104}) {
+		t.Errorf("first request: %v", req)
+	}
+	if req := p.beforeRemove(105); len(req.GetAlso()) != 2*removalAfter {
+		t.Errorf("second request: %v", req)
 	}
 }

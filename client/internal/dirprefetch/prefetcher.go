@@ -88,17 +88,21 @@ func (p *Prefetcher) Mounted(ctx context.Context, root proto.InodeID) {
 
 // BeforeLookup is called on a lookup miss. If it returns true, try the cache again.
 func (p *Prefetcher) BeforeLookup(ctx context.Context, dir proto.InodeID) bool {
-	return p.readBatch(ctx, p.plan.beforeLookup(dir))
+	return p.readBatch(ctx, p.plan.beforeLookup(dir), "")
 }
 
 // AfterLookup is called when the master has answered a lookup.
-func (p *Prefetcher) AfterLookup(ctx context.Context, dir proto.InodeID) {
-	p.readBatch(ctx, p.plan.missed(dir, false))
+func (p *Prefetcher) AfterLookup(ctx context.Context, dir proto.InodeID, name string, found bool) {
+	kind := missAbsent
+	if found {
+		kind = missFound
+	}
+	p.readBatch(ctx, p.plan.missed(dir, kind), name)
 }
 
 // BeforeRemove is called when an entry cannot be removed locally. If it returns true, try again.
 func (p *Prefetcher) BeforeRemove(ctx context.Context, dir proto.InodeID) bool {
-	return p.readBatch(ctx, p.plan.beforeRemove(dir))
+	return p.readBatch(ctx, p.plan.beforeRemove(dir), "")
 }
 
 // AfterLocalRemove is called when an entry was removed locally.
@@ -109,7 +113,7 @@ func (p *Prefetcher) AfterRemove(ctx context.Context, dir proto.InodeID) {
 	if p.plan.mutated(dir) {
 		p.source.TryAcquire(ctx, dir)
 	}
-	p.readBatch(ctx, p.plan.missed(dir, true))
+	p.readBatch(ctx, p.plan.missed(dir, missMutation), "")
 }
 
 // AfterCreate is called when the master has added an entry.
@@ -125,12 +129,12 @@ func (p *Prefetcher) AfterCreate(ctx context.Context, dir proto.InodeID) {
 }
 
 // readBatch sends a stat-ahead request, if there is one, and reports whether it succeeded.
-func (p *Prefetcher) readBatch(ctx context.Context, req *pb.ReadDirRequest) bool {
+func (p *Prefetcher) readBatch(ctx context.Context, req *pb.ReadDirRequest, missed string) bool {
 	if req == nil {
 		return false
 	}
 	page, err := p.source.ReadPage(ctx, fstypes.Cred{}, req)
-	p.plan.batchDone(proto.InodeID(req.Inode), &page, err)
+	p.plan.batchDone(proto.InodeID(req.Inode), missed, &page, err)
 	return err == nil
 }
 
@@ -140,14 +144,16 @@ func (p *Prefetcher) ReadDir(ctx context.Context, cred fstypes.Cred, dir proto.I
 	root := cred.UID == 0 // pages are prefetched as root, so only root may have them
 	if root {
 		if page, ok := p.takePage(ctx, pageKey{dir, cookie, attrs}); ok {
+			p.plan.listedWithout(dir, cookie, withoutAttr(page.Entries))
 			p.fetchPage(nextPage(dir, &page, want))
 			return page, nil
 		}
 	}
-	page, err := p.source.ReadPage(ctx, cred, p.plan.list(dir, cookie, attrs))
+	page, err := p.source.ReadPage(ctx, cred, p.plan.list(dir, cookie, want))
 	if err != nil {
 		return fstypes.DirPage{}, err
 	}
+	p.plan.listedWithout(dir, cookie, withoutAttr(page.Entries))
 	if root && cookie == 0 { // a caller that starts in the middle may do so again and again
 		p.fetchPage(nextPage(dir, &page, want))
 	}
@@ -231,7 +237,7 @@ func (p *Prefetcher) FetchAttrs(ctx context.Context, dir proto.InodeID, entries 
 		}
 		req := &pb.ReadDirRequest{
 			Inode: uint64(dir), Cookie: entries[0].Cookie - 1, MaxEntries: uint32(len(entries)),
-			Attrs: true, Recall: true,
+			Attrs: true, Recall: true, Wait: true,
 		}
 		if _, err := p.source.ReadPage(ctx, fstypes.Cred{}, req); err != nil {
 			return err
@@ -239,6 +245,15 @@ func (p *Prefetcher) FetchAttrs(ctx context.Context, dir proto.InodeID, entries 
 	}
 	p.source.CachedAttrs(entries)
 	return nil
+}
+
+func withoutAttr(entries []fstypes.DirEntry) (n int) {
+	for i := range entries {
+		if entries[i].Attr == nil {
+			n++
+		}
+	}
+	return n
 }
 
 func lastWithoutAttr(entries []fstypes.DirEntry) (ino proto.InodeID) {

@@ -77,6 +77,7 @@ type file struct {
 func (f *file) Inode() proto.InodeID                                       { return f.ino }
 func (f *file) Commit(context.Context) error                               { f.commits++; return nil }
 func (*file) Revalidate(fstypes.Attr) fstypes.Seen                         { return fstypes.SeenSame }
+func (*file) ExpectLease() func(*pb.SetLockReply)                          { return nil }
 func (*file) Hold() func()                                                 { return func() {} }
 func (*file) SetLocalLock(proto.InodeID, fstypes.Lock, bool) (bool, error) { return false, nil }
 func (*file) OfferLocks(proto.InodeID) Offer                               { return Offer{} }

@@ -33,6 +33,9 @@ type Delegator interface {
 	// AcceptLocks starts the delegation that the master agreed to, and is then SetLocalLock. done is
 	// false if the lease has changed since the offer.
 	AcceptLocks(offer Offer, ino proto.InodeID, l fstypes.Lock, wait bool) (done bool, err error)
+	// DelegateLocks starts a delegation that came with an exclusive lease, unless that has changed since
+	// or the file has locks.
+	DelegateLocks(ino proto.InodeID, g *pb.Grants)
 	// HandOverLocks ends a delegation, if there is one, and gives its locks to the master.
 	HandOverLocks(ctx context.Context, ino proto.InodeID) error
 }
@@ -45,6 +48,9 @@ type File interface {
 	// Revalidate takes the attributes that came with a lock, and drops cached data if they show a
 	// change by another client.
 	Revalidate(fstypes.Attr) fstypes.Seen
+	// ExpectLease precedes a request for an exclusive lock. It returns nil unless the exclusive lease
+	// should come with the lock; admit then takes it from the reply.
+	ExpectLease() (admit func(*pb.SetLockReply))
 	// Hold keeps the inode open until release is called.
 	Hold() (release func())
 }
@@ -98,7 +104,7 @@ func (m *Manager) Set(ctx context.Context, f File, l fstypes.Lock, wait bool) (f
 	case wait:
 		reply, err = m.wait(ctx, f, l)
 	default:
-		reply, err = m.request(ctx, f.Inode(), l, false, 0)
+		reply, err = m.request(ctx, f, l, false, 0)
 	}
 	switch {
 	case err != nil:
@@ -137,7 +143,7 @@ func (m *Manager) wait(ctx context.Context, f File, l fstypes.Lock) (*pb.SetLock
 	defer m.cfg.Table.removeWaiter(ticket)
 	var reason error
 	for reason == nil {
-		reply, err := m.request(ctx, f.Inode(), l, true, ticket)
+		reply, err := m.request(ctx, f, l, true, ticket)
 		switch {
 		case wire.Transient(err):
 			reason = err
@@ -164,14 +170,13 @@ func (m *Manager) wait(ctx context.Context, f File, l fstypes.Lock) (*pb.SetLock
 // requestEventually sends a request that does not wait. After a transient error it keeps trying in
 // the background, because an unlock or the end of a wait must reach the master.
 func (m *Manager) requestEventually(ctx context.Context, f File, l fstypes.Lock, ticket uint64) (*pb.SetLockReply, error) {
-	ino := f.Inode()
-	reply, err := m.request(ctx, ino, l, false, ticket)
+	reply, err := m.request(ctx, f, l, false, ticket)
 	if wire.Transient(err) {
 		release := f.Hold()
 		m.cfg.Go(func() {
 			defer release()
 			for m.cfg.Background.Err() == nil {
-				if _, err := m.request(m.cfg.Background, ino, l, false, ticket); !wire.Transient(err) {
+				if _, err := m.request(m.cfg.Background, f, l, false, ticket); !wire.Transient(err) {
 					return
 				}
 			}
@@ -182,7 +187,8 @@ func (m *Manager) requestEventually(ctx context.Context, f File, l fstypes.Lock,
 
 // request sends one request and records its outcome. If the reply says Alone, the file's locks are
 // now delegated and the request was decided locally.
-func (m *Manager) request(ctx context.Context, ino proto.InodeID, l fstypes.Lock, wait bool, ticket uint64) (*pb.SetLockReply, error) {
+func (m *Manager) request(ctx context.Context, f File, l fstypes.Lock, wait bool, ticket uint64) (*pb.SetLockReply, error) {
+	ino := f.Inode()
 	sem := m.enter(ino)
 	defer m.leave(ino)
 	if !syncx.Acquire(ctx, sem) {
@@ -197,23 +203,32 @@ func (m *Manager) request(ctx context.Context, ino proto.InodeID, l fstypes.Lock
 	if l.Mode != fstypes.LockNone {
 		offer = delegator.OfferLocks(ino)
 	}
+	var admit func(*pb.SetLockReply)
+	if l.Mode == fstypes.LockExclusive && offer.Lease == nil && m.cfg.Table.CanDelegate(ino) {
+		admit = f.ExpectLease()
+	}
 	for {
 		if err := delegator.HandOverLocks(ctx, ino); err != nil {
 			return nil, err
 		}
 		hellos, before := sessions.Ticket(ctx), m.cfg.Table.begin(ino, l)
 		reply, s, err := session.Mutate(ctx, sessions, fstypes.Cred{}, "lock", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.SetLockReply, error) {
-			return sessions.Master().SetLock(ctx, &pb.SetLockRequest{Caller: who, Lock: toWire(ino, l), Wait: wait, Ticket: ticket, Keep: offer.Lease != nil})
+			return sessions.Master().SetLock(ctx, &pb.SetLockRequest{
+				Caller: who, Lock: toWire(ino, l), Wait: wait, Ticket: ticket, Keep: offer.Lease != nil, Lease: admit != nil,
+			})
 		})
 		if err != nil {
 			m.cfg.Table.record(ino, l, false, err)
 			return nil, err
 		}
+		if admit != nil && reply.Grants != nil {
+			admit(reply)
+		}
 		if reply.Alone {
-			if done, err := delegator.AcceptLocks(offer, ino, l, wait); done {
+			if done, err := m.accept(offer, reply.Grants, ino, l, wait); done {
 				return reply, err
 			}
-			offer = Offer{}
+			offer, admit = Offer{}, nil
 			continue
 		}
 		sessions.WhileCurrent(s, func() { m.cfg.Table.record(ino, l, reply.Queued, nil) })
@@ -221,6 +236,30 @@ func (m *Manager) request(ctx context.Context, ino proto.InodeID, l fstypes.Lock
 			return reply, nil
 		}
 		sessions.WhileCurrent(s, func() { m.cfg.Table.undo(ino, l, before) })
+	}
+}
+
+// accept starts the delegation in a reply, and decides the request. done is false if it is too late.
+func (m *Manager) accept(offer Offer, g *pb.Grants, ino proto.InodeID, l fstypes.Lock, wait bool) (done bool, err error) {
+	if offer.Lease != nil {
+		return m.cfg.Delegator.AcceptLocks(offer, ino, l, wait)
+	}
+	m.cfg.Delegator.DelegateLocks(ino, g)
+	return m.cfg.Delegator.SetLocalLock(ino, l, wait)
+}
+
+// Open runs the request that opens a file, and takes the delegation in its reply. It keeps lock requests
+// from overlapping it, or else ignores the delegation. open must have admitted the reply's grants.
+func (m *Manager) Open(ino proto.InodeID, open func() *pb.OpenReply) {
+	sem := m.enter(ino)
+	defer m.leave(ino)
+	if m.cfg.Table.HasAny(ino) || !sem.TryAcquire(1) { // an unlock must not wait for the open
+		open()
+		return
+	}
+	defer sem.Release(1)
+	if reply := open(); reply.GetAlone() {
+		m.cfg.Delegator.DelegateLocks(ino, reply.Grants)
 	}
 }
 

@@ -4,11 +4,12 @@
 // just listed are not looked up repeatedly. The Tracker logs the entries that may still be cached.
 // To invalidate a directory it waits until the kernel has applied all replies and then expires the
 // logged entries one by one. That takes the kernel's lock on the directory, which a system call
-// that waits for this very invalidation may hold; in that case the entries' timeout is waited out.
+// that waits for this very invalidation may hold. A mount then fences the directory; for any other
+// kernel, the entries' timeout is waited out.
 //
 // The caller decides what is cacheable. It must log an entry in the same critical section in which
 // it checks the lease, so that an invalidation that starts later finds the entry.
 //
 // The Tracker's mutex is a leaf and is never held during a call to the kernel. Only Revoke,
-// DiscardFile and Wait block.
+// DropMoved, DiscardFile and Wait block.
 package kernelcache

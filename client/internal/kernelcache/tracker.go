@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
@@ -25,28 +26,37 @@ const (
 
 // Tracker is the client's record of the kernel's caches. It is safe for concurrent use.
 type Tracker struct {
-	ctx context.Context // of calls to the kernel
+	ctx        context.Context // of calls to the kernel
+	timerWaits atomic.Uint64
 
 	mu         sync.Mutex
 	kernel     fstypes.KernelCaches
-	log        []reply                     // of the last entryLifetime, oldest first
-	latest     map[proto.InodeID]time.Time // the newest time in log, by directory
-	staleAttrs []proto.InodeID             // queued for invalidation
-	running    int                         // background invalidations
-	idle       chan struct{}               // closed when running returns to 0
+	log        []reply                 // of the last entryLifetime, oldest first
+	latest     map[proto.InodeID]stamp // the newest in log, by directory
+	replies    uint64                  // logged so far
+	staleAttrs []proto.InodeID         // queued for invalidation
+	running    int                     // background invalidations
+	idle       chan struct{}           // closed when running returns to 0
 }
 
 // reply is one entry, or one page of entries, that the kernel was allowed to cache.
 type reply struct {
-	dir  proto.InodeID
-	at   time.Time // monotonic, like the kernel's timeouts
+	stamp
+	dir  proto.InodeID // 0 once it has been expired
 	name string
-	page []fstypes.DirEntry // nil for a single entry; only the names may be read
+	ino  proto.InodeID
+	late bool               // it only prolongs an earlier reply
+	page []fstypes.DirEntry // nil for a single entry; only the names and inodes may be read
+}
+
+type stamp struct {
+	at     time.Time // monotonic, like the kernel's timeouts
+	number uint64
 }
 
 // New returns a Tracker without a kernel. Its calls to the kernel end with ctx.
 func New(ctx context.Context) *Tracker {
-	return &Tracker{ctx: ctx, kernel: immediate{none{}}, latest: map[proto.InodeID]time.Time{}}
+	return &Tracker{ctx: ctx, kernel: immediate{none{}}, latest: map[proto.InodeID]stamp{}}
 }
 
 // Attach sets the caches to invalidate.
@@ -60,8 +70,15 @@ func (t *Tracker) Attach(caches fstypes.Caches) {
 	t.kernel = kernel
 }
 
-// AddEntry logs an entry whose timeout starts now.
-func (t *Tracker) AddEntry(dir proto.InodeID, name string) { t.add(reply{dir: dir, name: name}) }
+// AddEntry logs an entry whose timeout starts now. ino is 0 if it is negative or unknown.
+func (t *Tracker) AddEntry(dir proto.InodeID, name string, ino proto.InodeID) {
+	t.add(reply{dir: dir, name: name, ino: ino})
+}
+
+// Prolong logs that the timeout of an entry may have started as late as now.
+func (t *Tracker) Prolong(dir proto.InodeID, name string) {
+	t.add(reply{dir: dir, name: name, late: true})
+}
 
 // AddPage is AddEntry for a page of a listing. It retains the slice.
 func (t *Tracker) AddPage(dir proto.InodeID, page []fstypes.DirEntry) {
@@ -71,10 +88,11 @@ func (t *Tracker) AddPage(dir proto.InodeID, page []fstypes.DirEntry) {
 func (t *Tracker) add(r reply) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r.at = time.Now()
+	t.replies++
+	r.stamp = stamp{time.Now(), t.replies}
 	t.trim(r.at)
 	t.log = append(t.log, r)
-	t.latest[r.dir] = r.at
+	t.latest[r.dir] = r.stamp
 }
 
 // Trim frees the records of entries that have timed out.
@@ -87,7 +105,7 @@ func (t *Tracker) Trim() {
 func (t *Tracker) trim(now time.Time) {
 	n := 0
 	for ; n < len(t.log) && now.Sub(t.log[n].at) >= entryLifetime; n++ {
-		if r := &t.log[n]; t.latest[r.dir].Equal(r.at) {
+		if r := &t.log[n]; t.latest[r.dir].number == r.number {
 			delete(t.latest, r.dir)
 		}
 	}
@@ -100,53 +118,15 @@ func (t *Tracker) trim(now time.Time) {
 func (t *Tracker) Remaining(dir proto.InodeID, name string) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if _, any := t.latest[dir]; !any {
+		return 0
+	}
 	for _, r := range slices.Backward(t.log) {
 		if r.dir == dir && (r.page != nil || r.name == name) {
 			return max(time.Until(r.at.Add(entryLifetime)), 0)
 		}
 	}
 	return 0
-}
-
-// cachedNames lists the entries of a directory that may be cached, and when the last times out.
-func (t *Tracker) cachedNames(dir proto.InodeID) (names []string, timeout time.Time) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.trim(time.Now())
-	latest, ok := t.latest[dir]
-	if !ok {
-		return nil, latest
-	}
-	for _, r := range t.log {
-		switch {
-		case r.dir != dir:
-		case r.page == nil:
-			names = append(names, r.name)
-		default:
-			for i := range r.page {
-				names = append(names, r.page[i].Name)
-			}
-		}
-	}
-	return names, latest.Add(entryLifetime)
-}
-
-// dropEntries returns when the kernel caches no entry of a directory.
-func (t *Tracker) dropEntries(kernel fstypes.KernelCaches, dir proto.InodeID) {
-	kernel.AwaitEntries(t.ctx, dir)
-	names, timeout := t.cachedNames(dir)
-	if len(names) == 0 {
-		return
-	}
-	dropped := make(chan struct{})
-	go func() {
-		defer close(dropped)
-		kernel.DropNames(dir, names)
-	}()
-	select {
-	case <-dropped:
-	case <-time.After(time.Until(timeout)):
-	}
 }
 
 // Revoke invalidates everything that the kernel caches of an inode whose lease is being recalled.

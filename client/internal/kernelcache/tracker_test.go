@@ -53,10 +53,10 @@ func run(t *testing.T, test func(*Tracker, *fakeKernel)) {
 func TestRevokeInvalidatesOnlyLiveEntriesOfItsDirectory(t *testing.T) {
 	run(t, func(tracker *Tracker, kernel *fakeKernel) {
 		close(kernel.busy)
-		tracker.AddEntry(1, "expired")
+		tracker.AddEntry(1, "expired", 0)
 		time.Sleep(entryLifetime)
-		tracker.AddEntry(1, "a")
-		tracker.AddEntry(2, "elsewhere")
+		tracker.AddEntry(1, "a", 0)
+		tracker.AddEntry(2, "elsewhere", 0)
 		tracker.AddPage(1, []fstypes.DirEntry{{Name: "b"}, {Name: "c"}})
 		tracker.Revoke(1, nil)()
 		if !slices.Equal(kernel.names, []string{"a", "b", "c"}) || len(kernel.attrs) != 1 || len(kernel.pages) != 1 {
@@ -70,7 +70,7 @@ func TestABlockedKernelIsWaitedOut(t *testing.T) {
 		defer close(kernel.busy)
 		start, writesBlocked := time.Now(), make(chan struct{})
 		close(writesBlocked)
-		tracker.AddEntry(1, "a")
+		tracker.AddEntry(1, "a", 0)
 		tracker.Revoke(1, writesBlocked)
 		if took := time.Since(start); took != entryLifetime {
 			t.Errorf("returned after %v, want %v", took, entryLifetime)
@@ -85,7 +85,7 @@ type lateKernel struct {
 }
 
 func (k lateKernel) AwaitEntries(_ context.Context, dir proto.InodeID) {
-	k.tracker.AddEntry(dir, "late")
+	k.tracker.AddEntry(dir, "late", 0)
 }
 
 func TestAnEntryAppliedLateIsInvalidated(t *testing.T) {
@@ -102,7 +102,7 @@ func TestAnEntryAppliedLateIsInvalidated(t *testing.T) {
 func TestWaitCoversBackgroundInvalidations(t *testing.T) {
 	run(t, func(tracker *Tracker, kernel *fakeKernel) {
 		start := time.Now()
-		tracker.AddEntry(1, "a")
+		tracker.AddEntry(1, "a", 0)
 		tracker.Discard([]proto.InodeID{1})
 		tracker.DropAttrs(2)
 		tracker.DropAttrs(3)
@@ -120,7 +120,7 @@ func TestWaitCoversBackgroundInvalidations(t *testing.T) {
 
 func TestRemaining(t *testing.T) {
 	run(t, func(tracker *Tracker, _ *fakeKernel) {
-		tracker.AddEntry(1, "a")
+		tracker.AddEntry(1, "a", 0)
 		tracker.AddPage(2, []fstypes.DirEntry{{Name: "b"}})
 		time.Sleep(EntryTTL)
 		const left = entryLifetime - EntryTTL

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/stride"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/boottime"
@@ -20,10 +21,10 @@ var refusalDelay = backoff.Policy{Min: 10 * time.Millisecond, Max: 500 * time.Mi
 
 // acquisition is a request for a lease that is in flight. Only an exclusive lease is pinned.
 type acquisition struct {
-	unpin   func()     // the lease is pinned on arrival, so that each grant serves at least one write
-	partial bool       // it is a chunk lease
-	settled bool       // the master has processed every eviction of the inode before this request
-	grants  *pb.Grants // of its reply
+	write   stride.Write
+	pin     fstypes.Pin // the lease is pinned on arrival, so that each grant serves at least one write
+	settled bool        // the master has processed every eviction of the inode before this request
+	grants  *pb.Grants  // of its reply
 }
 
 // vouchesFor reports whether grants hold although the inode is uncacheable. Such a lease still caches
@@ -36,21 +37,20 @@ func (a *acquisition) vouchesFor(g *pb.Grants) bool { return a != nil && a.settl
 // Only if leases are off, or the file has no name and is about to be freed, is held false. The write
 // must then be committed at once.
 func (c *Cache) Pin(ctx context.Context, files Refresher, ino proto.InodeID, mapped bool) (release func(), held bool, err error) {
-	p, err := c.pin(ctx, files, ino, mapped, span{})
+	p, err := c.pin(ctx, files, ino, mapped, stride.Write{})
 	return p.Release, p.Held, err
 }
 
-// PinChunks is Pin for a write to the chunks at first <= index < end. If other clients write to the
-// file too, it may pin a chunk lease instead.
-func (c *Cache) PinChunks(ctx context.Context, files Refresher, ino proto.InodeID, first, end uint64) (fstypes.Pin, error) {
-	return c.pin(ctx, files, ino, false, span{first, end})
+// PinRange is Pin for one write. If other clients write to the file too, it may pin a range lease.
+func (c *Cache) PinRange(ctx context.Context, files Refresher, ino proto.InodeID, w stride.Write) (fstypes.Pin, error) {
+	return c.pin(ctx, files, ino, false, w)
 }
 
-// pin locks c.mu itself. Empty chunks ask for the whole file.
-func (c *Cache) pin(ctx context.Context, files Refresher, ino proto.InodeID, mapped bool, chunks span) (fstypes.Pin, error) {
+// pin locks c.mu itself.
+func (c *Cache) pin(ctx context.Context, files Refresher, ino proto.InodeID, mapped bool, w stride.Write) (fstypes.Pin, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if p := c.tryPin(ino, mapped, chunks); p.Held {
+	if p := c.tryPin(ino, mapped, w); p.Held {
 		return p, nil
 	}
 	var limited context.Context
@@ -60,7 +60,7 @@ func (c *Cache) pin(ctx context.Context, files Refresher, ino proto.InodeID, map
 	defer c.wakeOn(limited)()
 	retry := refusalDelay.Start()
 	for limited.Err() == nil {
-		if p := c.tryPin(ino, mapped, chunks); p.Held {
+		if p := c.tryPin(ino, mapped, w); p.Held {
 			return p, nil
 		}
 		switch l := c.held[ino]; {
@@ -68,16 +68,16 @@ func (c *Cache) pin(ctx context.Context, files Refresher, ino proto.InodeID, map
 			return fstypes.Pin{}, c.session.refusal
 		case l != nil && l.blocksWriter(mapped):
 			c.awaitRecall(limited, l)
-		case l != nil && l.exclusive() || c.chunkLeases[ino].awaited(chunks) || c.session.resuming || c.acquiring[ino] != nil:
+		case l != nil && l.exclusive() || c.rangeLeases[ino].awaited(w) || c.session.resuming || c.acquiring[ino] != nil:
 			c.changed.Wait() // for a keepalive, a recall, the Welcome or the other request
 		default:
-			a, reply, err := c.acquireExclusive(limited, files, ino, chunks)
+			a, reply, err := c.acquireExclusive(limited, files, ino, w)
 			switch g := reply.GetGrants(); {
 			case err != nil:
 				return fstypes.Pin{}, err
-			case a.unpin != nil:
-				return fstypes.Pin{Release: a.unpin, Held: true, Partial: a.partial}, nil
-			case len(g.GetExclusive()) > 0 || g.GetChunks() != nil: // it was recalled before it arrived
+			case a.pin.Held:
+				return a.pin, nil
+			case len(g.GetExclusive()) > 0 || g.GetChunks() != nil || g.GetRanges() != nil: // it was recalled before it arrived
 			case reply.GetAttr().GetNlink() == 0:
 				return fstypes.Pin{Release: func() {}}, nil
 			default:
@@ -93,13 +93,13 @@ func (c *Cache) pin(ctx context.Context, files Refresher, ino proto.InodeID, map
 }
 
 // tryPin is pin without waiting. The result is not held if it would have to wait.
-func (c *Cache) tryPin(ino proto.InodeID, mapped bool, chunks span) fstypes.Pin {
+func (c *Cache) tryPin(ino proto.InodeID, mapped bool, w stride.Write) fstypes.Pin {
 	if !c.Enabled() {
 		return fstypes.Pin{Release: func() {}, Held: true}
 	}
 	l := c.held[ino]
 	if l == nil {
-		return c.tryPinChunks(ino, chunks)
+		return c.tryPinRange(ino, w)
 	}
 	if !l.exclusive() || l.blocksWriter(mapped) || !c.valid(l, boottime.Now()) {
 		return fstypes.Pin{}
@@ -140,8 +140,12 @@ func (c *Cache) awaitRecall(ctx context.Context, l *lease) {
 
 // acquireExclusive sends one request. Nothing is pinned if the lease was refused, or was recalled
 // before it arrived.
-func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto.InodeID, chunks span) (_ *acquisition, reply *pb.AcquireReply, err error) {
-	a, began := &acquisition{}, c.clock
+func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto.InodeID, w stride.Write) (_ *acquisition, reply *pb.AcquireReply, err error) {
+	a, began := &acquisition{write: w}, c.clock
+	var request *pb.AcquireRequest
+	if w != (stride.Write{}) {
+		request = c.rangeRequest(ino, w)
+	}
 	c.acquiring[ino] = a
 	c.changed.Broadcast() // a recall of the shared lease must not wait for this writer
 	doubtful := c.uncacheable.Has(ino)
@@ -152,10 +156,10 @@ func (c *Cache) acquireExclusive(ctx context.Context, files Refresher, ino proto
 		}
 		switch {
 		case err != nil:
-		case chunks == span{}:
+		case request == nil:
 			reply, err = c.cfg.Master.Acquire(ctx, ino, exclusive)
 		default:
-			reply, err = c.cfg.Master.AcquireChunks(ctx, chunks.wire(ino))
+			reply, err = c.cfg.Master.AcquireRange(ctx, request)
 		}
 	})
 	if err == nil {
@@ -254,5 +258,13 @@ func (c *Cache) noteEviction(ino proto.InodeID) {
 	}
 	for a, wanted := range c.sharing {
 		a.settled = a.settled && wanted != ino
+	}
+}
+
+// confirmEviction makes an evicted inode cacheable again. The master answers an eviction with a
+// recall, whose number voids the grants in flight, and grants nothing more until that is answered.
+func (c *Cache) confirmEviction(ino proto.InodeID, r *pb.Recall) {
+	if r.Keep == noLease && !c.unanswered.Has(ino) {
+		c.uncacheable.Remove(ino)
 	}
 }

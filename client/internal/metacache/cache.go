@@ -16,15 +16,18 @@ import (
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/expiring"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
 const (
-	defaultMaxLeases = 1 << 16
+	defaultMaxLeases = 1 << 17 // rm and find work on up to 100,000 entries at a time
 	maxEntries       = 1 << 18 // cached in all directories together
 	evictShare       = 16      // an eviction frees this fraction of a limit
+
+	parallelEvictions = parallelRecalls / 2 // so that recalls need not queue behind them
 
 	contendedTime = time.Second
 	volatileTime  = 5 * time.Second
@@ -41,8 +44,8 @@ const (
 type Master interface {
 	// Acquire requests a lease, and waits until other clients have returned conflicting ones.
 	Acquire(ctx context.Context, ino proto.InodeID, mode pb.LeaseMode) (*pb.AcquireReply, error)
-	// AcquireChunks is Acquire of an exclusive lease, or of a chunk lease if other clients write too.
-	AcquireChunks(ctx context.Context, chunks *pb.ChunkLease) (*pb.AcquireReply, error)
+	// AcquireRange is Acquire of an exclusive lease, or of a range lease if other clients write too.
+	AcquireRange(ctx context.Context, req *pb.AcquireRequest) (*pb.AcquireReply, error)
 	// HandLocks transfers delegated locks, unless their session has ended.
 	HandLocks(ctx context.Context, session proto.SessionID, ino proto.InodeID, locks []*pb.Lock) error
 	// Reserve requests inodes, which then count as open.
@@ -131,10 +134,11 @@ type Cache struct {
 	returned  []*pb.Returned // to be sent
 	due       []func(Files)  // recalls for Run to start; at most one per lease
 	recalled  uint64         // inodes, for Recalls
+	turns     uint64         // recalls that were postponed
 	dirs      dirIndex
 	pool      pool
 
-	chunkLeases map[proto.InodeID]*chunkLease
+	rangeLeases map[proto.InodeID]*rangeLease
 	searchable  *simplelru.LRU[proto.InodeID, fstypes.Attr] // directories under search leases
 	named       map[Key]*lease                              // entries of such directories; at most one for each lease
 	// The clock at which inodes without a lease were last mutated. A grant in flight then is stale.
@@ -147,6 +151,8 @@ type Cache struct {
 	sharing    map[*acquisition]proto.InodeID // requests for shared leases
 	// Other clients use the directory, so its exclusive lease is not requested speculatively.
 	contended expiring.Set[proto.InodeID]
+	// Another client has read it. One look, as by a listing of its parent, is no contention.
+	lookedAt expiring.Set[proto.InodeID]
 	// Another client changed the directory, so the kernel may not cache its entries. Further
 	// recalls then have no entries to invalidate.
 	volatile expiring.Set[proto.InodeID]
@@ -171,6 +177,7 @@ type lease struct {
 	downgrades uint32 // from exclusive to shared
 	resets     uint32 // how often dir was dropped
 	changes    uint32 // local ones to a directory's entries, since the lease became exclusive
+	unopposed  uint32 // changes at the master under a shared lease, with no sign of other clients
 
 	removed     bool // from Cache.held
 	handOff     bool // another client will probably change it next, so a recall takes it all
@@ -202,12 +209,13 @@ func New(ctx context.Context, cfg Config) *Cache {
 		held:        map[proto.InodeID]*lease{},
 		acquiring:   map[proto.InodeID]*acquisition{},
 		named:       map[Key]*lease{},
-		chunkLeases: map[proto.InodeID]*chunkLease{},
+		rangeLeases: map[proto.InodeID]*rangeLease{},
 		dirs:        dirIndex{unlinking: map[Key]int{}, parents: map[proto.InodeID]proto.InodeID{}},
 		uncacheable: expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
 		unanswered:  expiring.Set[proto.InodeID]{TTL: cfg.DoubtTime},
 		sharing:     map[*acquisition]proto.InodeID{},
 		contended:   expiring.Set[proto.InodeID]{TTL: contendedTime, Limit: maxHints},
+		lookedAt:    expiring.Set[proto.InodeID]{TTL: contendedTime, Limit: maxHints},
 		interrupted: expiring.Set[proto.InodeID]{TTL: interruptedTime, Limit: maxHints},
 		volatile:    expiring.Set[proto.InodeID]{TTL: volatileTime, Limit: maxHints},
 		changedOpen: expiring.Set[proto.InodeID]{TTL: changedTime, Limit: maxHints},
@@ -322,7 +330,7 @@ func (c *Cache) admit(began uint64, g *pb.Grants) {
 		for _, ino := range g.Exclusive {
 			c.grant(began, proto.InodeID(ino), exclusive, g)
 		}
-		c.grantChunks(g)
+		c.grantRanges(g)
 	}
 	for _, ino := range g.WriteShared {
 		if l := c.held[proto.InodeID(ino)]; l != nil {
@@ -330,8 +338,9 @@ func (c *Cache) admit(began uint64, g *pb.Grants) {
 		}
 	}
 	for _, dir := range g.Search {
-		if c.held[proto.InodeID(dir)] != nil {
-			c.contended.Add(proto.InodeID(dir))
+		if l := c.held[proto.InodeID(dir)]; l != nil {
+			c.contended.Add(l.ino)
+			l.unopposed = 0
 		}
 	}
 	c.evict()
@@ -359,8 +368,8 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 	}
 	l.mode, l.grants, l.writeShared = max(l.mode, mode), g, false
 	// Only its own reply pins: until then the request may be queued behind a recall of this lease.
-	if a != nil && a.grants == g && a.unpin == nil && l.exclusive() {
-		a.unpin, l.turn = c.unpinner(&l.pins), newTurn()
+	if a != nil && a.grants == g && !a.pin.Held && l.exclusive() {
+		a.pin, l.turn = fstypes.Pin{Release: c.unpinner(&l.pins), Held: true}, newTurn()
 	}
 }
 
@@ -386,6 +395,7 @@ func (c *Cache) evict() {
 		return
 	}
 	leaving := 0
+	var busy []*lease // these need what a recall does
 	tooManyLeases := func() bool { return len(c.held)-leaving > limit-limit/evictShare }
 	for e := c.lru.Back(); e != nil && (tooManyLeases() || c.dirs.entries > maxEntries-maxEntries/evictShare); {
 		l := e.Value.(*lease)
@@ -399,10 +409,15 @@ func (c *Cache) evict() {
 			c.evicting++
 			leaving++
 			c.dropEntries(l)
-			c.schedule(func(files Files) { c.process(files, l) })
+			busy = append(busy, l)
 		default:
 			c.remove(l)
 			c.release(0, noLease, l.ino)
 		}
+	}
+	if len(busy) > 0 {
+		c.schedule(func(files Files) {
+			syncx.Each(busy, parallelEvictions, func(_ int, l *lease) { c.process(files, l) })
+		})
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	maxDirEntries = maxEntries / 4 // cached of one directory
+	maxDirEntries = maxEntries / 2 // cached of one directory
 	tinyDir       = 4              // entries
 )
 
@@ -33,9 +33,10 @@ type dirIndex struct {
 // counter, so replies may arrive in any order.
 type directory struct {
 	entries  map[string]entry
-	complete bool   // all other names are absent,
-	change   uint64 // as of this change counter
-	counted  bool   // see completeByCount
+	complete bool        // all other names are absent,
+	change   uint64      // as of this change counter
+	counted  bool        // see completeByCount
+	dropped  *nameFilter // exceptions to complete (overflow.go); may be nil
 	listing  *listing
 	pending  *listing // a listing from the start whose last page has not come yet
 }
@@ -78,11 +79,15 @@ func (c *Cache) putEntry(l *lease, name string, ino proto.InodeID, change uint64
 	d := l.directory(0)
 	old, had := d.entries[name]
 	switch {
-	case had && old.change > change, !had && d.complete && d.change > change:
+	case had && old.change > change:
+	case !had && d.complete && d.change > change:
+		if d.dropped != nil && ino != 0 { // d.change does not vouch for it
+			d.dropped.add(name)
+		}
 	case had:
 		d.entries[name] = entry{ino, change}
 	case len(d.entries) >= maxDirEntries:
-		c.dropEntries(l)
+		c.overflow(l, name, entry{ino, change})
 	default:
 		d.entries[name] = entry{ino, change}
 		c.dirs.entries++
@@ -120,7 +125,7 @@ func (c *Cache) dropEntries(l *lease) {
 	l.resets++
 	if l.dir != nil {
 		c.setListing(l, nil)
-		c.dirs.entries -= len(l.dir.entries)
+		c.dirs.entries -= l.dir.weight()
 		l.dir = nil
 	}
 }
@@ -190,7 +195,7 @@ func (c *Cache) resolve(dir *lease, name string) (ino proto.InodeID, known bool)
 		return 0, false
 	}
 	e, had := dir.dir.entries[name]
-	return e.ino, had || dir.dir.complete
+	return e.ino, had || dir.dir.complete && !dir.dir.dropped.mayHave(name)
 }
 
 func (c *Cache) resolvesTo(dir *lease, name string, ino proto.InodeID) bool {
@@ -274,7 +279,7 @@ func (c *Cache) Entries(dir proto.InodeID, limit int) (entries map[string]proto.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := c.held[dir]
-	if l == nil || l.dir == nil || !l.dir.complete || len(l.dir.entries) > limit {
+	if l == nil || l.dir == nil || !l.dir.complete || l.dir.dropped != nil || len(l.dir.entries) > limit {
 		return nil, false
 	}
 	entries = make(map[string]proto.InodeID, len(l.dir.entries))
@@ -290,6 +295,7 @@ func (c *Cache) Entries(dir proto.InodeID, limit int) (entries map[string]proto.
 type DirState struct {
 	Parent      proto.InodeID // the directory whose cached listing has this one, or 0
 	Uncacheable bool          // a grant would be ignored
+	Leasing     bool          // leases on its entries would be used, even without one on the directory
 
 	Generation uint64 // of the lease, valid or not; 0 if there is none
 	Resets     uint32 // how often the entries were dropped under it
@@ -313,13 +319,14 @@ func (c *Cache) Dir(ino proto.InodeID) DirState {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := DirState{Parent: c.dirs.parents[ino], Uncacheable: c.uncacheable.Has(ino)}
+	s.Leasing = c.Enabled() && !s.Uncacheable
 	l := c.held[ino]
 	if l == nil {
 		return s
 	}
 	s.Generation, s.Resets, s.Exclusive = l.generation, l.resets, l.exclusive()
 	s.HasEntries, s.Complete = l.dir != nil, l.dir != nil && l.dir.complete
-	s.Single, s.Counted = s.Complete && len(l.dir.entries) <= 1, s.Complete && l.dir.counted
+	s.Single, s.Counted = s.Complete && l.dir.weight() <= 1, s.Complete && l.dir.counted
 	if c.usable(ino) == nil {
 		return s
 	}

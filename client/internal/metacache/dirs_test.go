@@ -91,3 +91,74 @@ func TestListingsAreForgotten(t *testing.T) {
 		}
 	})
 }
+
+func TestAbsenceIsKnownBeyondTheLimitOfEntries(t *testing.T) {
+	run(t, func(f *fixture) {
+		const names = 2*maxDirEntries + 100
+		f.putPage(0, 1, true)
+		reply := f.give(shared, dir(1))
+		for i := range names {
+			reply.PutEntry(Key{1, fmt.Sprint("present", i)}, 7, uint64(10+i))
+		}
+		reply.PutEntry(Key{1, "late"}, 7, 5)
+		absent := func(name string) bool {
+			found, _ := f.Lookup(Key{1, name})
+			return found.Absent
+		}
+		known := 0
+		for i := range names {
+			if absent(fmt.Sprint("present", i)) {
+				t.Fatalf("entry %d is reported absent", i)
+			}
+			if absent(fmt.Sprint("other", i)) {
+				known++
+			}
+		}
+		if _, all := f.Entries(1, maxEntries); absent("late") || absent("10") || all || known < names*99/100 {
+			t.Errorf("late absent %v, all entries known %v, %d of %d absent names known", absent("late"), all, known, names)
+		}
+		if f.recall(noLease, 1); f.dirs.entries != 0 {
+			t.Errorf("%d entries are left", f.dirs.entries)
+		}
+	})
+}
+
+func TestAnEntryLastsAsLongAsTheLeaseOnItsInode(t *testing.T) {
+	key, entries := Key{1, "a"}, []fstypes.DirEntry{{Name: "a", Inode: 7, Cookie: 3}}
+	for name, list := range map[string]func(*fixture){
+		"directory not leased": func(f *fixture) { f.give(shared, file(7)).PutPage(1, 0, &pb.ReadDirReply{Change: 1}, entries) },
+		"directory recalled": func(f *fixture) {
+			f.give(shared, file(7))
+			f.give(shared, dir(1)).PutPage(1, 0, &pb.ReadDirReply{Change: 1, End: true}, entries)
+			f.recall(noLease, 1)
+		},
+	} {
+		run(t, func(f *fixture) {
+			list(f)
+			found, _ := f.Lookup(key)
+			_, absenceKnown := f.Lookup(Key{1, "b"})
+			f.recall(noLease, 7)
+			if _, afterwards := f.Lookup(key); found.Attr.Inode != 7 || absenceKnown || afterwards || len(f.named) > 0 {
+				t.Errorf("%s: found %d, absence known %v, served after the recall %v", name, found.Attr.Inode, absenceKnown, afterwards)
+			}
+		})
+	}
+}
+
+func TestAnEvictedInodeIsCacheableOnceTheMasterHasRecalledIt(t *testing.T) {
+	run(t, func(f *fixture) {
+		for ino := range proto.InodeID(65) {
+			f.give(shared, file(ino+1))
+		}
+		regrant := func(recalls uint64) bool {
+			attr := file(1)
+			f.Admit(f.Begin(), &pb.Grants{Recalls: recalls, Shared: []uint64{1}}).PutAttr(&attr)
+			return f.hasAttr(1)
+		}
+		before := regrant(0)
+		f.recall(noLease, 1)
+		if inFlight := regrant(0); before || inFlight || !regrant(1) {
+			t.Errorf("cached before the recall %v, from a reply that it overtook %v, afterwards %v", before, inFlight, f.hasAttr(1))
+		}
+	})
+}

@@ -7,8 +7,8 @@
 // keepalives, and end when they are recalled or evicted, or with the session.
 //
 // Where clients share an inode, the master grants partial leases, which are kept apart from the
-// others: search leases on contended directories (search.go) and chunk leases on files that have
-// several writers (chunklease.go). To all other code, such an inode has no lease.
+// others: search leases on contended directories (search.go) and range leases on files that have
+// several writers (rangelease.go). To all other code, such an inode has no lease.
 //
 // # Invariants
 //
@@ -31,5 +31,5 @@
 // One mutex guards everything. Callers may hold the session's lock or an open file's lock. The
 // mutex is taken before those of the Queue, the Locks and the kernel tracker, and is released
 // around every call that may block. Methods that take a context wait for the master or for a
-// recall; AwaitInvalidation and EntriesMoved wait for the kernel. Recalls run in the background.
+// recall; AwaitInvalidation and MovingEntry wait for the kernel. Recalls run in the background.
 package metacache

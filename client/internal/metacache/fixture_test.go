@@ -52,8 +52,8 @@ func (f *fakes) Acquire(ctx context.Context, ino proto.InodeID, _ pb.LeaseMode) 
 	return f.acquire(ctx, ino)
 }
 
-func (f *fakes) AcquireChunks(ctx context.Context, chunks *pb.ChunkLease) (*pb.AcquireReply, error) {
-	return f.acquire(ctx, proto.InodeID(chunks.Inode))
+func (f *fakes) AcquireRange(ctx context.Context, req *pb.AcquireRequest) (*pb.AcquireReply, error) {
+	return f.acquire(ctx, proto.InodeID(req.Inode))
 }
 
 func (f *fakes) HandLocks(context.Context, proto.SessionID, proto.InodeID, []*pb.Lock) error {

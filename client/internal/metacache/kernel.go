@@ -54,7 +54,7 @@ func (c *Cache) watchExpiry() {
 		} else if !until.Equal(handled) {
 			handled = until
 			c.discardKernel(everyLease)
-			c.discardChunkPages()
+			c.discardRangePages()
 		}
 		c.mu.Unlock()
 		timer.Reset(pause)
@@ -129,10 +129,12 @@ func exposeAttr(attr *fstypes.Attr) bool {
 	return true
 }
 
-// exposeDir returns the lease under which the kernel may cache entries of a directory, or nil.
-func (c *Cache) exposeDir(dir proto.InodeID) (l *lease, ttl time.Duration) {
+// exposeDir returns the lease under which the kernel may cache entries of a directory, or nil. In a
+// volatile one, only a subdirectory's entry pays for its invalidation, which is quick unless this
+// client changes the directory too.
+func (c *Cache) exposeDir(dir proto.InodeID, subdir bool) (l *lease, ttl time.Duration) {
 	l, ttl = c.held[dir], c.kernelTime()
-	if l == nil || ttl <= 0 || l.ending() || c.volatile.Has(dir) {
+	if l == nil || ttl <= 0 || l.ending() || c.volatile.Has(dir) && (!subdir || l.since > l.generation) {
 		return nil, 0
 	}
 	l.kernel.any = true
@@ -146,11 +148,12 @@ func (c *Cache) EntryTTL(key Key, ino proto.InodeID) time.Duration {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l, ttl := c.exposeDir(key.Dir)
+	child := c.held[ino]
+	l, ttl := c.exposeDir(key.Dir, child != nil && child.attr.IsDir() || c.searchable.Contains(ino))
 	if l == nil || !c.resolvesTo(l, key.Name, ino) {
 		return 0
 	}
-	c.kernel.AddEntry(key.Dir, key.Name)
+	c.kernel.AddEntry(key.Dir, key.Name, ino)
 	return min(ttl, kernelcache.EntryTTL)
 }
 
@@ -165,7 +168,7 @@ func (c *Cache) PageTTL(dir proto.InodeID, version fstypes.DirVersion, entries [
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l, ttl := c.exposeDir(dir)
+	l, ttl := c.exposeDir(dir, false)
 	unchanged := l != nil && version != fstypes.DirVersion{} && version == l.version()
 	for i := range entries {
 		e := &entries[i]
@@ -180,36 +183,60 @@ func (c *Cache) PageTTL(dir proto.InodeID, version fstypes.DirVersion, entries [
 // EntriesApplied records that the kernel's timeouts of entries may have started as late as now.
 func (c *Cache) EntriesApplied(dir proto.InodeID, names []string) {
 	for _, name := range names {
-		c.kernel.AddEntry(dir, name)
+		c.kernel.Prolong(dir, name)
 	}
 }
 
-// EntriesMoved precedes the reply to a rename at the master. The kernel will cache each name for as
-// long as it would have cached the other. If no recall would invalidate that, EntriesMoved waits
-// until the entries have timed out.
-func (c *Cache) EntriesMoved(from, to Key) {
-	var wait time.Duration
-	c.mu.Lock()
-	if left := max(c.kernel.Remaining(from.Dir, from.Name), c.kernel.Remaining(to.Dir, to.Name)); left > 0 {
-		for _, key := range []Key{from, to} {
-			if !c.exposeMoved(key) {
-				wait = left
-			}
+// MovingEntry precedes a rename at the master, and moved its successful reply. A kernel that fences
+// directories is prepared first, because other clients can change the new name before the reply.
+func (c *Cache) MovingEntry(from, to Key, exchange bool) (moved func()) {
+	carry := func() {
+		if c.carryEntry(from, to); exchange {
+			c.carryEntry(to, from)
 		}
 	}
-	c.mu.Unlock()
-	time.Sleep(wait)
+	if !c.kernel.Fences() {
+		return carry
+	}
+	carry()
+	return func() {}
 }
 
-// exposeMoved records that the kernel may cache a renamed entry, unless it is too late for that.
-func (c *Cache) exposeMoved(key Key) bool {
-	l := c.held[key.Dir]
-	if l == nil || l.ending() || !c.valid(l, boottime.Now()) {
-		return false
+// carryEntry accounts for the kernel caching a new name for as long as it would have cached the old
+// one. If no recall would end that, the entry is invalidated, and the next ones in its directory get
+// no timeout to carry along.
+func (c *Cache) carryEntry(from, to Key) {
+	c.mu.Lock()
+	left := c.kernel.Remaining(from.Dir, from.Name)
+	covered := !c.volatile.Has(to.Dir) && c.coversEntries(to.Dir)
+	if covered && left > 0 {
+		c.exposeMoved(to, 0)
+	} else if !covered && (left > 0 || c.volatile.Has(from.Dir)) {
+		c.volatile.Add(from.Dir)
 	}
-	l.kernel.any = true
-	c.kernel.AddEntry(key.Dir, key.Name)
-	return true
+	c.mu.Unlock()
+	if !covered && left > 0 {
+		c.kernel.DropMoved(to.Dir, to.Name, left)
+	}
+}
+
+// coversEntries reports whether a recall would still invalidate a new entry of a directory.
+func (c *Cache) coversEntries(dir proto.InodeID) bool {
+	l := c.held[dir]
+	return l != nil && !l.ending() && c.valid(l, boottime.Now())
+}
+
+// exposeMoved records that the kernel may cache a renamed entry under its directory's lease.
+func (c *Cache) exposeMoved(key Key, ino proto.InodeID) {
+	c.held[key.Dir].kernel.any = true
+	c.kernel.AddEntry(key.Dir, key.Name, ino)
+}
+
+// TimerWaits counts the waits for a timer: because of the kernel's entries, and for turns.
+func (c *Cache) TimerWaits() (entries, turns uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.kernel.TimerWaits(), c.turns
 }
 
 // PageGeneration returns the lease under which the kernel may cache pages of a file now.
@@ -252,9 +279,9 @@ func (c *Cache) OwnsPages(ino proto.InodeID, generation fstypes.LeaseGeneration)
 func (c *Cache) KeepsPages(ino proto.InodeID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if l := c.chunkLeases[ino]; l != nil {
+	if l := c.rangeLeases[ino]; l != nil {
 		// The first write has all pages dropped, in case one from an earlier lease was in progress.
-		keeps := l.pages && l.recall == nil && c.validChunks(ino) == l
+		keeps := l.pages && l.recall == nil && c.validRanges(ino) == l
 		l.pages = true
 		return keeps
 	}

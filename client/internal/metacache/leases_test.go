@@ -62,10 +62,10 @@ func TestNoExclusiveLeaseWhileAHelloIsUnderWay(t *testing.T) {
 			f.acquiring[7] = a
 			f.Suspend()
 			f.Admit(began, a.grants)
-			if f.welcome(epoch, true); a.unpin != nil && f.held[7] == nil {
+			if f.welcome(epoch, true); a.pin.Held && f.held[7] == nil {
 				t.Errorf("epoch %d: a writer got a lease that is lost", epoch)
 			}
-			if f.Admit(f.Begin(), a.grants); a.unpin == nil || f.held[7].pins != 1 {
+			if f.Admit(f.Begin(), a.grants); !a.pin.Held || f.held[7].pins != 1 {
 				t.Errorf("epoch %d: the writer did not get the next lease", epoch)
 			}
 		})

@@ -10,10 +10,10 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Delegated locks. With its first lock request on an exclusively leased file, the client offers to
-// manage the file's locks itself. The master agrees if it holds none, and recalls the lease before
-// it serves another client's request. Until then nobody else can see what the locks protect, so
-// unlocking need not flush and locking need not invalidate.
+// Delegated locks. The holder of a file's exclusive lease manages its locks itself if the master holds
+// none. It learns that with the lease from an open or a lock request, or else offers it with its first
+// lock request. The master recalls the lease before it serves another client's request. Until then
+// nobody else can see what the locks protect, so unlocking need not flush and locking need not invalidate.
 //
 // The locks are handed over, all at once, before the lease ends or is downgraded, and before the
 // master is asked anything about them, as when a caller has to wait. The master accepts them
@@ -96,6 +96,16 @@ func (c *Cache) AcceptLocks(offer filelock.Offer, ino proto.InodeID, lock fstype
 	}
 	l.locks = locksDelegated
 	return c.cfg.Locks.Decide(ino, lock, wait)
+}
+
+// DelegateLocks takes the delegation that came with an exclusive lease. If the client has locks, they may
+// have been handed over since.
+func (c *Cache) DelegateLocks(ino proto.InodeID, g *pb.Grants) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if l := c.lockable(ino); l != nil && l.grantedBy(g) && c.cfg.Locks.CanDelegate(ino) && len(c.cfg.Locks.Of(ino)) == 0 {
+		l.locks = locksDelegated
+	}
 }
 
 // HandOverLocks ends the delegation of a file's locks, if there is one.

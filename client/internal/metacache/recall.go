@@ -12,7 +12,7 @@ import (
 const (
 	parallelRecalls  = 64
 	maxLoggedRecalls = 1 << 14
-	maxReturnedBatch = 1024 // evicted inodes in one message
+	maxReturnedBatch = 1024 // inodes in one message
 )
 
 // recall is a recall or an eviction in progress. Reads are served from the cache until it ends, and
@@ -75,8 +75,9 @@ func (c *Cache) startRecall(r *pb.Recall) {
 		c.session.recalls.add(ino, r.Number)
 		c.searchable.Remove(ino)
 		switch l := c.held[ino]; {
-		case c.recallChunks(ino, r):
+		case c.recallRanges(ino, r):
 		case l == nil || l.lost() || l.mode <= r.Keep && l.recall == nil:
+			c.confirmEviction(ino, r)
 			if c.pool.remove(ino) {
 				unreserved = append(unreserved, ino)
 			}
@@ -90,7 +91,10 @@ func (c *Cache) startRecall(r *pb.Recall) {
 		default:
 			if l.exclusive() && l.changes < paysAfter {
 				l.handOff = l.handOff || c.contended.Has(ino) && l.attr.IsRegular() // it keeps moving
-				c.contended.Add(ino)
+				if !l.attr.IsDir() || r.Keep == noLease || c.lookedAt.Has(ino) {
+					c.contended.Add(ino)
+				}
+				c.lookedAt.Add(ino)
 			}
 			l.recall = &recall{number: r.Number, keep: r.Keep}
 			c.schedule(func(files Files) { c.process(files, l) })
@@ -144,6 +148,7 @@ func (c *Cache) process(files Files, l *lease) {
 	}
 	if l.ending() {
 		c.unlocked(func() { files.Relocate(l.ino) })
+		c.keepNames(l)
 		c.remove(l)
 	} else {
 		l.mode, l.changes, l.turn = r.keep, 0, nil
@@ -210,7 +215,7 @@ func (c *Cache) release(number uint64, keep pb.LeaseMode, inodes ...proto.InodeI
 	if n := len(c.returned); n > 0 {
 		r = c.returned[n-1]
 	}
-	if r == nil || number != 0 || r.Number != 0 || r.Keep != keep || len(r.Inodes) >= maxReturnedBatch {
+	if r == nil || r.Number != number || r.Keep != keep || len(r.Inodes) >= maxReturnedBatch {
 		r = &pb.Returned{Number: number, Keep: keep}
 		c.returned = append(c.returned, r)
 	}

@@ -90,6 +90,8 @@ func (r Reply) PutPage(dir proto.InodeID, cookie uint64, reply *pb.ReadDirReply,
 	if l := r.lease(dir); l != nil && reply.Change != 0 {
 		fstypes.SetVersion(&page, l.version())
 		r.c.putPage(l, cookie, reply, entries)
+	} else {
+		r.putNames(dir, entries)
 	}
 	return page
 }
@@ -245,6 +247,25 @@ func (m *Mutation) Touched(ino proto.InodeID) {
 	m.c.dropName(m.c.held[ino])
 }
 
+// PutMoved is Touched for a file that the reply describes under its new name. It caches that, unless
+// another mutation of this client has overtaken the reply.
+func (m *Mutation) PutMoved(key Key, attr *fstypes.Attr, first chunkmap.First) {
+	c := m.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l := c.held[attr.Inode]
+	c.dropName(l)
+	if l == nil || !l.grantedBy(m.grants) || !slices.Contains(m.leases, l) || l.since > m.ended || c.uncacheable.Has(l.ino) {
+		c.invalidateAttr(attr.Inode, false)
+		return
+	}
+	if l.putAttr(attr) && first.Chunk != 0 && len(first.Chain) > 0 {
+		l.first = &first
+	}
+	c.putName(l, key)
+	l.handOff = l.handOff || l.exclusive() && (c.searchable.Contains(key.Dir) || c.contended.Has(key.Dir))
+}
+
 // covers reports whether a lease came with the reply or was held throughout.
 func (m *Mutation) covers(l *lease) bool {
 	return l.grantedBy(m.grants) || slices.Contains(m.leases, l)
@@ -284,6 +305,18 @@ func (m *Mutation) PutEntry(key Key, ino proto.InodeID, change uint64) {
 		m.c.dropEntries(l)
 	default:
 		m.c.putEntry(l, key.Name, ino, change)
+		if m.grants != nil {
+			m.c.noteUnopposed(l)
+		}
+	}
+}
+
+// noteUnopposed counts a new entry whose reply would have said that the directory is contended. Once
+// an exclusive lease would have paid, it is worth another try.
+func (c *Cache) noteUnopposed(dir *lease) {
+	if dir.unopposed++; dir.unopposed == paysAfter {
+		c.contended.Remove(dir.ino)
+		dir.unopposed = 0
 	}
 }
 

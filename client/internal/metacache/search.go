@@ -38,6 +38,29 @@ func (c *Cache) putName(l *lease, key Key) {
 	}
 }
 
+// putNames is putName for a page of a directory that is not leased. The master lists the entries
+// and grants their leases in one step, so it need not say that these cover them.
+func (r Reply) putNames(dir proto.InodeID, entries []fstypes.DirEntry) {
+	for i := range entries {
+		if l := r.lease(entries[i].Inode); l != nil {
+			r.c.putName(l, Key{dir, entries[i].Name})
+		}
+	}
+}
+
+// keepNames moves the entries of a directory whose lease is recalled to the leases on their inodes.
+// Until the recall is answered, no other client can have changed them.
+func (c *Cache) keepNames(dir *lease) {
+	if dir.dir == nil || !c.valid(dir, boottime.Now()) {
+		return
+	}
+	for name, e := range dir.dir.entries {
+		if l := c.held[e.ino]; l != nil {
+			c.putName(l, Key{dir.ino, name})
+		}
+	}
+}
+
 func (c *Cache) dropName(l *lease) {
 	if l != nil && l.name != nil {
 		delete(c.named, *l.name)

@@ -19,6 +19,7 @@ type validity struct {
 	epoch      uint64        // of the master
 	leaseTime  time.Duration // 0 if the master grants no leases
 	validUntil time.Time     // boottime
+	chunkSize  uint64
 
 	resuming bool                   // a Hello is in flight
 	resumes  uint64                 // Hellos so far
@@ -50,7 +51,7 @@ func (c *Cache) Suspend() (claims []uint64) {
 			l.recall.number = 0 // a new master would take it for one of its own
 		}
 	}
-	for _, l := range c.chunkLeases {
+	for _, l := range c.rangeLeases {
 		if l.recall != nil {
 			l.recall.number = 0
 		}
@@ -76,20 +77,21 @@ func (c *Cache) Established(w *pb.Welcome, sent time.Time, resumed bool) {
 	defer c.mu.Unlock()
 	s := &c.session
 	s.leaseTime, s.refusal = time.Duration(w.LeaseMs)*time.Millisecond, nil
+	s.chunkSize = w.ChunkSize
 	c.enabled.Store(c.cfg.Leases && s.leaseTime > 0)
 	c.blockMaps.Store(proto.FeatureLevel(w.FeatureLevel) >= proto.FeatureLevel6)
 	c.reserves.Store(proto.FeatureLevel(w.FeatureLevel) >= proto.FeatureLevel9)
 	switch {
 	case !resumed:
 		c.pool.clear()
-		c.loseChunkLeases()
+		c.loseRangeLeases()
 		c.lose(everyLease)
 	case w.Epoch != s.epoch:
 		c.lose(func(l *lease) bool { return !l.exclusive() || !s.claimed[l.ino] })
 	}
 	if !c.Enabled() { // no write would respect them any more
-		for ino := range c.chunkLeases {
-			c.recallChunks(ino, &pb.Recall{})
+		for ino := range c.rangeLeases {
+			c.recallRanges(ino, &pb.Recall{})
 		}
 	}
 	s.id, s.epoch, s.resuming, s.claimed = proto.SessionID(w.Session), w.Epoch, false, nil
@@ -116,7 +118,7 @@ func (c *Cache) Expire() session.Pending {
 			pending.Changes[ino] = l.attr.Change
 		}
 	}
-	c.loseChunkLeases()
+	c.loseRangeLeases()
 	c.lose(everyLease)
 	c.session.validUntil, c.returned = time.Time{}, nil
 	c.pool.clear()

@@ -84,6 +84,7 @@ func (c *Cache) postpone(t *turn, ino proto.InodeID, r *pb.Recall) bool {
 		return false
 	}
 	t.recalled = true
+	c.turns++
 	resumes, oldest := c.session.resumes, c.session.oldest
 	c.cfg.Go(func() {
 		c.mu.Lock()

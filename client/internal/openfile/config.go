@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/readahead"
 	"github.com/distrifs/distrifs/client/internal/replica"
 	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/client/internal/stride"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
@@ -58,7 +59,7 @@ type Master interface {
 	CopyRange(ctx context.Context, cred fstypes.Cred, req *pb.CopyRangeRequest) (from, to fstypes.Attr, err error)
 }
 
-// Cache is the metadata cache with its leases. Only Pin and PinChunks block.
+// Cache is the metadata cache with its leases. Only Pin and PinRange block.
 type Cache interface {
 	readahead.Cache
 
@@ -72,12 +73,12 @@ type Cache interface {
 	// grants none, held is false and writes must be committed at once. With duringRecall it does
 	// not wait for a recall that is itself waiting for the caller.
 	Pin(ctx context.Context, files interface{ Refresh(fstypes.Attr) }, ino proto.InodeID, duringRecall bool) (release func(), held bool, err error)
-	// PinChunks is Pin for a write to the chunks at first <= index < end. It may pin a chunk lease.
-	PinChunks(ctx context.Context, files interface{ Refresh(fstypes.Attr) }, ino proto.InodeID, first, end uint64) (fstypes.Pin, error)
+	// PinRange is Pin for one write. It may pin a range lease.
+	PinRange(ctx context.Context, files interface{ Refresh(fstypes.Attr) }, ino proto.InodeID, w stride.Write) (fstypes.Pin, error)
 	// BeginRead lets a recall wait briefly for a read of data, which lasts until end is called.
 	BeginRead(proto.InodeID) (end func())
 	// WriteLease describes the lease that a write would find.
-	WriteLease(proto.InodeID) (whole, chunks bool)
+	WriteLease(proto.InodeID) (whole, ranges bool)
 	// Lease returns the valid lease on an inode, or nil.
 	Lease(proto.InodeID) fstypes.Lease
 	// PageGeneration identifies the lease under which the kernel may cache a file's pages.

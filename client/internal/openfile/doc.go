@@ -23,8 +23,8 @@
 //     version reveals that.
 //   - The size of a file is the greater of the master's and the end of its dirty data. Nothing is
 //     read beyond it.
-//   - With leases, data is dirty only under an exclusive lease or a chunk lease.
-//   - While it may have a chunk lease, no holder of a token sends a request that would recall it.
+//   - With leases, data is dirty only under an exclusive lease or a range lease.
+//   - While it may have a range lease, no holder of a token sends a request that would recall it.
 //   - A modification takes effect only in the session in which its lease and locks were checked.
 //   - Dirty data never exceeds Config.WriteBuffer. A pooled buffer belongs to one extent.
 //

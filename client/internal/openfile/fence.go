@@ -31,6 +31,13 @@ func (h *Handle) Commit(ctx context.Context) error { return h.ino.flush(ctx, com
 // Hold implements filelock.File.
 func (h *Handle) Hold() (release func()) { return h.ino.table.Acquire(h.ino.id).Release }
 
+// HasWritten reports whether this client has written to the file since it opened it.
+func (h *Handle) HasWritten() bool {
+	h.ino.mu.Lock()
+	defer h.ino.mu.Unlock()
+	return h.ino.writes > 0
+}
+
 // Revalidate implements filelock.File.
 func (h *Handle) Revalidate(attr fstypes.Attr) fstypes.Seen {
 	i := h.ino

@@ -70,7 +70,7 @@ func (i *Inode) anyStream(is func(*stream) bool) bool {
 
 func (i *Inode) writeOut(ctx context.Context, why commit.Reason) error {
 	sync := why != commit.Flush
-	shared := sync && i.hasChunkLease()
+	shared := sync && i.hasRangeLease()
 	if err := i.drain(ctx, sync); err != nil {
 		return err
 	}
@@ -254,7 +254,7 @@ func (i *Inode) applied(p *plan, attr fstypes.Attr, mark writeback.Mark) {
 	} else {
 		i.markCommitted(p, nil)
 	}
-	if attr.Change > i.attr.Change+1 && i.hasChunkLease() { // other writers have committed too
+	if attr.Change > i.attr.Change+1 && i.hasRangeLease() { // other writers have committed too
 		i.absorb(attr, false)
 	} else {
 		i.absorbOwn(attr, mark)
@@ -308,8 +308,8 @@ func (i *Inode) trimEnd() {
 // before the chunk, another client truncated it after the write, which is no error. Otherwise the
 // data is lost.
 func (i *Inode) dropFreedChunks(ctx context.Context, p *plan) (found bool) {
-	attr := fstypes.Attr{Size: math.MaxInt64} // nobody truncates under a chunk lease
-	if !i.hasChunkLease() {                   // which the request would recall
+	attr := fstypes.Attr{Size: math.MaxInt64} // nobody truncates under a range lease
+	if !i.hasRangeLease() {                   // which the request would recall
 		var err error
 		if attr, err = i.Master.GetAttr(ctx, i.id); err != nil {
 			return false

@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/readahead"
+	"github.com/distrifs/distrifs/client/internal/stride"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/hostflags"
 	"github.com/distrifs/distrifs/proto"
@@ -29,6 +30,7 @@ type Handle struct {
 	closeErr error  // a write error that FlushFor reported; kept for the next sync
 	closedBy uint64 // the process that got closeErr
 	locks    lockState
+	strides  stride.Predictor
 }
 
 // Open returns a handle that takes over the caller's Acquire. unchanged says that the file is as

@@ -35,7 +35,7 @@ type Inode struct {
 	writesLeased     bool      // the current write is under the exclusive lease
 
 	reflinkInDoubt atomic.Bool  // a reflink of its chunks may still be in flight; set under the exclusive lease
-	wholeFileOps   atomic.Int32 // operations in progress that rule out chunk leases
+	wholeFileOps   atomic.Int32 // operations in progress that rule out range leases
 
 	holes    atomic.Uint64  // holes and replica ends that reads have met
 	cuts     atomic.Uint64  // changes that may have freed a tail; see freeTail

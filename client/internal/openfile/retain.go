@@ -16,7 +16,7 @@ const retainedShare = 2 // retained data may take this fraction of Config.ReadBu
 
 // retention decides when a file's data is retained. It is guarded by Inode.mu.
 type retention struct {
-	readEnd  int64 // of all reads so far
+	readEnd  int64 // of all reads since the last write
 	staleEnd int64 // readEnd when another client last changed the file
 	copy     *retained
 }
@@ -35,6 +35,12 @@ type retained struct {
 }
 
 func (r *retention) changedByOthers() { r.staleEnd = r.readEnd }
+
+// changedHere forgets the reads too, so that a client that reads and writes by turns retains nothing.
+func (r *retention) changedHere() {
+	r.drop()
+	r.readEnd = 0
+}
 
 // drop ends the retention, until the next change by another client.
 func (r *retention) drop() {

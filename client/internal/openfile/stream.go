@@ -281,7 +281,7 @@ func (st *stream) assignChunk() {
 // continues where the last assignment ended, unless the next chunks may be another client's. i.mu is
 // held.
 func (i *Inode) chunksToAssign(index uint64) uint32 {
-	if index == i.nextAssign && (index == 0 || i.streams[index-1] != nil) && !i.hasChunkLease() {
+	if index == i.nextAssign && (index == 0 || i.streams[index-1] != nil) && !i.hasRangeLease() {
 		i.assignCount = assignAhead.Next(i.assignCount)
 	} else {
 		i.assignCount = 1

@@ -86,7 +86,7 @@ func (h *Handle) writeBuffered(ctx context.Context, w Write) (n int, err error) 
 }
 
 func (h *Handle) pinAndWrite(ctx context.Context, w Write, wholeFile bool) (int, error) {
-	pin, err := h.ino.pinForWrite(ctx, w.Offset, len(w.Data), w.Mapped || w.Pinned, wholeFile || w.Append)
+	pin, err := h.pinForWrite(ctx, w.Offset, len(w.Data), w.Mapped || w.Pinned, wholeFile || w.Append)
 	if err != nil {
 		return 0, err
 	}
@@ -111,7 +111,7 @@ func (h *Handle) buffer(ctx context.Context, w Write, pin fstypes.Pin) (n int, e
 	}
 	defer i.writing.release()
 	i.writesLeased = pin.Held && !pin.Partial
-	off, err := h.place(ctx, w, pin.Partial)
+	off, err := h.place(ctx, w, pin)
 	if err != nil {
 		return 0, err
 	}
@@ -134,6 +134,9 @@ func (h *Handle) buffer(ctx context.Context, w Write, pin fstypes.Pin) (n int, e
 	// Sending it now lets the chain work while the program gets its reply and calls close.
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	if n > 0 {
+		h.strides.Add(bytesAt(off, n))
+	}
 	if i.writes++; i.writes == 1 && int64(n) == i.size() && i.table.singleWrites.Load() {
 		i.sealAll(false, true)
 	}
@@ -141,7 +144,7 @@ func (h *Handle) buffer(ctx context.Context, w Write, pin fstypes.Pin) (n int, e
 }
 
 // place checks a write, returns its offset, and zeroes the gap before it.
-func (h *Handle) place(ctx context.Context, w Write, chunkLease bool) (off int64, err error) {
+func (h *Handle) place(ctx context.Context, w Write, pin fstypes.Pin) (off int64, err error) {
 	i := h.ino
 	if w.Append {
 		if err := i.refresh(ctx); err != nil {
@@ -164,12 +167,12 @@ func (h *Handle) place(ctx context.Context, w Write, chunkLease bool) (off int64
 		err = proto.E(proto.Invalid, "write", i.name(), "negative offset")
 	case off > math.MaxInt64-int64(len(w.Data)):
 		err = proto.E(proto.FileTooBig, "write", i.name(), tooBig)
-	case chunkLease && off > size:
+	case pin.Partial && !pin.ZeroTail && off > size:
 		err = errNeedsWholeFile
 	case streams >= maxStreams:
 		err = i.flush(ctx, commit.Sync)
 	}
-	if err == nil && len(w.Data) > 0 && off > size {
+	if err == nil && len(w.Data) > 0 && off > size && !pin.Partial {
 		err = i.zeroGap(ctx, size, off, false)
 	}
 	return off, err
@@ -228,7 +231,7 @@ func (i *Inode) adopt(ctx context.Context, piece *pipeline.Buffer, n int, off in
 func (i *Inode) wrote(st *stream, off, end int64) {
 	i.noteBlocks(off, end)
 	i.end, i.lastEnd, i.modified = max(i.end, end), end, i.modified.With(off, end)
-	i.retention.drop()
+	i.retention.changedHere()
 	if i.mtime = i.Session.Now(); !i.mtime.After(i.attr.Ctime) {
 		i.mtime = i.attr.Ctime.Add(1) // the write must show even if this clock lags the master's
 	}

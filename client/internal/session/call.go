@@ -8,6 +8,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/late"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -40,9 +41,9 @@ func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject
 			return none, budget.Exhausted(op, subject, errors.Join(last, err))
 		}
 		rerouted := m.Rerouted()
-		attempt, cancel := context.WithTimeout(budget.Context(), AttemptTimeout)
+		attempt := late.WithTimeout(budget.Context(), AttemptTimeout)
 		reply, err := send(attempt, s.caller(cred))
-		cancel()
+		attempt.End()
 		if err == nil {
 			return reply, nil
 		}
@@ -130,13 +131,8 @@ func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subje
 // attemptMutation sends a mutation once. It outlives ctx by InterruptGrace, so that a mutation that
 // was applied is usually reported as successful.
 func attemptMutation[R any](ctx context.Context, who *pb.Caller, send func(context.Context, *pb.Caller) (R, error)) (R, error) {
-	attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), AttemptTimeout)
-	defer cancel()
-	stop := context.AfterFunc(ctx, func() {
-		timer := time.AfterFunc(InterruptGrace, cancel)
-		context.AfterFunc(attempt, func() { timer.Stop() })
-	})
-	defer stop()
+	attempt := late.WithGrace(ctx, AttemptTimeout, InterruptGrace)
+	defer attempt.End()
 	return send(attempt, who)
 }
 
@@ -189,13 +185,21 @@ func (m *Manager) takeSlot(ctx context.Context, commit bool) (*Session, *slot, e
 			reserved = s.slots.commits
 		}
 		var sl *slot
-		select {
-		case sl = <-s.slots.general:
-		case sl = <-reserved:
-		case <-s.gone:
-			continue
-		case <-ctx.Done():
-			return nil, nil, wire.Interrupted(ctx, "wait for a slot")
+		if ctx.Err() == nil { // Done is expensive, and a slot is usually free
+			select {
+			case sl = <-s.slots.general:
+			default:
+			}
+		}
+		if sl == nil {
+			select {
+			case sl = <-s.slots.general:
+			case sl = <-reserved:
+			case <-s.gone:
+				continue
+			case <-ctx.Done():
+				return nil, nil, wire.Interrupted(ctx, "wait for a slot")
+			}
 		}
 		sl.sequence++
 		return s, sl, nil
@@ -220,6 +224,9 @@ type boundContext struct {
 	context.Context
 	session *Session
 }
+
+// Hint implements late.Hinter.
+func (b *boundContext) Hint() <-chan struct{} { return late.HintOf(b.Context) }
 
 // Value implements context.Context.
 func (b *boundContext) Value(key any) any {

@@ -14,9 +14,9 @@ func (m *Manager) Acquire(ctx context.Context, ino proto.InodeID, mode pb.LeaseM
 	return m.acquire(ctx, &pb.AcquireRequest{Inode: uint64(ino), Mode: mode})
 }
 
-// AcquireChunks requests an exclusive lease, or a chunk lease if other clients write too.
-func (m *Manager) AcquireChunks(ctx context.Context, chunks *pb.ChunkLease) (*pb.AcquireReply, error) {
-	return m.acquire(ctx, &pb.AcquireRequest{Inode: chunks.Inode, Mode: pb.LeaseMode_LEASE_EXCLUSIVE, Chunks: chunks})
+// AcquireRange requests an exclusive lease, or a range lease if other clients write too.
+func (m *Manager) AcquireRange(ctx context.Context, req *pb.AcquireRequest) (*pb.AcquireReply, error) {
+	return m.acquire(ctx, req)
 }
 
 // DataChanges asks how a file differs from an earlier version. An older master returns nil.

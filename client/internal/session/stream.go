@@ -38,8 +38,8 @@ type Leases interface {
 	// Suspend precedes a Hello that resumes a session, and returns the exclusive leases to claim.
 	// It runs under Manager.mu.
 	Suspend() (exclusive []uint64)
-	// ChunkLeases follows Suspend under the same lock, and returns the chunk leases to claim.
-	ChunkLeases() []*pb.ChunkLease
+	// RangeLeases follows Suspend under the same lock, and returns the range leases to claim.
+	RangeLeases() ([]*pb.ChunkLease, []*pb.RangeLease)
 	// AwaitInvalidation delays each Hello until the kernel caches nothing under a lease that the
 	// Hello gives up. It must return within one lease time.
 	AwaitInvalidation()
@@ -206,9 +206,9 @@ func (s *stream) serve(ctx context.Context) (err error) {
 	if s.rpc, err = s.m.master.Session(ctx, grpc.WaitForReady(false)); err != nil {
 		return proto.FromStatus(err)
 	}
-	exclusive, chunks := s.suspend()
+	exclusive, chunks, ranges := s.suspend()
 	s.Leases.AwaitInvalidation()
-	hello := s.hello(exclusive, chunks)
+	hello := s.hello(exclusive, chunks, ranges)
 	defer s.m.update(s.m.endHello)
 	s.helloSent = boottime.Now()
 	if err := s.send(&pb.SessionRequest{Request: &pb.SessionRequest_Hello{Hello: hello}}); err != nil {
@@ -344,17 +344,19 @@ var softwareVersion = func() string {
 }()
 
 // suspend returns the leases that a Hello claims, and stops the use of the others.
-func (s *stream) suspend() (exclusive []uint64, chunks []*pb.ChunkLease) {
+func (s *stream) suspend() (exclusive []uint64, chunks []*pb.ChunkLease, ranges []*pb.RangeLease) {
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
 	if s.m.current == nil {
-		return nil, nil
+		return nil, nil, nil
 	}
-	return s.Leases.Suspend(), s.Leases.ChunkLeases()
+	exclusive = s.Leases.Suspend()
+	chunks, ranges = s.Leases.RangeLeases()
+	return exclusive, chunks, ranges
 }
 
 // hello must be sent at once, because calls wait for its answer.
-func (s *stream) hello(exclusive []uint64, chunks []*pb.ChunkLease) *pb.Hello {
+func (s *stream) hello(exclusive []uint64, chunks []*pb.ChunkLease, ranges []*pb.RangeLease) *pb.Hello {
 	m := s.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -370,7 +372,7 @@ func (s *stream) hello(exclusive []uint64, chunks []*pb.ChunkLease) *pb.Hello {
 			hello.Open = append(hello.Open, &pb.OpenCount{Inode: uint64(ino), Count: count, Use: m.use(ino)})
 		}
 		hello.Exclusive = append(exclusive, m.current.reclaimed.resume()...)
-		hello.ChunkLeases, hello.Locks = chunks, s.Locks.All()
+		hello.ChunkLeases, hello.RangeLeases, hello.Locks = chunks, ranges, s.Locks.All()
 		hello.OpenedHere = m.delegated.reportAll()
 		return hello
 	}

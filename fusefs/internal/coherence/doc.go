@@ -9,6 +9,7 @@
 //   - A handle of a write-shared file, or of a caller that /proc hides, bypasses the page cache
 //     (handles.go). The rules on sizes below serve the handles that were opened earlier.
 //   - No reply in flight undoes an invalidation, however late it is applied (replies.go).
+//   - No path walk that begins after a recall uses an entry from before it (expiry.go).
 //   - A recall ends only when the pages read under the lease are gone (revoke.go).
 //   - The kernel's size grows only after the zero-padded last page is dropped (filesize.go).
 //   - A buffered write waits for the threads that would zero its page, or is refused (cuts.go).

@@ -35,13 +35,14 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, at backend.Entry,
 	entryTTL = s.leases.CacheTTL()
 	leased := entryTTL == 0
 
-	// Without cacheable attributes a new lookup is the cheapest way to get them.
+	// Without cacheable attributes, a new lookup is the cheapest way to get those of a file. A walk
+	// through a directory asks for them after its lookup anyway.
 	var tracked *reply
-	if leased && current && at != (backend.Entry{}) && !sleeps && s.leases.AttrTTL(attr) > 0 {
+	if leased && current && at != (backend.Entry{}) && !sleeps && (isDir || s.leases.AttrTTL(attr) > 0) {
 		entryTTL, tracked = s.leaseEntry(ctx, at, attr.Inode, known)
 	}
 	if at != (backend.Entry{}) {
-		s.sight(ctx, node, at, source == FromLookup, tracked != nil)
+		s.sight(ctx, node, at, source == FromLookup, leased && entryTTL > 0)
 	}
 	cacheable := tracked != nil
 	if known {
@@ -68,7 +69,7 @@ func (s *Tracker) ReplyAbsent(ctx *Request, at backend.Entry) (ttl time.Duration
 }
 
 // leaseEntry returns how long the kernel may cache an entry under its directory's lease, and the
-// tracked reply if it may at all. ino is 0 for a negative entry.
+// tracked reply if it may cache the entry or the attributes of a new inode. ino is 0 for a negative entry.
 func (s *Tracker) leaseEntry(ctx *Request, at backend.Entry, ino proto.InodeID, known bool) (time.Duration, *reply) {
 	r := s.trackEntries(ctx, at.Dir)
 	if r == nil {
@@ -80,6 +81,10 @@ func (s *Tracker) leaseEntry(ctx *Request, at backend.Entry, ino proto.InodeID, 
 			s.pending.addEntry(r, at.Name, s.Node(ino), known)
 			return ttl, r
 		}
+	}
+	if ino != 0 && !known {
+		s.pending.onlyInode(r, s.Node(ino))
+		return 0, r
 	}
 	s.retire(r)
 	return 0, nil
@@ -95,6 +100,7 @@ func (s *Tracker) BeginRename(ctx *Request, from, to backend.Entry) (end func())
 	if from.Dir == to.Dir {
 		return func() { s.pending.renames.Add(-1) }
 	}
+	s.beginChange(ctx, s.Node(to.Dir))
 	ended := s.renames.begin()
 	return func() {
 		ended()

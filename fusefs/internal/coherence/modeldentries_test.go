@@ -2,8 +2,10 @@ package coherence
 
 import (
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,13 +23,16 @@ import (
 type dentryModel struct {
 	*modelKernel
 	Leases
-	t      *testing.T
-	cached bool // entries have a timeout
+	t        *testing.T
+	ttl      time.Duration // of entries
+	atMaster func()        // delays a rename there; may be nil
+	waits    atomic.Int32  // for a timer
 
 	entries  map[string]proto.InodeID // at the master
 	dentries map[string]dentry
 	dirLock  bool
 	recalled bool
+	given    map[string]proto.InodeID // entries with a timeout
 }
 
 type dentry struct {
@@ -44,8 +49,8 @@ func (*dentryModel) EntriesApplied(proto.InodeID, []string) {}
 
 func (m *dentryModel) EntryTTL(_ proto.InodeID, name string, ino proto.InodeID) (ttl time.Duration) {
 	m.locked(func() {
-		if m.cached && !m.recalled && m.entries[name] == ino {
-			ttl = modelEntryTTL
+		if m.ttl > 0 && !m.recalled && m.entries[name] == ino {
+			ttl, m.given[name] = m.ttl, ino
 		}
 	})
 	return ttl
@@ -97,15 +102,25 @@ func (m *dentryModel) lookUp(t *thread, name string, revalidate bool) (node uint
 	return d.node
 }
 
-// rename is do_renameat2 and vfs_rename.
-func (m *dentryModel) rename(t *thread, from, to string) (err error) {
-	if !time.Now().Before(m.attrsUntil) { // fuse_permission
-		var ttl time.Duration
-		m.call(t, func(r *Request) {
-			ttl = m.tracker.ReplyAttr(r, &client.Attr{Inode: proto.RootInode, Mode: unix.S_IFDIR})
-		})
+// permission is fuse_permission for the directory.
+func (m *dentryModel) permission(t *thread) {
+	if time.Now().Before(m.attrsUntil) {
+		return
+	}
+	var ttl time.Duration
+	version := m.version
+	m.call(t, func(r *Request) {
+		m.tracker.AwaitFence(r, fuse.FUSE_ROOT_ID)
+		ttl = m.tracker.ReplyAttr(r, &client.Attr{Inode: proto.RootInode, Mode: unix.S_IFDIR})
+	})
+	if m.version == version {
 		m.attrsUntil = time.Now().Add(ttl)
 	}
+}
+
+// rename is do_renameat2 and vfs_rename.
+func (m *dentryModel) rename(t *thread, from, to string) (err error) {
+	m.permission(t)
 	m.sleep(t, asleep, func() bool { return !m.dirLock })
 	m.dirLock = true
 	defer func() { m.dirLock = false }()
@@ -117,16 +132,26 @@ func (m *dentryModel) rename(t *thread, from, to string) (err error) {
 	if m.lookUp(t, to, true) == source { // LOOKUP_RENAME_TARGET
 		return nil
 	}
+	m.permission(t) // may_delete
 	m.call(t, func(r *Request) {
-		defer m.tracker.BeginRename(r, backend.Entry{Dir: proto.RootInode, Name: from}, backend.Entry{Dir: proto.RootInode, Name: to})()
+		m.tracker.beginChange(r, fuse.FUSE_ROOT_ID)
+		oldEntry, newEntry := backend.Entry{Dir: proto.RootInode, Name: from}, backend.Entry{Dir: proto.RootInode, Name: to}
+		defer m.tracker.BeginRename(r, oldEntry, newEntry)()
+		m.carry(r, from, to)
 		var moved proto.InodeID
-		if m.locked(func() { moved, err = m.move(from, to) }); err == nil {
-			m.tracker.Renamed(r, moved, backend.Entry{Dir: proto.RootInode, Name: to})
+		m.locked(func() {
+			if m.atMaster != nil {
+				m.atMaster()
+			}
+			moved, err = m.move(from, to)
+		})
+		if err == nil {
+			m.tracker.Renamed(r, moved, oldEntry, newEntry)
 		}
 		m.tracker.Changed(r, fuse.FUSE_ROOT_ID)
 	})
 	if err == nil {
-		m.dentries[to], m.attrsUntil = dentry{node: source}, time.Time{}
+		m.dentries[to], m.attrsUntil = m.dentries[from], time.Time{}
 		delete(m.dentries, from)
 	}
 	return err
@@ -142,19 +167,30 @@ func (m *dentryModel) move(from, to string) (proto.InodeID, error) {
 	return ino, nil
 }
 
-// renameElsewhere recalls the directory as package client does: it expires the entries, or waits
-// until they have timed out.
-func (m *dentryModel) renameElsewhere(from, to string) error {
-	m.recalled = true
-	m.unlocked(func() {
-		m.tracker.AwaitEntries(m.t.Context(), proto.RootInode)
-		expired := make(chan struct{})
-		go func() {
-			defer close(expired)
-			m.tracker.DropNames(proto.RootInode, []string{from, to})
-		}()
-		waitFor(m.t.Context(), expired, modelEntryTTL)
+// carry does for a rename what package client does: the new name is expired by the next recall, or
+// else at once. It locks mu itself.
+func (m *dentryModel) carry(r *Request, from, to string) {
+	uncovered := false
+	m.locked(func() {
+		if _, cached := m.given[from]; cached {
+			m.given[to], uncovered = 0, m.recalled
+		}
 	})
+	if uncovered {
+		m.tracker.ExpireMoved(r, proto.RootInode, staleEntries{map[string]proto.InodeID{to: 0}, time.Now().Add(m.ttl), &m.waits})
+	}
+}
+
+// recall ends the directory's lease as package client does.
+func (m *dentryModel) recall() {
+	m.recalled = true
+	m.unlocked(func() { m.tracker.AwaitEntries(m.t.Context(), proto.RootInode) })
+	entries := staleEntries{maps.Clone(m.given), time.Now().Add(m.ttl), &m.waits}
+	m.unlocked(func() { m.tracker.ExpireEntries(m.t.Context(), proto.RootInode, entries) })
+}
+
+func (m *dentryModel) renameElsewhere(from, to string) error {
+	m.recall()
 	_, err := m.move(from, to)
 	return err
 }
@@ -165,7 +201,7 @@ func TestDentryModel(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			k := newModel(t, scenario{}, seed).modelKernel
-			m := &dentryModel{modelKernel: k, t: t, cached: random.IntN(2) == 0, entries: map[string]proto.InodeID{"new": 7}, dentries: map[string]dentry{}}
+			m := &dentryModel{modelKernel: k, t: t, ttl: time.Duration(random.IntN(2)) * modelEntryTTL, given: map[string]proto.InodeID{}, entries: map[string]proto.InodeID{"new": 7}, dentries: map[string]dentry{}}
 			k.tracker = New(Config{Kernel: m, Threads: k, Leases: m, Now: time.Now, Log: slog.New(slog.DiscardHandler), ExpiresEntries: true})
 			var results []error
 			k.locked(func() {

@@ -13,7 +13,8 @@ import (
 // nodeTable has a record of every inode that the kernel has, or will have once it applies a reply.
 // It follows the protocol's lookup counts, so it never misses and is bounded by the inode cache.
 type nodeTable struct {
-	clock atomic.Uint64 // orders the start of requests against changes and notifications
+	clock  atomic.Uint64 // orders the start of requests against changes and notifications
+	fences atomic.Int32  // expiries for which a directory is fenced
 
 	threads Threads
 
@@ -141,7 +142,7 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 			n.size, n.maxSize = min(n.size, attr.Size), max(n.maxSize, attr.Size)
 		}
 	}
-	return n.changedAt <= ctx.began && (n.dir == nil || n.dir.refusals == 0)
+	return n.changedAt <= ctx.began && (n.dir == nil || n.dir.refusals == 0 && !n.dir.isFenced())
 }
 
 // changedBy records a change and tells whether another thread may have older attributes in flight.

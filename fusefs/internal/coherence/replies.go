@@ -52,7 +52,7 @@ func (r *reply) mayHave(e backend.Entry) bool {
 	return r.dir == e.Dir && (len(r.names) == 0 || slices.Contains(r.names, e.Name))
 }
 
-// pendingReplies holds each thread's last reply, if that had cacheable entries.
+// pendingReplies holds each thread's last reply, if that had cacheable entries or a new inode.
 type pendingReplies struct {
 	sweeping atomic.Bool
 	renames  atomic.Int32 // in progress
@@ -126,6 +126,13 @@ func (p *pendingReplies) addEntry(r *reply, name string, node uint64, known bool
 	if node != 0 && !known {
 		r.nodes = append(r.nodes, node)
 	}
+}
+
+// onlyInode records that a reply brings a new inode, but no cacheable entry.
+func (p *pendingReplies) onlyInode(r *reply, node uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r.dir, r.nodes = 0, append(r.nodes, node)
 }
 
 // sweepReplies retires the replies of threads that are idle or gone.

@@ -45,6 +45,9 @@ type dirState struct {
 	sweeping    bool
 	sightedAt   uint64 // the clock of the last lookup whose entry no recall will end
 	freeAt      uint64 // no call that holds the lock has made a lookup before this clock
+
+	changer  changer
+	expiries []*expiry
 }
 
 // refusal is a thread's last refused lookup.
@@ -219,7 +222,8 @@ func (s *Tracker) noteRestart(ctx *Request, node uint64) {
 }
 
 // Renamed precedes the reply to a rename that has moved an inode's dentry, with its timeout.
-func (s *Tracker) Renamed(ctx *Request, ino proto.InodeID, to backend.Entry) {
+func (s *Tracker) Renamed(ctx *Request, ino proto.InodeID, from, to backend.Entry) {
+	s.awaitMisnamed(ctx, from, ino)
 	node := s.Node(ino)
 	s.nodes.with(node, func(n *nodeState) { n.names = [2]sighting{} })
 	s.sight(ctx, node, to, false, s.expires)

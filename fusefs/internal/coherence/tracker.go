@@ -134,6 +134,9 @@ type Request struct {
 	began  uint64 // nodeTable.clock
 	leased bool   // a recall waits for its attributes
 	finish func() // may be nil
+
+	nodes    *nodeTable
+	changing []*dirState // directories whose locks its caller holds
 }
 
 // Opcodes that a thread can send while it applies a reply: for a page fault or a security module.
@@ -144,12 +147,19 @@ func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
 	if header.Opcode != opRead && header.Opcode != opGetXattr {
 		s.movedOn(header.Pid)
 	}
-	return Request{Context: ctx, Number: header.Unique, Thread: header.Pid, began: s.nodes.clock.Load()}
+	r := Request{Context: ctx, Number: header.Unique, Thread: header.Pid, began: s.nodes.clock.Load(), nodes: &s.nodes}
+	if locksDirectory(header.Opcode) {
+		s.beginChange(&r, header.NodeId)
+	}
+	return r
 }
 
 // End is called when the handler returns.
 func (r *Request) End() {
 	if r.finish != nil {
 		r.finish()
+	}
+	if r.changing != nil {
+		r.nodes.endChanges(r.changing)
 	}
 }

@@ -5,5 +5,5 @@
 // PID namespace. Every answer has a form that means "unknown", which callers must handle: /proc may
 // be missing, hide other users' processes, or belong to another PID namespace.
 //
-// The package has no locks. Each call reads /proc and may block briefly.
+// The mutex of each kept file is a leaf. Each call reads /proc and may block briefly.
 package procfs

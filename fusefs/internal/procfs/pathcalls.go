@@ -2,8 +2,11 @@ package procfs
 
 import (
 	"bytes"
+	"os"
 	"slices"
 	"strconv"
+	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -19,40 +22,76 @@ import (
 var pathCalls = append([]int{
 	unix.SYS_OPENAT, unix.SYS_OPENAT2, unix.SYS_MKDIRAT, unix.SYS_MKNODAT, unix.SYS_SYMLINKAT, unix.SYS_LINKAT,
 	unix.SYS_UNLINKAT, unix.SYS_RENAMEAT2, unix.SYS_READLINKAT, unix.SYS_FACCESSAT, unix.SYS_FACCESSAT2,
-	unix.SYS_FCHMODAT, unix.SYS_FCHOWNAT, unix.SYS_UTIMENSAT, unix.SYS_CHDIR,
+	unix.SYS_FCHMODAT, unix.SYS_FCHOWNAT, unix.SYS_UTIMENSAT, unix.SYS_CHDIR, unix.SYS_GETXATTR, unix.SYS_LGETXATTR,
 }, legacyPathCalls...)
 
-// inPathCall reports whether a thread is known to be blocked in one of pathCalls. Reading that takes
-// the right to trace the thread; see proc_pid_syscall(5).
-func inPathCall(thread uint32) bool {
-	if thread == 0 || checkProc() != nil {
-		return false
+// callFiles keeps /proc/TID/syscall open for recent callers, because opening costs more than reading.
+// A file belongs to its thread, not to the number, and each read checks the right to trace it.
+type callFiles [16]callFile
+
+type callFile struct {
+	mu     sync.Mutex
+	thread uint32
+	file   *os.File // closed by the garbage collector once the mount is gone
+}
+
+// read returns the length of the text, or 0.
+func (f *callFile) read(thread uint32, text []byte) int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.file != nil {
+		if f.thread == thread {
+			if n, err := unix.Pread(int(f.file.Fd()), text, 0); err == nil {
+				return n
+			}
+		}
+		_ = f.file.Close() // nothing was written
+		f.file = nil
 	}
-	fd, err := unix.Open("/proc/"+strconv.FormatUint(uint64(thread), 10)+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	path := "/proc/" + strconv.FormatUint(uint64(thread), 10) + "/syscall"
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
+		return 0
+	}
+	f.thread, f.file = thread, os.NewFile(uintptr(fd), path)
+	n, _ := unix.Pread(fd, text, 0)
+	return max(n, 0)
+}
+
+// inPathCall reports whether a thread is known to be blocked in one of pathCalls, or in a permission
+// check. Reading that takes the right to trace the thread; see proc_pid_syscall(5).
+func (c *callFiles) inPathCall(thread uint32) bool {
+	if c == nil || thread == 0 || checkProc() != nil {
 		return false
 	}
-	defer unix.Close(fd)
 	var text [256]byte
-	for range maxRunningReads {
-		n, err := unix.Pread(fd, text[:], 0)
-		if err != nil {
-			return false
+	for reads := range maxRunningReads {
+		if n := c[thread%uint32(len(c))].read(thread, text[:]); !bytes.HasPrefix(text[:n], []byte("running")) {
+			return isPathCall(text[:n]) || n > 0 && inPermissionCheck(thread)
 		}
-		if !bytes.HasPrefix(text[:n], []byte("running")) {
-			return isPathCall(text[:n])
+		if reads < yieldingReads { // it has not gone to sleep yet
+			_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
+		} else {
+			time.Sleep(runningPause)
 		}
-		_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0) // it has not gone to sleep yet
 	}
 	return false
 }
 
-const maxRunningReads = 4
+// A caller that was preempted before it went to sleep needs the processor to take the reply too, so
+// waiting for it costs little.
+const (
+	yieldingReads   = 4
+	maxRunningReads = 100
+	runningPause    = 200 * time.Microsecond
+)
 
+// isPathCall parses the call's number, six arguments, the stack pointer and the program counter.
 func isPathCall(text []byte) bool {
 	field, _, complete := bytes.Cut(text, []byte(" "))
 	number, err := strconv.Atoi(string(field))
 	// An io_uring worker shows the call during which it was created, but no program counter.
 	inKernel := bytes.HasSuffix(text, []byte(" 0x0\n"))
-	return complete && !inKernel && err == nil && slices.Contains(pathCalls, number)
+	wide := len(text)-bytes.LastIndexByte(text, ' ') > len(" 0xffffffff\n")
+	return complete && !inKernel && err == nil && (slices.Contains(pathCalls, number) || wide && slices.Contains(widePathCalls, number))
 }

@@ -2,7 +2,9 @@ package procfs
 
 import "golang.org/x/sys/unix"
 
-// SYS_RMDIR is left out: its number is that of oldlstat on i386.
+// widePathCalls count only for code beyond 4 GiB: the number of rmdir is that of oldlstat on i386.
+var widePathCalls = []int{unix.SYS_RMDIR}
+
 var legacyPathCalls = []int{
 	unix.SYS_OPEN, unix.SYS_CREAT, unix.SYS_MKDIR, unix.SYS_SYMLINK, unix.SYS_LINK,
 	unix.SYS_UNLINK, unix.SYS_RENAME, unix.SYS_RENAMEAT, unix.SYS_ACCESS,

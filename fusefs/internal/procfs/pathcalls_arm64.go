@@ -3,3 +3,5 @@ package procfs
 import "golang.org/x/sys/unix"
 
 var legacyPathCalls = []int{unix.SYS_RENAMEAT}
+
+var widePathCalls []int

@@ -3,3 +3,5 @@
 package procfs
 
 var legacyPathCalls []int
+
+var widePathCalls []int

@@ -26,6 +26,16 @@ func TestCallsThatReturnAttributesAreNoPathCalls(t *testing.T) {
 	}
 }
 
+func TestAmbiguousNumbersCountOnlyFor64BitCode(t *testing.T) {
+	for _, number := range widePathCalls {
+		for counter, want := range map[string]bool{"0xf7fc4579": false, "0x7f0c1e2f8a07": true} {
+			if got := isPathCall(fmt.Append(nil, number, " 0x1 0x0 0x0 0x0 0x0 0x0 0xffd0 ", counter, "\n")); got != want {
+				t.Errorf("call %d at %s: %v", number, counter, got)
+			}
+		}
+	}
+}
+
 func TestAThreadInOpenIsRecognized(t *testing.T) {
 	fifo := filepath.Join(t.TempDir(), "fifo")
 	if err := unix.Mkfifo(fifo, 0o600); err != nil {
@@ -41,7 +51,7 @@ func TestAThreadInOpenIsRecognized(t *testing.T) {
 		}
 		opened <- fd
 	}()
-	thread := uint32(<-threads)
+	thread, inPathCall := uint32(<-threads), NewThreads().InPathCall
 	for limit := time.Now().Add(time.Minute); !inPathCall(thread); time.Sleep(time.Millisecond) {
 		if time.Now().After(limit) {
 			t.Error("a thread that waits in open(2) is not recognized")

@@ -3,12 +3,15 @@ package procfs
 import "os"
 
 // Threads inspects calling threads.
-type Threads struct{ visible bool }
+type Threads struct {
+	visible bool
+	calls   *callFiles
+}
 
 // NewThreads checks once whether /proc shows all threads under the IDs that requests carry.
 func NewThreads() Threads {
 	_, err := os.ReadFile("/proc/1/stat") // fails under hidepid
-	return Threads{visible: err == nil && checkProc() == nil}
+	return Threads{visible: err == nil && checkProc() == nil, calls: new(callFiles)}
 }
 
 // Visible reports whether Activity works for a thread.
@@ -24,5 +27,5 @@ func (Threads) Status(thread uint32) (Status, error) { return readStatus(thread)
 func (Threads) Dying(thread uint32) bool { return dying(thread) }
 
 // InPathCall reports whether a thread is known to be in a system call that walks a path and returns
-// no attributes.
-func (Threads) InPathCall(thread uint32) bool { return inPathCall(thread) }
+// no attributes, or in the permission check of any call.
+func (t Threads) InPathCall(thread uint32) bool { return t.calls.inPathCall(thread) }

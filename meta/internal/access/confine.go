@@ -198,6 +198,7 @@ func (c *Caller) ConfineHello(st *state.State, hello *pb.Hello) {
 	hello.OpenedHere = slices.DeleteFunc(hello.OpenedHere, s.outside)
 	denied := func(ino uint64) bool { return s.outside(ino) || !c.MayWrite(st, proto.InodeID(ino)) }
 	hello.Exclusive = slices.DeleteFunc(hello.Exclusive, denied)
+	hello.RangeLeases = slices.DeleteFunc(hello.RangeLeases, func(l *pb.RangeLease) bool { return denied(l.GetInode()) })
 	hello.ChunkLeases = slices.DeleteFunc(hello.ChunkLeases, func(l *pb.ChunkLease) bool { return denied(l.GetInode()) })
 }
 

@@ -27,6 +27,8 @@ func (c *Caller) AddTokens(store Reader, cluster proto.ClusterID, req, reply any
 	switch reply := reply.(type) {
 	case *pb.AttrReply:
 		i.file(reply.GetAttr().GetInode(), reply.GetFirst())
+	case *pb.RenameReply:
+		i.file(reply.GetInode(), reply.GetMoved().GetFirst())
 	case *pb.CreateReply:
 		i.file(reply.GetAttr().GetInode(), reply.GetChunk())
 	case *pb.OpenReply:

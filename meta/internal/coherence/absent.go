@@ -87,7 +87,7 @@ func (c *Claim) awaitsAbsent(t *leases.Table, want leases.Want) bool {
 	l, id := c.leases, c.call.SessionID()
 	c.absent, c.restated = nil, nil
 	for _, ino := range c.covered() {
-		if l.leasesKnown(id, ino) || c.DataPath && t.HoldsChunks(id, ino) {
+		if l.leasesKnown(id, ino) || c.DataPath && t.HoldsRanges(id, ino) {
 			continue
 		}
 		if over := l.cfg.Sessions.AwaitAbsent(conflicting(want), ino); over != nil {

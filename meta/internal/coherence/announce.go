@@ -18,8 +18,8 @@ type Tombstones interface {
 	Reclaimable(*state.State, proto.InodeID) bool
 }
 
-// mustAsk reports whether the session must not have an exclusive lease that it did not ask for.
-func (c *Claim) mustAsk(st *state.State, ino proto.InodeID) bool {
+// MustAsk reports whether the session must not have an exclusive lease that it did not ask for.
+func (c *Claim) MustAsk(st *state.State, ino proto.InodeID) bool {
 	cfg := &c.leases.cfg
 	return cfg.Tombstones.Reclaimable(st, ino) && cfg.Sessions.HasWritable(c.call.Session, ino)
 }
@@ -36,7 +36,7 @@ func (c *Claim) announce() error {
 func (c *Claim) DowngradeIfReclaimable(ctx context.Context, ino proto.InodeID) error {
 	var downgrade bool
 	c.leases.cfg.Store.Read(func(st *state.State) {
-		if c.mustAsk(st, ino) {
+		if c.MustAsk(st, ino) {
 			downgrade, _ = c.leases.exclusiveHolder(c.call.SessionID(), ino)
 		}
 	})

@@ -32,11 +32,11 @@ type Claim struct {
 	// NeedLength fails the request if the length of a covered file cannot be recovered. Writers
 	// set it. Readers see the last known length instead, without a lease.
 	NeedLength bool
-	// Chunks is set by Acquire's check if a chunk lease on them would do.
-	Chunks leases.Span
+	// Write is set by Acquire's check if a range lease would do.
+	Write Write
 	// WillWrite marks an Acquire that a write is waiting for; see announce.go.
 	WillWrite bool
-	// DataPath marks a request that the holder of a chunk lease makes to write its data.
+	// DataPath marks a request that the holder of a range lease makes to write its data.
 	DataPath bool
 	// EntryIn is set by a request that returns one entry of this directory.
 	EntryIn proto.InodeID
@@ -57,6 +57,7 @@ type Claim struct {
 	count         int
 	unknownLength []proto.InodeID // length recovery has failed for these
 	unannounced   bool            // the lease is free, but the write must be logged first
+	tail          tailCheck
 	queued        leases.Claim
 	absent        <-chan struct{} // the absence that it waits for rather than for queued, or nil
 	restated      <-chan struct{} // also ends that wait
@@ -77,6 +78,8 @@ type Listing struct {
 	Exclusive bool
 	// Recall starts recalls of the leases that were in the way.
 	Recall bool
+
+	recalled []recalledLease // see AwaitListing
 }
 
 // Check reads the state for a request and calls Cover for each inode that the outcome depends on.
@@ -205,7 +208,7 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 		var unrecovered proto.InodeID
 		ready := true
 		l.cfg.Store.Read(func(st *state.State) {
-			c.count, c.st, c.unannounced = 0, st, false
+			c.count, c.st, c.unannounced, c.tail.due = 0, st, false, false
 			kind = check(st)
 			c.noteGrowing(st)
 			switch {
@@ -229,6 +232,8 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 			err = c.recoverLength(ctx, unrecovered)
 		case c.unannounced:
 			err = c.announce()
+		case c.tail.due:
+			c.checkTail(ctx)
 		default:
 			return c.call.Fail(kind, "")
 		}
@@ -261,7 +266,7 @@ func (c *Claim) tryAdmit(t *leases.Table, want leases.Want) (ready bool) {
 		c.queued.Session = id
 		for _, ino := range c.covered() {
 			scope := c.scope(ino, want)
-			if scope == leases.Entries && !c.leases.contention.changed(ino, id, t.CachedByOthers(id, ino)) {
+			if scope == leases.Entries && !c.changesEntries(t, ino) {
 				scope = leases.Whole // search leases would keep the directory from being leased exclusively
 			}
 			c.queued.AddScoped(ino, want, scope)
@@ -283,14 +288,17 @@ func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
 			return true
 		}
 	}
-	if c.Chunks == (leases.Span{}) && !c.queued.Covers(ino, want) {
+	partial := c.Write != Write{}
+	usable := c.queued.Covers(ino, want) ||
+		partial && c.queued.CoversScoped(ino, want, leases.Ranges) && !(c.queued.IsGranted() && t.Outdated(&c.queued))
+	if !usable {
 		t.Release(&c.queued)
 	}
 	if !c.queued.Queued() {
 		c.queued.Reset()
 		c.queued.Session = id
-		if c.Chunks != (leases.Span{}) && t.HasOtherWriters(id, ino) {
-			t.AddChunks(&c.queued, ino, c.Chunks)
+		if partial && t.HasOtherWriters(id, ino) {
+			c.addWrite(t, ino)
 		} else {
 			c.queued.Add(ino, want)
 		}
@@ -304,9 +312,7 @@ func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
 		t.Acquire(&c.queued)
 		c.grant(t)
 	default:
-		if span, ok := t.AcquireChunks(&c.queued); ok {
-			c.Grants = &pb.Grants{Recalls: t.Sent(id), Chunks: &pb.ChunkLease{Inode: uint64(ino), First: span.First, End: span.End}}
-		}
+		c.grantWrite(t, ino)
 	}
 	return ready
 }
@@ -343,7 +349,7 @@ func (c *Claim) grant(t *leases.Table) {
 	}
 	mode := func(ino proto.InodeID, exclusive bool) leases.Mode {
 		if exclusive && (c.OpensForWriting || sessions.IsOpenOnlyBy(c.call.Session, ino)) &&
-			c.call.Peer.MayWrite(c.st, ino) && !c.mustAsk(c.st, ino) && !c.leases.absentConflict(id, ino, leases.Own) {
+			c.call.Peer.MayWrite(c.st, ino) && !c.MustAsk(c.st, ino) && !c.leases.absentConflict(id, ino, leases.Own) {
 			return leases.Exclusive
 		}
 		return leases.Shared
@@ -353,7 +359,9 @@ func (c *Claim) grant(t *leases.Table) {
 		switch {
 		case slices.Contains(c.unknownLength, ino):
 		case !contended || !sessions.Supports(c.call.Session, proto.FeatureLevel7):
-			add(ino, mode(ino, ino == c.WantExclusive && !c.growing[i]))
+			if want := mode(ino, ino == c.WantExclusive && !c.growing[i]); add(ino, want) < want && c.Listing.Recall {
+				c.recallForListing(t, ino, want)
+			}
 		case (mayCache || t.Holds(id, ino) != leases.None) && add(ino, leases.Shared) != leases.None,
 			grantable(ino) && t.GrantSearch(id, ino):
 			g = cmp.Or(g, &pb.Grants{Recalls: t.Sent(id)})
@@ -364,8 +372,15 @@ func (c *Claim) grant(t *leases.Table) {
 	pages := []*pb.Entries{c.Listing.Entries}
 	for _, dir := range c.Listing.Also {
 		ino := proto.InodeID(dir.Inode)
-		if dir.End = readable(ino) && add(ino, leases.Shared) != leases.None; dir.End {
+		want, got := mode(ino, c.Listing.Exclusive), leases.None
+		if readable(ino) {
+			got = add(ino, want)
+		}
+		if dir.End = got != leases.None; dir.End {
 			pages = append(pages, dir.Entries)
+		}
+		if c.Listing.Recall && got < want {
+			c.recallForListing(t, ino, want)
 		}
 	}
 	for _, page := range pages {
@@ -375,12 +390,8 @@ func (c *Claim) grant(t *leases.Table) {
 			if keep = hasAttr && readable(ino); keep {
 				got = add(ino, want)
 			}
-			switch {
-			case !c.Listing.Recall || got >= want:
-			case want == leases.Exclusive:
-				t.AskOthers(id, ino, leases.None)
-			default:
-				t.AskOthers(id, ino, leases.Shared)
+			if c.Listing.Recall && got < want {
+				c.recallForListing(t, ino, want)
 			}
 			return keep
 		})

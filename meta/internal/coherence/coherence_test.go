@@ -53,6 +53,7 @@ func (f *fixture) newTerm() {
 type unreachable struct{}
 
 func (unreachable) RecoverLength(context.Context, proto.InodeID) (bool, error) { return false, nil }
+func (unreachable) TailIsZero(context.Context, proto.InodeID) bool             { return false }
 
 type peer struct {
 	*fixture
@@ -162,7 +163,7 @@ func TestRequestsWaitForLeasesOfTheLastTerm(t *testing.T) {
 			t.Error("the wait was not recorded")
 		}
 		a := &peer{fixture: f, session: f.sessions.Find(id)}
-		f.leases.OpenSession(a.session, []uint64{uint64(f.file)})
+		f.leases.OpenSession(a.session, &pb.Hello{Exclusive: []uint64{uint64(f.file)}})
 		a.feed = f.sessions.Attach(a.session)
 		f.leases.CheckGrace()
 		synctest.Wait()

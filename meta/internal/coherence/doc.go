@@ -2,11 +2,11 @@
 // and the file lock table (meta/locks) of one term, and admits each request only after the
 // conflicting leases of other sessions have been released.
 //
-// It also decides which directories are contended (contention.go), and remembers the ranges that
-// commits have modified (journal.go).
+// It also decides which directories are contended (contention.go) and which bytes concurrent writers
+// get (ranges.go), and remembers the ranges that commits have modified (journal.go).
 //
 // Leases and locks are not logged. At the start of a term, sessions restate their exclusive leases,
-// chunk leases and locks; until a session has, requests that conflict with its logged footprint wait
+// range leases and locks; until a session has, requests that conflict with its logged footprint wait
 // (absent.go).
 //
 // # Invariants
@@ -15,7 +15,7 @@
 //     write waits until no other session holds any lease on one, and keeps its claim from before
 //     it is logged until its reply is built. Access times and chains change without recalls.
 //   - Partial leases are the exceptions: a change of a contended directory's entries spares search
-//     leases, and the holder of a chunk lease locates, assigns and commits without waiting.
+//     leases, and the holder of a range lease locates, assigns and commits without waiting.
 //   - A reply and its grants describe the same state: both are made inside one store.Read.
 //   - A request fails only after the holders of exclusive leases have written back, because their
 //     pending operations may make it succeed.
@@ -38,7 +38,7 @@
 // # What blocks
 //
 // The Admit methods, Acquire, Revoke, Locks.Set and Locks.Test wait for recalls, for absent
-// sessions and for length recovery, and Acquire also for the log. They return when their context,
-// session or term ends. DowngradeIfReclaimable waits for a recall until its context or term ends.
+// sessions and for length recovery, and Acquire also for the log and for chunkservers. They return
+// when their context, session or term ends. DowngradeIfReclaimable waits for a recall until its context or term ends.
 // Footprints.Cover and Footprints.OpenSession may wait for the log.
 package coherence

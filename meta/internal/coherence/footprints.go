@@ -156,7 +156,7 @@ func (f *Footprints) Cover(c *Claim) error {
 	need(footprint.Cached, c.Grants.GetShared()...)
 	need(footprint.Cached, c.Grants.GetSearch()...)
 	need(footprint.Written, c.Grants.GetExclusive()...)
-	need(footprint.Written, c.Grants.GetChunks().GetInode())
+	need(footprint.Written, c.Grants.GetChunks().GetInode(), c.Grants.GetRanges().GetInode())
 	need(openHold, uint64(opened))
 	need(c.givenAs, c.given...)
 	t.mu.Unlock()

@@ -29,6 +29,8 @@ const (
 // found is false if no chunkserver that may know the length is reachable.
 type LengthRecoverer interface {
 	RecoverLength(ctx context.Context, ino proto.InodeID) (found bool, err error)
+	// TailIsZero reports whether the replicas are known to store nothing beyond the end of a file.
+	TailIsZero(ctx context.Context, ino proto.InodeID) bool
 }
 
 // LeaseConfig holds the dependencies of Leases.
@@ -105,26 +107,26 @@ func (l *Leases) update(fn func(t *leases.Table)) {
 }
 
 // OpenSession starts granting leases to a session. If it is absent, it gets back the exclusive
-// leases and chunk leases that it states.
-func (l *Leases) OpenSession(s *session.Session, exclusive []uint64, chunks ...*pb.ChunkLease) {
+// leases and range leases that its Hello states.
+func (l *Leases) OpenSession(s *session.Session, hello *pb.Hello) {
 	if l.disabled() {
 		return
 	}
 	if l.granting() {
 		s.EnableLeases()
 	}
+	chunkSize := l.cfg.Store.Config().ChunkSize
 	l.update(func(t *leases.Table) {
 		if s.Ended() { // nothing would free its leases
 			return
 		}
 		t.Open(s.ID)
 		if l.cfg.Sessions.IsAbsent(s) {
+			exclusive := hello.GetExclusive()
 			for _, ino := range exclusive[:min(len(exclusive), leaseLimits.HeldBySession)] {
 				l.restore(s.ID, proto.InodeID(ino))
 			}
-			for _, c := range chunks[:min(len(chunks), leaseLimits.HeldBySession)] {
-				t.RestoreChunks(s.ID, proto.InodeID(c.GetInode()), leases.Span{First: c.GetFirst(), End: c.GetEnd()})
-			}
+			restoreRanges(t, s.ID, hello, chunkSize)
 		}
 	})
 }
@@ -134,7 +136,7 @@ func (l *Leases) EndSession(s *session.Session) {
 	l.update(func(t *leases.Table) { t.End(s.ID) })
 }
 
-// Exclusive lists the inodes on which a session holds an exclusive lease or a chunk lease.
+// Exclusive lists the inodes on which a session holds an exclusive lease or a range lease.
 func (l *Leases) Exclusive(s *session.Session) []proto.InodeID {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -164,11 +166,11 @@ func (l *Leases) AtLimit(id proto.SessionID) bool {
 	return l.table.AtLimit(id)
 }
 
-// HoldsChunks reports whether a session holds a chunk lease on a file.
-func (l *Leases) HoldsChunks(id proto.SessionID, ino proto.InodeID) bool {
+// HoldsRanges reports whether a session holds a range lease on a file.
+func (l *Leases) HoldsRanges(id proto.SessionID, ino proto.InodeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.table.HoldsChunks(id, ino)
+	return l.table.HoldsRanges(id, ino)
 }
 
 // exclusiveHolder reports whether a session holds an inode exclusively, or another one may.

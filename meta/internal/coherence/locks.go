@@ -3,6 +3,7 @@ package coherence
 import (
 	"context"
 	"math"
+	"slices"
 	"sync"
 
 	"github.com/distrifs/distrifs/internal/footprint"
@@ -102,6 +103,26 @@ func (l *Locks) IsLocked(asker *session.Session, ino proto.InodeID) (locked bool
 		return proto.OK
 	})
 	return locked, kind
+}
+
+// Unused reports whether the table has neither locks nor waiters on a file, and no absent session may.
+func (l *Locks) Unused(ino proto.InodeID) (unused bool) {
+	if !l.frozen(ino, false) {
+		l.update(func(t *locks.Table) { unused = !t.Knows(ino) })
+	}
+	return unused
+}
+
+// Delegable reports whether a file's locks may be delegated with the exclusive lease that a claim has
+// just been granted.
+func (l *Locks) Delegable(c *Claim, ino proto.InodeID) (ok bool) {
+	if !slices.Contains(c.Grants.GetExclusive(), uint64(ino)) {
+		return false
+	}
+	l.leases.cfg.Store.Read(func(st *state.State) { // the expiry of a lock's holder is logged before its release
+		ok = l.Unused(ino) && !c.MustAsk(st, ino)
+	})
+	return ok
 }
 
 // Set takes, queues for or releases a lock, or delegates the file's locks to the caller. The

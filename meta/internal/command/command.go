@@ -73,9 +73,14 @@ func TrackFull(ctx context.Context) (context.Context, *FullNodes) {
 
 // Query has a node state what it holds of a chunk. The node must be queryable.
 func (s *Sender) Query(ctx context.Context, node proto.NodeID, chunk proto.ChunkID) error {
-	command := &pb.NodeCommand_Query{Query: &pb.QueryReplica{Chunk: uint64(chunk)}}
-	_, err := s.send(ctx, s.Timeout, node, chunk, &pb.NodeCommand{Command: command})
+	_, err := s.Describe(ctx, node, chunk)
 	return err
+}
+
+// Describe is Query, and returns the replica's state, or nil if there is none.
+func (s *Sender) Describe(ctx context.Context, node proto.NodeID, chunk proto.ChunkID) (*pb.ReplicaState, error) {
+	command := &pb.NodeCommand_Query{Query: &pb.QueryReplica{Chunk: uint64(chunk)}}
+	return s.send(ctx, s.Timeout, node, chunk, &pb.NodeCommand{Command: command})
 }
 
 // VersionOptions modify SetVersion.

@@ -40,11 +40,14 @@ func (l *Leadership) Context() context.Context { return l.ctx }
 // Ended reports whether the Leadership is over.
 func (l *Leadership) Ended() bool { return l.ctx.Err() != nil }
 
+// Sole reports whether this member is the only voter, so that it commits a record by writing it.
+func (l *Leadership) Sole() bool { return l.until.Load() == forever }
+
 // Confirm reports whether this member was still the only leader when it was called, so that
 // whatever it has read until then may be sent. While the lease holds it returns at once. Otherwise
 // it waits for the next round, or for the election timeout that ends the Leadership.
 func (l *Leadership) Confirm() bool {
-	if l.until.Load() == forever {
+	if l.Sole() {
 		return true
 	}
 	for now := int64(l.clock()); ; {

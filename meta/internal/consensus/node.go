@@ -65,6 +65,7 @@ type Node struct {
 	retention  int64
 	writes     []*raftpb.Message
 	committed  []*raftpb.Message
+	polled     bool // see SetPolled
 	blank      bool // writes holds an Empty record that the first proposal replaces
 
 	leader       uint64
@@ -223,15 +224,41 @@ func (n *Node) advance(probing bool) {
 		for _, m := range ready.Messages {
 			switch {
 			case m.GetTo() == raft.LocalAppendThread:
-				n.writes = append(n.writes, m)
-				syncx.Notify(n.cfg.WriteDue)
+				if !n.onlyCommits(m) {
+					n.writes = append(n.writes, m)
+					n.signal(n.cfg.WriteDue)
+				}
 			case m.GetTo() == raft.LocalApplyThread:
 				n.committed = append(n.committed, m)
-				syncx.Notify(n.cfg.ApplyDue)
+				n.signal(n.cfg.ApplyDue)
 			case probing || m.GetType() != raftpb.MsgApp || len(m.Entries) > 0:
 				n.send(m)
 			}
 		}
+	}
+}
+
+// onlyCommits reports whether a write has nothing but a new commit index, which is not stored.
+func (n *Node) onlyCommits(m *raftpb.Message) bool {
+	return len(m.Entries) == 0 && m.Snapshot == nil && len(m.Responses) == 0 && m.GetTerm() == n.term && m.GetVote() == n.vote
+}
+
+func (n *Node) signal(due chan<- struct{}) {
+	if !n.polled {
+		syncx.Notify(due)
+	}
+}
+
+// SetPolled silences WriteDue and ApplyDue while the caller takes the work itself. When that ends,
+// they are signaled for whatever it has left.
+func (n *Node) SetPolled(polled bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.polled = polled; len(n.writes) > 0 && !n.blank {
+		n.signal(n.cfg.WriteDue)
+	}
+	if len(n.committed) > 0 {
+		n.signal(n.cfg.ApplyDue)
 	}
 }
 

@@ -164,8 +164,9 @@ func (s *stream) scheduleReport() {
 	time.AfterFunc(delay, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.timerSet = false
-		syncx.Notify(s.wake)
+		if s.timerSet = false; s.reported < s.received || s.logFull {
+			syncx.Notify(s.wake)
+		}
 	})
 }
 

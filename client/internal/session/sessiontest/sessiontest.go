@@ -61,8 +61,8 @@ type NoLeases struct{}
 // Suspend implements session.Leases.
 func (NoLeases) Suspend() []uint64 { return nil }
 
-// ChunkLeases implements session.Leases.
-func (NoLeases) ChunkLeases() []*pb.ChunkLease { return nil }
+// RangeLeases implements session.Leases.
+func (NoLeases) RangeLeases() ([]*pb.ChunkLease, []*pb.RangeLease) { return nil, nil }
 
 // AwaitInvalidation implements session.Leases.
 func (NoLeases) AwaitInvalidation() {}

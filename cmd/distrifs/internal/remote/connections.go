@@ -96,7 +96,7 @@ func (c *Connections) dial(ctx context.Context, master string) (*client.Client, 
 		Name:        fmt.Sprintf("%s: distrifs %s, pid %d", host, c.verb, os.Getpid()), Cred: OwnCred(),
 		// Commands get killed and suspended. Other clients would then wait for their leases to
 		// expire.
-		NoLeases: true,
+		NoLeases: true, RememberDirs: true,
 	})
 }
 

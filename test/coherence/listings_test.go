@@ -1,0 +1,131 @@
+package coherence
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/test/cluster"
+)
+
+// meteredMaster is a cluster whose master reports the calls that it has served.
+type meteredMaster struct {
+	*cluster.Cluster
+	t       *testing.T
+	address string
+}
+
+func startMeteredMaster(t *testing.T) meteredMaster {
+	cluster.NeedsLeases(t)
+	address := fmt.Sprint("127.0.0.1:", cluster.FreePort(t))
+	o := cluster.Options{Chunkservers: 1, Plain: true, Memory: true, Open: true, MasterArgs: []string{"--http", address}}
+	return meteredMaster{cluster.Start(t, o), t, address}
+}
+
+var servedCalls = regexp.MustCompile(`^distrifs_master_request_duration_seconds_count\{op="(\w+)"\} (\d+)$`)
+
+func (c meteredMaster) served() map[string]int {
+	reply, err := http.Get("http://" + c.address + "/metrics")
+	noError(c.t)(err)
+	defer reply.Body.Close()
+	calls := map[string]int{}
+	for lines := bufio.NewScanner(reply.Body); lines.Scan(); {
+		if match := servedCalls.FindStringSubmatch(lines.Text()); match != nil {
+			calls[match[1]], _ = strconv.Atoi(match[2])
+		}
+	}
+	return calls
+}
+
+// shellCosts runs a script and bounds the calls of all clients meanwhile, except those of some
+// methods. Release and BlockReport are sent by timers and nobody waits for them, so they never count.
+func (c meteredMaster) shellCosts(limit int, dir, script string, except ...string) (output string) {
+	c.t.Helper()
+	before := c.served()
+	output = c.Shell(dir, script)
+	calls, sum := c.served(), 0
+	for _, method := range append(except, "Release", "BlockReport") {
+		delete(calls, method)
+	}
+	for method := range calls {
+		if calls[method] -= before[method]; calls[method] == 0 {
+			delete(calls, method)
+		}
+		sum += calls[method]
+	}
+	if c.t.Logf("%s: %v", script, calls); sum == 0 || sum > limit {
+		c.t.Errorf("%s costs %d calls, want 1 to %d", script, sum, limit)
+	}
+	return output
+}
+
+// keepAdding adds files to a directory until stop is called, with no other call than Mknod.
+func keepAdding(t *testing.T, c *client.Client, dir string, atMost int64) (added *atomic.Int64, stop func()) {
+	attr, err := c.Stat(t.Context(), dir)
+	noError(t)(err)
+	ctx, cancel := context.WithCancel(t.Context())
+	added, done := new(atomic.Int64), make(chan struct{})
+	go func() {
+		defer close(done)
+		for ; ctx.Err() == nil && added.Load() < atMost; time.Sleep(5 * time.Millisecond) {
+			if _, err := c.Mknod(t.Context(), client.Cred{}, attr.Inode, fmt.Sprint("new", added.Load()), unix.S_IFREG|0o644, 0); err != nil {
+				t.Error(err)
+				return
+			}
+			added.Add(1)
+		}
+	}()
+	return added, func() { cancel(); <-done }
+}
+
+// The creator still has exclusive leases on the files, and the directory is contended.
+func TestListingABusyDirectoryTakesFewCalls(t *testing.T) {
+	t.Parallel()
+	cluster.NeedsRoot(t, "to tell a permission check from stat")
+	const files = 1500
+	c := startMeteredMaster(t)
+	creator, lister := c.Mount(), c.Mount()
+	for dir, script := range map[string]string{
+		"interleaved": "ls -l interleaved | grep -c ' old'",
+		"afterwards":  "ls afterwards | grep old | sed s,^,afterwards/, | xargs stat -c %n | wc -l",
+	} {
+		c.Shell(creator.Path, fmt.Sprintf("mkdir %s; cd %[1]s; for i in $(seq %d); do : >old$i; done", dir, files))
+		added, stop := keepAdding(t, c.Client(), dir, 2*files)
+		for range 3 {
+			c.Shell(lister.Path, "test ! -e "+dir+"/none")
+			next := added.Load() + 2
+			cluster.Until(t, time.Minute, "files are added", func() error {
+				if added.Load() < next {
+					return fmt.Errorf("%d so far", added.Load())
+				}
+				return nil
+			})
+		}
+		if got := strings.TrimSpace(c.shellCosts(100, lister.Path, script, "Mknod")); got != fmt.Sprint(files) {
+			t.Errorf("%s: %s files", script, got)
+		}
+		stop()
+	}
+}
+
+// A program that goes through another mount's tree by name takes a few calls for each directory.
+func TestAnotherMountsTreeTakesFewCalls(t *testing.T) {
+	t.Parallel()
+	const dirs, files = 40, 400
+	c := startMeteredMaster(t)
+	a, b := c.Mount(), c.Mount()
+	for _, command := range []string{"cat", "rm"} {
+		c.Shell(a.Path, fmt.Sprintf("mkdir -p %s/{1..%d}; for f in %[1]s/{1..%[2]d}/{0..9}; do echo data >$f; done; sync .", command, dirs))
+		c.shellCosts(files/2, b.Path, fmt.Sprintf("%s %[1]s/{1..%d}/{0..9}", command, dirs))
+	}
+}
