@@ -75,7 +75,7 @@ func DialAs(self *pb.WatchMastersRequest, addresses string, opts ...grpc.DialOpt
 		return nil, err
 	}
 	c := &Conn{given: strings.Join(given, ","), self: self, cluster: self.Cluster, contacted: make(chan struct{})}
-	c.options = append(slices.Clip(opts), grpc.WithChainUnaryInterceptor(c.transmit))
+	c.options = append(slices.Clip(opts), grpc.WithChainUnaryInterceptor(transmit))
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	c.route.Store(c.newRoute(nil, nil))
 	c.update(func() {
@@ -144,7 +144,13 @@ func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, opts 
 	if err != nil {
 		return err
 	}
-	return c.explain(ctx, r, r.member.conn.Invoke(ctx, method, args, reply, opts...))
+	return c.explain(ctx, r, r.member.conn.Invoke(ctx, method, args, reply, append(slices.Clip(opts), routed{route: r})...))
+}
+
+// routed marks a call that follows a route, unlike one to a particular member.
+type routed struct {
+	grpc.EmptyCallOption
+	route *route
 }
 
 // clientRequest is a request for the filesystem, as opposed to one of an operator or a server.
@@ -153,12 +159,17 @@ type clientRequest interface {
 	GetCaller() *pb.Caller
 }
 
-// transmit sends a call that ends with the route. It is the last interceptor, so that those of the
-// dial options see each call, whether the route's stream carries it or not.
-func (c *Conn) transmit(ctx context.Context, method string, args, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-	r := c.route.Load()
-	if r.member == nil || r.member.conn != conn {
-		return notLeader(conn.Target()[len(scheme):])
+// transmit sends a call, which ends with its route if it has one. It is the last interceptor, so that
+// those of the dial options see each call, whether the route's stream carries it or not.
+func transmit(ctx context.Context, method string, args, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	var r *route
+	for _, opt := range opts {
+		if mark, ok := opt.(routed); ok {
+			r = mark.route
+		}
+	}
+	if r == nil {
+		return invoke(ctx, method, args, reply, conn, opts...)
 	}
 	if request, ok := args.(clientRequest); ok {
 		if carried, err := r.calls.Invoke(ctx, method, request, reply.(protobuf.Message)); carried {
@@ -226,11 +237,7 @@ func (c *Conn) explain(caller context.Context, r *route, err error) error {
 	if err == nil || r.ctx.Err() == nil || caller.Err() != nil || c.ctx.Err() != nil || status.Code(err) != codes.Canceled {
 		return err
 	}
-	return notLeader(r.member.address)
-}
-
-func notLeader(address string) error {
-	return proto.ToStatus(proto.E(proto.Unavailable, "", "", "master "+printable(address)+" is not the leader, or is unreachable"))
+	return proto.ToStatus(proto.E(proto.Unavailable, "", "", "master "+printable(r.member.address)+" is not the leader, or is unreachable"))
 }
 
 func (c *Conn) hasMet() bool {

@@ -212,6 +212,16 @@ func TestAnyMemberLeadsToTheLeader(t *testing.T) {
 	})
 }
 
+func TestAFollowerCanBeAsked(t *testing.T) {
+	simulate(t, func(t *testing.T, n *network) {
+		n.group()
+		reply, err := pb.NewMasterClient(n.dial("", "a").Member("b")).Status(t.Context(), &pb.StatusRequest{})
+		if reply.GetCluster() != "b" {
+			t.Errorf("answered by %q with %v, want b", reply.GetCluster(), err)
+		}
+	})
+}
+
 func TestCallsEndWithTheirRoute(t *testing.T) {
 	for name, depose := range map[string]func(a, b *fakeMaster){
 		"killed":       func(a, _ *fakeMaster) { a.kill() },

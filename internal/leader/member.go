@@ -13,9 +13,6 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// scheme leaves the name in an address to the dialer.
-const scheme = "passthrough:///"
-
 // member is the connection to one address.
 type member struct {
 	address string
@@ -34,7 +31,7 @@ type member struct {
 
 // add connects to an address. It needs c.mu.
 func (c *Conn) add(address string, given bool) error {
-	conn, err := grpc.NewClient(scheme+address, c.options...)
+	conn, err := grpc.NewClient("passthrough:///"+address, c.options...)
 	if err != nil {
 		return err
 	}
