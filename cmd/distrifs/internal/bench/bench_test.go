@@ -42,7 +42,7 @@ func benchMount(t *testing.T) string {
 func TestBenchReports(t *testing.T) {
 	dir := benchMount(t)
 	out, err := runBench(t.Context(), "--only", "mkdir,handoff", dir)
-	if err != nil || !strings.Contains(out, "\nmkdir_8p ") || strings.Contains(out, "handoff") || !strings.Contains(out, "Skipped 2 workloads") {
+	if err != nil || !strings.Contains(out, "\nmkdir_8p ") || strings.Contains(out, "handoff") || !strings.Contains(out, "Skipped 3 workloads") {
 		t.Errorf("one mount: %v\n%s", err, out)
 	}
 	out, err = runBench(t.Context(), "--only", "mkdir,handoff", "--json", dir, dir)
@@ -52,7 +52,7 @@ func TestBenchReports(t *testing.T) {
 			Value          float64
 		}
 	}
-	if err := errors.Join(err, json.Unmarshal([]byte(out), &report)); err != nil || len(report.Results) != 4 {
+	if err := errors.Join(err, json.Unmarshal([]byte(out), &report)); err != nil || len(report.Results) != 5 {
 		t.Fatalf("two mounts: %v\n%s", err, out)
 	}
 	if !strings.Contains(out, "the same mount") {
