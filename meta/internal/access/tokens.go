@@ -29,6 +29,8 @@ func (c *Caller) AddTokens(store Reader, cluster proto.ClusterID, req, reply any
 		i.file(reply.GetAttr().GetInode(), reply.GetFirst())
 	case *pb.RenameReply:
 		i.file(reply.GetInode(), reply.GetMoved().GetFirst())
+	case *pb.SetLockReply:
+		i.file(reply.GetAttr().GetInode(), reply.GetFirst())
 	case *pb.CreateReply:
 		i.file(reply.GetAttr().GetInode(), reply.GetChunk())
 	case *pb.OpenReply:

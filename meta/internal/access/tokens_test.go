@@ -23,3 +23,15 @@ func TestEachShardGetsAReadToken(t *testing.T) {
 		t.Error("a coded chunk has a token to write or sync")
 	}
 }
+
+func TestFirstChunksInRepliesGetTokens(t *testing.T) {
+	caller := &Caller{Identity: 7, Keys: auth.NewTokenKeys([]*pb.NodeSecurity_TokenKey{{Generation: 1, Key: []byte("key")}})}
+	attr, first := &pb.Attr{Inode: 2}, &pb.ChunkLocation{Chunk: 1, Version: 3}
+	described := &pb.AttrReply{Attr: attr, First: first}
+	for _, reply := range []any{described, &pb.RenameReply{Inode: 2, Moved: described}, &pb.SetLockReply{Attr: attr, First: first}} {
+		first.ReadToken = nil
+		if caller.AddTokens(nil, proto.ClusterID{1}, nil, reply); len(first.ReadToken) == 0 {
+			t.Errorf("the chunk in a %T cannot be read", reply)
+		}
+	}
+}
