@@ -20,13 +20,17 @@ const (
 	firstHeap   = 16 << 20 // bytes that populateHeap maps
 )
 
-// tuneMemory sets the memory limit, unless the environment does. The caller keeps the ballast alive.
-// It is never touched, so it takes no memory.
+// tuneMemory paces the collector where the environment does not. The caller keeps the ballast alive.
+// It is never touched, so it takes no memory, but it would distort a user's GOGC or GOMEMLIMIT.
 func tuneMemory() (ballast []byte) {
-	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(min(memoryLimit, ram()/4))
+	if os.Getenv("GOMEMLIMIT") != "" {
+		return nil
 	}
-	return make([]byte, ballastSize)
+	if os.Getenv("GOGC") == "" {
+		ballast = make([]byte, ballastSize)
+	}
+	debug.SetMemoryLimit(min(memoryLimit, ram()/4) + int64(len(ballast)))
+	return ballast
 }
 
 // populateHeap has the kernel give the heap the memory at once that it takes before its first collection. Page by page, as
