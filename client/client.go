@@ -23,6 +23,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/internal/onejob"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -59,7 +60,7 @@ type Client struct {
 	files    *openfile.Table
 	view     *view.View
 	prefetch *dirprefetch.Prefetcher
-	passed   *passedDirs // nil without Options.RememberDirs
+	passed   *passedDirs // nil except in the file commands
 
 	background context.Context // of work that no call waits for; ends with Close
 	stop       context.CancelFunc
@@ -87,6 +88,9 @@ func Dial(ctx context.Context, master string, opts Options) (*Client, error) {
 		return nil, &proto.Error{Kind: proto.Invalid, Op: "connect to master", Subject: master, Err: err}
 	}
 	c := newClient(opts, conn)
+	if onejob.IsMarked(ctx) {
+		c.passed = newPassedDirs()
+	}
 	c.start()
 	if err := c.findRoot(ctx, master); err != nil {
 		if stopErr := c.shutDown(); stopErr != nil {
@@ -153,7 +157,7 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 	return &Client{
 		opts: opts, cred: opts.Cred, conn: conn, master: sessions.Master(), data: data,
 		queue: queue, sessions: sessions, locks: locks, atimes: atimes, cache: cache, locker: locker,
-		chunks: chunks, replicas: replicas, files: files, view: metadata, prefetch: prefetch, passed: newPassedDirs(opts.RememberDirs),
+		chunks: chunks, replicas: replicas, files: files, view: metadata, prefetch: prefetch,
 		background: background, stop: stop, workers: workers, releaseNow: make(chan chan struct{}),
 	}
 }

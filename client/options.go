@@ -69,11 +69,6 @@ type Options struct {
 	// NoLeases selects close-to-open consistency: an open sees what was closed before it, and
 	// attributes and directory entries may be up to 1 s old.
 	NoLeases bool
-	// RememberDirs makes path-based calls remember the directories that they pass through, as a
-	// program does that holds them open. Without leases, a path then costs one lookup instead of one
-	// per component. Such a path keeps leading through a directory that another client has moved or
-	// just removed, so this is for a client that does one job and ends.
-	RememberDirs bool
 	// NamesBehind turns on metadata write-back. Under an exclusive lease, creating, renaming and
 	// removing then return before they are durable. Closing a file waits until the master has received
 	// its operations; [File.Sync] and [Client.SyncDir] wait until they are durable.

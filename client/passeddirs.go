@@ -12,17 +12,15 @@ import (
 // maxPassedDirs has room for several paths of the greatest depth that PATH_MAX allows.
 const maxPassedDirs = 1 << 14
 
-// passedDirs implements Options.RememberDirs. A nil pointer remembers nothing.
+// passedDirs holds the directories that paths have passed through; see package onejob. A nil pointer
+// remembers nothing.
 type passedDirs struct {
 	mu    sync.Mutex
 	dirs  *simplelru.LRU[metacache.Key, proto.InodeID]
 	epoch uint64 // advances when this client removes or moves an entry
 }
 
-func newPassedDirs(enabled bool) *passedDirs {
-	if !enabled {
-		return nil
-	}
+func newPassedDirs() *passedDirs {
 	dirs, _ := simplelru.NewLRU[metacache.Key, proto.InodeID](maxPassedDirs, nil) // the size is valid
 	return &passedDirs{dirs: dirs}
 }

@@ -8,17 +8,25 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/onejob"
 	"github.com/distrifs/distrifs/proto"
 )
 
-// command sets the options of the file commands.
-func command(o *client.Options) { o.NoLeases, o.RememberDirs, o.NamesBehind = true, true, false }
+// command returns a client like that of a file command.
+func (c *cluster) command() *client.Client {
+	opts := c.options()
+	opts.NoLeases, opts.NamesBehind = true, false
+	command, err := client.Dial(onejob.Mark(c.t.Context()), masterAddress, opts)
+	must(c.t, err)
+	c.t.Cleanup(func() { must(c.t, command.Close()) })
+	return command
+}
 
 func TestCostOfDeepPathsWithoutLeases(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		const depth = 100
 		ctx, deepest := t.Context(), strings.Repeat("/d", depth)
-		maker, walker := c.mount(command), c.mount(command)
+		maker, walker := c.command(), c.command()
 		c.costs("mkdir -p", counts{"Mkdir": depth, "Lookup": 3 * depth}, func() { must(t, maker.MkdirAll(ctx, deepest, 0o755)) })
 		c.costs("list each level by its path", counts{"Lookup": depth, "ReadDir": depth}, func() {
 			for level := range depth {
@@ -33,7 +41,7 @@ func TestCostOfDeepPathsWithoutLeases(t *testing.T) {
 
 func TestRememberedDirectoriesFollowChanges(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
-		ctx, own, other := t.Context(), c.mount(command), c.mount(command)
+		ctx, own, other := t.Context(), c.command(), c.command()
 		want := func(name string, kind proto.Kind) {
 			t.Helper()
 			if _, err := own.Stat(ctx, name); proto.KindOf(err) != kind {

@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/internal/onejob"
 )
 
 // Connections holds a command's clients, one per master. One goroutine opens and closes them.
@@ -91,12 +92,12 @@ func (c *Connections) dial(ctx context.Context, master string) (*client.Client, 
 	if err != nil {
 		return nil, err
 	}
-	return client.Dial(ctx, master, client.Options{
+	return client.Dial(onejob.Mark(ctx), master, client.Options{
 		Credentials: credentials,
 		Name:        fmt.Sprintf("%s: distrifs %s, pid %d", host, c.verb, os.Getpid()), Cred: OwnCred(),
 		// Commands get killed and suspended. Other clients would then wait for their leases to
 		// expire.
-		NoLeases: true, RememberDirs: true,
+		NoLeases: true,
 	})
 }
 
