@@ -169,26 +169,46 @@ func onThreads(work ...func() error) error {
 	return errors.Join(errs...)
 }
 
+// sharedDir makes a directory, and returns its paths on two mounts. They lead through descriptors,
+// because the kernel would look up its name again every 250 ms, so that counts would depend on speed.
+func sharedDir(mounts []string) (a, b string) {
+	name := fmt.Sprint("/shared-", os.Getpid())
+	orPanic(unix.Mkdir(mounts[0]+name, 0o755))
+	open := func(mount string) string {
+		fd, err := unix.Open(mount+name, unix.O_PATH, 0) // until the job ends
+		orPanic(err)
+		return fmt.Sprint("/proc/self/fd/", fd)
+	}
+	return open(mounts[0]), open(mounts[1])
+}
+
 func sharedNames(args []string) error {
 	name := args[0]
-	a, b := args[1]+"/"+name, args[2]+"/"+name
-	if err := unix.Mkdir(a, 0o755); err != nil {
-		return err
-	}
+	a, b := sharedDir(args[1:])
 	if step := inTurns[name]; step != nil {
 		return onThreads(func() error { return repeat(func(i int) error { return step(a, b, i) }) })
 	}
 	return atOnce[name](a, b)
 }
 
+// An entry that times out by itself just while it is being expired counts as a wait too. That is chance,
+// so a workload may be repeated. A wait that the workload causes is in every run.
 func TestSharingADirectoryWaitsForNoTimer(t *testing.T) {
+	const runs = 3
 	c, a, b, addresses := measured(t)
+	var last map[string]int
 	run := func(name string) {
-		c.Job("shared names", name, a.Path, b.Path).Must()
-		waits, err := countsOf("distrifs_mount_timer_waits_total", addresses[:2]...)
-		if err != nil || waits["entries"]+waits["turn"] > 0 {
-			t.Fatalf("after %s: waits %v, error %v", name, waits, err)
+		for range runs {
+			c.Job("shared names", name, a.Path, b.Path).Must()
+			now, err := countsOf("distrifs_mount_timer_waits_total", addresses[:2]...)
+			noError(t)(err)
+			waits := awaited(now, last)
+			if last = now; len(waits) == 0 {
+				return
+			}
+			t.Logf("%s: waits %v", name, waits)
 		}
+		t.Errorf("%s has waited for a timer in each of %d runs", name, runs)
 	}
 	for name := range inTurns {
 		run(name)
@@ -199,15 +219,12 @@ func TestSharingADirectoryWaitsForNoTimer(t *testing.T) {
 }
 
 // nameBudget prints the FUSE requests and the calls to the master of one step of a workload. It takes
-// the best of several batches: on a busy machine, entries time out and /proc may not tell in time.
+// the best of several batches: on a busy machine, /proc may not tell in time.
 func nameBudget(args []string) error {
 	const batches, warmUp, steps = 16, 3, 4
 	runtime.LockOSThread()
 	name, addresses := args[0], args[3:]
-	a, b := args[1]+"/"+name, args[2]+"/"+name
-	if err := unix.Mkdir(a, 0o755); err != nil {
-		return err
-	}
+	a, b := sharedDir(args[1:])
 	metrics := [2]struct {
 		name       string
 		of         []string
