@@ -3,6 +3,7 @@ package leader
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	protobuf "google.golang.org/protobuf/proto"
 
+	"github.com/distrifs/distrifs/internal/callstream"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -49,8 +51,9 @@ type Conn struct {
 
 // route is a period during which calls go to one member, or to none.
 type route struct {
-	member  *member // nil: no leader is known
-	refusal error   // if member is nil and waiting is futile
+	member  *member            // nil: no leader is known
+	refusal error              // if member is nil and waiting is futile
+	calls   *callstream.Client // to member
 	ctx     context.Context
 	end     context.CancelFunc
 }
@@ -71,7 +74,8 @@ func DialAs(self *pb.WatchMastersRequest, addresses string, opts ...grpc.DialOpt
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{given: strings.Join(given, ","), options: opts, self: self, cluster: self.Cluster, contacted: make(chan struct{})}
+	c := &Conn{given: strings.Join(given, ","), self: self, cluster: self.Cluster, contacted: make(chan struct{})}
+	c.options = append(slices.Clip(opts), grpc.WithChainUnaryInterceptor(transmit))
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	c.route.Store(c.newRoute(nil, nil))
 	c.update(func() {
@@ -140,10 +144,42 @@ func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, opts 
 	if err != nil {
 		return err
 	}
+	return c.explain(ctx, r, r.member.conn.Invoke(ctx, method, args, reply, append(slices.Clip(opts), routed{route: r})...))
+}
+
+// routed marks a call that follows a route, unlike one to a particular member.
+type routed struct {
+	grpc.EmptyCallOption
+	route *route
+}
+
+// clientRequest is a request for the filesystem, as opposed to one of an operator or a server.
+type clientRequest interface {
+	protobuf.Message
+	GetCaller() *pb.Caller
+}
+
+// transmit sends a call, which ends with its route if it has one. It is the last interceptor, so that
+// those of the dial options see each call, whether the route's stream carries it or not.
+func transmit(ctx context.Context, method string, args, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	var r *route
+	for _, opt := range opts {
+		if mark, ok := opt.(routed); ok {
+			r = mark.route
+		}
+	}
+	if r == nil {
+		return invoke(ctx, method, args, reply, conn, opts...)
+	}
+	if request, ok := args.(clientRequest); ok {
+		if carried, err := r.calls.Invoke(ctx, method, request, reply.(protobuf.Message)); carried {
+			return err
+		}
+	}
 	call, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.ctx, cancel)()
-	return c.explain(ctx, r, r.member.conn.Invoke(call, method, args, reply, opts...))
+	return invoke(call, method, args, reply, conn, opts...)
 }
 
 // NewStream implements grpc.ClientConnInterface.

@@ -38,6 +38,9 @@ type dirState struct {
 	sweeping    bool
 	sightedAt   uint64 // the clock of the last lookup whose entry no recall will end
 	freeAt      uint64 // no call that holds the lock has made a lookup before this clock
+
+	changer  changer
+	expiries []*expiry
 }
 
 // dirOf needs nodeTable.mu.
@@ -169,6 +172,7 @@ func (s *Tracker) CheckLookup(ctx *Request, at backend.Entry, attr *client.Attr)
 
 // Renamed precedes the reply to a rename that has moved an inode's dentry, with its timeout.
 func (s *Tracker) Renamed(ctx *Request, ino proto.InodeID, from, to backend.Entry) {
+	s.awaitMisnamed(ctx, from, ino)
 	node := s.Node(ino)
 	s.nodes.with(node, func(n *nodeState) { n.takeSighting(from) })
 	s.sight(ctx, node, to, false, s.expires)

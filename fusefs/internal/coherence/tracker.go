@@ -135,6 +135,9 @@ type Request struct {
 	began  uint64 // nodeTable.clock
 	leased bool   // a recall waits for its attributes
 	finish func() // may be nil
+
+	nodes    *nodeTable
+	changing []*dirState // directories whose locks its caller holds
 }
 
 const opGetAttr, opRead, opGetXattr = 3, 15, 22
@@ -145,9 +148,12 @@ func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
 	if header.Opcode != opRead && header.Opcode != opGetXattr {
 		s.movedOn(header.Pid)
 	}
-	r := Request{Context: ctx, Number: header.Unique, Thread: header.Pid, began: s.nodes.clock.Load()}
+	r := Request{Context: ctx, Number: header.Unique, Thread: header.Pid, began: s.nodes.clock.Load(), nodes: &s.nodes}
 	if d, ok := s.decoys.get(header.NodeId); ok && header.Opcode != opGetXattr {
 		s.prepareRestart(r, d, header.Opcode)
+	}
+	if locksDirectory(header.Opcode) {
+		s.beginChange(&r, header.NodeId)
 	}
 	return r
 }
@@ -156,5 +162,8 @@ func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
 func (r *Request) End() {
 	if r.finish != nil {
 		r.finish()
+	}
+	if r.changing != nil {
+		r.nodes.endChanges(r.changing)
 	}
 }
