@@ -52,10 +52,12 @@ type recentRead struct {
 func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, prepare, finish func() error) (n int, err error) {
 	back, phase := in.WriteFlags&fuse.WRITE_CACHE != 0, phaseWriting
 	w := &write{span: spanOf(in.NodeId, in.Offset, len(data)), data: data, back: back, done: make(chan struct{})}
-	if !back && (h.bypasses || in.WriteFlags&fuse.WRITE_LOCKOWNER != 0) { // only those name a lock owner
+	if back {
+		defer s.bases.Hold(w.node, w.start, data)()
+	} else if h.bypasses || in.WriteFlags&fuse.WRITE_LOCKOWNER != 0 { // only those name a lock owner
 		phase = phaseDirect
 		s.awaitCut(ctx, w.node, true)
-	} else if !back {
+	} else {
 		w.gap = s.repairGap(ctx, h, w.start)
 		if err := s.nodes.checkUncut(ctx, w); err != nil {
 			s.dropReread(ctx, w.gap, 0)

@@ -14,6 +14,7 @@ import (
 const (
 	maxCopies      = 16384 // pages: 64 MiB on most machines
 	smallFilePages = 256   // larger files leave half of maxCopies to the others
+	maxGenerations = 16    // per file, before dropped ones are retired
 	sumsPerBlock   = 512
 	maxSumBlocks   = 32768 // of 2 KiB each, for 64 GiB of pages
 )
@@ -41,6 +42,7 @@ type file struct {
 	handles     int
 	copies      int
 	generations []*generation // oldest first
+	retired     generation    // the checksums of older ones
 }
 
 // generation is the pages that the kernel got under one lease, between two drops.
@@ -48,6 +50,7 @@ type generation struct {
 	lease   client.LeaseGeneration // 0: its pages must be merged under any lease
 	copies  map[uint64][]byte      // by page index
 	sums    map[uint64]*[sumsPerBlock]uint32
+	holds   int  // by write-backs in progress
 	sealed  bool // a drop has begun
 	dropped bool // and ended
 }
@@ -78,7 +81,9 @@ func (t *Table) Open(node uint64) (first bool) {
 func (t *Table) Close(node uint64) {
 	t.with(node, func(f *file) {
 		if f.handles--; f.handles == 0 {
-			t.free(f, func(*generation) bool { return true })
+			for _, g := range append(f.generations, &f.retired) {
+				t.free(f, g)
+			}
 			delete(t.files, node)
 		}
 	})
@@ -98,35 +103,76 @@ func (t *Table) with(node uint64, fn func(*file)) {
 	}
 }
 
-func (t *Table) free(f *file, selected func(*generation) bool) {
-	f.generations = slices.DeleteFunc(f.generations, func(g *generation) bool {
-		if !selected(g) {
-			return false
-		}
-		f.copies, t.copies, t.blocks = f.copies-len(g.copies), t.copies-len(g.copies), t.blocks-len(g.sums)
-		return true
-	})
+func (t *Table) free(f *file, g *generation) {
+	f.copies, t.copies, t.blocks = f.copies-len(g.copies), t.copies-len(g.copies), t.blocks-len(g.sums)
+	g.copies, g.sums = nil, nil
 }
 
 // BeginDrop is called before all pages of a file are dropped, and completed after that.
 func (t *Table) BeginDrop(node uint64) (completed func()) {
-	var older []*generation
+	var older, dropped []*generation
 	t.with(node, func(f *file) {
 		older = slices.Clone(f.generations)
 		for _, g := range older {
-			g.sealed = true
+			if g.sealed = true; g.dropped {
+				dropped = append(dropped, g)
+			}
 		}
 	})
-	if len(older) == 0 {
-		return func() {}
-	}
 	return func() {
 		t.with(node, func(f *file) {
-			t.free(f, func(g *generation) bool { return g.dropped && slices.Contains(older, g) })
 			for _, g := range older {
 				g.dropped = true
 			}
+			t.retire(f, dropped)
 		})
+	}
+}
+
+// retire reduces the oldest generations to checksums, as far as they are among dropped and room is
+// short. Only an overflow frees those.
+func (t *Table) retire(f *file, dropped []*generation) {
+	overflows := t.blocks > maxSumBlocks
+	for overflows || t.copies > maxCopies/4 || len(f.generations) > maxGenerations {
+		if len(f.generations) == 0 || f.generations[0].holds > 0 || !slices.Contains(dropped, f.generations[0]) {
+			break
+		}
+		g := f.generations[0]
+		for block, sums := range g.sums {
+			for i, sum := range sums {
+				if sum != noSum {
+					t.setSum(&f.retired, block*sumsPerBlock+uint64(i), sum)
+				}
+			}
+		}
+		for index, page := range g.copies {
+			t.setSum(&f.retired, index, sumOf(page))
+		}
+		t.free(f, g)
+		f.generations = slices.Delete(f.generations, 0, 1)
+	}
+	if overflows && f.retired.holds == 0 {
+		t.free(f, &f.retired)
+	}
+}
+
+// Hold keeps the bases of a write-back's pages until release is called.
+func (t *Table) Hold(node, off uint64, data []byte) (release func()) {
+	var held []*generation
+	t.with(node, func(f *file) {
+		for at := range byPage(off, data) {
+			if g := f.find(at).gen; g != nil {
+				g.holds++
+				held = append(held, g)
+			}
+		}
+	})
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		for _, g := range held {
+			g.holds--
+		}
 	}
 }
 
@@ -172,17 +218,21 @@ func (t *Table) set(f *file, off uint64, page []byte, lease client.LeaseGenerati
 		g.copies[index] = slices.Clone(page)
 		f.copies, t.copies = f.copies+1, t.copies+1
 	default:
-		if g.sums == nil {
-			g.sums = map[uint64]*[sumsPerBlock]uint32{}
-		}
-		if g.sums[index/sumsPerBlock] == nil {
-			g.sums[index/sumsPerBlock] = new([sumsPerBlock]uint32)
-			t.blocks++
-		}
-		g.sums[index/sumsPerBlock][index%sumsPerBlock] = sumOf(page)
+		t.setSum(g, index, sumOf(page))
 		return false
 	}
 	return true
+}
+
+func (t *Table) setSum(g *generation, index uint64, sum uint32) {
+	if g.sums == nil {
+		g.sums = map[uint64]*[sumsPerBlock]uint32{}
+	}
+	if g.sums[index/sumsPerBlock] == nil {
+		g.sums[index/sumsPerBlock] = new([sumsPerBlock]uint32)
+		t.blocks++
+	}
+	g.sums[index/sumsPerBlock][index%sumsPerBlock] = sum
 }
 
 // sumOf returns the checksum of a page that holds data and then zeros.
@@ -191,14 +241,20 @@ func sumOf(data []byte) uint32 {
 }
 
 func (f *file) find(off uint64) base {
-	index := off / pageSize
 	for _, g := range slices.Backward(f.generations) {
-		if page := g.copies[index]; page != nil {
-			return base{gen: g, copy: page}
+		if b := g.find(off / pageSize); b.gen != nil {
+			return b
 		}
-		if sums := g.sums[index/sumsPerBlock]; sums != nil && sums[index%sumsPerBlock] != noSum {
-			return base{gen: g, sum: &sums[index%sumsPerBlock]}
-		}
+	}
+	return f.retired.find(off / pageSize)
+}
+
+func (g *generation) find(index uint64) base {
+	if page := g.copies[index]; page != nil {
+		return base{gen: g, copy: page}
+	}
+	if sums := g.sums[index/sumsPerBlock]; sums != nil && sums[index%sumsPerBlock] != noSum {
+		return base{gen: g, sum: &sums[index%sumsPerBlock]}
 	}
 	return base{}
 }

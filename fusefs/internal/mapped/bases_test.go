@@ -62,17 +62,62 @@ func TestPagesBeyondTheLimitNeedTheExclusiveLease(t *testing.T) {
 	}
 }
 
-func TestABaseOutlastsItsPageByOneDrop(t *testing.T) {
-	var b Table
+// Before Linux 6.16, a write-back can arrive, or wait for its lease, after any number of drops.
+func TestWriteBackOutlastsItsPage(t *testing.T) { // G3
+	for _, c := range []struct {
+		name     string
+		copies   int // in use
+		held     bool
+		want     string
+		conflict bool
+	}{
+		{name: "with room", want: "NEW!"},
+		{name: "in progress", copies: maxCopies / 2, held: true, want: "NEW!"},
+		{name: "retired", copies: maxCopies / 2, want: "NEW.", conflict: true},
+	} {
+		b := &Table{copies: c.copies}
+		b.Open(1)
+		b.Fill(1, 0, page("old."), 5, false)
+		ours, current := []byte("old!"), []byte("NEW.")
+		if c.held {
+			defer b.Hold(1, 0, ours)()
+		}
+		for range 3 {
+			b.BeginDrop(1)()
+		}
+		if conflict := b.Merge(1, 0, ours, current, 6, nil); string(current) != c.want || conflict != c.conflict {
+			t.Errorf("%s: %q, conflict %v", c.name, current, conflict)
+		}
+	}
+}
+
+func TestDropsMakeRoom(t *testing.T) {
+	b := &Table{copies: maxCopies / 2}
 	b.Open(1)
 	b.Fill(1, 0, page("old."), 5, false)
 	b.BeginDrop(1) // abandoned
-	completed := b.BeginDrop(1)
+	first, overlapping := b.BeginDrop(1), b.BeginDrop(1)
 	b.Fill(1, pageSize, page("late"), 5, false)
-	if completed(); !b.NeedMerge(1, 0, zeroPage, 6) {
-		t.Error("a write-back that outlasts its page has no base")
+	first()
+	if overlapping(); b.files[1].copies != 2 {
+		t.Error("overlapping drops count as two")
 	}
-	if b.BeginDrop(1)(); b.copies != 1 || !b.NeedMerge(1, pageSize, zeroPage, 6) {
-		t.Errorf("%d copies are left after two drops, want that of the page read during the first", b.copies)
+	if b.BeginDrop(1)(); b.files[1].copies != 1 {
+		t.Errorf("%d copies are left after two drops, want that of the page read during the first", b.files[1].copies)
+	}
+	if b.Close(1); b.copies != maxCopies/2 || b.blocks != 0 {
+		t.Errorf("%d copies and %d blocks are counted after close", b.copies, b.blocks)
+	}
+}
+
+func TestGenerationsAreBounded(t *testing.T) {
+	var b Table
+	b.Open(1)
+	for range 3 * maxGenerations {
+		b.Fill(1, 0, zeroPage, 5, false)
+		b.BeginDrop(1)()
+	}
+	if n := len(b.files[1].generations); n > maxGenerations {
+		t.Errorf("%d generations", n)
 	}
 }

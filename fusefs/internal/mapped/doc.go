@@ -12,8 +12,9 @@
 //     must keep the exclusive lease until the page is dropped. No merge is needed then, at any size.
 //   - A page with only a checksum outlives its lease only if the session expires. It is still
 //     written if no other client has changed that page.
-//   - A base outlasts its page by one more drop, because before Linux 6.16 the write-back of a page
-//     can outlast the page.
+//   - A base outlasts its page, because before Linux 6.16 a drop does not wait for a write-back. It
+//     is reduced to a checksum only when room is short, another drop has passed, and no write-back
+//     holds it. So even a write-back that is later than that cannot undo another client's write.
 //
 // Table.mu is a leaf. Nothing blocks.
 package mapped
