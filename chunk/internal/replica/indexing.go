@@ -99,6 +99,8 @@ func (vol *Volume) MaintainIndex(ctx context.Context, after time.Duration) {
 	}
 	for check := 1; pause.Until(ctx, time.Now().Add(after/indexChecks)); check++ {
 		switch {
+		case vol.set.identity.Membership() == nil: // the master has not answered yet
+			continue
 		case vol.backlog.size() >= indexBacklogLimit && vol.index.Writable():
 			vol.updateIndex(0)
 		case check%indexChecks == 0:

@@ -1,13 +1,16 @@
 package store_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -170,4 +173,21 @@ func TestTwoFilesOfOneChunk(t *testing.T) {
 		t.Errorf("quarantine: %v, %v", kept, err)
 	}
 	Must(t, s.Close())
+}
+
+// A new chunkserver may start long before its master.
+func TestTasksRunBeforeTheServerHasJoined(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, err := store.Open(DirOptions(disk.NewMem(), "/a"))
+		Must(t, err)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		var tasks sync.WaitGroup
+		for _, task := range s.Tasks(ctx, 0) {
+			tasks.Go(task)
+		}
+		tasks.Wait()
+		WantHealthy(t, s)
+		Must(t, s.Close())
+	})
 }
