@@ -53,18 +53,20 @@ type fakeFile struct {
 	ttl  time.Duration // 0: with leases
 	attr client.Attr
 	data []byte
+
+	shared bool // the lease
 }
 
-func (*fakeFile) Root() proto.InodeID                                  { return proto.RootInode }
-func (f *fakeFile) CacheTTL() time.Duration                            { return f.ttl }
-func (*fakeFile) AttrTTL(*client.Attr) time.Duration                   { return time.Second }
-func (*fakeFile) KeepsPages(proto.InodeID) bool                        { return true }
-func (*fakeFile) Written(proto.InodeID)                                {}
-func (*fakeFile) WriteShared() bool                                    { return false }
-func (*fakeFile) OwnsPages(proto.InodeID, client.LeaseGeneration) bool { return true }
-func (*fakeFile) KeepCache() bool                                      { return true }
-func (*fakeFile) Generation() client.LeaseGeneration                   { return 1 }
-func (f *fakeFile) Attr() client.Attr                                  { return f.attr }
+func (*fakeFile) Root() proto.InodeID                                    { return proto.RootInode }
+func (f *fakeFile) CacheTTL() time.Duration                              { return f.ttl }
+func (*fakeFile) AttrTTL(*client.Attr) time.Duration                     { return time.Second }
+func (*fakeFile) KeepsPages(proto.InodeID) bool                          { return true }
+func (*fakeFile) Written(proto.InodeID)                                  {}
+func (*fakeFile) WriteShared() bool                                      { return false }
+func (f *fakeFile) OwnsPages(proto.InodeID, client.LeaseGeneration) bool { return !f.shared }
+func (*fakeFile) KeepCache() bool                                        { return true }
+func (*fakeFile) Generation() client.LeaseGeneration                     { return 1 }
+func (f *fakeFile) Attr() client.Attr                                    { return f.attr }
 
 func (*fakeFile) LeasePages(context.Context, proto.InodeID) (client.LeaseGeneration, error) {
 	return 1, nil

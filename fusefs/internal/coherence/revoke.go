@@ -192,12 +192,24 @@ func (v revocation) pass(ctx context.Context) (complete bool) {
 		if checks >= maxPassChecks/maxRounds && v.nodes.truncating(v.id) {
 			return false // dirty pages wait for it, and it may wait for the master
 		}
+		if checks >= maxPassChecks && slices.ContainsFunc(writes, v.mayBlockOtherPages) {
+			v.dropLater(v.id)
+			v.invalidateAttrs(ctx, v.id)
+			return true
+		}
 		if checks >= maxPassChecks && !v.leaseLost && len(v.nodes.requestsIn(v.id, phaseHeld)) > 0 {
 			v.nodes.with(v.id, (*nodeState).admitReads)
 			return false
 		}
 	}
 	return false
+}
+
+// mayBlockOtherPages reports whether a request is a write-back that waits for the next lease. Before
+// Linux 6.16 its pages may be gone, and a read-ahead then locks them and their neighbours and waits
+// for it without a request (fuse_readahead). Without the exclusive lease, all dirty pages have bases.
+func (v revocation) mayBlockOtherPages(r *pageRequest) bool {
+	return r.write.back && !v.leases.OwnsPages(v.Inode(v.id), r.write.file.Generation())
 }
 
 // dropAround drops the pages that none of the sorted requests touches.

@@ -30,6 +30,7 @@ const (
 // write is a WRITE in progress.
 type write struct {
 	span
+	file     File
 	data     []byte
 	back     bool           // a write-back of mapped pages
 	copied   bool           // the pages that it fills have bases
@@ -51,7 +52,7 @@ type recentRead struct {
 // Write serves a WRITE. prepare runs before the data is written, and finish after that.
 func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, prepare, finish func() error) (n int, err error) {
 	back, phase := in.WriteFlags&fuse.WRITE_CACHE != 0, phaseWriting
-	w := &write{span: spanOf(in.NodeId, in.Offset, len(data)), data: data, back: back, done: make(chan struct{})}
+	w := &write{span: spanOf(in.NodeId, in.Offset, len(data)), file: h.file, data: data, back: back, done: make(chan struct{})}
 	if back {
 		defer s.bases.Hold(w.node, w.start, data)()
 	} else if h.bypasses || in.WriteFlags&fuse.WRITE_LOCKOWNER != 0 { // only those name a lock owner

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/internal/syncx"
 )
@@ -29,6 +30,11 @@ func (f *slowFile) ReadWithin(ctx context.Context, p []byte, off, window int64) 
 func (f *slowFile) PlaceAt(ctx context.Context, p []byte, off int64) (int, error) {
 	<-f.write
 	return f.File.PlaceAt(ctx, p, off)
+}
+
+func (f *slowFile) MergeMappedAt(context.Context, int64, func(client.LeaseGeneration) ([]byte, error)) error {
+	<-f.write
+	return nil
 }
 
 func (f *fixture) slowDown() *slowFile {
@@ -68,6 +74,30 @@ func TestAWriteDropsThePageOfAReadInProgress(t *testing.T) {
 			if f.writeBy(9, 5, "new", flags, 0); time.Since(began) < retryPatience/2 {
 				t.Error("the WRITE does not wait for the drop")
 			}
+		})
+	}
+}
+
+// A read-ahead may keep other pages locked until a write-back ends, which waits for the recall.
+func TestRecallOutlastsPagesThatWaitForAWriteBack(t *testing.T) {
+	for _, shared := range []bool{true, false} {
+		withSharedFile(t, func(f *fixture, _ uint64) {
+			slow, blocked := f.slowDown(), make(chan struct{})
+			close(blocked)
+			f.file.shared = shared
+			f.kernel.before = func(off int64) {
+				if off >= 0 {
+					<-slow.write
+				}
+			}
+			go f.writeBy(0, 0, "new", fuse.WRITE_CACHE, 0)
+			synctest.Wait()
+			time.AfterFunc(time.Minute, func() { close(slow.write) })
+			f.Revoke(t.Context(), f.Inode(f.id), blocked)()
+			if waited := syncx.IsClosed(slow.write); waited == shared { // an exclusive lease needs all pages
+				t.Errorf("with a shared lease: %v; the recall waited for the write-back: %v", shared, waited)
+			}
+			time.Sleep(2 * time.Minute)
 		})
 	}
 }
