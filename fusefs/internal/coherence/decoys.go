@@ -2,6 +2,7 @@ package coherence
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 
@@ -15,8 +16,11 @@ import (
 // a rename sends only names and so reaches the master.
 //
 // LINK and GETXATTR, whose callers may hold a directory's lock, act on the real inode. Any other
-// request for a decoy is stale, and the kernel starts the call again, once. So that the second lookup
-// gets no decoy, the request first waits until no call can be using the names that caused it.
+// request for a decoy is stale, and the kernel starts the call again, once. So that this gets no decoy
+// anywhere in its path, the request voids the caller's sightings. Those of a hidden caller may be
+// another's, so it must wait until the directories' locks have been free.
+
+const maxRestarts = 1024 // threads that are remembered
 
 type decoy struct {
 	inode proto.InodeID
@@ -67,33 +71,46 @@ func (s *Tracker) RealInode(node uint64) proto.InodeID {
 	return s.Inode(node)
 }
 
-// prepareRestart voids the sightings that caused a decoy, for which a request has arrived.
+// prepareRestart is called for a request that names a decoy.
 func (s *Tracker) prepareRestart(ctx Request, d decoy, opcode uint32) {
-	node, began := s.Node(d.inode), s.nodes.clock.Add(1)
-	s.nodes.with(node, func(n *nodeState) {
-		for i := range n.names {
-			if seen := &n.names[i]; seen.thread == ctx.Thread && ctx.Thread != 0 {
-				seen.lookedUp = 0 // this thread is not between two lookups
-			}
-		}
-	})
-	lost := slices.DeleteFunc(s.sightedBy(ctx.Thread, node), func(at backend.Entry) bool { return !slices.Contains(d.lost, at) })
-	if len(lost) == 0 {
+	began := s.nodes.clock.Add(1)
+	if ctx.Thread != 0 {
+		s.nodes.noteRestart(ctx.Thread, began)
 		return
 	}
-	done := make(chan struct{})
+	s.nodes.mu.Lock()
+	others := slices.Collect(maps.Keys(s.nodes.sweeping))
+	s.nodes.mu.Unlock()
+	ownDone, othersDone := make(chan struct{}), make(chan struct{})
 	go func() {
-		defer close(done)
-		for _, at := range lost {
-			s.voidSighting(node, at, began)
+		for _, at := range d.lost {
+			s.voidSighting(s.Node(d.inode), at, began)
 		}
+		close(ownDone)
+		for _, dir := range others {
+			s.awaitLock(dir)
+			s.nodes.wasFree(dir, began)
+		}
+		close(othersDone)
 	}()
-	limit := maxReplyWait
-	if opcode == opGetAttr { // may be the permission check of a rename that holds the lock
-		limit = renameWait
-	}
 	s.kernel.WillBlock(ctx.Number)
-	waitFor(context.Background(), done, limit)
+	if opcode != opGetAttr { // that may be the permission check of a rename, which holds the lock
+		waitFor(context.Background(), ownDone, maxReplyWait)
+	}
+	waitFor(context.Background(), othersDone, renameWait)
+}
+
+// noteRestart records that a thread is not between the two lookups of a rename.
+func (t *nodeTable) noteRestart(thread uint32, clock uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for other := range t.restarts {
+		if len(t.restarts) < maxRestarts {
+			break
+		}
+		delete(t.restarts, other)
+	}
+	t.restarts[thread] = clock
 }
 
 // voidSighting waits for the directory's lock, and forgets a name unless it was given after clock.
@@ -104,7 +121,7 @@ func (s *Tracker) voidSighting(node uint64, at backend.Entry, clock uint64) {
 	} else {
 		s.awaitLock(dir)
 	}
-	s.nodes.with(dir, func(n *nodeState) { n.dirOf().freeAt = max(n.dirOf().freeAt, clock) })
+	s.nodes.wasFree(dir, clock)
 	s.nodes.with(node, func(n *nodeState) {
 		n.names = slices.DeleteFunc(n.names, func(seen sighting) bool { return seen.at == at && seen.given < clock })
 	})

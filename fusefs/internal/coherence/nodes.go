@@ -21,6 +21,10 @@ type nodeTable struct {
 	nodes   map[uint64]*nodeState
 	revoked map[uint64]int // nodes whose READs are held back until their lease is gone
 
+	// See samefile.go.
+	sweeping map[uint64]bool   // directories
+	restarts map[uint32]uint64 // by thread: its sightings up to this clock are from earlier calls
+
 	// The nodes that matter to locks.
 	stale     map[uint64]bool   // have pages without a lease
 	unowned   map[uint64]uint64 // may have dirty pages that no recall would write back; the clock of the last
@@ -64,6 +68,7 @@ const severalThreads = math.MaxUint32
 func newNodeTable(threads Threads) nodeTable {
 	return nodeTable{
 		threads: threads, nodes: map[uint64]*nodeState{fuse.FUSE_ROOT_ID: {lookups: 1}}, revoked: map[uint64]int{},
+		sweeping: map[uint64]bool{}, restarts: map[uint32]uint64{},
 		stale: map[uint64]bool{}, unowned: map[uint64]uint64{}, appenders: map[uint64]int{},
 	}
 }

@@ -33,9 +33,9 @@ type sighting struct {
 
 // dirState is guarded by nodeTable.mu.
 type dirState struct {
-	cachedNames bool // since the last probe
-	probes      int  // notifications that wait for the directory's lock
-	sweeping    bool
+	cachedNames bool   // since the last probe
+	probes      int    // notifications that wait for the directory's lock
+	probedAt    uint64 // the clock when the last began
 	sightedAt   uint64 // the clock of the last lookup whose entry no recall will end
 	freeAt      uint64 // no call that holds the lock has made a lookup before this clock
 }
@@ -90,22 +90,30 @@ func (s *Tracker) sight(ctx *Request, node uint64, at backend.Entry, lookedUp, c
 // sweep voids a directory's sightings once their entries have expired and its lock has been free, so
 // that later calls get no decoy. nodeTable.mu is held.
 func (s *Tracker) sweep(dir uint64, d *dirState) {
-	if d.sweeping || d.sightedAt <= d.freeAt {
+	if s.nodes.sweeping[dir] || d.sightedAt <= d.freeAt {
 		return
 	}
-	d.sweeping = true
+	s.nodes.sweeping[dir] = true
 	upTo := d.sightedAt
 	time.AfterFunc(s.leases.CacheTTL()+sweepDelay, func() {
 		s.awaitLock(dir)
 		s.nodes.mu.Lock()
 		defer s.nodes.mu.Unlock()
-		d.sweeping, d.freeAt = false, max(d.freeAt, upTo)
-		s.sweep(dir, d)
+		delete(s.nodes.sweeping, dir)
+		if n := s.nodes.nodes[dir]; n != nil {
+			n.dirOf().freeAt = max(n.dirOf().freeAt, upTo)
+			s.sweep(dir, n.dir)
+		}
 	})
 }
 
 // awaitLock returns when a directory's lock has been free. No entry has the name that it expires.
 func (s *Tracker) awaitLock(dir uint64) { s.kernel.ExpireEntry(dir, "/") }
+
+// wasFree records that a directory's lock has been free since clock.
+func (t *nodeTable) wasFree(dir, clock uint64) {
+	t.with(dir, func(n *nodeState) { n.dirOf().freeAt = max(n.dirOf().freeAt, clock) })
+}
 
 // probe finds out when a directory's lock is free, because its cached entries are about to be stale.
 // They must have expired by now, or a call could take the lock after the probe and still use one.
@@ -114,13 +122,13 @@ func (s *Tracker) probe(dir uint64) {
 		if n.dir == nil || !n.dir.cachedNames {
 			return
 		}
-		n.dir.cachedNames, n.dir.probes = false, n.dir.probes+1
+		n.dir.cachedNames, n.dir.probes, n.dir.probedAt = false, n.dir.probes+1, s.nodes.clock.Add(1)
 		go func(began uint64) {
 			s.awaitLock(dir)
 			s.nodes.mu.Lock()
 			defer s.nodes.mu.Unlock()
 			n.dir.probes, n.dir.freeAt = n.dir.probes-1, max(n.dir.freeAt, began)
-		}(s.nodes.clock.Add(1))
+		}(n.dir.probedAt)
 	})
 }
 
@@ -132,8 +140,8 @@ func (s *Tracker) sightedBy(thread uint32, node uint64) (found []backend.Entry) 
 			if dir == nil {
 				continue
 			}
-			own := seen.thread == thread || seen.thread == severalThreads
-			if d := dir.dirOf(); d.probes > 0 || own && seen.lookedUp > d.freeAt {
+			own, restart := seen.thread == thread || seen.thread == severalThreads, s.nodes.restarts[thread]
+			if d := dir.dirOf(); d.probes > 0 && d.probedAt > restart || own && seen.lookedUp > max(d.freeAt, restart) {
 				found = append(found, seen.at)
 			}
 		}
