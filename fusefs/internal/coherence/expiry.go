@@ -94,7 +94,7 @@ func (t *nodeTable) fence(d *dirState, e *expiry) {
 	if !e.fenced {
 		e.fenced = true
 		t.fences.Add(1)
-		d.probes++
+		d.probes, d.probedAt = d.probes+1, t.clock.Add(1)
 		close(e.safe)
 	}
 }
