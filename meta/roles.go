@@ -37,6 +37,7 @@ var (
 	forAll       = rule{auth.Roles, untilSecure, false}
 	forFiles     = rule{fileRoles, untilSecure, false}
 	forReports   = rule{viewRoles, untilSecure, false}
+	forManagers  = rule{fileRoles, untilSecure, true} // the handler calls term.mayManage
 	forOperators = rule{adminRole, untilSecure, true}
 )
 

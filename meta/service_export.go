@@ -18,18 +18,18 @@ const maxNamedLinks = 5
 // export makes the directory at an absolute path the root of a volume, unless it is one.
 func (t *term) export(ctx context.Context, dir string) (root proto.InodeID, volume uint32, err error) {
 	call := &session.Call{Op: "export", Subject: fmt.Sprintf("%q", dir)}
-	attr, err := t.findDirectory(ctx, call, dir)
+	v, _, err := t.ensureVolume(ctx, call, proto.RootInode, dir)
+	return v.Root, v.ID, err
+}
+
+// ensureVolume is export for a path below top. made is false if it was a volume before.
+func (t *term) ensureVolume(ctx context.Context, call *session.Call, top proto.InodeID, dir string) (v state.Volume, made bool, err error) {
+	attr, err := t.findDirectory(ctx, call, top, dir)
 	if err != nil {
-		return 0, 0, err
+		return v, false, err
 	}
-	var isRoot bool
-	t.store.Read(func(st *state.State) {
-		if isRoot = st.IsVolumeRoot(attr.Inode); isRoot {
-			attr, _ = st.Attr(attr.Inode)
-		}
-	})
-	if isRoot {
-		return attr.Inode, attr.Volume, nil
+	if t.store.Read(func(st *state.State) { v, _ = st.VolumeOf(attr.Inode) }); v.Root == attr.Inode {
+		return v, false, nil
 	}
 	c := &state.MakeVolume{Directory: attr.Inode, IfEmpty: attr.Size == 0}
 	result, err := t.makeVolume(ctx, c)
@@ -39,13 +39,14 @@ func (t *term) export(ctx context.Context, dir string) (root proto.InodeID, volu
 	}
 	switch result.Kind {
 	case proto.CrossDevice:
-		return 0, 0, call.Fail(result.Kind, t.describeLinks(attr.Inode))
+		return v, false, call.Fail(result.Kind, t.describeLinks(attr.Inode))
 	case proto.TooBig:
-		return 0, 0, call.Fail(result.Kind, fmt.Sprintf("it holds more than %d files; export its subdirectories", state.MaxVolumeInodes))
+		return v, false, call.Fail(result.Kind, fmt.Sprintf("it holds more than %d files; make its subdirectories volumes instead", state.MaxVolumeInodes))
 	case proto.Invalid:
-		return 0, 0, call.Fail(proto.NotSupported, "exports need feature level 5")
+		return v, false, call.Fail(proto.NotSupported, "exports need feature level 5")
 	}
-	return attr.Inode, result.Attr.Volume, call.Wrap(err)
+	t.store.Read(func(st *state.State) { v, _ = st.Volume(result.Attr.Volume) })
+	return v, err == nil, call.Wrap(err)
 }
 
 // makeVolume recalls the leases first, because clients decide by cached volume ids whether a link
@@ -64,8 +65,8 @@ func (t *term) makeVolume(ctx context.Context, c *state.MakeVolume) (result stat
 	return t.store.Propose(c)
 }
 
-func (t *term) findDirectory(ctx context.Context, call *session.Call, dir string) (state.Attr, error) {
-	attr, _, err := t.findPath(ctx, call, proto.RootInode, dir)
+func (t *term) findDirectory(ctx context.Context, call *session.Call, top proto.InodeID, dir string) (state.Attr, error) {
+	attr, _, err := t.findPath(ctx, call, top, dir)
 	if err == nil && attr.Mode&posix.TypeMask != posix.TypeDir {
 		err = call.Fail(proto.NotDir, "")
 	}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/internal/policy"
-	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -49,9 +48,8 @@ func (t *term) getPolicy(ctx context.Context, r *request, req *pb.GetPolicyReque
 
 // policyTarget looks a path up outside the caller's session, if any, so that it is granted no lease.
 func (t *term) policyTarget(ctx context.Context, r *request, path string) (target policy.Target, err error) {
-	call := &session.Call{Op: r.Op, Subject: r.Subject, Cred: r.Cred}
 	target.Path = path
-	target.Attr, target.Parent, err = t.findPath(ctx, call, r.Peer.Root(), path)
+	target.Attr, target.Parent, err = t.findPath(ctx, sessionless(r), r.Peer.Root(), path)
 	if err == nil && !isRegular(&target.Attr) && target.Attr.Mode&posix.TypeMask != posix.TypeDir {
 		err = r.Fail(proto.Invalid, "only files and directories have policies")
 	}

@@ -12,22 +12,23 @@ type FeatureLevel uint32
 
 // The feature levels; docs/UPGRADING.md lists their formats.
 const (
-	FeatureLevel1 FeatureLevel = 1 + iota // the first release, which states no level
-	FeatureLevel2                         // log op codes 28 and 29, and checkpoint format 7
-	FeatureLevel3                         // restores: log op codes 30 and 31, and checkpoint format 8
-	FeatureLevel4                         // several masters; log op codes 32 and 33, and checkpoint format 9
-	FeatureLevel5                         // identities and volumes: log op codes 34 to 37 and 40, and checkpoint format 10
-	FeatureLevel6                         // policies, erasure coding and space: log op codes 42 to 63, and checkpoint format 11
-	FeatureLevel7                         // search leases and chunk leases
-	FeatureLevel8                         // tombstones: log op codes 64 to 67, and checkpoint format 12
-	FeatureLevel9                         // log op codes from 68, and checkpoint format 13
+	FeatureLevel1  FeatureLevel = 1 + iota // the first release, which states no level
+	FeatureLevel2                          // log op codes 28 and 29, and checkpoint format 7
+	FeatureLevel3                          // restores: log op codes 30 and 31, and checkpoint format 8
+	FeatureLevel4                          // several masters; log op codes 32 and 33, and checkpoint format 9
+	FeatureLevel5                          // identities and volumes: log op codes 34 to 37 and 40, and checkpoint format 10
+	FeatureLevel6                          // policies, erasure coding and space: log op codes 42 to 63, and checkpoint format 11
+	FeatureLevel7                          // search leases and chunk leases
+	FeatureLevel8                          // tombstones: log op codes 64 to 67, and checkpoint format 12
+	FeatureLevel9                          // log op codes 68 to 79, and checkpoint format 13
+	FeatureLevel10                         // snapshots, quotas and trash: log op codes from 80, and checkpoint format 14
 )
 
 // LevelRange is the range of feature levels that a program supports, both ends included.
 type LevelRange struct{ Min, Max FeatureLevel }
 
 // SupportedLevels returns the range of this software.
-func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel9} }
+func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel10} }
 
 // LevelRangeOf decodes a peer's range. A peer that states none supports level 1 only.
 func LevelRangeOf(wire *pb.LevelRange) LevelRange {

@@ -19,7 +19,10 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
-const fileGroup = "File Commands:"
+const (
+	fileGroup   = "File Commands:"
+	volumeGroup = "Volume Commands:"
+)
 
 // reports are the commands that find their cluster from the working directory.
 var reports = []string{"df", "ls", "status", "health", "top", "events"}
@@ -52,6 +55,8 @@ distrifs down`,
 			}
 			if title == fileGroup || c.Name() == "df" {
 				login.Attach(c, credentials, login.FileRoles)
+			} else if title == volumeGroup {
+				login.Attach(c, credentials, login.VolumeRoles)
 			} else {
 				login.Attach(c, credentials, login.AdminRoles)
 			}

@@ -149,6 +149,7 @@ func (t *tables) setCountedBlocks(slot uint32, set blockset.Set) {
 }
 
 func (t *tables) addBlockMap(slot uint32, encoded []byte, used uint64) {
+	t.meter(slot)
 	blob, leaf := t.arena.newBlob(encoded), t.arena.alloc(blockMapBytes)
 	b := t.arena.mut(leaf)
 	binary.LittleEndian.PutUint32(b, slot)
@@ -158,6 +159,7 @@ func (t *tables) addBlockMap(slot uint32, encoded []byte, used uint64) {
 }
 
 func (t *tables) dropBlockMap(slot uint32) {
+	t.meter(slot)
 	if leaf := t.findBlockMap(slot); leaf != 0 {
 		t.blockMaps, _ = t.blockMapTrie().remove(t.blockMaps, uint64(slot))
 		t.arena.freeBlob(t.blockMapBlob(leaf))

@@ -14,7 +14,7 @@ import (
 // A checkpoint is the whole state in a stream of bytes. Parts are written as in
 // codec.go (little-endian, nothing padded); name is u8 length and so many bytes.
 //
-//	header  8 bytes "DFSCHECK", u32 format (13), u64 log index applied last,
+//	header  8 bytes "DFSCHECK", u32 format (14), u64 log index applied last,
 //	        u32 CRC-32C of the 20 bytes before
 //	block   u8 section, u32 length (1 to 2^20), u32 CRC-32C of the 5 bytes before and
 //	        the payload, payload
@@ -67,6 +67,7 @@ import (
 //	26 recovered   likewise
 //	27 footprints  see footprints.go
 //	28 reserving   see reservations.go
+//	29 to 55       see level10.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -74,7 +75,8 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
-// Format 12, of level 8, is the same without the sections from 27 on.
+// Format 13, of level 9, is the same without the sections from 29 on.
+// Format 12, of level 8, also lacks sections 27 and 28.
 // Format 11, of levels 6 and 7, also lacks sections 25 and 26.
 // Format 10 is the same without the sections from 20 on and the inodes' policies, 9 also without
 // those from 17 on and the inodes' volumes, 8 also without sections 15 and 16, 7 also without section
@@ -83,7 +85,7 @@ import (
 // without forms 3 and 4 of chunks.
 const (
 	checkpointMagic  = "DFSCHECK"
-	checkpointFormat = 13
+	checkpointFormat = 14
 	checkpointHead   = 8 + 4 + 8 + 4
 	blockHeader      = 1 + 4 + 4
 	maxBlockPayload  = 1 << 20
@@ -98,6 +100,7 @@ const (
 	checkpointFormatLevel5 = 10
 	checkpointFormatLevel6 = 11
 	checkpointFormatLevel8 = 12
+	checkpointFormatLevel9 = 13
 )
 
 const (
@@ -310,6 +313,9 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.inodeSet(sectionRecovered, t, t.recovered)
 	w.footprints(t)
 	w.inodeSet(sectionReserving, t, t.reserving)
+	if t.level >= proto.FeatureLevel10 {
+		w.level10(t)
+	}
 }
 
 func (w *checkpointWriter) inodeSet(section uint8, t *tables, root uint32) {

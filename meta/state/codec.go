@@ -68,6 +68,7 @@ import (
 //	60, 61           see blockmap.go
 //	64 to 67         see tombstones.go
 //	72               see footprints.go
+//	80 to 127        see level10.go
 //
 // An answer that a session's slot keeps:
 //
@@ -649,7 +650,7 @@ func decodeOfClient(op Op, t *take) Command {
 	case OpMakeUnnamed:
 		return &MakeUnnamed{Header: t.header(), Parent: t.inode(), Mode: t.u32(), Umask: t.u32(), Chain: take32s[proto.NodeID](t)}
 	}
-	return nil
+	return decodeLevel10(op, t)
 }
 
 func (t *take) chainChange() *SetChain {

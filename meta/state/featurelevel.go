@@ -56,6 +56,8 @@ func checkpointFormatAt(level proto.FeatureLevel) uint32 {
 		return checkpointFormatLevel6
 	case proto.FeatureLevel8:
 		return checkpointFormatLevel8
+	case proto.FeatureLevel9:
+		return checkpointFormatLevel9
 	}
 	return checkpointFormat
 }

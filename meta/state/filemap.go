@@ -44,6 +44,7 @@ func (t *tables) oneIfCommitted(chunk uint32) uint32 {
 
 // setCommitted makes an assigned chunk part of its file.
 func (t *tables) setCommitted(chunk uint32) {
+	t.meter(t.chunks.get(chunk).inode)
 	c := t.chunks.mut(chunk)
 	c.word |= chunkCommitted
 	t.counts.assigned--
@@ -74,6 +75,7 @@ func (t *tables) chunkAt(content uint32, index uint64) uint32 {
 
 // attach hangs a chunk on a file that has none at its index.
 func (t *tables) attach(inode, chunk uint32, index uint64) {
+	t.meter(inode)
 	n := t.inodes.mut(inode)
 	switch {
 	case n.content == 0:
@@ -94,6 +96,7 @@ func (t *tables) attach(inode, chunk uint32, index uint64) {
 
 // detach takes the chunk at an index off its file, before it is freed.
 func (t *tables) detach(inode uint32, index uint64) {
+	t.meter(inode)
 	n := t.inodes.mut(inode)
 	if n.content&nodeBit == 0 {
 		n.content = 0
@@ -112,6 +115,7 @@ func (t *tables) detach(inode uint32, index uint64) {
 
 // truncateChunks frees the chunks at and behind an index and appends them to freed.
 func (t *tables) truncateChunks(inode uint32, from uint64, freed []Chunk) []Chunk {
+	t.meter(inode)
 	if content := t.inodes.get(inode).content; from == 0 && content&nodeBit != 0 {
 		slot := content &^ nodeBit
 		t.inodes.mut(inode).content = 0

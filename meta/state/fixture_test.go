@@ -132,6 +132,14 @@ func reload(t testing.TB, s *State) *State {
 	if was != is {
 		t.Fatalf("counters %+v, after a checkpoint %+v", was, is)
 	}
+	if err := compareUsage(s.usage.volumes, loaded.usage.volumes); err != nil {
+		t.Fatal(err)
+	}
+	for id := range s.volumes.length {
+		if was, is := s.volumeInfo(id), loaded.volumeInfo(id); was != is {
+			t.Fatalf("volume %+v, after a checkpoint %+v", was, is)
+		}
+	}
 	if a, b := s.arena.liveBlocks(), loaded.arena.liveBlocks(); a != b {
 		t.Fatalf("%d blocks in use, %d needed", a, b)
 	}

@@ -73,6 +73,7 @@ func (t *tables) inodeID(slot uint32) proto.InodeID {
 // newInode makes an inode without a name whose times are all now.
 func (t *tables) newInode(mode uint32, owner ownerKey, now Time) uint32 {
 	slot := t.inodes.alloc()
+	t.meter(slot)
 	n := t.inodes.mut(slot)
 	*n = inode{generation: max(n.generation, t.restore.Generation), mode: uint16(mode), change: 1}
 	t.putTimes(slot, times{atime: now, mtime: now, ctime: now, btime: now})
@@ -83,6 +84,7 @@ func (t *tables) newInode(mode uint32, owner ownerKey, now Time) uint32 {
 
 // freeInode frees an orphan and all it has, and appends its chunks to freed.
 func (t *tables) freeInode(slot uint32, freed []Chunk) []Chunk {
+	t.meter(slot)
 	t.orphans, _ = t.inodeTrie().remove(t.orphans, uint64(slot))
 	n := t.inodes.mut(slot)
 	switch n.kind() {
@@ -196,6 +198,7 @@ func (t *tables) size(n *inode) uint64 {
 }
 
 func (t *tables) putSize(slot uint32, size uint64) {
+	t.meter(slot)
 	n := t.inodes.mut(slot)
 	n.size = uint32(size)
 	if high := uint32(size >> 32); high != 0 || n.cold != 0 {

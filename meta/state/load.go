@@ -20,6 +20,7 @@ import (
 // offset; NewerFormat; or the error of r.
 func Load(r io.Reader) (*State, error) {
 	l := &loader{State: New(), r: bufio.NewReaderSize(r, 1<<18)}
+	l.usage.volumes = nil
 	l.header()
 	l.nextBlock()
 	l.each(sectionConfig, l.loadConfig)
@@ -62,10 +63,14 @@ func Load(r io.Reader) (*State, error) {
 	l.each(sectionRecovered, l.loadRecovered)
 	l.each(sectionFootprints, l.loadFootprint)
 	l.each(sectionReserving, l.loadReserving)
+	if l.level >= proto.FeatureLevel10 {
+		l.level10()
+	}
 	l.end()
 	if l.err != nil {
 		return nil, l.err
 	}
+	l.usage.volumes = l.countUsage()
 	return l.State, nil
 }
 

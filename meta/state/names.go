@@ -228,6 +228,9 @@ func unlinkDots(name []byte, rmdir bool) proto.Kind {
 func (t *tables) dropName(dir, slot uint32, now Time) {
 	n := t.inodes.mut(slot)
 	if n.isDir() {
+		if id := t.volume(slot); id != t.volume(dir) {
+			t.removeVolume(id)
+		}
 		d := t.mutDirectory(slot)
 		d.nlink, d.parent = 0, slot
 		t.mutDirectory(dir).nlink--

@@ -60,6 +60,7 @@ func (t *tables) ownerNumber(n *inode) uint32 {
 
 // putOwner sets user, group, volume and policy of an inode.
 func (t *tables) putOwner(slot uint32, key ownerKey) {
+	t.meter(slot)
 	before := t.ownerNumber(t.inodes.get(slot))
 	number := t.owners.use(key)
 	if before != 0 {

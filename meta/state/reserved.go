@@ -10,7 +10,7 @@ import (
 // they are.
 
 func (s *State) reserve(c *Reserve) Result {
-	if len(c.Chains) == 0 || len(c.Chains) > MaxAssign || uint64(c.Volume) > uint64(len(s.volumes)) ||
+	if len(c.Chains) == 0 || len(c.Chains) > MaxAssign || c.Volume >= s.volumes.length ||
 		uint64(c.Policy) > uint64(len(s.policies)) {
 		return Result{Kind: proto.Invalid}
 	}

@@ -58,6 +58,7 @@ func (h *Header) origin() Origin { return h.Origin }
 
 // execute carries out what no slot answers.
 func (s *State) execute(c Command) Result {
+	defer s.settleUsage()
 	if init, ok := c.(*Init); ok {
 		return s.init(init)
 	}
@@ -65,6 +66,8 @@ func (s *State) execute(c Command) Result {
 		return Result{Kind: proto.Invalid}
 	}
 	switch c := c.(type) {
+	case level10Command:
+		return s.executeLevel10(c)
 	case *BeginEpoch:
 		return s.beginEpoch(c)
 	case *RaiseFeatureLevel:

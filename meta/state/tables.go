@@ -20,7 +20,7 @@ type tables struct {
 	restore     Restore
 	timeouts    Timeouts
 	records     *Records
-	volumes     []uint32 // by id from 1: the volume that it is nested in; see volumes.go
+	usage       usageTable
 
 	// A change replaces the first three, so a frozen copy can share them. It does not read claims.
 	sites      map[proto.NodeID]proto.Site
@@ -43,6 +43,7 @@ type tables struct {
 	sessions slab[session, *session]
 	slots    slab[slotRecord, *slotRecord]
 	nodes    slab[node, *node]
+	volumes  slab[volumeRecord, *volumeRecord] // by id
 	arena    arena
 
 	sessionRoot uint32 // trie of sessions by id
@@ -85,6 +86,8 @@ func newTables() tables {
 		sessions: newSlab[session](8),
 		slots:    newSlab[slotRecord](12),
 		nodes:    newSlab[node](8),
+		volumes:  newSlab[volumeRecord](10),
+		usage:    usageTable{volumes: map[uint32]*volumeUsage{}},
 		arena:    newArena(),
 		hash:     hashName,
 		limits: limits{
@@ -102,6 +105,7 @@ func (t *tables) freeze() tables {
 	f.inodes, f.owners, f.colds, f.dirs = t.inodes.freeze(), t.owners.freeze(), t.colds.freeze(), t.dirs.freeze()
 	f.chunks, f.maps = t.chunks.freeze(), t.maps.freeze()
 	f.sessions, f.slots, f.nodes = t.sessions.freeze(), t.slots.freeze(), t.nodes.freeze()
+	f.volumes, f.usage = t.volumes.freeze(), usageTable{}
 	f.arena = t.arena.freeze()
 	f.footprints = maps.Clone(t.footprints)
 	return f
@@ -118,6 +122,7 @@ func (t *tables) thaw() {
 	t.sessions.thaw()
 	t.slots.thaw()
 	t.nodes.thaw()
+	t.volumes.thaw()
 	t.arena.thaw()
 }
 

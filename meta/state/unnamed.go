@@ -40,6 +40,7 @@ func (s *State) makeUnnamed(c *MakeUnnamed) Result {
 
 // adopt makes an unnamed file one with 0 names that is about to get its first.
 func (t *tables) adopt(slot uint32) {
+	t.meter(slot)
 	t.orphans, _ = t.inodeTrie().remove(t.orphans, uint64(slot))
 	t.counts.countOrphan(typeFile, -1)
 	t.inodes.mut(slot).nlink = 0

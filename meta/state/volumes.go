@@ -1,13 +1,14 @@
 package state
 
 import (
-	"slices"
+	"iter"
 
 	"github.com/distrifs/distrifs/proto"
 )
 
 // A volume is a directory tree whose inodes all carry its id, so that one comparison tells whether
-// an inode is in the tree. Volume 0 is the whole filesystem. Volumes nest and are never removed.
+// an inode is in the tree. Volume 0 is the whole filesystem. Volumes nest. A volume ends with
+// its root directory, but its record stays, because open files may be in it. No id is used twice.
 // All names of an inode are in one volume, and an inode only ever moves to a volume that is nested
 // in its present one: what a volume contains, it contains for good.
 
@@ -16,6 +17,21 @@ const (
 	MaxVolumes      = 1 << 20
 	MaxVolumeInodes = 10_000_000 // names in a tree that becomes a volume; Apply blocks meanwhile
 )
+
+// volumeRecord is a volume other than 0. A checkpoint has only the parent; the root is derived.
+type volumeRecord struct {
+	root   proto.InodeID // 0: removed
+	parent uint32
+}
+
+func (v *volumeRecord) freeLink() *uint32 { return &v.parent } // no record is ever freed
+
+// Volume describes a volume.
+type Volume struct {
+	ID     uint32
+	Parent uint32        // the volume that it is nested in; 0 for volume 0 too
+	Root   proto.InodeID // 0: the volume has been removed
+}
 
 // MakeVolume makes a directory the root of a volume, unless it is one, and answers with its
 // attributes. It needs feature level 5. CrossDevice: a file in the tree has a name outside it, see
@@ -48,9 +64,71 @@ func (t *tables) putVolume(slot, volume uint32) {
 // encloses reports whether inner is the volume outer or is nested in it.
 func (t *tables) encloses(outer, inner uint32) bool {
 	for outer != 0 && inner != 0 && inner != outer {
-		inner = t.volumes[inner-1]
+		inner = t.volumes.get(inner).parent
 	}
 	return outer == 0 || inner == outer
+}
+
+// volumeInfo describes a volume that exists or has existed.
+func (t *tables) volumeInfo(id uint32) Volume {
+	if id == 0 {
+		return Volume{Root: proto.RootInode}
+	}
+	v := t.volumes.get(id)
+	return Volume{ID: id, Parent: v.parent, Root: v.root}
+}
+
+// isLiveVolume reports whether an id names a volume that has not been removed.
+func (t *tables) isLiveVolume(id uint32) bool {
+	return id < t.volumes.length && t.volumeInfo(id).Root != 0
+}
+
+// volumeAndOuter yields a volume and then those that enclose it, the last of which is 0.
+func (t *tables) volumeAndOuter(id uint32) iter.Seq[uint32] {
+	return func(yield func(uint32) bool) {
+		for yield(id) && id != 0 {
+			id = t.volumes.get(id).parent
+		}
+	}
+}
+
+// removeVolume runs when a volume's root loses its name.
+func (t *tables) removeVolume(id uint32) {
+	t.volumes.mut(id).root = 0
+	t.forgetVolume(id)
+}
+
+// Volume describes a volume, which may have been removed. ok is false for an id never issued.
+func (s *State) Volume(id uint32) (v Volume, ok bool) {
+	if id >= s.volumes.length {
+		return Volume{}, false
+	}
+	return s.volumeInfo(id), true
+}
+
+// VolumeOf describes the innermost volume of an inode. ok is false if the inode does not exist.
+func (s *State) VolumeOf(ino proto.InodeID) (v Volume, ok bool) {
+	slot, ok := s.inode(ino)
+	if !ok {
+		return Volume{}, false
+	}
+	return s.volumeInfo(s.volume(slot)), true
+}
+
+// Encloses reports whether inner is the volume outer or is nested in it.
+func (s *State) Encloses(outer, inner uint32) bool {
+	return inner < s.volumes.length && s.encloses(outer, inner)
+}
+
+// Volumes yields the volumes that have not been removed, in order of ids, starting at from.
+func (s *State) Volumes(from uint32) iter.Seq[Volume] {
+	return func(yield func(Volume) bool) {
+		for id := from; id < s.volumes.length; id++ {
+			if v := s.volumeInfo(id); v.Root != 0 && !yield(v) {
+				return
+			}
+		}
+	}
 }
 
 // InVolume reports whether an inode exists, and whether it is in a volume or one nested in it.
@@ -143,7 +221,7 @@ func (s *State) makeVolume(c *MakeVolume) Result {
 		return Result{Inode: c.Directory, Attr: s.attr(top)}
 	case c.IfEmpty && s.directory(top).entries > 0:
 		return Result{Kind: proto.NotEmpty}
-	case len(s.volumes) >= MaxVolumes:
+	case s.volumes.live >= MaxVolumes:
 		return Result{Kind: proto.NoSpace}
 	}
 	if files, ok := s.partlyOutside(top); !ok {
@@ -152,15 +230,16 @@ func (s *State) makeVolume(c *MakeVolume) Result {
 		return Result{Kind: proto.CrossDevice}
 	}
 	outer := s.volume(top)
-	s.volumes = append(slices.Clip(s.volumes), outer) // a copy: snapshots share the slice
-	volume := uint32(len(s.volumes))
+	volume := s.volumes.alloc()
+	*s.volumes.mut(volume) = volumeRecord{root: c.Directory, parent: outer}
 	s.putVolume(top, volume)
 	s.walkVolume(top, func(_, slot uint32, _ []byte) (enter, more bool) {
 		label := s.volume(slot)
 		if label == outer {
 			s.putVolume(slot, volume)
 		} else if label != volume {
-			s.volumes[label-1] = volume
+			s.nestUsage(volume, label)
+			s.volumes.mut(label).parent = volume
 		}
 		return label == outer, true
 	})
@@ -176,39 +255,44 @@ func (t *tables) mayName(slot, dir uint32) bool {
 
 func (w *checkpointWriter) volumes(t *tables) {
 	w.begin(sectionVolumes)
-	for _, outer := range t.volumes {
-		w.u32(outer)
+	for id := uint32(1); id < t.volumes.length; id++ {
+		w.u32(t.volumes.get(id).parent)
 		w.next()
 	}
 }
 
 func (l *loader) loadVolume() {
-	l.volumes = append(l.volumes, l.u32())
-	l.check(l.level >= proto.FeatureLevel5 && len(l.volumes) <= MaxVolumes, "too many volumes")
+	l.volumes.mut(l.volumes.alloc()).parent = l.u32()
+	l.check(l.level >= proto.FeatureLevel5 && l.volumes.live <= MaxVolumes, "too many volumes")
 }
 
-// afterVolumes checks that the volumes form a tree, and that the inodes' labels agree with it.
+// afterVolumes checks that the volumes form a tree and that the inodes' labels agree with it, and
+// finds the roots.
 func (l *loader) afterVolumes() {
-	count := uint32(len(l.volumes))
-	known := l.lastVolume <= count && !slices.ContainsFunc(l.volumes, func(outer uint32) bool { return outer > count })
+	count := l.volumes.live
+	known := l.lastVolume <= count
+	for id := uint32(1); id <= count; id++ {
+		known = known && l.volumes.get(id).parent <= count
+	}
 	if l.check(known, "a reference to a volume that does not exist"); !known || count == 0 {
 		return
 	}
 	reachedFrom := make([]uint32, count+1)
 	for first := uint32(1); first <= count; first++ {
 		at := first
-		for ; at != 0 && reachedFrom[at] == 0; at = l.volumes[at-1] {
+		for ; at != 0 && reachedFrom[at] == 0; at = l.volumes.get(at).parent {
 			reachedFrom[at] = first
 		}
 		l.check(at == 0 || reachedFrom[at] != first, "a volume inside itself")
 	}
-	root, hasRoot := proto.RootInode.Slot(), make([]bool, count+1)
+	root := proto.RootInode.Slot()
 	l.check(l.volume(root) == 0, "the root directory is not in volume 0")
 	l.walkVolume(root, func(dir, slot uint32, _ []byte) (enter, more bool) {
 		if own, outer := l.volume(slot), l.volume(dir); own != outer {
-			ok := own != 0 && l.inodes.get(slot).isDir() && l.volumes[own-1] == outer && !hasRoot[own]
-			l.check(ok, "an entry that leads out of its volume")
-			hasRoot[own] = true
+			ok := own != 0 && l.inodes.get(slot).isDir() && *l.volumes.get(own) == volumeRecord{parent: outer}
+			if l.check(ok, "an entry that leads out of its volume"); ok {
+				l.volumes.mut(own).root = l.inodeID(slot)
+			}
 		}
 		return true, l.err == nil
 	})

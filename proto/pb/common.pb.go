@@ -886,6 +886,7 @@ type Export struct {
 	RootSquash    bool                   `protobuf:"varint,3,opt,name=root_squash,json=rootSquash,proto3" json:"root_squash,omitempty"`
 	Root          uint64                 `protobuf:"varint,4,opt,name=root,proto3" json:"root,omitempty"`     // its inode
 	Volume        uint32                 `protobuf:"varint,5,opt,name=volume,proto3" json:"volume,omitempty"` // 0: the whole filesystem
+	Manage        bool                   `protobuf:"varint,6,opt,name=manage,proto3" json:"manage,omitempty"` // it may manage the volumes, snapshots, quotas and trash in the export
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -953,6 +954,13 @@ func (x *Export) GetVolume() uint32 {
 		return x.Volume
 	}
 	return 0
+}
+
+func (x *Export) GetManage() bool {
+	if x != nil {
+		return x.Manage
+	}
+	return false
 }
 
 var File_common_proto protoreflect.FileDescriptor
@@ -1041,14 +1049,15 @@ const file_common_proto_rawDesc = "" +
 	"\acorrupt\x18\x06 \x01(\bR\acorrupt\"c\n" +
 	"\rSecurityState\x12-\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phase\x12#\n" +
-	"\rtrust_version\x18\x02 \x01(\x04R\ftrustVersion\"\x86\x01\n" +
+	"\rtrust_version\x18\x02 \x01(\x04R\ftrustVersion\"\x9e\x01\n" +
 	"\x06Export\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
 	"\tread_only\x18\x02 \x01(\bR\breadOnly\x12\x1f\n" +
 	"\vroot_squash\x18\x03 \x01(\bR\n" +
 	"rootSquash\x12\x12\n" +
 	"\x04root\x18\x04 \x01(\x04R\x04root\x12\x16\n" +
-	"\x06volume\x18\x05 \x01(\rR\x06volume*W\n" +
+	"\x06volume\x18\x05 \x01(\rR\x06volume\x12\x16\n" +
+	"\x06manage\x18\x06 \x01(\bR\x06manage*W\n" +
 	"\rSecurityPhase\x12\x0e\n" +
 	"\n" +
 	"PHASE_OPEN\x10\x00\x12\x11\n" +

@@ -15,6 +15,7 @@ import (
 type Caller struct {
 	Identity    uint64 // 0: it has no credentials
 	Name        string
+	Admin       bool
 	Export      *pb.Export                   // nil: it is not restricted
 	Keys        *auth.TokenKeys              // nil: replies carry no tokens
 	AnySquashed bool                         // some identity of the cluster is root-squashed
@@ -68,6 +69,17 @@ func (c *Caller) MayUse(what string, owner uint64) bool {
 		c.refuse(proto.NotPermitted, "use", what, "it belongs to another identity")
 	}
 	return ok
+}
+
+// Manages reports whether the caller may manage the volumes that it can reach.
+func (c *Caller) Manages() bool { return c.Identity == 0 || c.Admin || c.Export.GetManage() }
+
+// MayManage is Manages as an error, which it audits.
+func (c *Caller) MayManage(op, subject string) error {
+	if c.Manages() {
+		return nil
+	}
+	return c.refuse(proto.NotPermitted, op, subject, "this needs the role admin, or a token created with --manage")
 }
 
 // MayWrite reports whether the export lets some user change an inode that is inside it.

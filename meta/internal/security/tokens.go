@@ -89,8 +89,8 @@ func describeToken(by string, req *pb.CreateTokenRequest) (*pb.TokenInfo, error)
 	}
 	dir := cmp.Or(req.Export.GetPath(), "/")
 	info := &pb.TokenInfo{Role: req.Role, UsesLeft: max(req.Uses, 1), Name: req.Name, CreatedBy: by}
-	if e := req.Export; path.Clean(dir) != "/" || e.GetReadOnly() || e.GetRootSquash() {
-		info.Export = &pb.Export{Path: path.Clean(dir), ReadOnly: e.ReadOnly, RootSquash: e.RootSquash}
+	if e := req.Export; path.Clean(dir) != "/" || e.GetReadOnly() || e.GetRootSquash() || e.GetManage() {
+		info.Export = &pb.Export{Path: path.Clean(dir), ReadOnly: e.ReadOnly, RootSquash: e.RootSquash, Manage: e.Manage}
 	}
 	switch {
 	case err != nil:
@@ -99,6 +99,8 @@ func describeToken(by string, req *pb.CreateTokenRequest) (*pb.TokenInfo, error)
 		return nil, refusal(proto.Malformed, "the secret must have 16 bytes")
 	case info.Export != nil && role != auth.RoleClient:
 		return nil, refusal(proto.Invalid, "only a client can be limited to an export, read-only or root-squashed")
+	case req.Export.GetManage() && req.Export.ReadOnly:
+		return nil, refusal(proto.Invalid, "a read-only client cannot manage volumes")
 	case !path.IsAbs(dir) || len(dir) > maxPath || strings.Contains(dir+"/", "/../"):
 		return nil, refusal(proto.Invalid, `the export must be an absolute path in the cluster, without ".."`)
 	case req.TtlSeconds > uint64(maxTTL.Seconds()):

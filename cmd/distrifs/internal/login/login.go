@@ -13,8 +13,9 @@ import (
 
 // The roles that a command uses, by preference, when a directory holds several.
 var (
-	AdminRoles = []auth.Role{auth.RoleAdmin, auth.RoleMaster, auth.RoleViewer, auth.RoleClient}
-	FileRoles  = []auth.Role{auth.RoleClient, auth.RoleAdmin}
+	AdminRoles  = []auth.Role{auth.RoleAdmin, auth.RoleMaster, auth.RoleViewer, auth.RoleClient}
+	VolumeRoles = []auth.Role{auth.RoleAdmin, auth.RoleClient}
+	FileRoles   = []auth.Role{auth.RoleClient, auth.RoleAdmin}
 )
 
 // Login selects the credentials of a command. It travels in the context, because a command may

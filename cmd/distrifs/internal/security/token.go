@@ -3,6 +3,7 @@ package security
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -22,10 +23,10 @@ import (
 
 // tokenOptions are the flags of `distrifs token create`.
 type tokenOptions struct {
-	role, export, name   string
-	readOnly, rootSquash bool
-	ttl                  time.Duration
-	uses                 uint32
+	role, export, name           string
+	readOnly, rootSquash, manage bool
+	ttl                          time.Duration
+	uses                         uint32
 }
 
 // TokenCommand returns 'distrifs token'.
@@ -43,7 +44,8 @@ password until it is used.
 
 The roles are master, chunkserver, client (files only), admin (files and administration) and
 viewer (status, health, events and the web page only).
-The servers enforce a client's --export, --read-only and --root-squash.`,
+The servers enforce a client's --export, --read-only and --root-squash. With --manage, the client
+may also manage the volumes, snapshots, quotas and trash of its export.`,
 		Example: `distrifs token create --role chunkserver --uses 3
 distrifs token create --role client --export /projects/a --root-squash --name build-1
 distrifs token list`,
@@ -54,6 +56,7 @@ distrifs token list`,
 	flags.StringVar(&o.export, "export", "", "limit a client to this existing `directory` of the cluster")
 	flags.BoolVar(&o.readOnly, "read-only", false, "let a client change nothing")
 	flags.BoolVar(&o.rootSquash, "root-squash", false, "treat a client's root as the user nobody")
+	flags.BoolVar(&o.manage, "manage", false, "let a client manage the volumes in its --export")
 	flags.DurationVar(&o.ttl, "ttl", time.Hour, "how long the token can be used")
 	flags.Uint32Var(&o.uses, "uses", 1, "how many identities can join with the token")
 	flags.StringVar(&o.name, "name", "", "`name` of the identity; by default it is made of the role and the host")
@@ -124,6 +127,8 @@ func (o *tokenOptions) request(flags *pflag.FlagSet) (*pb.CreateTokenRequest, er
 		return nil, cli.Usagef("--export, --read-only and --root-squash need --role client")
 	case flags.Changed("export") && !strings.HasPrefix(path, "/"): // an unset shell variable must not export everything
 		return nil, cli.Usagef("invalid --export %q: expected an absolute path in the cluster", o.export)
+	case o.manage && (!flags.Changed("export") || o.readOnly):
+		return nil, cli.Usagef("--manage needs --export, and excludes --read-only")
 	case o.ttl < time.Second:
 		return nil, cli.Usagef("--ttl %v: must be at least 1s", o.ttl)
 	case o.uses == 0:
@@ -133,7 +138,7 @@ func (o *tokenOptions) request(flags *pflag.FlagSet) (*pb.CreateTokenRequest, er
 	}
 	request := &pb.CreateTokenRequest{Role: string(role), TtlSeconds: uint64(o.ttl / time.Second), Uses: o.uses, Name: o.name}
 	if limited {
-		request.Export = &pb.Export{Path: cmp.Or(path, "/"), ReadOnly: o.readOnly, RootSquash: o.rootSquash}
+		request.Export = &pb.Export{Path: cmp.Or(path, "/"), ReadOnly: o.readOnly, RootSquash: o.rootSquash, Manage: o.manage}
 	}
 	return request, nil
 }
@@ -142,6 +147,9 @@ func printNewToken(ctx context.Context, c control.SecurityClient, request *pb.Cr
 	token, info, err := control.CreateToken(ctx, c, request)
 	if err != nil {
 		return err
+	}
+	if request.Export.GetManage() && !info.Export.GetManage() {
+		return errors.New("the master predates --manage; upgrade it first")
 	}
 	if asJSON {
 		object := tokenObject(info)
@@ -189,6 +197,9 @@ func exportText(e *pb.Export) string {
 	}
 	if e.RootSquash {
 		text += ", root-squash"
+	}
+	if e.Manage {
+		text += ", manage"
 	}
 	return text
 }

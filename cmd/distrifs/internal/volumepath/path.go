@@ -1,0 +1,35 @@
+package volumepath
+
+import (
+	"context"
+	"fmt"
+	"os"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+)
+
+// With calls fn with a client of the cluster of a path, which is remote or inside a mount. use is
+// remote.Modify for a command that changes something, and otherwise remote.Inspect.
+func With(ctx context.Context, verb, path, master string, use remote.Use, fn func(*client.Client, remote.Location) error) error {
+	return remote.Each(ctx, verb, []string{path}, master, use|remote.Follow, func(c *client.Client, at remote.Location) error {
+		err := fn(c, at)
+		if control.IsUnimplemented(err) {
+			return fmt.Errorf("the master at %s predates 'distrifs %s'; upgrade it first", at.Master, verb)
+		}
+		return err
+	})
+}
+
+// Name returns a location's path in the cluster, for output.
+func Name(at remote.Location) string { return output.Printable(remote.DisplayPath(at.Path)) }
+
+// Announce explains the consequence if a command has made a directory a volume. It writes to
+// standard error, so that JSON output stays valid.
+func Announce(at remote.Location, made bool) {
+	if made {
+		fmt.Fprintf(os.Stderr, "note: %s is now a volume: rename and link across its boundary fail with EXDEV, so mv copies\n", Name(at))
+	}
+}

@@ -1,0 +1,51 @@
+package meta
+
+import (
+	"context"
+
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// These are the first steps of the RPCs about volumes. A path is absolute within the caller's
+// export. It is looked up outside the caller's session, which is therefore granted no lease.
+
+// mayManage refuses a caller that may not change the settings of volumes, and a cluster whose
+// feature level has none.
+func (t *term) mayManage(r *request) error {
+	if err := r.Peer.MayManage(r.Op, r.Subject); err != nil {
+		return err
+	}
+	if t.store.FeatureLevel() < proto.FeatureLevel10 {
+		return r.Fail(proto.NotSupported, "this needs feature level 10; raise it with 'distrifs feature-level 10'")
+	}
+	return nil
+}
+
+// findVolume returns the volume that the directory at a path is in, and whether the directory is
+// its root. The root may lie outside the path, but not outside the caller's export.
+func (t *term) findVolume(ctx context.Context, r *request, path string) (v state.Volume, isRoot bool, err error) {
+	attr, err := t.findDirectory(ctx, sessionless(r), r.Peer.Root(), path)
+	if err != nil {
+		return v, false, err
+	}
+	var ok bool
+	if t.store.Read(func(st *state.State) { v, ok = st.VolumeOf(attr.Inode) }); !ok {
+		return v, false, r.Fail(proto.NotFound, "")
+	}
+	return v, v.Root == attr.Inode, nil
+}
+
+// manageVolume returns the volume whose root is at a path, if the caller may manage it. A plain
+// directory becomes one, which made reports, so a handler checks its other arguments first.
+func (t *term) manageVolume(ctx context.Context, r *request, path string) (v state.Volume, made bool, err error) {
+	if err := t.mayManage(r); err != nil {
+		return v, false, err
+	}
+	return t.ensureVolume(ctx, sessionless(r), r.Peer.Root(), path)
+}
+
+func sessionless(r *request) *session.Call {
+	return &session.Call{Op: r.Op, Subject: r.Subject, Cred: r.Cred}
+}

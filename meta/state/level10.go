@@ -1,0 +1,78 @@
+package state
+
+import "github.com/distrifs/distrifs/proto"
+
+// This file lists what feature level 10 adds to the log and to checkpoints. The file of each
+// feature specifies its payloads and records.
+//
+//	feature             op codes    sections
+//	quotas              80 to 87    29 to 31
+//	snapshots           88 to 99    32 to 39
+//	fences, schedules   100 to 111  40 to 47
+//	trash, flags        112 to 127  48 to 55
+
+// level10Command is a command that applies itself. Below level 10 it fails with Invalid. One that
+// allocates must check tables.room.
+type level10Command interface {
+	Command
+	apply(*State) Result
+}
+
+func (s *State) executeLevel10(c level10Command) Result {
+	if s.level < proto.FeatureLevel10 {
+		return Result{Kind: proto.Invalid}
+	}
+	return c.apply(s)
+}
+
+// decodeLevel10 returns nil for an unknown op code.
+func decodeLevel10(op Op, t *take) Command {
+	switch op {
+	// Quotas.
+
+	// Snapshots.
+
+	// Fences and schedules.
+
+	// Trash and flags.
+
+	}
+	return nil
+}
+
+// level10 writes its sections in ascending order. A Snapshot has released the inodes, cold records,
+// directories and owners by now.
+func (w *checkpointWriter) level10(t *tables) {
+	// Quotas.
+
+	// Snapshots.
+
+	// Fences and schedules.
+
+	// Trash and flags.
+
+}
+
+// level10 reads what checkpointWriter.level10 wrote.
+func (l *loader) level10() {
+	// Quotas.
+
+	// Snapshots.
+
+	// Fences and schedules.
+
+	// Trash and flags.
+
+}
+
+// forgetVolume drops the settings of a volume whose root has been removed.
+func (t *tables) forgetVolume(id uint32) {
+	// Quotas.
+
+	// Snapshots.
+
+	// Fences and schedules.
+
+	// Trash and flags.
+
+}

@@ -1,0 +1,236 @@
+package state
+
+import (
+	"fmt"
+	"iter"
+	"maps"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Usage is counted per volume, and within it per user and group. A volume's counters include the
+// volumes nested in it. They are derived, so a checkpoint does not have them.
+//
+// Whatever may change an inode's charge calls meter first. The counters get the difference when
+// another inode is metered or the command ends, so the states in between do not matter.
+
+// Usage is an amount of inodes and bytes. Bytes are st_blocks of regular files, times 512.
+type Usage struct{ Inodes, Bytes uint64 }
+
+func (u Usage) plus(v Usage) Usage { return Usage{u.Inodes + v.Inodes, u.Bytes + v.Bytes} }
+
+// minus may wrap around, which a later plus undoes.
+func (u Usage) minus(v Usage) Usage { return Usage{u.Inodes - v.Inodes, u.Bytes - v.Bytes} }
+
+// Scope selects the inodes of a volume that a counter or a quota covers.
+type Scope uint8
+
+// The scopes. Their numbers are in the log and on the wire.
+const (
+	ScopeVolume Scope = iota // all of them
+	ScopeUser
+	ScopeGroup
+)
+
+// Account names a counter, and the quota on it.
+type Account struct {
+	Volume uint32
+	Scope  Scope
+	ID     uint32 // of the user or group; 0 for ScopeVolume
+}
+
+// Payer is the volume, user and group that an inode is charged to.
+type Payer struct{ Volume, UID, GID uint32 }
+
+// charge is what one inode adds to the counters.
+type charge struct {
+	Payer
+	Usage
+}
+
+// volumeUsage holds the counters of a volume. Its maps have no zero values.
+type volumeUsage struct {
+	total         Usage
+	users, groups map[uint32]Usage
+}
+
+// usageTable is not part of a frozen copy.
+type usageTable struct {
+	volumes map[uint32]*volumeUsage // except empty ones; nil while a checkpoint is loaded
+	metered uint32                  // slot of the inode whose charge may have changed; 0: none
+	before  charge                  // what the counters have of it
+}
+
+// isUncounted reports whether an inode is kept only for a snapshot or the trash.
+func (t *tables) isUncounted(slot uint32) bool {
+	return false
+}
+
+// chargeOf returns an inode's charge. One that never had a name counts only with its bytes, so
+// that reserved inodes are free.
+func (t *tables) chargeOf(slot uint32) charge {
+	n := t.inodes.get(slot)
+	if n.mode == 0 || t.isUncounted(slot) {
+		return charge{}
+	}
+	owner := t.owner(n)
+	c := charge{Payer: Payer{owner.volume, owner.uid, owner.gid}}
+	if n.nlink != unnamed {
+		c.Inodes = 1
+	}
+	if n.kind() == typeFile {
+		blocks := t.usedBlocks(slot)
+		if blocks == 0 {
+			blocks = t.fileBlocks(n)
+		}
+		c.Bytes = blocks * 512
+	}
+	return c
+}
+
+// meter must precede any change to what chargeOf reads of an inode.
+func (t *tables) meter(slot uint32) {
+	if u := &t.usage; u.metered != slot && u.volumes != nil {
+		t.settleUsage()
+		u.metered, u.before = slot, t.chargeOf(slot)
+	}
+}
+
+// settleUsage brings the counters up to date.
+func (t *tables) settleUsage() {
+	u := &t.usage
+	if u.metered == 0 {
+		return
+	}
+	after := t.chargeOf(u.metered)
+	if u.metered = 0; after.Payer == u.before.Payer {
+		t.addUsage(u.volumes, after.Payer, after.minus(u.before.Usage))
+		return
+	}
+	t.addUsage(u.volumes, after.Payer, after.Usage)
+	t.addUsage(u.volumes, u.before.Payer, Usage{}.minus(u.before.Usage))
+}
+
+func (t *tables) addUsage(to map[uint32]*volumeUsage, p Payer, by Usage) {
+	if by == (Usage{}) {
+		return
+	}
+	for id := range t.volumeAndOuter(p.Volume) {
+		v := needUsage(to, id)
+		addTo(v.users, p.UID, by)
+		addTo(v.groups, p.GID, by)
+		if v.total = v.total.plus(by); v.total == (Usage{}) {
+			delete(to, id)
+		}
+	}
+}
+
+func needUsage(in map[uint32]*volumeUsage, id uint32) *volumeUsage {
+	v := in[id]
+	if v == nil {
+		v = &volumeUsage{users: map[uint32]Usage{}, groups: map[uint32]Usage{}}
+		in[id] = v
+	}
+	return v
+}
+
+func addTo(counters map[uint32]Usage, id uint32, by Usage) {
+	if sum := counters[id].plus(by); sum == (Usage{}) {
+		delete(counters, id)
+	} else {
+		counters[id] = sum
+	}
+}
+
+// nestUsage adds the counters of a volume to those of a new one that encloses it.
+func (t *tables) nestUsage(outer, inner uint32) {
+	t.settleUsage()
+	from := t.usage.volumes[inner]
+	if from == nil {
+		return
+	}
+	to := needUsage(t.usage.volumes, outer)
+	to.total = to.total.plus(from.total)
+	for id, u := range from.users {
+		addTo(to.users, id, u)
+	}
+	for id, u := range from.groups {
+		addTo(to.groups, id, u)
+	}
+}
+
+// countUsage computes the counters from the inodes.
+func (t *tables) countUsage() map[uint32]*volumeUsage {
+	byOwner := make([]Usage, t.owners.length)
+	for slot := uint32(1); slot < t.inodes.length; slot++ {
+		if c := t.chargeOf(slot); c.Usage != (Usage{}) {
+			number := t.ownerNumber(t.inodes.get(slot))
+			byOwner[number] = byOwner[number].plus(c.Usage)
+		}
+	}
+	counters := map[uint32]*volumeUsage{}
+	for number, sum := range byOwner {
+		if sum != (Usage{}) {
+			owner := t.owners.get(uint32(number))
+			t.addUsage(counters, Payer{owner.volume, owner.uid, owner.gid}, sum)
+		}
+	}
+	return counters
+}
+
+// Usage returns a counter.
+func (s *State) Usage(a Account) Usage {
+	switch v := s.usage.volumes[a.Volume]; {
+	case v == nil:
+		return Usage{}
+	case a.Scope == ScopeUser:
+		return v.users[a.ID]
+	case a.Scope == ScopeGroup:
+		return v.groups[a.ID]
+	default:
+		return v.total
+	}
+}
+
+// Accounts yields the counters of a volume that are not zero, in no order.
+func (s *State) Accounts(volume uint32) iter.Seq2[Account, Usage] {
+	return func(yield func(Account, Usage) bool) {
+		v := s.usage.volumes[volume]
+		if v == nil || !yield(Account{Volume: volume}, v.total) {
+			return
+		}
+		for i, counters := range []map[uint32]Usage{v.users, v.groups} {
+			for id, u := range counters {
+				if !yield(Account{volume, ScopeUser + Scope(i), id}, u) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Charge returns who pays for an inode, and how much.
+func (s *State) Charge(ino proto.InodeID) (Payer, Usage, proto.Kind) {
+	slot, ok := s.inode(ino)
+	if !ok {
+		return Payer{}, Usage{}, proto.Stale
+	}
+	c := s.chargeOf(slot)
+	return c.Payer, c.Usage, proto.OK
+}
+
+// compareUsage describes the first volume whose counters differ from recomputed ones.
+func compareUsage(kept, counted map[uint32]*volumeUsage) error {
+	for id, c := range counted {
+		switch k := kept[id]; {
+		case k == nil || k.total != c.total:
+			return fmt.Errorf("the usage of volume %d is counted wrongly: it has %d inodes and %d bytes", id, c.total.Inodes, c.total.Bytes)
+		case !maps.Equal(k.users, c.users) || !maps.Equal(k.groups, c.groups):
+			return fmt.Errorf("the usage of a user or group in volume %d is counted wrongly", id)
+		}
+	}
+	if len(kept) != len(counted) {
+		return fmt.Errorf("usage is counted for %d empty volumes", len(kept)-len(counted))
+	}
+	return nil
+}
