@@ -40,7 +40,7 @@ func (s *State) setACL(c *SetXattr, slot uint32) proto.Kind {
 	case !isAccess && !s.inodes.get(slot).isDir():
 		return proto.Access
 	}
-	if isAccess && list != nil {
+	if s.preserve(slot); isAccess && list != nil {
 		s.putMode(slot, c.Cred.ChmodByACL(s.perms(slot), list.Mode()))
 		if list.Minimal() {
 			list = nil

@@ -9,6 +9,9 @@ import (
 
 // Attr gives the attributes of an inode; Stale if it is gone.
 func (s *State) Attr(ino proto.InodeID) (Attr, proto.Kind) {
+	if ino.InSnapshot() {
+		return s.snapshotAttr(ino)
+	}
 	slot, ok := s.inode(ino)
 	if !ok {
 		return Attr{}, proto.Stale
@@ -17,8 +20,11 @@ func (s *State) Attr(ino proto.InodeID) (Attr, proto.Kind) {
 }
 
 // Access checks permissions; mask is an or of 4 (read), 2 (write), 1 (execute or
-// search). Stale, Access.
+// search). Stale, Access, ReadOnly.
 func (s *State) Access(ino proto.InodeID, cred Cred, mask uint32) proto.Kind {
+	if ino.InSnapshot() {
+		return s.snapshotAccess(ino, &cred, mask&7)
+	}
 	slot, ok := s.inode(ino)
 	switch {
 	case !ok:
@@ -41,6 +47,7 @@ func (s *State) setAttr(c *SetAttr) Result {
 	}
 	r := Result{Inode: c.Inode}
 	if c.Set&^SetOpened != 0 {
+		s.preserve(slot)
 		s.setMode(c, slot)
 		s.setOwner(c, slot)
 		if c.Set&SetSize != 0 {

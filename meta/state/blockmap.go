@@ -68,7 +68,7 @@ func (t *tables) usedBlocks(slot uint32) uint64 {
 
 // BlockMap returns a file's encoded block map, or nil if it has none.
 func (s *State) BlockMap(ino proto.InodeID) []byte {
-	if slot, ok := s.inode(ino); ok {
+	if slot, ok := s.readable(ino); ok {
 		if leaf := s.findBlockMap(slot); leaf != 0 {
 			return s.arena.blob(nil, s.blockMapBlob(leaf))
 		}
@@ -78,7 +78,7 @@ func (s *State) BlockMap(ino proto.InodeID) []byte {
 
 // BlocksWithin returns the blocks within a run that count for a regular file.
 func (s *State) BlocksWithin(ino proto.InodeID, r blockset.Run) blockset.Set {
-	slot, kind := s.regularFile(ino)
+	slot, kind := s.readableFile(ino)
 	if kind != proto.OK {
 		return nil
 	}

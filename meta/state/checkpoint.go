@@ -412,9 +412,12 @@ func (w *checkpointWriter) inode(t *tables, slot uint32, n *inode) {
 	w.u8(form)
 	w.u32(n.generation)
 	w.u16(n.mode)
-	if n.nlink == unnamed {
+	switch n.nlink {
+	case unnamed:
 		w.u32(unnamed)
-	} else {
+	case frozenCopy:
+		w.u32(storedFrozen)
+	default:
 		w.u32(t.nlink(slot))
 	}
 	w.u32(owner.uid)

@@ -152,9 +152,12 @@ func (t *tables) describe(slot uint32, info *Chunk) {
 		return
 	}
 	if c.shared() {
-		info.Coding, info.Sealed = t.coding(slot), c.sealed()
+		info.Coding, info.Sealed = t.coding(slot), c.sealed() && c.references() == 1
 	}
 	if !place.shared() {
+		if c.committed() && t.snapshotted(place.inode) {
+			info.Snapshotted, info.Sealed = true, false
+		}
 		info.Index, info.Inode = place.index(), t.inodeID(place.inode)
 		info.Reserving = !c.shared() && t.inSet(t.reserving, place.inode)
 	}
@@ -250,6 +253,7 @@ func (s *State) assignChunks(c *AssignChunks) Result {
 			return Result{Kind: proto.TooFewReplicas}
 		}
 	}
+	s.preserve(slot)
 	r := Result{Inode: c.Inode, Chunks: make([]Chunk, 0, n)}
 	for i, chain := range c.Chains {
 		index := c.First + uint64(i)
@@ -281,6 +285,7 @@ func (s *State) commit(c *Commit) Result {
 	if !s.Contains(c.Inode, c.Chunks) {
 		return Result{Kind: proto.NotFound}
 	}
+	s.preserve(slot)
 	blocks := s.beginCommitBlocks(slot, c)
 	for _, id := range c.Chunks {
 		if !s.chunks.get(id.Slot()).committed() {
@@ -362,8 +367,11 @@ func (s *State) dropAssigned(c *DropAssigned) Result {
 
 // regularFile finds a file that can have chunks.
 func (t *tables) regularFile(id proto.InodeID) (uint32, proto.Kind) {
-	slot, ok := t.inode(id)
-	if !ok {
+	return t.asRegularFile(t.inode(id))
+}
+
+func (t *tables) asRegularFile(slot uint32, exists bool) (uint32, proto.Kind) {
+	if !exists {
 		return 0, proto.Stale
 	}
 	switch t.inodes.get(slot).kind() {

@@ -220,7 +220,7 @@ func (s *State) unseal(c *Unseal) Result {
 		return Result{Kind: proto.NotFound}
 	}
 	place := s.chunkAt(s.inodes.get(file).content, c.Index)
-	if place == 0 || !s.chunks.get(place).reference() || s.chunks.get(place).target() != slot {
+	if place == 0 || !s.chunks.get(place).reference() || s.chunks.get(place).target() != slot || !s.chunkInfo(place).Sealed {
 		return Result{Kind: proto.NotFound}
 	}
 	r := s.applySetChain(&c.SetChain)

@@ -76,24 +76,31 @@ func (t *tables) findEntry(dir uint32, name []byte) (entry ref, cookie uint64) {
 
 // addEntry adds a name under the cookie that findEntry gave.
 func (t *tables) addEntry(dir uint32, name []byte, cookie uint64, inode uint32) {
+	t.preserveEntry(dir, cookie, name)
 	t.addTypedEntry(dir, name, cookie, inode, t.inodes.get(inode).mode)
 }
 
 // addTypedEntry is addEntry for who knows the inode's mode: to look for it takes longer.
 func (t *tables) addTypedEntry(dir uint32, name []byte, cookie uint64, inode uint32, mode uint16) {
-	entry := t.arena.alloc(entryHead + len(name))
-	e := t.arena.mut(entry)
-	e[4], e[6] = byte(cookie), byte(len(name))
-	copy(e[entryHead:], name)
-	putEntryInode(e, inode, mode)
+	entry := t.newEntry(name, cookie, inode, mode)
 	d := t.mutDirectory(dir)
 	d.root = t.entryTrie().insert(d.root, cookie, entry)
 	d.entries++
 }
 
+func (t *tables) newEntry(name []byte, cookie uint64, inode uint32, mode uint16) ref {
+	entry := t.arena.alloc(entryHead + len(name))
+	e := t.arena.mut(entry)
+	e[4], e[6] = byte(cookie), byte(len(name))
+	copy(e[entryHead:], name)
+	putEntryInode(e, inode, mode)
+	return entry
+}
+
 // pointEntry makes an entry name another inode.
-func (t *tables) pointEntry(entry ref, inode uint32) {
-	putEntryInode(t.arena.mut(entry), inode, t.inodes.get(inode).mode)
+func (t *tables) pointEntry(l *location, inode uint32) {
+	t.preserveEntry(l.dir, l.cookie, l.name)
+	putEntryInode(t.arena.mut(l.entry), inode, t.inodes.get(inode).mode)
 }
 
 func putEntryInode(e []byte, inode uint32, mode uint16) {
@@ -102,6 +109,7 @@ func putEntryInode(e []byte, inode uint32, mode uint16) {
 }
 
 func (t *tables) removeEntry(dir uint32, cookie uint64) {
+	t.preserveEntry(dir, cookie, nil)
 	d := t.mutDirectory(dir)
 	root, entry := t.entryTrie().remove(d.root, cookie)
 	d.root = root
@@ -129,6 +137,9 @@ func isDotDot(name []byte) bool { return string(name) == ".." }
 // Lookup finds a name in a directory; "." and ".." are the directory and its parent.
 // Stale, NotDir, Access (no search permission), NameTooLong, NotFound.
 func (s *State) Lookup(parent proto.InodeID, name []byte, cred Cred) (Attr, proto.Kind) {
+	if parent.InSnapshot() {
+		return s.snapshotLookup(parent, name, &cred)
+	}
 	dir, kind := s.dirSlot(parent, &cred)
 	if kind != proto.OK {
 		return Attr{}, kind
@@ -152,6 +163,9 @@ func (s *State) Lookup(parent proto.InodeID, name []byte, cred Cred) (Attr, prot
 // Parent is the inode of "..": the root's is the root, a removed directory's is itself.
 // Stale, NotDir.
 func (s *State) Parent(ino proto.InodeID) (proto.InodeID, proto.Kind) {
+	if ino.InSnapshot() {
+		return s.snapshotParent(ino)
+	}
 	dir, kind := s.dirSlot(ino, &Cred{})
 	if kind != proto.OK {
 		return 0, kind
@@ -162,6 +176,9 @@ func (s *State) Parent(ino proto.InodeID) (proto.InodeID, proto.Kind) {
 // ReadDir calls fn for the entries behind a cookie (0: all) in the order of cookies
 // until it answers false. Stale, NotDir. The entry of the cookie need not exist (L17).
 func (s *State) ReadDir(ino proto.InodeID, cookie uint64, fn func(DirEntry) bool) proto.Kind {
+	if ino.InSnapshot() {
+		return s.snapshotReadDir(ino, cookie, fn)
+	}
 	dir, kind := s.dirSlot(ino, &Cred{})
 	if kind != proto.OK {
 		return kind

@@ -20,6 +20,8 @@
 //   - shared: a chunk that stands in several places, of one file or of many, is shared,
 //     and stays so; a reference is one of its places, a clone the chunk that is to
 //     stand there instead because somebody writes.
+//   - snapshot, version, frozen copy: see snapshots.go and versions.go. The type Snapshot is
+//     something else: the whole state, held still for a checkpoint.
 //   - checkpoint: the whole state in a byte stream that knows nothing of memory.
 //
 // # Invariants
@@ -38,6 +40,7 @@
 //     is committed, and never becomes a chunk that may be written to, unless it was only sealed.
 //   - A chunk without a chain has committed shards (coding.go).
 //   - All names of an inode are in one volume (volumes.go).
+//   - What a snapshot shows never changes: commands call preserve before they change an inode.
 //   - A new chunk is assigned only to a chain that has its policy's min-replicas and label, and no
 //     chain shrinks below min-replicas. A shared chunk has the strongest policy among its files.
 //   - Only Apply changes anything.

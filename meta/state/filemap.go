@@ -137,7 +137,7 @@ func (t *tables) truncateChunks(inode uint32, from uint64, freed []Chunk) []Chun
 
 // FirstChunk describes the chunk at index 0 of a file, if there is one. The room of c.Chain is used again.
 func (s *State) FirstChunk(ino proto.InodeID, c *Chunk) bool {
-	slot, kind := s.regularFile(ino)
+	slot, kind := s.readableFile(ino)
 	if kind != proto.OK {
 		return false
 	}
@@ -146,13 +146,14 @@ func (s *State) FirstChunk(ino proto.InodeID, c *Chunk) bool {
 		return false
 	}
 	s.describe(chunk, c)
-	return true
+	c.Inode = ino
+	return c.Committed || !ino.InSnapshot()
 }
 
 // FileChunks calls fn for the chunks at first <= index < first+count, in order, until
 // it answers false; holes are left out. Stale, IsDir, Invalid (no regular file).
 func (s *State) FileChunks(ino proto.InodeID, first uint64, count int, fn func(Chunk) bool) proto.Kind {
-	slot, kind := s.regularFile(ino)
+	slot, kind := s.readableFile(ino)
 	if kind != proto.OK {
 		return kind
 	}
@@ -164,7 +165,11 @@ func (s *State) FileChunks(ino proto.InodeID, first uint64, count int, fn func(C
 			return proto.OK
 		}
 		index = s.chunks.get(chunk).index()
-		if index-first >= uint64(max(count, 0)) || !fn(s.chunkInfo(chunk)) {
+		if index-first >= uint64(max(count, 0)) {
+			return proto.OK
+		}
+		c := s.chunkInfo(chunk)
+		if c.Inode = ino; (c.Committed || !ino.InSnapshot()) && !fn(c) {
 			return proto.OK
 		}
 	}

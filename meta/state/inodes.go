@@ -26,7 +26,7 @@ const (
 type inode struct {
 	generation uint32
 	mode       uint16
-	nlink      uint16 // names, or unnamed; of a directory see there
+	nlink      uint16 // names, unnamed or frozenCopy; of a directory see there
 	owner      uint16 // low bits of the number of user and group
 	change     uint16 // low bits
 	content    uint32 // by type: file map, directory, target's blob, rdev
@@ -63,7 +63,7 @@ func (t *tables) inode(id proto.InodeID) (uint32, bool) {
 		return 0, false
 	}
 	n := t.inodes.get(slot)
-	return slot, n.mode != 0 && n.generation == id.Generation()
+	return slot, n.mode != 0 && n.generation == id.Generation() && !n.frozen()
 }
 
 func (t *tables) inodeID(slot uint32) proto.InodeID {
@@ -86,6 +86,19 @@ func (t *tables) newInode(mode uint32, owner ownerKey, now Time) uint32 {
 func (t *tables) freeInode(slot uint32, freed []Chunk) []Chunk {
 	t.meter(slot)
 	t.orphans, _ = t.inodeTrie().remove(t.orphans, uint64(slot))
+	n := t.inodes.get(slot)
+	if n.kind() == typeFile {
+		t.counts.bytes -= t.size(n)
+	}
+	t.counts.countOrphan(n.kind(), -1)
+	t.counts.add(n.kind(), -1)
+	freed = t.releaseContent(slot, freed)
+	t.releaseSlot(slot)
+	return freed
+}
+
+// releaseContent frees all that an inode has, and leaves its slot empty.
+func (t *tables) releaseContent(slot uint32, freed []Chunk) []Chunk {
 	n := t.inodes.mut(slot)
 	switch n.kind() {
 	case typeFile:
@@ -94,7 +107,6 @@ func (t *tables) freeInode(slot uint32, freed []Chunk) []Chunk {
 		t.putInSet(&t.reserving, slot, false)
 		t.dropBlockMap(slot)
 		freed = t.truncateChunks(slot, 0, freed)
-		t.counts.bytes -= t.size(n)
 	case typeDir:
 		t.dirs.release(n.content)
 	case typeLink:
@@ -107,15 +119,18 @@ func (t *tables) freeInode(slot uint32, freed []Chunk) []Chunk {
 		t.freeFar(c.atime)
 		t.colds.release(n.cold)
 	}
-	t.counts.countOrphan(n.kind(), -1)
-	t.counts.add(n.kind(), -1)
-	n.mode, n.cold = 0, 0
-	if n.generation++; n.generation == retired {
+	n.mode, n.nlink, n.cold = 0, 0, 0
+	n.generation++
+	return freed
+}
+
+// releaseSlot lets an empty slot be used again, unless it is worn out or a snapshot still names it.
+func (t *tables) releaseSlot(slot uint32) {
+	if t.trimVersions(slot) || t.inodes.get(slot).generation == retired {
 		t.inodes.retire()
 	} else {
 		t.inodes.release(slot)
 	}
-	return freed
 }
 
 // directory gives the directory part of a directory's inode, to read.
@@ -132,7 +147,7 @@ func (t *tables) nlink(slot uint32) uint32 {
 	if n.isDir() {
 		return t.dirs.get(n.content).nlink
 	}
-	if n.nlink == unnamed {
+	if n.nlink >= frozenCopy { // or unnamed
 		return 0
 	}
 	return uint32(n.nlink)

@@ -31,10 +31,12 @@ func decodeLevel10(op Op, t *take) Command {
 	// Quotas.
 
 	// Snapshots.
+	case OpCreateSnapshot, OpReadySnapshot, OpDeleteSnapshot, OpFreeSnapshot:
+		return decodeSnapshotCommand(op, t)
 
-	// Fences and schedules.
+		// Fences and schedules.
 
-	// Trash and flags.
+		// Trash and flags.
 
 	}
 	return nil
@@ -46,6 +48,7 @@ func (w *checkpointWriter) level10(t *tables) {
 	// Quotas.
 
 	// Snapshots.
+	w.snapshots(t)
 
 	// Fences and schedules.
 
@@ -58,6 +61,7 @@ func (l *loader) level10() {
 	// Quotas.
 
 	// Snapshots.
+	l.loadSnapshots()
 
 	// Fences and schedules.
 

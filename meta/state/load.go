@@ -103,6 +103,8 @@ type loader struct {
 	lastVolume uint32          // the highest that an inode is in
 	lastPolicy uint32          // the highest number that an inode carries
 
+	keptSlots []uint32 // free, but not in the free list; see snapshotload.go
+
 	shardsRead, codedRead uint64 // in the section of chunks
 
 	footprinted proto.SessionID // of the record before, in the section of footprints
@@ -353,8 +355,8 @@ func (l *loader) loadFreeInode() {
 func (l *loader) afterFreeInodes() {
 	for slot := uint32(1); slot < l.inodes.length; slot++ {
 		if n := l.inodes.get(slot); n.mode == 0 && n.generation != retired && l.names[slot] == 0 {
-			l.check(false, "a free inode is not in the free list")
-			return
+			l.check(l.level >= proto.FeatureLevel10, "a free inode is not in the free list")
+			l.keptSlots = append(l.keptSlots, slot)
 		}
 	}
 }

@@ -148,7 +148,7 @@ func (l *loader) countReferences() {
 	for slot := uint32(1); slot < l.chunks.length; slot++ {
 		c := l.chunks.get(slot)
 		l.check(!c.shared() || c.references() > 0, "a shared chunk without references")
-		l.check(!c.sealed() || c.references() == 1, "a sealed chunk with several references")
+		l.check(!c.sealed() || c.references() == 1 || l.snapshots.copies > 0, "a sealed chunk with several references")
 	}
 }
 

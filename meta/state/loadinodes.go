@@ -5,6 +5,7 @@ import "github.com/distrifs/distrifs/proto"
 // inodeRecord is what a checkpoint says of a slot for inodes.
 type inodeRecord struct {
 	form           uint8
+	frozen         bool
 	mode           uint16
 	generation     uint32
 	nlink          uint32
@@ -22,6 +23,9 @@ func (l *loader) decodeInode(r *inodeRecord) {
 		return
 	}
 	r.mode, r.nlink, r.uid, r.gid, r.rdev, r.size = l.u16(), l.u32(), l.u32(), l.u32(), l.u32(), l.u64()
+	if r.frozen = r.nlink == storedFrozen && l.level >= proto.FeatureLevel10; r.frozen {
+		r.nlink = 0
+	}
 	if r.volume = 0; l.format > checkpointFormatLevel4 {
 		r.volume = l.u32()
 		l.lastVolume = max(l.lastVolume, r.volume)
@@ -93,9 +97,14 @@ func (l *loader) putInode(r *inodeRecord) string {
 		*l.dirs.mut(n.content) = directory{nlink: r.nlink}
 	default:
 		n.nlink, n.content = uint16(r.nlink), r.rdev
-		if n.kind() == typeFile {
-			l.counts.bytes += r.size
-		}
+	}
+	if r.frozen {
+		n.nlink = frozenCopy
+		l.snapshots.copies++
+		return ""
+	}
+	if n.kind() == typeFile {
+		l.counts.bytes += r.size
 	}
 	l.counts.add(n.kind(), 1)
 	return ""

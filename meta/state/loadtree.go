@@ -128,7 +128,9 @@ func (l *loader) checkNames(slot uint32, n *inode) {
 		if n.isDir() {
 			l.mutDirectory(slot).parent = slot
 		}
-		l.addOrphan(slot)
+		if !n.frozen() {
+			l.addOrphan(slot)
+		}
 	case n.isDir():
 		l.check(l.names[slot] == 1, "a directory without a parent entry")
 	default:

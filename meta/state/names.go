@@ -110,6 +110,7 @@ func (s *State) makeOf(c *Make, reserved uint32) Result {
 	}
 
 	now := c.Now
+	s.preserve(l.dir)
 	inherited := s.inherit(l.dir, &c.Cred, mode, c.Umask)
 	slot, owner := reserved, ownerKey{c.Cred.UID, inherited.gid, s.volume(l.dir), s.inheritedPolicy(l.dir, mode)}
 	if slot == 0 {
@@ -131,6 +132,7 @@ func (s *State) makeOf(c *Make, reserved uint32) Result {
 		n.content = c.Rdev
 	}
 	s.receive(slot, inherited)
+	s.preserveAbsence(slot)
 	s.addEntry(l.dir, c.Name, l.cookie, slot)
 	s.modified(l.dir, now)
 	r := Result{Inode: s.inodeID(slot)}
@@ -175,10 +177,12 @@ func (s *State) link(c *Link) Result {
 	case n.nlink == unnamed:
 		s.adopt(slot)
 		s.putVolume(slot, s.volume(l.dir))
+		s.preserveAbsence(slot)
 	case n.nlink >= MaxLinks:
 		return Result{Kind: proto.TooManyLinks}
 	}
 	now := c.Now
+	s.preserve(slot)
 	s.inodes.mut(slot).nlink++
 	s.changed(slot, now)
 	s.addEntry(l.dir, c.Name, l.cookie, slot)
@@ -203,6 +207,9 @@ func (s *State) unlink(c *Unlink) Result {
 	if c.Dir && s.directory(l.inode).entries > 0 {
 		return Result{Kind: proto.NotEmpty}
 	}
+	if s.holdsSnapshots(&l) {
+		return Result{Kind: proto.Busy}
+	}
 	now := c.Now
 	id := s.inodeID(l.inode)
 	s.removeEntry(l.dir, l.cookie)
@@ -226,6 +233,8 @@ func unlinkDots(name []byte, rmdir bool) proto.Kind {
 // dropName takes account of a name that an inode lost in a directory. The last one
 // makes it an orphan.
 func (t *tables) dropName(dir, slot uint32, now Time) {
+	t.preserve(dir)
+	t.preserve(slot)
 	n := t.inodes.mut(slot)
 	if n.isDir() {
 		if id := t.volume(slot); id != t.volume(dir) {
@@ -262,7 +271,7 @@ func (s *State) EachOrphan(fn func(proto.InodeID) bool) {
 
 // ReadLink gives a symlink's target. Stale, Invalid (no symlink).
 func (s *State) ReadLink(ino proto.InodeID) ([]byte, proto.Kind) {
-	slot, ok := s.inode(ino)
+	slot, ok := s.readable(ino)
 	if !ok {
 		return nil, proto.Stale
 	}

@@ -142,7 +142,7 @@ func (s *State) PolicyByNumber(number uint32) (p proto.Policy, ok bool) {
 // PolicyOf returns the policy of a file, or the one that new files in a directory get. For any other
 // inode, existing or not, it returns the cluster's default. own is false if the default applies.
 func (s *State) PolicyOf(ino proto.InodeID) (p proto.Policy, own bool) {
-	slot, ok := s.inode(ino)
+	slot, ok := s.readable(ino)
 	if !ok || ino == proto.RootInode {
 		return s.DefaultPolicy(), false
 	}
@@ -183,6 +183,9 @@ func (t *tables) intern(p proto.Policy) uint32 {
 	}
 	if len(t.policies) < MaxPolicies {
 		t.policies = append(slices.Clip(t.policies), p) // a copy: snapshots share the slice
+		if len(t.policies) == 1 && t.snapshots.copies > 0 {
+			t.deriveClaims()
+		}
 		return uint32(len(t.policies))
 	}
 	free := slices.Index(t.usedPolicies()[1:], false)
@@ -265,7 +268,7 @@ func (t *tables) chunkPolicy(c *chunk) proto.Policy {
 	case c.shard():
 		return shardPolicy
 	case c.shared():
-		return t.policy(c.indexLow)
+		return t.policy(c.indexLow &^ frozenClaim)
 	}
 	return t.policy(t.policyNumber(c.inode))
 }
@@ -312,7 +315,7 @@ func (l *loader) loadPolicy() {
 
 func (l *loader) afterPolicies() {
 	l.check(l.lastPolicy <= uint32(len(l.policies)), "a reference to a policy that does not exist")
-	if l.err == nil && l.lastPolicy > 0 && l.counts.references > 0 {
+	if l.err == nil && len(l.policies) > 0 && (l.lastPolicy > 0 || l.snapshots.copies > 0) && l.counts.references > 0 {
 		l.deriveClaims()
 	}
 }

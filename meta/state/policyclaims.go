@@ -11,6 +11,17 @@ import (
 // them, so nobody can weaken another user's file through a reflink. That number is in
 // chunk.indexLow. While the claims differ, tables.claims counts them. Both are derived at a load.
 
+// frozenClaim is added to the policy number of a frozen copy. Such a claim counts only if no live file
+// has the chunk, or snapshots would keep a file from ever getting a cheaper policy.
+const frozenClaim = 1 << 31
+
+func (t *tables) claimOf(slot uint32) uint32 {
+	if len(t.policies) > 0 && t.inodes.get(slot).frozen() {
+		return t.policyNumber(slot) | frozenClaim
+	}
+	return t.policyNumber(slot)
+}
+
 // claim counts the references of files with one policy.
 type claim struct{ policy, count uint32 }
 
@@ -54,7 +65,8 @@ func (t *tables) countClaims(shared, references uint32, add, drop claim) {
 	}
 	if len(list) > 0 {
 		t.chunks.mut(shared).indexLow = slices.MaxFunc(list, func(a, b claim) int {
-			return cmp.Or(compareStrength(t.policy(a.policy), t.policy(b.policy)), cmp.Compare(a.policy, b.policy))
+			return cmp.Or(cmp.Compare(b.policy&frozenClaim, a.policy&frozenClaim),
+				compareStrength(t.policy(a.policy&^frozenClaim), t.policy(b.policy&^frozenClaim)), cmp.Compare(a.policy, b.policy))
 		}).policy
 	}
 }
@@ -67,11 +79,12 @@ func compareStrength(a, b proto.Policy) int {
 		cmp.Compare(b.Data, a.Data), cmp.Compare(min(len(a.Label), 1), min(len(b.Label), 1)))
 }
 
-func (l *loader) deriveClaims() {
-	counted := make([]uint32, l.chunks.length)
-	for slot := uint32(1); slot < l.chunks.length; slot++ {
-		if c := l.chunks.get(slot); c.reference() {
-			l.countClaims(c.target(), counted[c.target()], claim{l.policyNumber(c.inode), 1}, claim{})
+// deriveClaims counts the claims while none has been counted.
+func (t *tables) deriveClaims() {
+	counted := make([]uint32, t.chunks.length)
+	for slot := uint32(1); slot < t.chunks.length; slot++ {
+		if c := t.chunks.get(slot); c.reference() {
+			t.countClaims(c.target(), counted[c.target()], claim{t.claimOf(c.inode), 1}, claim{})
 			counted[c.target()]++
 		}
 	}

@@ -29,7 +29,8 @@ func (s *State) rename(c *Rename) Result {
 		return r
 	}
 	now := c.Now
-	if to.inode != 0 {
+	if s.preserve(from.inode); to.inode != 0 {
+		s.preserve(to.inode)
 		r.Replaced = s.inodeID(to.inode)
 	}
 	if c.Exchange {
@@ -97,6 +98,9 @@ func (t *tables) checkTarget(c *Rename, to *location, fromDir bool) proto.Kind {
 	if !c.Exchange && wantDir && t.directory(to.inode).entries > 0 {
 		return proto.NotEmpty
 	}
+	if !c.Exchange && t.holdsSnapshots(to) {
+		return proto.Busy
+	}
 	return proto.OK
 }
 
@@ -139,7 +143,7 @@ func (t *tables) isBelow(dir, top uint32) bool {
 // move gives from's inode the name to, whose inode, if any, loses it.
 func (t *tables) move(from, to *location, now Time) {
 	if to.entry != 0 {
-		t.pointEntry(to.entry, from.inode)
+		t.pointEntry(to, from.inode)
 		t.dropName(to.dir, to.inode, now)
 	} else {
 		t.addEntry(to.dir, to.name, to.cookie, from.inode)
@@ -151,8 +155,8 @@ func (t *tables) move(from, to *location, now Time) {
 
 // exchange swaps the inodes of two names.
 func (t *tables) exchange(from, to *location, now Time) {
-	t.pointEntry(from.entry, to.inode)
-	t.pointEntry(to.entry, from.inode)
+	t.pointEntry(from, to.inode)
+	t.pointEntry(to, from.inode)
 	t.reparent(from.inode, from.dir, to.dir)
 	t.reparent(to.inode, to.dir, from.dir)
 	t.changed(from.inode, now)

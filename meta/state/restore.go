@@ -67,6 +67,9 @@ func (s *State) applyRestore(c *Restore) Result {
 		c.Generation < s.restore.Generation || c.Generation == retired {
 		return Result{Kind: proto.Invalid}
 	}
+	if c.Epoch > s.restore.Epoch {
+		s.skipSnapshotIDs()
+	}
 	s.restore = *c
 	s.lastSession = max(s.lastSession, proto.SessionID(c.Epoch.Start()*sessionsPerStart))
 	return Result{}

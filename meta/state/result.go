@@ -12,18 +12,19 @@ import (
 // Kind is OK when it was carried out.
 type Result struct {
 	Kind     proto.Kind
-	Attr     Attr            // of the inode made, linked or changed
-	Inode    proto.InodeID   // made, linked, unlinked, moved or changed
-	Replaced proto.InodeID   // Rename: what lost the new name; with Exchange what moved the other way; 0: none
-	Nlink    uint32          // Unlink: names left. Rename: names that Replaced has left
-	Session  proto.SessionID // OpenSession
-	Node     proto.NodeID    // RegisterNode
-	Job      uint64          // SetPolicy, if it started one. Not kept for a repeated request
-	Chunks   []Chunk         // assigned (or found assigned), or as SetChain left it
-	Inodes   []proto.InodeID // reserved. Not kept for a repeated request
-	Freed    []Chunk         // lost their file: replicas are to be deleted. Not kept for a repeated request
-	Repeated bool            // answered from the slot: nothing was changed
-	Full     bool            // a command of a stream: there is no room for other commands that make something
+	Attr     Attr             // of the inode made, linked or changed
+	Inode    proto.InodeID    // made, linked, unlinked, moved or changed
+	Replaced proto.InodeID    // Rename: what lost the new name; with Exchange what moved the other way; 0: none
+	Nlink    uint32           // Unlink: names left. Rename: names that Replaced has left
+	Session  proto.SessionID  // OpenSession
+	Node     proto.NodeID     // RegisterNode
+	Snapshot proto.SnapshotID // the commands of snapshots
+	Job      uint64           // SetPolicy, if it started one. Not kept for a repeated request
+	Chunks   []Chunk          // assigned (or found assigned), or as SetChain left it
+	Inodes   []proto.InodeID  // reserved. Not kept for a repeated request
+	Freed    []Chunk          // lost their file: replicas are to be deleted. Not kept for a repeated request
+	Repeated bool             // answered from the slot: nothing was changed
+	Full     bool             // a command of a stream: there is no room for other commands that make something
 }
 
 // Attr is what stat(2) tells.
@@ -61,9 +62,13 @@ type Chunk struct {
 	// Result of a command that a slot keeps.
 	Policy proto.Policy
 
-	// Sealed marks a shared chunk that was never reflinked. No other file, and no backup of one, has
-	// seen it, so Unseal may make it writable again.
+	// Sealed marks a shared chunk that was never reflinked and that no snapshot holds. No other file,
+	// and no backup of one, has seen it, so Unseal may make it writable again.
 	Sealed bool
+
+	// Snapshotted marks a committed chunk of a file that has not changed since a snapshot. It must not
+	// change either, although it may have no References yet.
+	Snapshotted bool
 
 	// Reserving says that its replicas may have reserved blocks. Sharing ends that.
 	Reserving bool
@@ -73,7 +78,7 @@ type Chunk struct {
 }
 
 // Shared tells whether the chunk may not be written to.
-func (c *Chunk) Shared() bool { return c.References > 0 }
+func (c *Chunk) Shared() bool { return c.References > 0 || c.Snapshotted }
 
 // DirEntry is an entry of a directory. Name is valid until the callback returns.
 type DirEntry struct {
@@ -142,6 +147,9 @@ type Stats struct {
 	Sessions    uint64
 	Nodes       uint64
 	Memory      Memory
+
+	Versions     uint64 // of inodes, kept for snapshots
+	FrozenCopies uint64 // that they have; not counted as files or directories
 }
 
 // Named counts the files that have a name: not those that are only open any more, nor those kept ready for clients.

@@ -51,7 +51,7 @@ func (t *tables) newReference(inode uint32, index uint64, shared uint32) {
 		generation: c.generation, inode: inode, version: shared,
 		indexLow: uint32(index), word: uint16(index>>32) | chunkLive | chunkCommitted | chunkReference,
 	}
-	t.addClaim(shared, t.policyNumber(inode))
+	t.addClaim(shared, t.claimOf(inode))
 	t.chunks.mut(shared).inode++
 	t.chunks.mut(shared).word &^= chunkSealed
 	t.counts.references++
@@ -62,7 +62,7 @@ func (t *tables) newReference(inode uint32, index uint64, shared uint32) {
 // with the chunk if it was the last one.
 func (t *tables) freeReference(slot uint32, freed []Chunk) []Chunk {
 	shared, clone := t.chunks.get(slot).target(), t.chunks.get(slot).clone()
-	t.dropClaim(shared, t.policyNumber(t.chunks.get(slot).inode))
+	t.dropClaim(shared, t.claimOf(t.chunks.get(slot).inode))
 	t.releaseChunk(slot)
 	t.counts.references--
 	if clone != 0 {
@@ -125,6 +125,7 @@ func (s *State) takeClone(c *TakeClone) Result {
 	if place == clone || place == 0 || !s.chunks.get(place).reference() || s.chunks.get(place).clone() != clone {
 		return Result{Kind: proto.NotFound}
 	}
+	s.preserve(inode) // the clone may not be durable yet
 	s.chunks.mut(place).setClone(0)
 	s.detach(inode, index)
 	freed := s.freeReference(place, nil)
@@ -134,7 +135,7 @@ func (s *State) takeClone(c *TakeClone) Result {
 }
 
 func (s *State) copyChunks(c *CopyChunks) Result {
-	from, kind := s.regularFile(c.From)
+	from, kind := s.readableFile(c.From)
 	if kind != proto.OK {
 		return Result{Kind: kind}
 	}
@@ -144,6 +145,9 @@ func (s *State) copyChunks(c *CopyChunks) Result {
 	}
 	if kind := s.checkCopy(from, to, c); kind != proto.OK {
 		return Result{Kind: kind}
+	}
+	if s.preserve(to); c.From.InSnapshot() {
+		from, _ = s.readable(c.From) // it may be the copy that was just made
 	}
 	blocks, added := s.beginBlockChange(to, true, s.copiedBlocks(c)), s.reflinkedBlocks(from, c)
 	s.setGrowing(from, false)
@@ -155,7 +159,7 @@ func (s *State) copyChunks(c *CopyChunks) Result {
 		r.Freed, more = s.copyChunk(from, c.FromIndex+i, to, c.ToIndex+i, r.Freed)
 		fresh = fresh || more
 	}
-	if fresh && from != to { // who knew them as his to write to, knows too little now
+	if fresh && from != to && !c.From.InSnapshot() { // who knew them as his to write to, knows too little now
 		s.setTimes(from, s.times(from))
 	}
 	if c.Size > s.size(s.inodes.get(to)) {
@@ -176,10 +180,10 @@ func (t *tables) checkCopy(from, to uint32, c *CopyChunks) proto.Kind {
 		return proto.Invalid
 	case max(c.FromIndex, c.ToIndex) > last || c.Count-1 > last-max(c.FromIndex, c.ToIndex) || c.Size > MaxFileSize:
 		return proto.FileTooBig
-	case from == to && c.FromIndex < c.ToIndex+c.Count && c.ToIndex < c.FromIndex+c.Count:
+	case c.From == c.To && c.FromIndex < c.ToIndex+c.Count && c.ToIndex < c.FromIndex+c.Count:
 		return proto.Invalid
 	}
-	if t.change(from) != c.FromChange {
+	if !c.From.InSnapshot() && t.change(from) != c.FromChange {
 		return proto.Busy
 	}
 	chunk, size := t.config.ChunkSize, t.size(t.inodes.get(from))

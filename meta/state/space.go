@@ -14,6 +14,7 @@ func (s *State) fallocate(c *Fallocate) Result {
 	case c.Op() == OpFallocateCounted && s.level < proto.FeatureLevel6:
 		return Result{Kind: proto.Invalid}
 	}
+	s.preserve(slot)
 	r, blocks := Result{Inode: c.Inode}, s.beginBlockChange(slot, true, c.Blocks())
 	s.setGrowing(slot, false)
 	first, end := s.holeChunks(slot, c)

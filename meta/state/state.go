@@ -219,9 +219,10 @@ func (s *State) Stats() Stats {
 		Files: s.counts.files, Directories: s.counts.dirs, Others: s.counts.others, Orphans: s.counts.orphans,
 		Bytes: s.counts.bytes, Chunks: uint64(s.chunks.live) - s.counts.references - s.counts.shards, Assigned: s.counts.assigned,
 		References: s.counts.references, Coded: s.counts.coded, Shards: s.counts.committedShards,
+		Versions: uint64(s.snapshots.versions.live), FrozenCopies: s.snapshots.copies,
 		Sessions: uint64(s.sessions.live), Nodes: uint64(s.nodes.live),
 		Memory: Memory{
-			Inodes:      s.inodes.memory() + s.colds.memory() + s.owners.memory(),
+			Inodes:      s.inodes.memory() + s.colds.memory() + s.owners.memory() + s.snapshots.versions.memory(),
 			Directories: s.dirs.memory(),
 			Chunks:      s.chunks.memory(),
 			FileMaps:    s.maps.memory(),

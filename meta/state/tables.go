@@ -21,6 +21,7 @@ type tables struct {
 	timeouts    Timeouts
 	records     *Records
 	usage       usageTable
+	snapshots   snapshotTable
 
 	// A change replaces the first three, so a frozen copy can share them. It does not read claims.
 	sites      map[proto.NodeID]proto.Site
@@ -63,7 +64,7 @@ type limits struct {
 	slots uint32 // of each slab
 	pages int    // of the arena
 
-	volumeInodes int
+	volumeInodes, snapshotBatch int
 
 	tombstones, tombstoneInodes int
 	footprintRanges             int
@@ -93,8 +94,9 @@ func newTables() tables {
 		limits: limits{
 			slots: MaxInodes, pages: maxArenaPages - sparePages, volumeInodes: MaxVolumeInodes,
 			tombstones: MaxTombstones, tombstoneInodes: maxTombstoneInodes,
-			footprintRanges: maxFootprintRanges,
+			footprintRanges: maxFootprintRanges, snapshotBatch: snapshotBatch,
 		},
+		snapshots:  snapshotTable{preserving: map[uint32][]proto.SnapshotID{}, versions: newSlab[version](11)},
 		footprints: map[proto.SessionID]footprint.Footprint{},
 	}
 }
@@ -106,6 +108,7 @@ func (t *tables) freeze() tables {
 	f.chunks, f.maps = t.chunks.freeze(), t.maps.freeze()
 	f.sessions, f.slots, f.nodes = t.sessions.freeze(), t.slots.freeze(), t.nodes.freeze()
 	f.volumes, f.usage = t.volumes.freeze(), usageTable{}
+	f.snapshots.versions, f.snapshots.preserving = t.snapshots.versions.freeze(), nil
 	f.arena = t.arena.freeze()
 	f.footprints = maps.Clone(t.footprints)
 	return f
@@ -123,6 +126,7 @@ func (t *tables) thaw() {
 	t.slots.thaw()
 	t.nodes.thaw()
 	t.volumes.thaw()
+	t.snapshots.versions.thaw()
 	t.arena.thaw()
 }
 
@@ -142,13 +146,23 @@ const MaxInodes = maxSlots - spareSlots
 // From feature level 4 on, members must give the same answer whether or not they have loaded a
 // checkpoint, which compacts the arena. So only the blocks in use count, and a quarter of the arena
 // is left for fragmentation. No slab that is left out can outgrow that of the inodes.
+//
+// Commands that must not fail may copy all that a snapshot covers, so with snapshots it counts twice.
 func (t *tables) room(spare int) bool {
+	if len(t.snapshots.preserving) > 0 {
+		return t.roomFor(2, spare)
+	}
 	if t.level >= proto.FeatureLevel4 {
-		most := max(t.inodes.length, t.chunks.length, t.slots.live)
-		return most < t.limits.slots && int(t.arena.units/pageUnits) < t.limits.pages*3/4+spare
+		return t.roomFor(1, spare)
 	}
 	most := max(t.inodes.length, t.chunks.length, t.colds.length, t.dirs.length, t.maps.length, t.slots.length)
 	return most < t.limits.slots && len(t.arena.pages) < t.limits.pages+spare
+}
+
+// roomFor is room from feature level 4 on, for a multiple of what there is.
+func (t *tables) roomFor(times uint32, spare int) bool {
+	most := max(t.inodes.length, t.chunks.length, t.slots.live, t.snapshots.versions.live)
+	return most < t.limits.slots/times && int(t.arena.units/pageUnits)*int(times) < t.limits.pages*3/4+spare
 }
 
 // counts are kept by Apply, so that Stats need not count.

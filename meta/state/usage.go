@@ -63,7 +63,7 @@ type usageTable struct {
 
 // isUncounted reports whether an inode is kept only for a snapshot or the trash.
 func (t *tables) isUncounted(slot uint32) bool {
-	return false
+	return t.inodes.get(slot).frozen()
 }
 
 // chargeOf returns an inode's charge. One that never had a name counts only with its bytes, so

@@ -133,6 +133,10 @@ func (s *State) Volumes(from uint32) iter.Seq[Volume] {
 
 // InVolume reports whether an inode exists, and whether it is in a volume or one nested in it.
 func (s *State) InVolume(ino proto.InodeID, volume uint32) (exists, inside bool) {
+	if ino.InSnapshot() { // an enclosing volume's snapshot may show the inode in a place that was outside
+		own, exists := s.snapshotVolume(ino)
+		return exists, exists && s.encloses(volume, own)
+	}
 	slot, exists := s.inode(ino)
 	return exists, exists && s.encloses(volume, s.volume(slot))
 }

@@ -26,5 +26,6 @@ func (s *State) leaveWhiteout(at *location, cred *Cred, now Time) {
 	slot := s.newInode(inherited.mode, ownerKey{cred.UID, inherited.gid, s.volume(at.dir), 0}, now)
 	s.inodes.mut(slot).nlink = 1
 	s.receive(slot, inherited)
+	s.preserveAbsence(slot)
 	s.addEntry(at.dir, at.name, at.cookie, slot)
 }

@@ -156,6 +156,7 @@ func (s *State) setXattr(c *SetXattr) Result {
 			return Result{Kind: kind}
 		}
 	} else {
+		s.preserve(slot)
 		s.putXattr(slot, c.Name, c.Value)
 	}
 	s.changed(slot, c.Now)
@@ -170,9 +171,11 @@ func (s *State) removeXattr(c *RemoveXattr) Result {
 	if kind := s.checkXattr(slot, c.Name, &c.Cred, posix.Write); kind != proto.OK {
 		return Result{Kind: kind}
 	}
-	if !s.dropXattr(slot, c.Name) {
+	if _, found := s.findXattr(slot, c.Name); found == 0 {
 		return Result{Kind: proto.NoAttr}
 	}
+	s.preserve(slot)
+	s.dropXattr(slot, c.Name)
 	s.changed(slot, c.Now)
 	return Result{Inode: c.Inode, Attr: s.attr(slot)}
 }
@@ -180,7 +183,10 @@ func (s *State) removeXattr(c *RemoveXattr) Result {
 // GetXattr gives the value of an extended attribute. Stale, NoAttr, Access,
 // NotSupported (namespace), Range (length of the name).
 func (s *State) GetXattr(ino proto.InodeID, name []byte, cred Cred) ([]byte, proto.Kind) {
-	slot, ok := s.inode(ino)
+	if s.isSnapshotDir(ino) {
+		return nil, proto.NoAttr
+	}
+	slot, ok := s.readable(ino)
 	if !ok {
 		return nil, proto.Stale
 	}
@@ -197,7 +203,10 @@ func (s *State) GetXattr(ino proto.InodeID, name []byte, cred Cred) ([]byte, pro
 // ListXattr gives the names of the extended attributes that cred may know of, sorted.
 // Stale.
 func (s *State) ListXattr(ino proto.InodeID, cred Cred) ([][]byte, proto.Kind) {
-	slot, ok := s.inode(ino)
+	if s.isSnapshotDir(ino) {
+		return nil, proto.OK
+	}
+	slot, ok := s.readable(ino)
 	if !ok {
 		return nil, proto.Stale
 	}

@@ -39,7 +39,7 @@ func (m *Manager) planEncode(c state.Chunk, req Request) Job {
 	encoder := free[m.turn.Add(1)%uint64(len(free))]
 	return m.job(c, "encoding", &m.changes, []proto.NodeID{encoder}, func(ctx context.Context) (err error) {
 		layout := layoutOf(c.Policy)
-		if !c.Shared() {
+		if c.References == 0 {
 			if c, err = m.seal(ctx, c); err != nil {
 				return err
 			}

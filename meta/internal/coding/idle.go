@@ -65,7 +65,7 @@ func (t *idleTimes) sweep() {
 // isIdle reports whether a chunk that wants shards has been left alone for long enough.
 func (m *Manager) isIdle(st *state.State, c state.Chunk) bool {
 	now, required := m.cfg.Now(), c.Policy.After
-	if c.Shared() {
+	if c.References > 0 {
 		return c.Sealed || m.idle.observe(c.ID, now) >= required
 	}
 	attr, _ := st.Attr(c.Inode)

@@ -313,7 +313,7 @@ func (s *Scheduler) Length(st *state.State, c state.Chunk) uint64 {
 	if c.Coded() {
 		return c.Coding.Length
 	}
-	if c.Shared() {
+	if c.References > 0 {
 		return s.chunkSize // its files are not looked up
 	}
 	if c.Reserving { // which may reach beyond the end of the file

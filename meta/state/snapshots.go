@@ -1,0 +1,327 @@
+package state
+
+import (
+	"cmp"
+	"errors"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// A snapshot of a volume is only a record; versions.go preserves what changes afterwards. The
+// commands need feature level 10. Their payloads, in the notation of codec.go:
+//
+//	88 CreateSnapshot  u32 volume, bytes name, uuid, bytes rule, time
+//	89 ReadySnapshot   u32 id
+//	90 DeleteSnapshot  u32 id
+//	91 FreeSnapshot    u32 id
+const (
+	OpCreateSnapshot Op = 88 + iota
+	OpReadySnapshot
+	OpDeleteSnapshot
+	OpFreeSnapshot
+)
+
+// Limits of snapshots.
+const (
+	MaxSnapshots       = 1 << 16 // in the cluster, including those that are being freed
+	MaxVolumeSnapshots = 1 << 12
+	MaxSnapshotRule    = 255 // bytes
+)
+
+// SnapshotPhase is where a snapshot is in its life. The numbers are in checkpoints.
+type SnapshotPhase uint8
+
+// The phases, in order.
+const (
+	SnapshotPending SnapshotPhase = 1 + iota // its data may not be durable yet, so it is hidden
+	SnapshotReady
+	SnapshotDeleted // hidden, but its data is intact, because clients may still read it
+	SnapshotFreeing // it preserves nothing any more
+)
+
+// SnapshotInfo describes a snapshot. The state replaces it rather than change it.
+type SnapshotInfo struct {
+	ID     proto.SnapshotID
+	Volume uint32
+	Name   string
+	Time   Time
+	UUID   uuid.UUID
+	Rule   string // of the schedule that took it; empty if a user did
+	Phase  SnapshotPhase
+}
+
+// snapshotTable holds the snapshots and what they preserve.
+type snapshotTable struct {
+	last proto.SnapshotID
+	list []*SnapshotInfo // by id; a change replaces it, so a frozen copy can share it
+
+	// preserving has the ids of each volume's snapshots that are not being freed, in order. A frozen
+	// copy does not read it.
+	preserving map[uint32][]proto.SnapshotID
+
+	versions   slab[version, *version]
+	byInode    uint32 // trie of versions
+	bySnapshot uint32 // likewise
+	copies     uint64 // frozen inodes
+}
+
+// CreateSnapshot logs a pending snapshot of a volume as it is now, and answers with
+// Result.Snapshot. Exists: the name belongs to Result.Snapshot. NotFound: the volume is gone.
+// NoSpace: a limit is reached. Busy: see GrowingIn.
+type CreateSnapshot struct {
+	Volume uint32
+	Name   string
+	UUID   uuid.UUID
+	Rule   string
+	Now    Time
+}
+
+// ReadySnapshot shows a pending snapshot. NotFound: it has been deleted.
+type ReadySnapshot struct{ ID proto.SnapshotID }
+
+// DeleteSnapshot hides a snapshot and frees its name. NotFound: it has been freed.
+type DeleteSnapshot struct{ ID proto.SnapshotID }
+
+// FreeSnapshot frees a bounded part of a deleted snapshot, and at last its record. The data may
+// change from the first one on, so no client may hold a lease in the snapshot.
+type FreeSnapshot struct{ ID proto.SnapshotID }
+
+// Op returns the operation code.
+func (*CreateSnapshot) Op() Op { return OpCreateSnapshot }
+
+// Op returns the operation code.
+func (*ReadySnapshot) Op() Op { return OpReadySnapshot }
+
+// Op returns the operation code.
+func (*DeleteSnapshot) Op() Op { return OpDeleteSnapshot }
+
+// Op returns the operation code.
+func (*FreeSnapshot) Op() Op { return OpFreeSnapshot }
+
+// Encode appends the payload to dst.
+func (c *CreateSnapshot) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.u32(c.Volume)
+	p.bytes([]byte(c.Name))
+	p.uuid(c.UUID)
+	p.bytes([]byte(c.Rule))
+	p.time(c.Now)
+	return dst
+}
+
+// Encode appends the payload to dst.
+func (c *ReadySnapshot) Encode(dst []byte) []byte { return appendSnapshotID(dst, c.ID) }
+
+// Encode appends the payload to dst.
+func (c *DeleteSnapshot) Encode(dst []byte) []byte { return appendSnapshotID(dst, c.ID) }
+
+// Encode appends the payload to dst.
+func (c *FreeSnapshot) Encode(dst []byte) []byte { return appendSnapshotID(dst, c.ID) }
+
+func appendSnapshotID(dst []byte, id proto.SnapshotID) []byte {
+	(*put)(&dst).u32(uint32(id))
+	return dst
+}
+
+func (t *take) snapshotID() proto.SnapshotID { return proto.SnapshotID(t.u32()) }
+
+func (t *take) createSnapshot() *CreateSnapshot {
+	return &CreateSnapshot{Volume: t.u32(), Name: string(t.bytes()), UUID: t.uuid(), Rule: string(t.bytes()), Now: t.time()}
+}
+
+func decodeSnapshotCommand(op Op, t *take) Command {
+	switch op {
+	case OpCreateSnapshot:
+		return t.createSnapshot()
+	case OpReadySnapshot:
+		return &ReadySnapshot{t.snapshotID()}
+	case OpDeleteSnapshot:
+		return &DeleteSnapshot{t.snapshotID()}
+	}
+	return &FreeSnapshot{t.snapshotID()}
+}
+
+// CheckSnapshotName says why a name cannot be that of a snapshot.
+func CheckSnapshotName(name string) error {
+	switch {
+	case name == "" || name == "." || name == "..":
+		return errors.New(`the name of a snapshot must not be empty, "." or ".."`)
+	case strings.ContainsAny(name, "/\x00"):
+		return errors.New(`the name of a snapshot must not contain "/" or NUL`)
+	case len(name) > proto.MaxName:
+		return errors.New("the name of a snapshot must not be longer than 255 bytes")
+	}
+	return nil
+}
+
+func (c *CreateSnapshot) valid() bool {
+	return CheckSnapshotName(c.Name) == nil && len(c.Rule) <= MaxSnapshotRule
+}
+
+func (c *CreateSnapshot) apply(s *State) Result {
+	if !c.valid() {
+		return Result{Kind: proto.Invalid}
+	}
+	if taken, ok := s.SnapshotByName(c.Volume, c.Name); ok {
+		return Result{Kind: proto.Exists, Snapshot: taken.ID}
+	}
+	table := &s.snapshots
+	last := max(table.last, snapshotFloor(s.restore.Epoch))
+	switch {
+	case !s.isLiveVolume(c.Volume):
+		return Result{Kind: proto.NotFound}
+	case len(table.list) >= MaxSnapshots, len(table.preserving[c.Volume]) >= MaxVolumeSnapshots,
+		last == math.MaxUint32, !s.roomFor(2, 0):
+		return Result{Kind: proto.NoSpace}
+	case len(s.GrowingIn(c.Volume)) > 0:
+		return Result{Kind: proto.Busy}
+	}
+	table.last, table.list = last+1, slices.Clip(table.list)
+	table.add(c.info(table.last, SnapshotPending))
+	return Result{Snapshot: table.last}
+}
+
+func (c *CreateSnapshot) info(id proto.SnapshotID, phase SnapshotPhase) *SnapshotInfo {
+	return &SnapshotInfo{ID: id, Volume: c.Volume, Name: c.Name, Time: c.Now, UUID: c.UUID, Rule: c.Rule, Phase: phase}
+}
+
+func (c *ReadySnapshot) apply(s *State) Result {
+	if info := s.snapshots.get(c.ID); info == nil || info.Phase > SnapshotReady {
+		return Result{Kind: proto.NotFound}
+	}
+	s.snapshots.advance(c.ID, SnapshotReady)
+	return Result{Snapshot: c.ID}
+}
+
+func (c *DeleteSnapshot) apply(s *State) Result {
+	if s.snapshots.get(c.ID) == nil {
+		return Result{Kind: proto.NotFound}
+	}
+	s.snapshots.advance(c.ID, SnapshotDeleted)
+	return Result{Snapshot: c.ID}
+}
+
+// add appends a snapshot with the highest id.
+func (t *snapshotTable) add(info *SnapshotInfo) {
+	if t.list = append(t.list, info); info.Phase != SnapshotFreeing {
+		t.preserving[info.Volume] = append(t.preserving[info.Volume], info.ID)
+	}
+}
+
+func (t *snapshotTable) index(id proto.SnapshotID) (int, bool) {
+	return slices.BinarySearchFunc(t.list, id, func(s *SnapshotInfo, id proto.SnapshotID) int { return cmp.Compare(s.ID, id) })
+}
+
+// get returns nil if there is no such snapshot.
+func (t *snapshotTable) get(id proto.SnapshotID) *SnapshotInfo {
+	if i, ok := t.index(id); ok {
+		return t.list[i]
+	}
+	return nil
+}
+
+// advance moves a snapshot to a phase, unless it has reached it.
+func (t *snapshotTable) advance(id proto.SnapshotID, phase SnapshotPhase) {
+	i, _ := t.index(id)
+	info := *t.list[i]
+	if info.Phase >= phase {
+		return
+	}
+	info.Phase, t.list = phase, slices.Clone(t.list)
+	if t.list[i] = &info; phase != SnapshotFreeing {
+		return
+	}
+	rest := slices.DeleteFunc(t.preserving[info.Volume], func(other proto.SnapshotID) bool { return other == id })
+	if t.preserving[info.Volume] = rest; len(rest) == 0 {
+		delete(t.preserving, info.Volume)
+	}
+}
+
+// Snapshots lists the snapshots of all volumes and phases, by id. The result stays valid and must
+// not be modified.
+func (s *State) Snapshots() []*SnapshotInfo { return slices.Clip(s.snapshots.list) }
+
+// SnapshotsOf lists the pending and ready snapshots of a volume, by id.
+func (s *State) SnapshotsOf(volume uint32) (list []*SnapshotInfo) {
+	for _, id := range s.snapshots.preserving[volume] {
+		if info := s.snapshots.get(id); info.Phase <= SnapshotReady {
+			list = append(list, info)
+		}
+	}
+	return list
+}
+
+// SnapshotByID finds a snapshot in any phase.
+func (s *State) SnapshotByID(id proto.SnapshotID) (*SnapshotInfo, bool) {
+	info := s.snapshots.get(id)
+	return info, info != nil
+}
+
+// SnapshotByName finds a pending or ready snapshot.
+func (s *State) SnapshotByName(volume uint32, name string) (*SnapshotInfo, bool) {
+	info := s.findSnapshot(volume, func(info *SnapshotInfo) bool { return info.Phase <= SnapshotReady && info.Name == name })
+	return info, info != nil
+}
+
+// HasSnapshots reports whether a volume has a pending or ready snapshot.
+func (s *State) HasSnapshots(volume uint32) bool { return s.hasSnapshots(volume) }
+
+func (t *tables) hasSnapshots(volume uint32) bool {
+	return t.findSnapshot(volume, func(info *SnapshotInfo) bool { return info.Phase <= SnapshotReady }) != nil
+}
+
+// findSnapshot returns the newest snapshot of a volume that matches and is not being freed, or nil.
+func (t *tables) findSnapshot(volume uint32, match func(*SnapshotInfo) bool) *SnapshotInfo {
+	for _, id := range slices.Backward(t.snapshots.preserving[volume]) {
+		if info := t.snapshots.get(id); match(info) {
+			return info
+		}
+	}
+	return nil
+}
+
+// holdsSnapshots reports whether an entry is the root of a volume that has snapshots. It cannot be
+// removed, because no path would lead to them.
+func (t *tables) holdsSnapshots(l *location) bool {
+	if len(t.snapshots.preserving) == 0 {
+		return false
+	}
+	volume := t.volume(l.inode)
+	return volume != t.volume(l.dir) && t.hasSnapshots(volume)
+}
+
+// GrowingIn lists the named files of a volume that are under construction. A snapshot needs their
+// lengths.
+func (s *State) GrowingIn(volume uint32) (files []proto.InodeID) {
+	s.inodeTrie().walk(s.growing, 0, func(slot uint32) bool {
+		if s.nlink(slot) > 0 && s.encloses(volume, s.volume(slot)) {
+			files = append(files, s.inodeID(slot))
+		}
+		return true
+	})
+	return files
+}
+
+// A restore must not issue the ids of the history that it gives up, because clients may still have
+// files of those snapshots open. It skips many, and at least as many as seconds have passed since
+// 2025, which keeps two restores of one backup apart.
+const (
+	snapshotsLost      = 1 << 20
+	snapshotClockStart = 1_735_689_600
+)
+
+func snapshotFloor(restored proto.Epoch) proto.SnapshotID {
+	return proto.SnapshotID(min(max(restored.Start()/1000, snapshotClockStart)-snapshotClockStart, math.MaxInt32))
+}
+
+// skipSnapshotIDs runs once for each restore. Below feature level 10 the counter is not stored.
+func (t *tables) skipSnapshotIDs() {
+	if t.level >= proto.FeatureLevel10 {
+		t.snapshots.last += min(snapshotsLost, math.MaxUint32-t.snapshots.last)
+	}
+}

@@ -1,0 +1,322 @@
+package state
+
+import (
+	"bytes"
+	"math"
+
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// The State's read methods accept the ids of inodes in ready snapshots, and that of a volume's
+// proto.SnapshotDir while it has one. Commands do not, except as the source of CopyChunks.
+
+// view is an inode as a snapshot sees it.
+type view struct {
+	snapshot *SnapshotInfo
+	slot     uint32   // of the live inode, which may have been freed
+	data     uint32   // slot of the inode or frozen copy that has its attributes and content
+	version  *version // nil: the inode has not changed
+}
+
+// viewIn finds an inode in a snapshot of any phase but SnapshotFreeing.
+func (t *tables) viewIn(snapshot *SnapshotInfo, slot uint32) (v view, ok bool) {
+	if slot == 0 || slot >= t.inodes.length {
+		return v, false
+	}
+	v = view{snapshot: snapshot, slot: slot, data: slot}
+	if i := t.versionFrom(slot, snapshot.ID); i != 0 {
+		v.version = t.version(i)
+		v.data = v.version.copy
+		return v, v.version.nlink > 0 && t.encloses(snapshot.Volume, v.version.volume)
+	}
+	return v, t.inodes.get(slot).mode != 0 && t.nlink(slot) > 0 && t.encloses(snapshot.Volume, t.volume(slot))
+}
+
+// readySnapshot returns nil unless clients may see the snapshot.
+func (t *tables) readySnapshot(id proto.SnapshotID) *SnapshotInfo {
+	if info := t.snapshots.get(id); info != nil && info.Phase == SnapshotReady {
+		return info
+	}
+	return nil
+}
+
+func (t *tables) view(ino proto.InodeID) (view, bool) {
+	if snapshot := t.readySnapshot(ino.Snapshot()); snapshot != nil {
+		return t.viewIn(snapshot, ino.FileNumber())
+	}
+	return view{}, false
+}
+
+// readable is tables.inode for reading, which also finds what holds an inode of a snapshot.
+func (t *tables) readable(ino proto.InodeID) (uint32, bool) {
+	if !ino.InSnapshot() {
+		return t.inode(ino)
+	}
+	v, ok := t.view(ino)
+	return v.data, ok
+}
+
+// readableFile is regularFile for reading.
+func (t *tables) readableFile(ino proto.InodeID) (uint32, proto.Kind) {
+	return t.asRegularFile(t.readable(ino))
+}
+
+func (v view) id(slot uint32) proto.InodeID {
+	return proto.SnapshotInode(proto.InodeID(slot), v.snapshot.ID)
+}
+
+// viewAttr replaces the attributes that may change without a version by constant ones.
+func (t *tables) viewAttr(v view) Attr {
+	a := t.attr(v.data)
+	a.Inode, a.Atime, a.Change, a.Volume, a.Policy = v.id(v.slot), a.Mtime, 1, v.snapshot.Volume, 0
+	if v.version != nil {
+		if a.Nlink = v.version.nlink; t.inodes.get(v.data).isDir() {
+			a.Size = uint64(v.version.entries)
+		}
+	}
+	return a
+}
+
+func (s *State) snapshotAttr(ino proto.InodeID) (Attr, proto.Kind) {
+	if ino.IsSnapshotDir() {
+		return s.snapshotDirAttr(ino.Generation())
+	}
+	v, ok := s.view(ino)
+	if !ok {
+		return Attr{}, proto.Stale
+	}
+	return s.viewAttr(v), proto.OK
+}
+
+// hasSnapshotDir reports whether a volume has a ready snapshot.
+func (t *tables) hasSnapshotDir(volume uint32) bool {
+	return t.findSnapshot(volume, func(info *SnapshotInfo) bool { return info.Phase == SnapshotReady }) != nil
+}
+
+// isSnapshotDir reports whether an id is that of a proto.SnapshotDir that exists.
+func (t *tables) isSnapshotDir(ino proto.InodeID) bool {
+	return ino.IsSnapshotDir() && t.hasSnapshotDir(ino.Generation())
+}
+
+// snapshotDirAttr describes a directory that everybody may read. Each snapshot's root has its own
+// permissions.
+func (s *State) snapshotDirAttr(volume uint32) (Attr, proto.Kind) {
+	a := Attr{Inode: proto.SnapshotDirInode(volume), Mode: typeDir | 0o555, Nlink: 2, Plain: true, Volume: volume}
+	for _, info := range s.SnapshotsOf(volume) {
+		if info.Phase == SnapshotReady {
+			a.Atime, a.Mtime, a.Ctime, a.Btime = info.Time, info.Time, info.Time, info.Time
+			a.Nlink, a.Size = a.Nlink+1, a.Size+1
+		}
+	}
+	if a.Size == 0 {
+		return Attr{}, proto.Stale
+	}
+	a.Change = s.applied + 1 // no counter of its own would survive a deletion
+	return a, proto.OK
+}
+
+// SnapshotDirOf returns the attributes of the proto.SnapshotDir in a directory. The caller has
+// found no entry of that name. NotFound: it is not the root of a volume with a ready snapshot.
+func (s *State) SnapshotDirOf(dir proto.InodeID) (Attr, proto.Kind) {
+	if s.IsVolumeRoot(dir) {
+		if a, kind := s.snapshotDirAttr(s.volume(dir.Slot())); kind == proto.OK {
+			return a, kind
+		}
+	}
+	return Attr{}, proto.NotFound
+}
+
+// SnapshotRoot returns the id of a volume's root in one of its snapshots.
+func (s *State) SnapshotRoot(info *SnapshotInfo) proto.InodeID {
+	return proto.SnapshotInode(s.volumeInfo(info.Volume).Root, info.ID)
+}
+
+// snapshotVolume returns the volume whose snapshot, or proto.SnapshotDir, an inode is in.
+func (t *tables) snapshotVolume(ino proto.InodeID) (volume uint32, exists bool) {
+	if ino.IsSnapshotDir() {
+		return ino.Generation(), t.isSnapshotDir(ino)
+	}
+	if v, ok := t.view(ino); ok {
+		return v.snapshot.Volume, true
+	}
+	return 0, false
+}
+
+func (s *State) snapshotAccess(ino proto.InodeID, cred *Cred, mask uint32) proto.Kind {
+	v, ok := s.view(ino)
+	switch {
+	case !ok && !s.isSnapshotDir(ino):
+		return proto.Stale
+	case mask&posix.Write != 0:
+		return proto.ReadOnly
+	case ok && !s.may(v.data, cred, mask):
+		return proto.Access
+	}
+	return proto.OK
+}
+
+// dirView is dirSlot for a directory in a snapshot.
+func (t *tables) dirView(ino proto.InodeID, cred *Cred) (view, proto.Kind) {
+	v, ok := t.view(ino)
+	switch {
+	case !ok:
+		return v, proto.Stale
+	case !t.inodes.get(v.data).isDir():
+		return v, proto.NotDir
+	case !t.may(v.data, cred, posix.Exec):
+		return v, proto.Access
+	}
+	return v, proto.OK
+}
+
+func (s *State) snapshotParent(ino proto.InodeID) (proto.InodeID, proto.Kind) {
+	if s.isSnapshotDir(ino) {
+		return s.volumeInfo(ino.Generation()).Root, proto.OK
+	}
+	v, kind := s.dirView(ino, &Cred{})
+	switch {
+	case kind != proto.OK:
+		return 0, kind
+	case ino == s.SnapshotRoot(v.snapshot):
+		return proto.SnapshotDirInode(v.snapshot.Volume), proto.OK
+	case v.version != nil:
+		return v.id(v.version.parent), proto.OK
+	}
+	return v.id(s.directory(v.slot).parent), proto.OK
+}
+
+func (s *State) snapshotLookup(parent proto.InodeID, name []byte, cred *Cred) (Attr, proto.Kind) {
+	dir, kind := s.dirView(parent, cred)
+	if kind != proto.OK && !s.isSnapshotDir(parent) {
+		return Attr{}, kind
+	}
+	if kind := posix.CheckName(name); kind != proto.OK {
+		return Attr{}, kind
+	}
+	var found proto.InodeID
+	switch {
+	case isDot(name):
+		found = parent
+	case isDotDot(name):
+		found, _ = s.snapshotParent(parent)
+	case parent.IsSnapshotDir():
+		if info, ok := s.SnapshotByName(parent.Generation(), string(name)); ok && info.Phase == SnapshotReady {
+			found = s.SnapshotRoot(info)
+		}
+	default:
+		base := s.cookieBase(name)
+		s.eachEntry(s.layers(dir), base, base|0xff, func(e []byte, _ uint64) bool {
+			if entryInode(e) != 0 && bytes.Equal(entryName(e), name) {
+				found = dir.id(entryInode(e))
+			}
+			return found == 0
+		})
+	}
+	if found == 0 {
+		return Attr{}, proto.NotFound
+	}
+	return s.Attr(found)
+}
+
+// firstSnapshotCookie is above the cookies of "." and "..".
+const firstSnapshotCookie = 1 << 8
+
+func (s *State) snapshotReadDir(ino proto.InodeID, after uint64, fn func(DirEntry) bool) proto.Kind {
+	if s.isSnapshotDir(ino) {
+		for _, info := range s.SnapshotsOf(ino.Generation()) {
+			e := DirEntry{Name: []byte(info.Name), Inode: s.SnapshotRoot(info), Type: typeDir, Cookie: firstSnapshotCookie + uint64(info.ID)}
+			if info.Phase == SnapshotReady && e.Cookie > after && !fn(e) {
+				break
+			}
+		}
+		return proto.OK
+	}
+	dir, kind := s.dirView(ino, &Cred{})
+	if kind == proto.OK && after < math.MaxInt64 {
+		s.eachEntry(s.layers(dir), after+1, math.MaxInt64, func(e []byte, cookie uint64) bool {
+			return entryInode(e) == 0 ||
+				fn(DirEntry{Name: entryName(e), Inode: dir.id(entryInode(e)), Type: uint32(e[5]) << 12, Cookie: cookie})
+		})
+	}
+	return kind
+}
+
+// layers returns the tries that make up a directory in a snapshot: the changed entries of its
+// versions from there on, and then the live entries. The first that has a cookie decides it.
+func (t *tables) layers(dir view) (roots []uint32) {
+	t.eachVersion(dir.slot, dir.snapshot.ID, func(_ uint32, v *version) bool {
+		if v.changed != 0 {
+			roots = append(roots, v.changed)
+		}
+		return true
+	})
+	if t.inodes.get(dir.slot).isDir() && t.directory(dir.slot).root != 0 {
+		roots = append(roots, t.directory(dir.slot).root)
+	}
+	return roots
+}
+
+// eachEntry merges layers. It calls fn for the cookies from first to last, also those that a layer
+// marks as absent, until it returns false.
+func (t *tables) eachEntry(layers []uint32, first, last uint64, fn func(e []byte, cookie uint64) bool) {
+	tr := t.entryTrie()
+	if len(layers) == 1 {
+		tr.walk(layers[0], first, func(entry uint32) bool {
+			cookie := tr.key(entry)
+			return cookie <= last && fn(t.arena.block(entry), cookie)
+		})
+		return
+	}
+	type head struct {
+		root, entry uint32
+		cookie      uint64 // of entry; 0: not looked for yet
+	}
+	heads := make([]head, len(layers))
+	for i, root := range layers {
+		heads[i].root = root
+	}
+	for at := max(first, 1); at <= last; {
+		var lowest *head
+		for i := range heads {
+			h := &heads[i]
+			if h.cookie < at {
+				if h.entry, h.cookie = tr.ceil(h.root, at); h.entry == 0 {
+					h.cookie = math.MaxUint64
+				}
+			}
+			if h.cookie <= last && (lowest == nil || h.cookie < lowest.cookie) {
+				lowest = h
+			}
+		}
+		if lowest == nil || !fn(t.arena.block(lowest.entry), lowest.cookie) {
+			return
+		}
+		at = lowest.cookie + 1
+	}
+}
+
+// CheckTargets returns the error of a client's command that would change a snapshot.
+func CheckTargets(c Command) proto.Kind {
+	var targets proto.InodeID
+	switch c := c.(type) {
+	case *Link:
+		if targets = c.Parent; c.Inode.InSnapshot() && !targets.InSnapshot() {
+			return proto.CrossDevice
+		}
+	case *Rename:
+		targets = c.Parent | c.NewParent
+	case *Unlink:
+		targets = c.Parent
+	case *SetAttr:
+		targets = c.Inode
+	case *SetXattr:
+		targets = c.Inode
+	case *RemoveXattr:
+		targets = c.Inode
+	}
+	if targets.InSnapshot() {
+		return proto.ReadOnly
+	}
+	return proto.OK
+}
