@@ -30,6 +30,7 @@ const (
 	OpTruncate  Op = "truncate"
 	OpAllocate  Op = "allocate"
 	OpPunchHole Op = "punchhole"
+	OpReflink   Op = "reflink"
 )
 
 // Fault makes operations of a Mem fail: "the second rename of a checkpoint".

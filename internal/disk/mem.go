@@ -25,6 +25,7 @@ type Mem struct {
 	faults   []*Fault
 	hook     func(Op, string) error
 	calls    map[Op]int
+	reflinks bool
 }
 
 // node is a file or a directory.

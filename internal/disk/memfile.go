@@ -253,6 +253,41 @@ func (f *memFile) PunchHole(off, n int64) error {
 	return nil
 }
 
+// reflink charges the shared pages twice.
+func (f *memFile) reflink(from File, n int64) error {
+	source, ok := from.(*memFile)
+	if !ok || source.mem != f.mem || !f.mem.allowsReflinks() {
+		return errors.ErrUnsupported
+	}
+	if err := f.begin(OpReflink, n%pageSize != 0 || !f.writable); err != nil {
+		return err
+	}
+	defer f.mem.mu.Unlock()
+	f.node.zero(0, n)
+	for index := range source.node.live.pages {
+		if index < n/pageSize {
+			f.node.live.share(&source.node.live, index)
+			f.node.touch(index*pageSize, pageSize)
+		}
+	}
+	return nil
+}
+
+func (f *memFile) unshare(int64, int64) error { return nil }
+
+// AllowReflinks makes Reflink work from now on.
+func (m *Mem) AllowReflinks() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.reflinks = true
+}
+
+func (m *Mem) allowsReflinks() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.reflinks
+}
+
 func (f *memFile) Close() error {
 	f.mem.mu.Lock()
 	defer f.mem.mu.Unlock()

@@ -192,6 +192,11 @@ func (r *Replica) fill(ctx context.Context, read ReadFunc, reserved blockset.Set
 		length += int64(p.n)
 	}
 	r.length = length
+	return r.finishCopy()
+}
+
+// finishCopy writes the footer of a filled temporary file, and syncs it. Needs mu for writing.
+func (r *Replica) finishCopy() error {
 	if err := r.writeFooter(r.flags & chunkfile.FlagReserved); err != nil {
 		return err
 	}

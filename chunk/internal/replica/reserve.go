@@ -6,6 +6,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -117,6 +118,9 @@ func (r *Replica) allocate(blocks blockset.Set) error {
 	for _, run := range blocks {
 		first, n := int64(run.Start), int64(run.End-run.Start)
 		err := r.file.Allocate(first*chunkfile.BlockSize, n*chunkfile.BlockSize)
+		if err == nil {
+			err = disk.Unshare(r.file, first*chunkfile.BlockSize, n*chunkfile.BlockSize) // see reflink.go
+		}
 		if err == nil {
 			err = r.file.Allocate(r.layout().TableAt()+first*chunkfile.EntrySize, n*chunkfile.EntrySize)
 		}

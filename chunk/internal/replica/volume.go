@@ -22,6 +22,7 @@ type Volume struct {
 	replicas  atomic.Int64  // that have their final name
 	writeOuts chan *Replica // replicas with a long sequential dirty range; see writeout.go
 
+	noReflinks  atomic.Bool // its filesystem has refused one
 	flushedOnce func() bool // the result of the first flush
 }
 

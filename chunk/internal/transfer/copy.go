@@ -15,7 +15,7 @@ import (
 // The master commands two kinds of copy: of the same chunk from another chunkserver, or of another
 // chunk that is no longer written to and of which this chunkserver may hold a replica itself.
 // Either way every block is verified when it is read, so a corrupt source is detected and the next
-// one tried (G5).
+// one tried (G5). A local replica is reflinked instead if its filesystem can do that.
 //
 // A source on the same host is read by short-circuit (package loan), which saves two of the four
 // times that the bytes are copied.
@@ -37,6 +37,10 @@ func (w *Worker) Copy(ctx context.Context, id proto.ChunkID, cmd *pb.CopyChunk) 
 		from := w.sourceOf(source, id, cmd)
 		if from == nil {
 			continue
+		}
+		if _, here := from.(*local); here && len(cmd.Reserved) == 0 &&
+			w.store.Replicas().Reflink(ctx, id, version, proto.ChunkID(cmd.OfChunk), proto.Version(cmd.OfVersion)) {
+			return true, nil
 		}
 		err := w.copyFrom(ctx, id, version, throttle(from, cmd.Rate), cmd)
 		from.Close()
