@@ -125,7 +125,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	}
 	failed := make(chan error, 2)
 	a := agent.New(s.store, agent.Options{
-		Lease: s.lease, Source: s.source, Guard: s.guard,
+		Lease: s.lease, Source: s.source, Guard: s.guard, Plane: s.plane,
 		Master: s.config.Master, Address: address, Version: s.config.Version, Site: s.config.Site, Dial: s.config.Dial,
 		Network: transfer.Network{Peers: s.client, Writer: s.client, ShortCircuit: s.shortCircuit},
 		Forget:  s.plane.Forget, Probe: s.probe, Log: s.config.Logger,

@@ -79,11 +79,11 @@ func (c *tokenChecker) StartWrite(w *pipeline.WriteRequest, done func(error)) {
 	c.dataPlane.StartWrite(w, done)
 }
 
-func (c *tokenChecker) SyncWithToken(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []pipeline.Hop, token proto.ChunkToken) error {
+func (c *tokenChecker) SyncFenced(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []pipeline.Hop, token proto.ChunkToken, fence proto.Fence) error {
 	if err := c.check(token, proto.RightSync); err != nil {
 		return err
 	}
-	return c.dataPlane.SyncWithToken(ctx, chunk, version, chain, token)
+	return c.dataPlane.SyncFenced(ctx, chunk, version, chain, token, fence)
 }
 
 func (c *tokenChecker) Read(ctx context.Context, r pipeline.ReadRequest, dst []byte) (int, error) {

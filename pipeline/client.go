@@ -37,6 +37,7 @@ type WriteRequest struct {
 	Chain   []Hop    // head first; 1 to MaxChain
 
 	Token proto.ChunkToken // to write down Chain; none in an open cluster
+	Fence proto.Fence      // of the location
 }
 
 // ReadRequest says what to read, and from which replica.
@@ -298,9 +299,15 @@ func (c *Client) Sync(ctx context.Context, chunk uuid.UUID, version proto.Versio
 
 // SyncWithToken is Sync with a token to sync or write down the chain.
 func (c *Client) SyncWithToken(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []Hop, token proto.ChunkToken) error {
+	return c.SyncFenced(ctx, chunk, version, chain, token, 0)
+}
+
+// SyncFenced is SyncWithToken with the location's fence number, which a token to write covers. A sync
+// is not refused for a low one.
+func (c *Client) SyncFenced(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []Hop, token proto.ChunkToken, fence proto.Fence) error {
 	var call *call
 	h := header{kind: kindSync, chunk: chunk, version: version}
-	if err := c.startChain(ctx, &h, &WriteRequest{Chain: chain, Token: token}, nil, &call); err != nil {
+	if err := c.startChain(ctx, &h, &WriteRequest{Chain: chain, Token: token, Fence: fence}, nil, &call); err != nil {
 		return err
 	}
 	_, err := call.await(ctx)
@@ -315,7 +322,7 @@ func (c *Client) startChain(ctx context.Context, h *header, w *WriteRequest, don
 	}
 	call := c.newCall(h)
 	call.hop, call.behind, call.data, call.buffer, call.done = chain[0], len(chain)-1, w.Data, w.Buffer, done
-	h.node, h.hops = chain[0].Node, len(chain)-1
+	h.node, h.hops, h.fence = chain[0].Node, len(chain)-1, w.Fence
 	call.begin(h, w.Token)
 	for _, hop := range chain[1:] {
 		call.head = appendHop(call.head, hop)

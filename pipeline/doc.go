@@ -55,6 +55,8 @@
 // version. The sender encrypts a bounded piece at a time and writes it as it would plaintext
 // (seal.go). Connections are replaced without a failure when credentials change (retire.go).
 //
+// A write whose location is older than the last snapshot is refused in the same way (fence.go).
+//
 // # Time-outs
 //
 // A peer that owes answers and is silent for ProgressTimeout has failed. A server with

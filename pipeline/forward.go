@@ -11,6 +11,9 @@ func (c *Client) forward(r *request) (*sender, error) {
 	call.data, call.buffer = r.data, r.buffer
 	h := r.header
 	h.hops, h.node = r.hops-1, node
+	if h.fence != 0 && h.kind != kindSync {
+		h.flags |= flagForwarded
+	}
 	var zero [headerSize]byte
 	call.head = append(call.head[:0], zero[:]...)
 	call.head = append(call.head, rest...)

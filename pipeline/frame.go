@@ -9,7 +9,7 @@ package pipeline
 //	 0  3  magic "DFP"
 //	 3  1  format version, 1
 //	 4  1  kind: 1 write, 2 zero, 3 read, 4 sync, 5 reply, 6 alive, 7 extent, 8 sums
-//	 5  1  flags: 1 create, 2 sync, 4 shared, 8 token
+//	 5  1  flags: 1 create, 2 sync, 4 shared, 8 token, 16 forwarded
 //	 6  2  hops: replicas of the chain behind the receiver, 0 to 15
 //	 8  8  request id, chosen by the sender of the request; its reply repeats it
 //	16 16  chunk, as a UUID's bytes
@@ -20,7 +20,7 @@ package pipeline
 //	60  4  failure: in a reply the proto.Kind, 0 for success
 //	64  4  bytes of meta
 //	68  4  CRC of meta
-//	72  4  reserved, 0
+//	72  4  fence: in a write, zero or sync, the proto.Fence of the location
 //	76  4  CRC of header bytes 0 to 75
 //
 // Fields not named here are 0 in that kind:
@@ -53,6 +53,9 @@ package pipeline
 // proto.ChunkToken of 16 bytes, followed by what is listed above. Only a cluster at feature level 5
 // issues tokens, so older servers never meet the flag. In a secure cluster, frames travel in TLS
 // over TCP, and follow a TLS handshake on a unix socket (package dataauth).
+//
+// A chunkserver sets the flag "forwarded" on a write or zero that it passes on, unless the fence is 0.
+// Older servers take both for errors, so the fence stays 0 while a cluster has any (fence.go).
 //
 // The reply to a request comes after its last byte was received.
 // A connection may start with a handshake: see handshake.go. Requests for version 0 of the nil chunk are
@@ -110,7 +113,8 @@ const (
 	flagSync
 	flagShared
 	flagToken
-	knownFlags = flagCreate | flagSync | flagShared | flagToken
+	flagForwarded
+	knownFlags = flagCreate | flagSync | flagShared | flagToken | flagForwarded
 )
 
 // header is the fixed part of a frame.
@@ -125,6 +129,7 @@ type header struct {
 	length  uint64
 	node    proto.NodeID
 	failure proto.Kind
+	fence   proto.Fence
 	metaLen int
 	metaSum uint32
 }
@@ -153,7 +158,7 @@ func (h *header) put(frame []byte) {
 	le.PutUint32(b[60:], uint32(h.failure))
 	le.PutUint32(b[64:], uint32(h.metaLen))
 	le.PutUint32(b[68:], h.metaSum)
-	le.PutUint32(b[72:], 0)
+	le.PutUint32(b[72:], uint32(h.fence))
 	le.PutUint32(b[76:], checksum(b[:76]))
 }
 
@@ -170,8 +175,8 @@ func parseHeader(b []byte) (h header, err error) {
 		return h, malformed("header checksum mismatch")
 	case b[4] < byte(kindWrite) || b[4] > byte(kindSums):
 		return h, malformed("kind")
-	case b[5]&^knownFlags != 0 || le.Uint32(b[72:]) != 0:
-		return h, malformed("invalid flags or reserved bytes")
+	case b[5]&^knownFlags != 0:
+		return h, malformed("invalid flags")
 	}
 	h = header{
 		kind:    kind(b[4]),
@@ -185,6 +190,7 @@ func parseHeader(b []byte) (h header, err error) {
 		node:    proto.NodeID(le.Uint32(b[56:])),
 		failure: proto.Kind(le.Uint32(b[60:])),
 		metaSum: le.Uint32(b[68:]),
+		fence:   proto.Fence(le.Uint32(b[72:])),
 	}
 	metaLen := le.Uint32(b[64:])
 	if h.offset > maxLength || h.length > maxLength-h.offset || metaLen > uint32(maxMeta) || h.hops >= MaxChain {
@@ -197,7 +203,7 @@ func parseHeader(b []byte) (h header, err error) {
 // check enforces the rules of each kind.
 func (h *header) check() error {
 	ok := true
-	bare := h.flags&^flagToken == 0 && h.hops == 0 && h.failure == 0 && h.metaLen == h.tokenBytes()
+	bare := h.flags&^flagToken == 0 && h.hops == 0 && h.failure == 0 && h.fence == 0 && h.metaLen == h.tokenBytes()
 	switch h.kind {
 	case kindWrite:
 		ok = h.length > 0 && h.length <= MaxPayload && h.failure == 0 && h.metaFits(4*Pieces(h.offset, int(h.length)))
@@ -212,7 +218,7 @@ func (h *header) check() error {
 	case kindSync:
 		ok = h.offset == 0 && h.length == 0 && h.flags&^flagToken == 0 && h.failure == 0 && h.metaFits(0)
 	case kindReply:
-		ok = h.flags == 0 && h.hops == 0 && h.chunk == uuid.Nil && h.version == 0 && h.checkReply()
+		ok = h.flags == 0 && h.hops == 0 && h.chunk == uuid.Nil && h.version == 0 && h.fence == 0 && h.checkReply()
 	case kindAlive:
 		ok = *h == header{kind: kindAlive, metaSum: h.metaSum}
 	}

@@ -107,6 +107,14 @@ func (sh *shard) leave(r *request) {
 	sh.dropUnused(r.chunk, o)
 }
 
+// nextChange returns a channel that is closed when a write ends.
+func (o *order) nextChange() <-chan struct{} {
+	if o.changed == nil {
+		o.changed = make(chan struct{})
+	}
+	return o.changed
+}
+
 func (o *order) wakeReaders() {
 	if o.changed != nil {
 		close(o.changed)
@@ -179,10 +187,7 @@ func (sh *shard) conflict(r *request, limit uint64) (changed <-chan struct{}, er
 	}
 	for w := o.first; w != nil && w.arrival <= limit; w = w.next {
 		if w.version == r.version && w.span().overlaps(r.span()) {
-			if o.changed == nil {
-				o.changed = make(chan struct{})
-			}
-			return o.changed, nil
+			return o.nextChange(), nil
 		}
 	}
 	return nil, nil

@@ -40,6 +40,9 @@ func (s *Server) admit(r *request) (mine bool, below *sender) {
 
 // enter is admit's part under the shard's lock. With an error nothing has happened.
 func (s *Server) enter(sh *shard, r *request) (mine bool, below *sender, err error) {
+	if err := s.checkFence(r); err != nil {
+		return false, nil, err
+	}
 	var o *order
 	if r.kind != kindSync {
 		if o, err = sh.join(r); err != nil {
@@ -100,9 +103,12 @@ func (s *Server) applyRest(r *request) {
 // apply applies r, and returns the write that is to be applied next.
 func (s *Server) apply(r *request) (next *request) {
 	var err error
-	if r.kind == kindWrite {
+	switch {
+	case r.below(proto.Fence(s.forwardedFence.Load())):
+		err = errOvertaken(r)
+	case r.kind == kindWrite:
 		err = s.store.Write(r.chunk, r.version, r.offset, r.data, r.sums, r.flags&flagCreate != 0)
-	} else {
+	default:
 		err = s.store.Zero(r.chunk, r.version, r.offset, r.length, r.flags&flagCreate != 0)
 	}
 	if r.flags&flagSync == 0 || err != nil {
@@ -158,6 +164,9 @@ func (s *Server) localDone(r *request, err error) {
 // callDone implements callOwner: the acknowledgement from below.
 func (r *request) callDone(err error) *sender {
 	sh, out := r.conn.server.shardOf(r.chunk), r.conn.out
+	if proto.KindOf(err) == proto.TokenRefused {
+		err = errOvertaken(r)
+	}
 	sh.mu.Lock()
 	r.remoteErr = err
 	over := sh.partDone(r)

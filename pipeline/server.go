@@ -85,6 +85,8 @@ type Server struct {
 	draining atomic.Bool
 	ticks    atomic.Int64 // of the watch
 
+	clientFence, forwardedFence atomic.Uint32 // see SetFence
+
 	mu        sync.Mutex
 	listeners map[net.Listener]struct{}
 	conns     map[*serverConn]struct{}

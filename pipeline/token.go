@@ -49,8 +49,9 @@ func (c *serverConn) refuse(r *request) bool {
 	if !c.peer.NeedsToken() {
 		return false
 	}
+	r.flags &^= flagForwarded // only a chunkserver may claim the lower limit of the write fence
 	err := c.peer.Allow(r.kind.String(), r.token, auth.ChunkAccess{
-		Chunk: r.chunk, Version: r.version, Right: r.kind.right(), Head: r.node, Hops: r.hopBytes(r.meta),
+		Chunk: r.chunk, Version: r.version, Right: r.kind.right(), Head: r.node, Hops: r.hopBytes(r.meta), Fence: r.fence,
 	})
 	if err != nil {
 		r.answer(err, 0)

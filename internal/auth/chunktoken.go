@@ -15,7 +15,8 @@ import (
 
 // ChunkAccess is what a chunk token stands for. Its MAC covers, little-endian:
 //
-//	u8 right, u64 identity, 16 bytes chunk, u64 version; unless it is to read: u32 head, hops
+//	u8 right, u64 identity, 16 bytes chunk, u64 version; unless it is to read: u32 head, hops;
+//	if it is to write, and the fence is not 0: u32 fence, which is shorter than any hop
 type ChunkAccess struct {
 	Identity uint64
 	Chunk    uuid.UUID
@@ -23,6 +24,7 @@ type ChunkAccess struct {
 	Right    proto.ChunkRight
 	Head     proto.NodeID
 	Hops     []byte // the chain behind the head, see AppendHop
+	Fence    proto.Fence
 }
 
 // AppendHop encodes a chain member as a data frame does.
@@ -64,6 +66,9 @@ func (k *tokenKey) token(a *ChunkAccess) proto.ChunkToken {
 	b = le.AppendUint64(append(b, a.Chunk[:]...), uint64(a.Version))
 	if a.Right != proto.RightRead {
 		b = append(le.AppendUint32(b, uint32(a.Head)), a.Hops...)
+	}
+	if a.Right == proto.RightWrite && a.Fence != 0 {
+		b = le.AppendUint32(b, uint32(a.Fence))
 	}
 	m.hash.Reset()
 	m.hash.Write(b)

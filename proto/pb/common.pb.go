@@ -534,6 +534,7 @@ type ChunkLocation struct {
 	ReadToken     []byte                 `protobuf:"bytes,8,opt,name=read_token,json=readToken,proto3" json:"read_token,omitempty"`    // a proto.ChunkToken for any replica; only for callers with credentials
 	ChainToken    []byte                 `protobuf:"bytes,9,opt,name=chain_token,json=chainToken,proto3" json:"chain_token,omitempty"` // likewise for this chain, to write and sync or only to sync
 	Coding        *Coding                `protobuf:"bytes,10,opt,name=coding,proto3" json:"coding,omitempty"`                          // present: the chain is empty, and the chunk is committed, shared and durable
+	Fence         uint32                 `protobuf:"varint,11,opt,name=fence,proto3" json:"fence,omitempty"`                           // a proto.Fence, to be sent with writes and syncs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -636,6 +637,13 @@ func (x *ChunkLocation) GetCoding() *Coding {
 		return x.Coding
 	}
 	return nil
+}
+
+func (x *ChunkLocation) GetFence() uint32 {
+	if x != nil {
+		return x.Fence
+	}
+	return 0
 }
 
 // Coding says how a chunk is erasure-coded, and where its shards are. Package internal/erasure
@@ -1015,7 +1023,7 @@ const file_common_proto_rawDesc = "" +
 	"\tblock_map\x18\x16 \x01(\fR\bblockMap\"7\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xb4\x02\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xca\x02\n" +
 	"\rChunkLocation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -1029,7 +1037,8 @@ const file_common_proto_rawDesc = "" +
 	"\vchain_token\x18\t \x01(\fR\n" +
 	"chainToken\x12(\n" +
 	"\x06coding\x18\n" +
-	" \x01(\v2\x10.distrifs.CodingR\x06coding\"\xd1\x01\n" +
+	" \x01(\v2\x10.distrifs.CodingR\x06coding\x12\x14\n" +
+	"\x05fence\x18\v \x01(\rR\x05fence\"\xd1\x01\n" +
 	"\x06Coding\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\rR\x04data\x12\x16\n" +
 	"\x06parity\x18\x02 \x01(\rR\x06parity\x12\x12\n" +

@@ -6049,6 +6049,7 @@ type GetChunkLocationRequest struct {
 	First         uint64                 `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`                          // chunk index
 	Count         uint32                 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`                          // 1 to 1024
 	OverHoles     bool                   `protobuf:"varint,5,opt,name=over_holes,json=overHoles,proto3" json:"over_holes,omitempty"` // count chunks, however far apart, rather than indexes
+	Refused       bool                   `protobuf:"varint,6,opt,name=refused,proto3" json:"refused,omitempty"`                      // a write was refused: wait while the write fence is being raised
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6114,6 +6115,13 @@ func (x *GetChunkLocationRequest) GetCount() uint32 {
 func (x *GetChunkLocationRequest) GetOverHoles() bool {
 	if x != nil {
 		return x.OverHoles
+	}
+	return false
+}
+
+func (x *GetChunkLocationRequest) GetRefused() bool {
+	if x != nil {
+		return x.Refused
 	}
 	return false
 }
@@ -6717,45 +6725,46 @@ func (*StatusRequest) Descriptor() ([]byte, []int) {
 }
 
 type StatusReply struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Cluster         string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Address         string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	Version         string                 `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
-	Epoch           uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	LogIndex        uint64                 `protobuf:"varint,5,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`
-	CheckpointIndex uint64                 `protobuf:"varint,6,opt,name=checkpoint_index,json=checkpointIndex,proto3" json:"checkpoint_index,omitempty"`
-	UptimeSeconds   uint64                 `protobuf:"varint,7,opt,name=uptime_seconds,json=uptimeSeconds,proto3" json:"uptime_seconds,omitempty"`
-	MemoryBytes     uint64                 `protobuf:"varint,8,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"` // live heap of the master
-	Nodes           []*NodeStatus          `protobuf:"bytes,9,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Files           uint64                 `protobuf:"varint,10,opt,name=files,proto3" json:"files,omitempty"`
-	Directories     uint64                 `protobuf:"varint,11,opt,name=directories,proto3" json:"directories,omitempty"`
-	OtherInodes     uint64                 `protobuf:"varint,12,opt,name=other_inodes,json=otherInodes,proto3" json:"other_inodes,omitempty"` // symlinks, devices, FIFOs, sockets
-	Chunks          *ChunkStatus           `protobuf:"bytes,13,opt,name=chunks,proto3" json:"chunks,omitempty"`
-	TotalBytes      uint64                 `protobuf:"varint,14,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"` // raw, of live chunkservers
-	FreeBytes       uint64                 `protobuf:"varint,15,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
-	Usable          *UsableSpace           `protobuf:"bytes,40,opt,name=usable,proto3" json:"usable,omitempty"` // under the default policy; absent while chunkservers are awaited
-	Replicas        uint32                 `protobuf:"varint,16,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	MinReplicas     uint32                 `protobuf:"varint,17,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"`
-	ChunkSize       uint64                 `protobuf:"varint,18,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
-	Sessions        []*SessionStatus       `protobuf:"bytes,19,rep,name=sessions,proto3" json:"sessions,omitempty"`
-	SafeMode        bool                   `protobuf:"varint,20,opt,name=safe_mode,json=safeMode,proto3" json:"safe_mode,omitempty"` // too few chunks have reported: no repair, no deletion
-	Leases          uint64                 `protobuf:"varint,21,opt,name=leases,proto3" json:"leases,omitempty"`                     // held by clients
-	Claims          uint64                 `protobuf:"varint,22,opt,name=claims,proto3" json:"claims,omitempty"`                     // requests that wait for leases to be given back
-	Recalls         uint64                 `protobuf:"varint,23,opt,name=recalls,proto3" json:"recalls,omitempty"`                   // sent since the start
-	Repair          *RepairStatus          `protobuf:"bytes,24,opt,name=repair,proto3" json:"repair,omitempty"`
-	Rebalancing     bool                   `protobuf:"varint,25,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`          // chunks move to where there is more room
-	LogFault        string                 `protobuf:"bytes,26,opt,name=log_fault,json=logFault,proto3" json:"log_fault,omitempty"` // why the master's log takes no changes at present; empty: it does
-	Refused         []*RefusedNode         `protobuf:"bytes,27,rep,name=refused,proto3" json:"refused,omitempty"`
-	FeatureLevel    uint32                 `protobuf:"varint,28,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`      // of the cluster; 0 means 1
-	Levels          *LevelRange            `protobuf:"bytes,29,opt,name=levels,proto3" json:"levels,omitempty"`                                       // of the master
-	StaleDirectory  string                 `protobuf:"bytes,30,opt,name=stale_directory,json=staleDirectory,proto3" json:"stale_directory,omitempty"` // why the master refuses to serve; empty: it serves
-	Backup          *BackupStatus          `protobuf:"bytes,31,opt,name=backup,proto3" json:"backup,omitempty"`
-	Restore         *RestoreStatus         `protobuf:"bytes,32,opt,name=restore,proto3" json:"restore,omitempty"`
-	Masters         []*MasterStatus        `protobuf:"bytes,33,rep,name=masters,proto3" json:"masters,omitempty"`
-	Security        *SecurityStatus        `protobuf:"bytes,34,opt,name=security,proto3" json:"security,omitempty"`
-	Policies        *PolicyStatus          `protobuf:"bytes,35,opt,name=policies,proto3" json:"policies,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Cluster          string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Address          string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Version          string                 `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
+	Epoch            uint64                 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	LogIndex         uint64                 `protobuf:"varint,5,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`
+	CheckpointIndex  uint64                 `protobuf:"varint,6,opt,name=checkpoint_index,json=checkpointIndex,proto3" json:"checkpoint_index,omitempty"`
+	UptimeSeconds    uint64                 `protobuf:"varint,7,opt,name=uptime_seconds,json=uptimeSeconds,proto3" json:"uptime_seconds,omitempty"`
+	MemoryBytes      uint64                 `protobuf:"varint,8,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"` // live heap of the master
+	Nodes            []*NodeStatus          `protobuf:"bytes,9,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Files            uint64                 `protobuf:"varint,10,opt,name=files,proto3" json:"files,omitempty"`
+	Directories      uint64                 `protobuf:"varint,11,opt,name=directories,proto3" json:"directories,omitempty"`
+	OtherInodes      uint64                 `protobuf:"varint,12,opt,name=other_inodes,json=otherInodes,proto3" json:"other_inodes,omitempty"` // symlinks, devices, FIFOs, sockets
+	Chunks           *ChunkStatus           `protobuf:"bytes,13,opt,name=chunks,proto3" json:"chunks,omitempty"`
+	TotalBytes       uint64                 `protobuf:"varint,14,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"` // raw, of live chunkservers
+	FreeBytes        uint64                 `protobuf:"varint,15,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	Usable           *UsableSpace           `protobuf:"bytes,40,opt,name=usable,proto3" json:"usable,omitempty"` // under the default policy; absent while chunkservers are awaited
+	Replicas         uint32                 `protobuf:"varint,16,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	MinReplicas      uint32                 `protobuf:"varint,17,opt,name=min_replicas,json=minReplicas,proto3" json:"min_replicas,omitempty"`
+	ChunkSize        uint64                 `protobuf:"varint,18,opt,name=chunk_size,json=chunkSize,proto3" json:"chunk_size,omitempty"`
+	Sessions         []*SessionStatus       `protobuf:"bytes,19,rep,name=sessions,proto3" json:"sessions,omitempty"`
+	SafeMode         bool                   `protobuf:"varint,20,opt,name=safe_mode,json=safeMode,proto3" json:"safe_mode,omitempty"` // too few chunks have reported: no repair, no deletion
+	Leases           uint64                 `protobuf:"varint,21,opt,name=leases,proto3" json:"leases,omitempty"`                     // held by clients
+	Claims           uint64                 `protobuf:"varint,22,opt,name=claims,proto3" json:"claims,omitempty"`                     // requests that wait for leases to be given back
+	Recalls          uint64                 `protobuf:"varint,23,opt,name=recalls,proto3" json:"recalls,omitempty"`                   // sent since the start
+	Repair           *RepairStatus          `protobuf:"bytes,24,opt,name=repair,proto3" json:"repair,omitempty"`
+	Rebalancing      bool                   `protobuf:"varint,25,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`          // chunks move to where there is more room
+	LogFault         string                 `protobuf:"bytes,26,opt,name=log_fault,json=logFault,proto3" json:"log_fault,omitempty"` // why the master's log takes no changes at present; empty: it does
+	Refused          []*RefusedNode         `protobuf:"bytes,27,rep,name=refused,proto3" json:"refused,omitempty"`
+	FeatureLevel     uint32                 `protobuf:"varint,28,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`      // of the cluster; 0 means 1
+	Levels           *LevelRange            `protobuf:"bytes,29,opt,name=levels,proto3" json:"levels,omitempty"`                                       // of the master
+	StaleDirectory   string                 `protobuf:"bytes,30,opt,name=stale_directory,json=staleDirectory,proto3" json:"stale_directory,omitempty"` // why the master refuses to serve; empty: it serves
+	Backup           *BackupStatus          `protobuf:"bytes,31,opt,name=backup,proto3" json:"backup,omitempty"`
+	Restore          *RestoreStatus         `protobuf:"bytes,32,opt,name=restore,proto3" json:"restore,omitempty"`
+	Masters          []*MasterStatus        `protobuf:"bytes,33,rep,name=masters,proto3" json:"masters,omitempty"`
+	Security         *SecurityStatus        `protobuf:"bytes,34,opt,name=security,proto3" json:"security,omitempty"`
+	Policies         *PolicyStatus          `protobuf:"bytes,35,opt,name=policies,proto3" json:"policies,omitempty"`
+	FailingSchedules []*SnapshotSchedule    `protobuf:"bytes,50,rep,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"` // at most 100
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
@@ -7036,6 +7045,13 @@ func (x *StatusReply) GetSecurity() *SecurityStatus {
 func (x *StatusReply) GetPolicies() *PolicyStatus {
 	if x != nil {
 		return x.Policies
+	}
+	return nil
+}
+
+func (x *StatusReply) GetFailingSchedules() []*SnapshotSchedule {
+	if x != nil {
+		return x.FailingSchedules
 	}
 	return nil
 }
@@ -8925,7 +8941,7 @@ var File_master_proto protoreflect.FileDescriptor
 
 const file_master_proto_rawDesc = "" +
 	"\n" +
-	"\fmaster.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fpolicy.proto\"\xac\x01\n" +
+	"\fmaster.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fpolicy.proto\x1a\x13snapshotadmin.proto\"\xac\x01\n" +
 	"\x0eSessionRequest\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.distrifs.HelloH\x00R\x05hello\x124\n" +
 	"\n" +
@@ -9429,14 +9445,15 @@ const file_master_proto_rawDesc = "" +
 	"\rTestLockReply\x12\x1a\n" +
 	"\bconflict\x18\x01 \x01(\bR\bconflict\x12\"\n" +
 	"\x04lock\x18\x02 \x01(\v2\x0e.distrifs.LockR\x04lock\x12\x18\n" +
-	"\aforeign\x18\x03 \x01(\bR\aforeign\"\xa4\x01\n" +
+	"\aforeign\x18\x03 \x01(\bR\aforeign\"\xbe\x01\n" +
 	"\x17GetChunkLocationRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\x04R\x05first\x12\x14\n" +
 	"\x05count\x18\x04 \x01(\rR\x05count\x12\x1d\n" +
 	"\n" +
-	"over_holes\x18\x05 \x01(\bR\toverHoles\"k\n" +
+	"over_holes\x18\x05 \x01(\bR\toverHoles\x12\x18\n" +
+	"\arefused\x18\x06 \x01(\bR\arefused\"k\n" +
 	"\x0eChunkLocations\x12/\n" +
 	"\x06chunks\x18\x01 \x03(\v2\x17.distrifs.ChunkLocationR\x06chunks\x12(\n" +
 	"\x06grants\x18\x02 \x01(\v2\x10.distrifs.GrantsR\x06grants\"\x80\x01\n" +
@@ -9482,8 +9499,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\xbd\n" +
-	"\n" +
+	"\rStatusRequest\"\x86\v\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -9524,7 +9540,8 @@ const file_master_proto_rawDesc = "" +
 	"\arestore\x18  \x01(\v2\x17.distrifs.RestoreStatusR\arestore\x120\n" +
 	"\amasters\x18! \x03(\v2\x16.distrifs.MasterStatusR\amasters\x124\n" +
 	"\bsecurity\x18\" \x01(\v2\x18.distrifs.SecurityStatusR\bsecurity\x122\n" +
-	"\bpolicies\x18# \x01(\v2\x16.distrifs.PolicyStatusR\bpolicies\"\x91\x01\n" +
+	"\bpolicies\x18# \x01(\v2\x16.distrifs.PolicyStatusR\bpolicies\x12G\n" +
+	"\x11failing_schedules\x182 \x03(\v2\x1a.distrifs.SnapshotScheduleR\x10failingSchedules\"\x91\x01\n" +
 	"\x0eSecurityStatus\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x1e\n" +
 	"\n" +
@@ -9914,6 +9931,7 @@ var file_master_proto_goTypes = []any{
 	(*Replica)(nil),                   // 112: distrifs.Replica
 	(*UsableSpace)(nil),               // 113: distrifs.UsableSpace
 	(*PolicyStatus)(nil),              // 114: distrifs.PolicyStatus
+	(*SnapshotSchedule)(nil),          // 115: distrifs.SnapshotSchedule
 }
 var file_master_proto_depIdxs = []int32{
 	7,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -10037,103 +10055,104 @@ var file_master_proto_depIdxs = []int32{
 	88,  // 118: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
 	87,  // 119: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
 	114, // 120: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	89,  // 121: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	9,   // 122: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	102, // 123: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	9,   // 124: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	3,   // 125: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	96,  // 126: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	4,   // 127: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	100, // 128: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	9,   // 129: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	109, // 130: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	110, // 131: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	110, // 132: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	18,  // 133: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	109, // 134: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	6,   // 135: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	34,  // 136: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	35,  // 137: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	38,  // 138: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	40,  // 139: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	44,  // 140: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	46,  // 141: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	47,  // 142: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	49,  // 143: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	50,  // 144: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	51,  // 145: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	52,  // 146: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	53,  // 147: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	53,  // 148: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	55,  // 149: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	58,  // 150: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	35,  // 151: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	61,  // 152: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	62,  // 153: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	63,  // 154: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	65,  // 155: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	67,  // 156: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	71,  // 157: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	75,  // 158: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	73,  // 159: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	27,  // 160: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	29,  // 161: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	31,  // 162: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	77,  // 163: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	79,  // 164: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	80,  // 165: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	81,  // 166: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	82,  // 167: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	83,  // 168: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	85,  // 169: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	97,  // 170: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	94,  // 171: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	103, // 172: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	105, // 173: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	13,  // 174: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	36,  // 175: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	36,  // 176: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	36,  // 177: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	41,  // 178: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	45,  // 179: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	48,  // 180: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	48,  // 181: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	36,  // 182: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	36,  // 183: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	36,  // 184: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	36,  // 185: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	54,  // 186: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	54,  // 187: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	57,  // 188: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	59,  // 189: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	60,  // 190: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	36,  // 191: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	36,  // 192: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	64,  // 193: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	66,  // 194: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	69,  // 195: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	72,  // 196: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	76,  // 197: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	74,  // 198: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	28,  // 199: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	30,  // 200: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	33,  // 201: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	78,  // 202: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	78,  // 203: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	36,  // 204: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	36,  // 205: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	111, // 206: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	84,  // 207: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	86,  // 208: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	98,  // 209: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	95,  // 210: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	104, // 211: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	106, // 212: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	174, // [174:213] is the sub-list for method output_type
-	135, // [135:174] is the sub-list for method input_type
-	135, // [135:135] is the sub-list for extension type_name
-	135, // [135:135] is the sub-list for extension extendee
-	0,   // [0:135] is the sub-list for field type_name
+	115, // 121: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	89,  // 122: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	9,   // 123: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	102, // 124: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	9,   // 125: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	3,   // 126: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	96,  // 127: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	4,   // 128: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	100, // 129: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	9,   // 130: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	109, // 131: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	110, // 132: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	110, // 133: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	18,  // 134: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	109, // 135: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	6,   // 136: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	34,  // 137: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	35,  // 138: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	38,  // 139: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	40,  // 140: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	44,  // 141: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	46,  // 142: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	47,  // 143: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	49,  // 144: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	50,  // 145: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	51,  // 146: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	52,  // 147: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	53,  // 148: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	53,  // 149: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	55,  // 150: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	58,  // 151: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	35,  // 152: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	61,  // 153: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	62,  // 154: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	63,  // 155: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	65,  // 156: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	67,  // 157: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	71,  // 158: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	75,  // 159: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	73,  // 160: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	27,  // 161: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	29,  // 162: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	31,  // 163: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	77,  // 164: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	79,  // 165: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	80,  // 166: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	81,  // 167: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	82,  // 168: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	83,  // 169: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	85,  // 170: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	97,  // 171: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	94,  // 172: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	103, // 173: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	105, // 174: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	13,  // 175: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	36,  // 176: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	36,  // 177: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	36,  // 178: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	41,  // 179: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	45,  // 180: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	48,  // 181: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	48,  // 182: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	36,  // 183: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	36,  // 184: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	36,  // 185: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	36,  // 186: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	54,  // 187: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	54,  // 188: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	57,  // 189: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	59,  // 190: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	60,  // 191: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	36,  // 192: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	36,  // 193: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	64,  // 194: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	66,  // 195: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	69,  // 196: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	72,  // 197: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	76,  // 198: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	74,  // 199: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	28,  // 200: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	30,  // 201: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	33,  // 202: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	78,  // 203: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	78,  // 204: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	36,  // 205: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	36,  // 206: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	111, // 207: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	84,  // 208: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	86,  // 209: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	98,  // 210: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	95,  // 211: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	104, // 212: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	106, // 213: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	175, // [175:214] is the sub-list for method output_type
+	136, // [136:175] is the sub-list for method input_type
+	136, // [136:136] is the sub-list for extension type_name
+	136, // [136:136] is the sub-list for extension extendee
+	0,   // [0:136] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -10143,6 +10162,7 @@ func file_master_proto_init() {
 	}
 	file_common_proto_init()
 	file_policy_proto_init()
+	file_snapshotadmin_proto_init()
 	file_master_proto_msgTypes[0].OneofWrappers = []any{
 		(*SessionRequest_Hello)(nil),
 		(*SessionRequest_KeepAlive)(nil),

@@ -69,7 +69,7 @@ func (x Reconciliation_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Reconciliation_Step.Descriptor instead.
 func (Reconciliation_Step) EnumDescriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{4, 0}
+	return file_node_proto_rawDescGZIP(), []int{6, 0}
 }
 
 type RegisterDataNodeRequest struct {
@@ -268,6 +268,7 @@ type RegisterDataNodeReply struct {
 	Reconciliation *Reconciliation `protobuf:"bytes,11,opt,name=reconciliation,proto3" json:"reconciliation,omitempty"`                  // present: not registered
 	Restored       *RestoreMark    `protobuf:"bytes,12,opt,name=restored,proto3" json:"restored,omitempty"`                              // to be stored in every data directory; absent: never restored
 	Security       *NodeSecurity   `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`                              // only for a chunkserver with credentials
+	Fence          *WriteFence     `protobuf:"bytes,14,opt,name=fence,proto3" json:"fence,omitempty"`                                    // replaces the one that it has; absent: 0
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -393,6 +394,127 @@ func (x *RegisterDataNodeReply) GetSecurity() *NodeSecurity {
 	return nil
 }
 
+func (x *RegisterDataNodeReply) GetFence() *WriteFence {
+	if x != nil {
+		return x.Fence
+	}
+	return nil
+}
+
+// WriteFence holds the lowest fence numbers of the writes that a chunkserver accepts.
+type WriteFence struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Clients       uint32                 `protobuf:"varint,1,opt,name=clients,proto3" json:"clients,omitempty"`
+	Forwarded     uint32                 `protobuf:"varint,2,opt,name=forwarded,proto3" json:"forwarded,omitempty"` // by another chunkserver
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriteFence) Reset() {
+	*x = WriteFence{}
+	mi := &file_node_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteFence) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteFence) ProtoMessage() {}
+
+func (x *WriteFence) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteFence.ProtoReflect.Descriptor instead.
+func (*WriteFence) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *WriteFence) GetClients() uint32 {
+	if x != nil {
+		return x.Clients
+	}
+	return 0
+}
+
+func (x *WriteFence) GetForwarded() uint32 {
+	if x != nil {
+		return x.Forwarded
+	}
+	return 0
+}
+
+// ConfirmFence raises the fence, and waits until the writes below `fence.clients` have ended.
+type ConfirmFence struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Fence         *WriteFence            `protobuf:"bytes,1,opt,name=fence,proto3" json:"fence,omitempty"`
+	WaitMs        uint32                 `protobuf:"varint,2,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"` // at most; CommandResult.pending lists those that have not
+	Sync          bool                   `protobuf:"varint,3,opt,name=sync,proto3" json:"sync,omitempty"`                   // instead of waiting, make all written replicas on working disks durable
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmFence) Reset() {
+	*x = ConfirmFence{}
+	mi := &file_node_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmFence) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmFence) ProtoMessage() {}
+
+func (x *ConfirmFence) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmFence.ProtoReflect.Descriptor instead.
+func (*ConfirmFence) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ConfirmFence) GetFence() *WriteFence {
+	if x != nil {
+		return x.Fence
+	}
+	return nil
+}
+
+func (x *ConfirmFence) GetWaitMs() uint32 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
+}
+
+func (x *ConfirmFence) GetSync() bool {
+	if x != nil {
+		return x.Sync
+	}
+	return false
+}
+
 // NodeSecurity is what a chunkserver needs to check its peers. It replaces any earlier one.
 type NodeSecurity struct {
 	state         protoimpl.MessageState   `protogen:"open.v1"`
@@ -405,7 +527,7 @@ type NodeSecurity struct {
 
 func (x *NodeSecurity) Reset() {
 	*x = NodeSecurity{}
-	mi := &file_node_proto_msgTypes[2]
+	mi := &file_node_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -417,7 +539,7 @@ func (x *NodeSecurity) String() string {
 func (*NodeSecurity) ProtoMessage() {}
 
 func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[2]
+	mi := &file_node_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -430,7 +552,7 @@ func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSecurity.ProtoReflect.Descriptor instead.
 func (*NodeSecurity) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{2}
+	return file_node_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *NodeSecurity) GetState() *SecurityState {
@@ -465,7 +587,7 @@ type RestoreMark struct {
 
 func (x *RestoreMark) Reset() {
 	*x = RestoreMark{}
-	mi := &file_node_proto_msgTypes[3]
+	mi := &file_node_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -477,7 +599,7 @@ func (x *RestoreMark) String() string {
 func (*RestoreMark) ProtoMessage() {}
 
 func (x *RestoreMark) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[3]
+	mi := &file_node_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -490,7 +612,7 @@ func (x *RestoreMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreMark.ProtoReflect.Descriptor instead.
 func (*RestoreMark) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{3}
+	return file_node_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RestoreMark) GetEpoch() uint64 {
@@ -525,7 +647,7 @@ type Reconciliation struct {
 
 func (x *Reconciliation) Reset() {
 	*x = Reconciliation{}
-	mi := &file_node_proto_msgTypes[4]
+	mi := &file_node_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -537,7 +659,7 @@ func (x *Reconciliation) String() string {
 func (*Reconciliation) ProtoMessage() {}
 
 func (x *Reconciliation) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[4]
+	mi := &file_node_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -550,7 +672,7 @@ func (x *Reconciliation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reconciliation.ProtoReflect.Descriptor instead.
 func (*Reconciliation) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{4}
+	return file_node_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Reconciliation) GetQuarantine() []uint64 {
@@ -614,7 +736,7 @@ type FoundShard struct {
 
 func (x *FoundShard) Reset() {
 	*x = FoundShard{}
-	mi := &file_node_proto_msgTypes[5]
+	mi := &file_node_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -626,7 +748,7 @@ func (x *FoundShard) String() string {
 func (*FoundShard) ProtoMessage() {}
 
 func (x *FoundShard) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[5]
+	mi := &file_node_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -639,7 +761,7 @@ func (x *FoundShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundShard.ProtoReflect.Descriptor instead.
 func (*FoundShard) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{5}
+	return file_node_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *FoundShard) GetChunk() uint64 {
@@ -675,7 +797,7 @@ type ShardRenaming struct {
 
 func (x *ShardRenaming) Reset() {
 	*x = ShardRenaming{}
-	mi := &file_node_proto_msgTypes[6]
+	mi := &file_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -687,7 +809,7 @@ func (x *ShardRenaming) String() string {
 func (*ShardRenaming) ProtoMessage() {}
 
 func (x *ShardRenaming) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[6]
+	mi := &file_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -700,7 +822,7 @@ func (x *ShardRenaming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRenaming.ProtoReflect.Descriptor instead.
 func (*ShardRenaming) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{6}
+	return file_node_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ShardRenaming) GetFrom() uint64 {
@@ -738,7 +860,7 @@ type Inventory struct {
 
 func (x *Inventory) Reset() {
 	*x = Inventory{}
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -750,7 +872,7 @@ func (x *Inventory) String() string {
 func (*Inventory) ProtoMessage() {}
 
 func (x *Inventory) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -763,7 +885,7 @@ func (x *Inventory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inventory.ProtoReflect.Descriptor instead.
 func (*Inventory) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{7}
+	return file_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Inventory) GetStep() Reconciliation_Step {
@@ -821,7 +943,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -833,7 +955,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -846,7 +968,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{8}
+	return file_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *HeartbeatRequest) GetNode() uint32 {
@@ -951,7 +1073,7 @@ type ReplicaState struct {
 
 func (x *ReplicaState) Reset() {
 	*x = ReplicaState{}
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -963,7 +1085,7 @@ func (x *ReplicaState) String() string {
 func (*ReplicaState) ProtoMessage() {}
 
 func (x *ReplicaState) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -976,7 +1098,7 @@ func (x *ReplicaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaState.ProtoReflect.Descriptor instead.
 func (*ReplicaState) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{9}
+	return file_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReplicaState) GetChunk() uint64 {
@@ -1063,6 +1185,7 @@ type NodeCommand struct {
 	//	*NodeCommand_Probe
 	//	*NodeCommand_Reserve
 	//	*NodeCommand_Release
+	//	*NodeCommand_ConfirmFence
 	Command isNodeCommand_Command `protobuf_oneof:"command"`
 	// For a chunkserver with credentials: on the first command of a stream, and after each change.
 	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
@@ -1074,7 +1197,7 @@ type NodeCommand struct {
 
 func (x *NodeCommand) Reset() {
 	*x = NodeCommand{}
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1086,7 +1209,7 @@ func (x *NodeCommand) String() string {
 func (*NodeCommand) ProtoMessage() {}
 
 func (x *NodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1099,7 +1222,7 @@ func (x *NodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCommand.ProtoReflect.Descriptor instead.
 func (*NodeCommand) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{10}
+	return file_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NodeCommand) GetId() uint64 {
@@ -1258,6 +1381,15 @@ func (x *NodeCommand) GetRelease() *ReleaseBlocks {
 	return nil
 }
 
+func (x *NodeCommand) GetConfirmFence() *ConfirmFence {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_ConfirmFence); ok {
+			return x.ConfirmFence
+		}
+	}
+	return nil
+}
+
 func (x *NodeCommand) GetSecurity() *NodeSecurity {
 	if x != nil {
 		return x.Security
@@ -1336,6 +1468,10 @@ type NodeCommand_Release struct {
 	Release *ReleaseBlocks `protobuf:"bytes,23,opt,name=release,proto3,oneof"` // likewise
 }
 
+type NodeCommand_ConfirmFence struct {
+	ConfirmFence *ConfirmFence `protobuf:"bytes,26,opt,name=confirm_fence,json=confirmFence,proto3,oneof"` // from feature level 10
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -1366,6 +1502,8 @@ func (*NodeCommand_Reserve) isNodeCommand_Command() {}
 
 func (*NodeCommand_Release) isNodeCommand_Command() {}
 
+func (*NodeCommand_ConfirmFence) isNodeCommand_Command() {}
+
 // QueryReplica changes nothing. Its result has the replica's state, or none if there is no replica.
 type QueryReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1376,7 +1514,7 @@ type QueryReplica struct {
 
 func (x *QueryReplica) Reset() {
 	*x = QueryReplica{}
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1388,7 +1526,7 @@ func (x *QueryReplica) String() string {
 func (*QueryReplica) ProtoMessage() {}
 
 func (x *QueryReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1401,7 +1539,7 @@ func (x *QueryReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryReplica.ProtoReflect.Descriptor instead.
 func (*QueryReplica) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{11}
+	return file_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *QueryReplica) GetChunk() uint64 {
@@ -1423,7 +1561,7 @@ type ProbePeer struct {
 
 func (x *ProbePeer) Reset() {
 	*x = ProbePeer{}
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1435,7 +1573,7 @@ func (x *ProbePeer) String() string {
 func (*ProbePeer) ProtoMessage() {}
 
 func (x *ProbePeer) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1448,7 +1586,7 @@ func (x *ProbePeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbePeer.ProtoReflect.Descriptor instead.
 func (*ProbePeer) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{12}
+	return file_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ProbePeer) GetPeer() *Replica {
@@ -1481,7 +1619,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1631,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1644,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{13}
+	return file_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -1587,7 +1725,7 @@ type CopyChunk struct {
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1599,7 +1737,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1612,7 +1750,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{14}
+	return file_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -1699,7 +1837,7 @@ type ReserveBlocks struct {
 
 func (x *ReserveBlocks) Reset() {
 	*x = ReserveBlocks{}
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1711,7 +1849,7 @@ func (x *ReserveBlocks) String() string {
 func (*ReserveBlocks) ProtoMessage() {}
 
 func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1724,7 +1862,7 @@ func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveBlocks.ProtoReflect.Descriptor instead.
 func (*ReserveBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{15}
+	return file_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReserveBlocks) GetChunk() uint64 {
@@ -1767,7 +1905,7 @@ type ReleaseBlocks struct {
 
 func (x *ReleaseBlocks) Reset() {
 	*x = ReleaseBlocks{}
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1779,7 +1917,7 @@ func (x *ReleaseBlocks) String() string {
 func (*ReleaseBlocks) ProtoMessage() {}
 
 func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1792,7 +1930,7 @@ func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseBlocks.ProtoReflect.Descriptor instead.
 func (*ReleaseBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{16}
+	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReleaseBlocks) GetChunk() uint64 {
@@ -1825,7 +1963,7 @@ type EncodeChunk struct {
 
 func (x *EncodeChunk) Reset() {
 	*x = EncodeChunk{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1837,7 +1975,7 @@ func (x *EncodeChunk) String() string {
 func (*EncodeChunk) ProtoMessage() {}
 
 func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1850,7 +1988,7 @@ func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncodeChunk.ProtoReflect.Descriptor instead.
 func (*EncodeChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{17}
+	return file_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *EncodeChunk) GetChunk() uint64 {
@@ -1894,7 +2032,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1906,7 +2044,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1919,7 +2057,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -1955,7 +2093,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1967,7 +2105,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1980,7 +2118,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -2020,7 +2158,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2032,7 +2170,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2045,7 +2183,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -2085,7 +2223,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2097,7 +2235,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2110,7 +2248,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{21}
+	return file_node_proto_rawDescGZIP(), []int{23}
 }
 
 // BalanceDisks moves replicas between the chunkserver's own disks, for some seconds. Busy: it has
@@ -2124,7 +2262,7 @@ type BalanceDisks struct {
 
 func (x *BalanceDisks) Reset() {
 	*x = BalanceDisks{}
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2136,7 +2274,7 @@ func (x *BalanceDisks) String() string {
 func (*BalanceDisks) ProtoMessage() {}
 
 func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2149,7 +2287,7 @@ func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BalanceDisks.ProtoReflect.Descriptor instead.
 func (*BalanceDisks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{22}
+	return file_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BalanceDisks) GetRate() uint64 {
@@ -2164,13 +2302,14 @@ type Acknowledge struct {
 	TypicalLatencyUs     uint64                 `protobuf:"varint,1,opt,name=typical_latency_us,json=typicalLatencyUs,proto3" json:"typical_latency_us,omitempty"`                // what DiskStatus.latency_us is like in this cluster; 0: not known
 	FeatureLevel         uint32                 `protobuf:"varint,2,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`                              // of the cluster; 0: not stated
 	TypicalReadLatencyUs uint64                 `protobuf:"varint,10,opt,name=typical_read_latency_us,json=typicalReadLatencyUs,proto3" json:"typical_read_latency_us,omitempty"` // likewise for DiskStatus.read_latency_us
+	Fence                *WriteFence            `protobuf:"bytes,11,opt,name=fence,proto3" json:"fence,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2182,7 +2321,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2195,7 +2334,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{23}
+	return file_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -2219,6 +2358,13 @@ func (x *Acknowledge) GetTypicalReadLatencyUs() uint64 {
 	return 0
 }
 
+func (x *Acknowledge) GetFence() *WriteFence {
+	if x != nil {
+		return x.Fence
+	}
+	return nil
+}
+
 type RegisterAgain struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2227,7 +2373,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2239,7 +2385,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2252,7 +2398,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{24}
+	return file_node_proto_rawDescGZIP(), []int{26}
 }
 
 type CommandResult struct {
@@ -2263,13 +2409,14 @@ type CommandResult struct {
 	Encoded       *Coding                `protobuf:"bytes,4,opt,name=encoded,proto3" json:"encoded,omitempty"`                             // EncodeChunk succeeded
 	FailedShard   uint64                 `protobuf:"varint,5,opt,name=failed_shard,json=failedShard,proto3" json:"failed_shard,omitempty"` // EncodeChunk could not store or read back the shard with this id
 	Reserved      []byte                 `protobuf:"bytes,20,opt,name=reserved,proto3" json:"reserved,omitempty"`                          // ReleaseBlocks succeeded: the blocks that are still reserved
+	Pending       []*ReplicaState        `protobuf:"bytes,21,rep,name=pending,proto3" json:"pending,omitempty"`                            // ConfirmFence: chunk and version of unfinished or broken writes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2281,7 +2428,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2294,7 +2441,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{25}
+	return file_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -2339,6 +2486,13 @@ func (x *CommandResult) GetReserved() []byte {
 	return nil
 }
 
+func (x *CommandResult) GetPending() []*ReplicaState {
+	if x != nil {
+		return x.Pending
+	}
+	return nil
+}
+
 type BlockReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -2352,7 +2506,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2364,7 +2518,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2377,7 +2531,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{26}
+	return file_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -2425,7 +2579,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2437,7 +2591,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2450,7 +2604,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{27}
+	return file_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -2476,7 +2630,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2488,7 +2642,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2501,7 +2655,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{28}
+	return file_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -2521,7 +2675,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2533,7 +2687,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2546,7 +2700,7 @@ func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSecurity_TokenKey.ProtoReflect.Descriptor instead.
 func (*NodeSecurity_TokenKey) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{2, 0}
+	return file_node_proto_rawDescGZIP(), []int{4, 0}
 }
 
 func (x *NodeSecurity_TokenKey) GetGeneration() uint32 {
@@ -2573,7 +2727,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2585,7 +2739,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2598,7 +2752,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18, 0}
+	return file_node_proto_rawDescGZIP(), []int{20, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -2640,7 +2794,7 @@ const file_node_proto_rawDesc = "" +
 	"\tinventory\x18\x10 \x01(\v2\x13.distrifs.InventoryR\tinventory\x12\x12\n" +
 	"\x04host\x18\x11 \x01(\tR\x04host\x12\x12\n" +
 	"\x04rack\x18\x12 \x01(\tR\x04rack\x12\x16\n" +
-	"\x06labels\x18\x13 \x03(\tR\x06labelsJ\x04\b\r\x10\x0e\"\xde\x03\n" +
+	"\x06labels\x18\x13 \x03(\tR\x06labelsJ\x04\b\r\x10\x0e\"\x8a\x04\n" +
 	"\x15RegisterDataNodeReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x14\n" +
@@ -2656,7 +2810,16 @@ const file_node_proto_rawDesc = "" +
 	" \x01(\rR\ffeatureLevel\x12@\n" +
 	"\x0ereconciliation\x18\v \x01(\v2\x18.distrifs.ReconciliationR\x0ereconciliation\x121\n" +
 	"\brestored\x18\f \x01(\v2\x15.distrifs.RestoreMarkR\brestored\x122\n" +
-	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\"\xd5\x01\n" +
+	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12*\n" +
+	"\x05fence\x18\x0e \x01(\v2\x14.distrifs.WriteFenceR\x05fence\"D\n" +
+	"\n" +
+	"WriteFence\x12\x18\n" +
+	"\aclients\x18\x01 \x01(\rR\aclients\x12\x1c\n" +
+	"\tforwarded\x18\x02 \x01(\rR\tforwarded\"g\n" +
+	"\fConfirmFence\x12*\n" +
+	"\x05fence\x18\x01 \x01(\v2\x14.distrifs.WriteFenceR\x05fence\x12\x17\n" +
+	"\await_ms\x18\x02 \x01(\rR\x06waitMs\x12\x12\n" +
+	"\x04sync\x18\x03 \x01(\bR\x04sync\"\xd5\x01\n" +
 	"\fNodeSecurity\x12-\n" +
 	"\x05state\x18\x01 \x01(\v2\x17.distrifs.SecurityStateR\x05state\x12>\n" +
 	"\n" +
@@ -2725,7 +2888,7 @@ const file_node_proto_rawDesc = "" +
 	"\bcomplete\x18\x06 \x01(\bR\bcomplete\x12\x16\n" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
-	"\afailing\x18\t \x01(\bR\afailing\"\xc9\a\n" +
+	"\afailing\x18\t \x01(\bR\afailing\"\x88\b\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -2745,7 +2908,8 @@ const file_node_proto_rawDesc = "" +
 	"\rbalance_disks\x18\x14 \x01(\v2\x16.distrifs.BalanceDisksH\x00R\fbalanceDisks\x12+\n" +
 	"\x05probe\x18\x19 \x01(\v2\x13.distrifs.ProbePeerH\x00R\x05probe\x123\n" +
 	"\areserve\x18\x18 \x01(\v2\x17.distrifs.ReserveBlocksH\x00R\areserve\x123\n" +
-	"\arelease\x18\x17 \x01(\v2\x17.distrifs.ReleaseBlocksH\x00R\arelease\x122\n" +
+	"\arelease\x18\x17 \x01(\v2\x17.distrifs.ReleaseBlocksH\x00R\arelease\x12=\n" +
+	"\rconfirm_fence\x18\x1a \x01(\v2\x16.distrifs.ConfirmFenceH\x00R\fconfirmFence\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
 	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phaseB\t\n" +
 	"\acommand\"$\n" +
@@ -2807,20 +2971,22 @@ const file_node_proto_rawDesc = "" +
 	"\ameasure\x18\x04 \x01(\bR\ameasure\"\x13\n" +
 	"\x11DeleteQuarantined\"\"\n" +
 	"\fBalanceDisks\x12\x12\n" +
-	"\x04rate\x18\x01 \x01(\x04R\x04rate\"\x97\x01\n" +
+	"\x04rate\x18\x01 \x01(\x04R\x04rate\"\xc3\x01\n" +
 	"\vAcknowledge\x12,\n" +
 	"\x12typical_latency_us\x18\x01 \x01(\x04R\x10typicalLatencyUs\x12#\n" +
 	"\rfeature_level\x18\x02 \x01(\rR\ffeatureLevel\x125\n" +
 	"\x17typical_read_latency_us\x18\n" +
-	" \x01(\x04R\x14typicalReadLatencyUs\"\x0f\n" +
-	"\rRegisterAgain\"\xe5\x01\n" +
+	" \x01(\x04R\x14typicalReadLatencyUs\x12*\n" +
+	"\x05fence\x18\v \x01(\v2\x14.distrifs.WriteFenceR\x05fence\"\x0f\n" +
+	"\rRegisterAgain\"\x97\x02\n" +
 	"\rCommandResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\afailure\x18\x02 \x01(\v2\x11.distrifs.FailureR\afailure\x12,\n" +
 	"\x05state\x18\x03 \x01(\v2\x16.distrifs.ReplicaStateR\x05state\x12*\n" +
 	"\aencoded\x18\x04 \x01(\v2\x10.distrifs.CodingR\aencoded\x12!\n" +
 	"\ffailed_shard\x18\x05 \x01(\x04R\vfailedShard\x12\x1a\n" +
-	"\breserved\x18\x14 \x01(\fR\breserved\"\xac\x01\n" +
+	"\breserved\x18\x14 \x01(\fR\breserved\x120\n" +
+	"\apending\x18\x15 \x03(\v2\x16.distrifs.ReplicaStateR\apending\"\xac\x01\n" +
 	"\x12BlockReportRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -2850,109 +3016,116 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_node_proto_goTypes = []any{
 	(Reconciliation_Step)(0),        // 0: distrifs.Reconciliation.Step
 	(*RegisterDataNodeRequest)(nil), // 1: distrifs.RegisterDataNodeRequest
 	(*RegisterDataNodeReply)(nil),   // 2: distrifs.RegisterDataNodeReply
-	(*NodeSecurity)(nil),            // 3: distrifs.NodeSecurity
-	(*RestoreMark)(nil),             // 4: distrifs.RestoreMark
-	(*Reconciliation)(nil),          // 5: distrifs.Reconciliation
-	(*FoundShard)(nil),              // 6: distrifs.FoundShard
-	(*ShardRenaming)(nil),           // 7: distrifs.ShardRenaming
-	(*Inventory)(nil),               // 8: distrifs.Inventory
-	(*HeartbeatRequest)(nil),        // 9: distrifs.HeartbeatRequest
-	(*ReplicaState)(nil),            // 10: distrifs.ReplicaState
-	(*NodeCommand)(nil),             // 11: distrifs.NodeCommand
-	(*QueryReplica)(nil),            // 12: distrifs.QueryReplica
-	(*ProbePeer)(nil),               // 13: distrifs.ProbePeer
-	(*SetVersion)(nil),              // 14: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 15: distrifs.CopyChunk
-	(*ReserveBlocks)(nil),           // 16: distrifs.ReserveBlocks
-	(*ReleaseBlocks)(nil),           // 17: distrifs.ReleaseBlocks
-	(*EncodeChunk)(nil),             // 18: distrifs.EncodeChunk
-	(*MendChunk)(nil),               // 19: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 20: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 21: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 22: distrifs.DeleteQuarantined
-	(*BalanceDisks)(nil),            // 23: distrifs.BalanceDisks
-	(*Acknowledge)(nil),             // 24: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 25: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 26: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 27: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 28: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 29: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 30: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 31: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 32: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 33: distrifs.LevelRange
-	(*LogPosition)(nil),             // 34: distrifs.LogPosition
-	(*SecurityState)(nil),           // 35: distrifs.SecurityState
-	(*Coding)(nil),                  // 36: distrifs.Coding
-	(SecurityPhase)(0),              // 37: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 38: distrifs.Replica
-	(*Failure)(nil),                 // 39: distrifs.Failure
+	(*WriteFence)(nil),              // 3: distrifs.WriteFence
+	(*ConfirmFence)(nil),            // 4: distrifs.ConfirmFence
+	(*NodeSecurity)(nil),            // 5: distrifs.NodeSecurity
+	(*RestoreMark)(nil),             // 6: distrifs.RestoreMark
+	(*Reconciliation)(nil),          // 7: distrifs.Reconciliation
+	(*FoundShard)(nil),              // 8: distrifs.FoundShard
+	(*ShardRenaming)(nil),           // 9: distrifs.ShardRenaming
+	(*Inventory)(nil),               // 10: distrifs.Inventory
+	(*HeartbeatRequest)(nil),        // 11: distrifs.HeartbeatRequest
+	(*ReplicaState)(nil),            // 12: distrifs.ReplicaState
+	(*NodeCommand)(nil),             // 13: distrifs.NodeCommand
+	(*QueryReplica)(nil),            // 14: distrifs.QueryReplica
+	(*ProbePeer)(nil),               // 15: distrifs.ProbePeer
+	(*SetVersion)(nil),              // 16: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 17: distrifs.CopyChunk
+	(*ReserveBlocks)(nil),           // 18: distrifs.ReserveBlocks
+	(*ReleaseBlocks)(nil),           // 19: distrifs.ReleaseBlocks
+	(*EncodeChunk)(nil),             // 20: distrifs.EncodeChunk
+	(*MendChunk)(nil),               // 21: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 22: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 23: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 24: distrifs.DeleteQuarantined
+	(*BalanceDisks)(nil),            // 25: distrifs.BalanceDisks
+	(*Acknowledge)(nil),             // 26: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 27: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 28: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 29: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 30: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 31: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 32: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 33: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 34: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 35: distrifs.LevelRange
+	(*LogPosition)(nil),             // 36: distrifs.LogPosition
+	(*SecurityState)(nil),           // 37: distrifs.SecurityState
+	(*Coding)(nil),                  // 38: distrifs.Coding
+	(SecurityPhase)(0),              // 39: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 40: distrifs.Replica
+	(*Failure)(nil),                 // 41: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	32, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	33, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	34, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
-	4,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
-	8,  // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
-	5,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
-	4,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
-	3,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
-	35, // 8: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	30, // 9: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
-	0,  // 10: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
-	4,  // 11: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
-	7,  // 12: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
-	36, // 13: distrifs.FoundShard.coding:type_name -> distrifs.Coding
-	0,  // 14: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
-	10, // 15: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
-	6,  // 16: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
-	32, // 17: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
-	10, // 18: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	26, // 19: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	14, // 20: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	15, // 21: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	20, // 22: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	24, // 23: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	25, // 24: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	19, // 25: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	21, // 26: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	34, // 27: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	22, // 28: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
-	12, // 29: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	18, // 30: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	23, // 31: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
-	13, // 32: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
-	16, // 33: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
-	17, // 34: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
-	3,  // 35: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	37, // 36: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	38, // 37: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
-	38, // 38: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	36, // 39: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	36, // 40: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	31, // 41: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	39, // 42: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	10, // 43: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	36, // 44: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	28, // 45: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	10, // 46: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	38, // 47: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	1,  // 48: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	9,  // 49: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	27, // 50: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	2,  // 51: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	11, // 52: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	29, // 53: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	51, // [51:54] is the sub-list for method output_type
-	48, // [48:51] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	34, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	35, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	36, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	6,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
+	10, // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
+	7,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
+	6,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
+	5,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
+	3,  // 8: distrifs.RegisterDataNodeReply.fence:type_name -> distrifs.WriteFence
+	3,  // 9: distrifs.ConfirmFence.fence:type_name -> distrifs.WriteFence
+	37, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	32, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	0,  // 12: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
+	6,  // 13: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
+	9,  // 14: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
+	38, // 15: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	0,  // 16: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
+	12, // 17: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
+	8,  // 18: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
+	34, // 19: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	12, // 20: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
+	28, // 21: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	16, // 22: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	17, // 23: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	22, // 24: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	26, // 25: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	27, // 26: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	21, // 27: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	23, // 28: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	36, // 29: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	24, // 30: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	14, // 31: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
+	20, // 32: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	25, // 33: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
+	15, // 34: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
+	18, // 35: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
+	19, // 36: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
+	4,  // 37: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
+	5,  // 38: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	39, // 39: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	40, // 40: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	40, // 41: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	38, // 42: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	38, // 43: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	33, // 44: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	3,  // 45: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
+	41, // 46: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	12, // 47: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	38, // 48: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	12, // 49: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
+	30, // 50: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	12, // 51: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	40, // 52: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	1,  // 53: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	11, // 54: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	29, // 55: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	2,  // 56: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	13, // 57: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	31, // 58: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	56, // [56:59] is the sub-list for method output_type
+	53, // [53:56] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -2962,7 +3135,7 @@ func file_node_proto_init() {
 	}
 	file_common_proto_init()
 	file_master_proto_init()
-	file_node_proto_msgTypes[10].OneofWrappers = []any{
+	file_node_proto_msgTypes[12].OneofWrappers = []any{
 		(*NodeCommand_SetVersion)(nil),
 		(*NodeCommand_Copy)(nil),
 		(*NodeCommand_Delete)(nil),
@@ -2978,6 +3151,7 @@ func file_node_proto_init() {
 		(*NodeCommand_Probe)(nil),
 		(*NodeCommand_Reserve)(nil),
 		(*NodeCommand_Release)(nil),
+		(*NodeCommand_ConfirmFence)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2985,7 +3159,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   31,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

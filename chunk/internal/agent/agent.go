@@ -48,6 +48,7 @@ type Options struct {
 	Forget  func(chunk uuid.UUID) // called after a replica was removed or replaced
 	Source  *auth.Source          // nil: there are no credentials
 	Guard   *dataauth.Guard       // set together with Source
+	Plane   Fencer                // nil: there is no data plane, and no fence is confirmed
 	Log     *slog.Logger
 
 	// Probe tests the network path to another chunkserver; nil: the master is not offered that.
@@ -69,6 +70,7 @@ type storage interface {
 	AdoptUnclean(id proto.ChunkID, v proto.Version) error
 	Verify(ctx context.Context, id proto.ChunkID) error
 	Sync(chunk uuid.UUID, v proto.Version) error
+	SyncWritten() error
 	Delete(id proto.ChunkID, v proto.Version, epoch proto.Epoch) error
 	Reclaim(ctx context.Context) error
 	BalanceDisks(ctx context.Context, rate uint64) error
@@ -102,9 +104,10 @@ type agent struct {
 	transfers  *transfer.Worker
 	reconciler *restore.Reconciler
 
-	sequence   atomic.Uint64  // of this incarnation's heartbeats and reports (L5)
-	joined     bool           // a master has accepted this process
-	cloned     bool           // it was refused as a clone, and its replicas are marked unclean
+	sequence   atomic.Uint64 // of this incarnation's heartbeats and reports (L5)
+	joined     bool          // a master has accepted this process
+	cloned     bool          // it was refused as a clone, and its replicas are marked unclean
+	fence      fenceLimits
 	background sync.WaitGroup // commands in progress; a session does not wait for those that hang
 }
 

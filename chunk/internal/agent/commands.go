@@ -52,6 +52,10 @@ func (s *session) execute(ctx context.Context, command *pb.NodeCommand) *pb.Comm
 		result.Failure = proto.ToFailure(s.probe(ctx, probe))
 		return result
 	}
+	if fence := command.GetConfirmFence(); fence != nil && s.Plane != nil {
+		result.Failure = proto.ToFailure(s.confirmFence(ctx, fence, result))
+		return result
+	}
 	chunk, err := s.dispatch(ctx, command, result)
 	unfinished := command.GetBalanceDisks() != nil && proto.KindOf(err) == proto.Busy
 	if err != nil && ctx.Err() == nil && !unfinished {

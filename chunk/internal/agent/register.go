@@ -70,6 +70,7 @@ func (a *agent) register(ctx context.Context, conn *leader.Conn) (terms, error) 
 	a.store.SetRestoreMark(reply.Restored)
 	a.joined = true
 	conn.Describe(a.describe())
+	a.setFence(proto.Fence(reply.Fence.GetClients()), proto.Fence(reply.Fence.GetForwarded()))
 	a.applySecurity(reply.Security, pb.SecurityPhase_PHASE_OPEN) // before the lease lets requests in
 	a.Lease.Renew(sent, time.Duration(reply.DeadAfterMs)*time.Millisecond)
 	a.Log.Info("registered with the master", "master", conn.Target(), "cluster", reply.Cluster, "node", reply.Node, "epoch", reply.Epoch)

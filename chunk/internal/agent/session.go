@@ -158,6 +158,7 @@ func (s *session) receive(ctx context.Context) error {
 		}
 		switch c := command.Command.(type) {
 		case *pb.NodeCommand_Acknowledge:
+			s.raiseFence(c.Acknowledge.Fence) // before the lease is renewed
 			s.acknowledged()
 			s.store.SetTypicalLatency(time.Duration(c.Acknowledge.TypicalLatencyUs) * time.Microsecond)
 			s.store.SetTypicalReadLatency(time.Duration(c.Acknowledge.TypicalReadLatencyUs) * time.Microsecond)
@@ -168,6 +169,9 @@ func (s *session) receive(ctx context.Context) error {
 			s.identity.AdvancePosition(c.Position)
 		case *pb.NodeCommand_Register:
 			return proto.E(proto.Unavailable, "heartbeat to", s.Master, "the master requested a new registration")
+		case *pb.NodeCommand_ConfirmFence:
+			s.raiseFence(c.ConfirmFence.Fence)
+			s.begin(ctx, s.commands, command)
 		case *pb.NodeCommand_Copy, *pb.NodeCommand_Encode:
 			s.begin(ctx, s.copies, command)
 		default:

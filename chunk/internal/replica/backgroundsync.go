@@ -9,6 +9,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/proto"
 )
 
 const (
@@ -71,9 +72,26 @@ func (s *Set) SyncDue() error {
 // first error; the replicas concerned stay dirty. A failed volume would return the same error every
 // round, so it is tried only at a stop, when idle is 0.
 func (s *Set) SyncIdle(idle time.Duration, syncers int) error {
+	return s.syncDirty(syncers, func(r *Replica) bool { return r.isDue(idle) }, func(r *Replica) error { return r.flush(true) })
+}
+
+// SyncWritten makes all writes so far durable. It leaves out the disks that have failed or hang,
+// whose replicas the master replaces, and ignores replicas that are deleted meanwhile.
+func (s *Set) SyncWritten() error {
+	return s.syncDirty(stopSyncers, func(r *Replica) bool { // the lock of a hung one may be held
+		return r.volume.Responsive() == nil && !r.IsLost() && r.unsynced()
+	}, func(r *Replica) error {
+		if err := r.flush(true); proto.KindOf(err) != proto.NoReplica {
+			return err
+		}
+		return nil
+	})
+}
+
+func (s *Set) syncDirty(syncers int, isDue func(*Replica) bool, flush func(*Replica) error) error {
 	due := map[*Volume][]*Replica{}
 	for _, r := range s.dirty.list() {
-		if r.isDue(idle) {
+		if isDue(r) {
 			due[r.volume] = append(due[r.volume], r)
 		}
 	}
@@ -84,7 +102,7 @@ func (s *Set) SyncIdle(idle time.Duration, syncers int) error {
 			replicas = vol.syncBatch(replicas)
 		}
 		for _, r := range replicas {
-			group.Go(func() error { return r.flush(true) })
+			group.Go(func() error { return flush(r) })
 		}
 	}
 	return group.Wait()

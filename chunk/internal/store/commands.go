@@ -82,6 +82,9 @@ func (s *Store) Repair(ctx context.Context, id proto.ChunkID, v proto.Version, o
 	return r.Repair(ctx, v, others)
 }
 
+// SyncWritten makes all writes so far durable, except on disks that have failed or hang.
+func (s *Store) SyncWritten() error { return s.replicas.SyncWritten() }
+
 // Verify checks every block of a replica now.
 func (s *Store) Verify(ctx context.Context, id proto.ChunkID) error {
 	r, err := s.byID("verify", id)

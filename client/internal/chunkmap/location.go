@@ -17,6 +17,7 @@ type Location struct {
 	Shared    bool // reflinked, sealed or coded, so a writer must ask for a copy
 	Fresh     bool // assigned to this client, which has not written to it yet
 	Chain     []pipeline.Hop
+	Fence     proto.Fence
 	Coding    *Coding // nil: replicated; otherwise the chunk is shared and durable, and has no chain
 
 	// Only a client with credentials gets tokens. A listing has no ChainToken.
@@ -29,7 +30,7 @@ func FromWire(l *pb.ChunkLocation) Location {
 	return Location{
 		Chunk: proto.ChunkID(l.GetChunk()), Version: proto.Version(l.GetVersion()),
 		Committed: l.GetCommitted(), Shared: l.GetShared() || l.GetCoding() != nil, Fresh: l.GetFresh(),
-		Chain: hops(l.GetChain()), Coding: codingFromWire(l.GetCoding()),
+		Chain: hops(l.GetChain()), Fence: proto.Fence(l.GetFence()), Coding: codingFromWire(l.GetCoding()),
 		ReadToken: proto.ChunkTokenOf(l.GetReadToken()), ChainToken: proto.ChunkTokenOf(l.GetChainToken()),
 	}
 }

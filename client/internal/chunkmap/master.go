@@ -29,8 +29,13 @@ func (m *Map) Locate(ctx context.Context, ino proto.InodeID, index uint64) (Loca
 // Refresh asks the master for a chunk's location. It caches that and the following ones, holes
 // included.
 func (m *Map) Refresh(ctx context.Context, ino proto.InodeID, index uint64) (Location, error) {
+	return m.refresh(ctx, ino, index, false)
+}
+
+// refresh waits for a usable fence number if a write was refused.
+func (m *Map) refresh(ctx context.Context, ino proto.InodeID, index uint64, refused bool) (Location, error) {
 	stamp := m.Stamp()
-	reply, err := m.master.GetChunkLocation(ctx, &pb.GetChunkLocationRequest{Inode: uint64(ino), First: index, Count: lookupCount})
+	reply, err := m.master.GetChunkLocation(ctx, &pb.GetChunkLocationRequest{Inode: uint64(ino), First: index, Count: lookupCount, Refused: refused})
 	if err != nil {
 		return Location{}, err
 	}

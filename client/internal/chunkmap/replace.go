@@ -78,7 +78,7 @@ func (m *Map) Replace(budget *retry.Budget, f Failure) (Location, error) {
 func (m *Map) askForChain(ctx context.Context, f Failure) (Location, error) {
 	kind := proto.KindOf(f.Cause)
 	if kind == proto.TokenRefused {
-		return m.Refresh(ctx, f.Inode, f.Index)
+		return m.refresh(ctx, f.Inode, f.Index, true)
 	}
 	if kind == proto.WrongVersion || kind == proto.NoReplica || f.Incomplete() {
 		if loc, err := m.Refresh(ctx, f.Inode, f.Index); err != nil || loc.replaces(f.Location) {

@@ -97,14 +97,14 @@ func (p *pool) remove(ino proto.InodeID) (found bool) {
 	return i >= 0
 }
 
-func (p *pool) removeHeadedBy(node proto.NodeID) (removed []proto.InodeID) {
+func (p *pool) removeFiles(unusable func(first chunkmap.Location) bool) (removed []proto.InodeID) {
 	for policy, files := range p.files {
 		p.files[policy] = slices.DeleteFunc(files, func(r reserved) bool {
-			headed := len(r.first.Chain) > 0 && r.first.Chain[0].Node == node
-			if headed {
+			remove := unusable(r.first)
+			if remove {
 				removed = append(removed, r.ino)
 			}
-			return headed
+			return remove
 		})
 	}
 	return removed
@@ -153,7 +153,15 @@ func (c *Cache) reserve(req *pb.ReserveRequest) {
 func (c *Cache) AvoidHead(node proto.NodeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.unreserve(c.pool.removeHeadedBy(node))
+	c.unreserve(c.pool.removeFiles(func(first chunkmap.Location) bool { return len(first.Chain) > 0 && first.Chain[0].Node == node }))
+}
+
+// DropFenced gives back the reserved files whose locations are older than a fence. One request
+// replaces them all, whereas each would have its first write refused.
+func (c *Cache) DropFenced(fence proto.Fence) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.unreserve(c.pool.removeFiles(func(first chunkmap.Location) bool { return first.Fence < fence }))
 }
 
 // unreserve works in the background because the session's lock comes before c.mu.

@@ -93,6 +93,8 @@ type Cache interface {
 	Commit(proto.InodeID, *commit.Request) (fstypes.Attr, writeback.Mark, bool)
 	// AvoidHead keeps new files from starting with a chain that has this head.
 	AvoidHead(proto.NodeID)
+	// DropFenced keeps them from starting with a location that is older than a fence.
+	DropFenced(proto.Fence)
 	// InvalidateKernelAttrs follows a change of size or times that the kernel did not request.
 	InvalidateKernelAttrs(proto.InodeID)
 }
@@ -100,5 +102,5 @@ type Cache interface {
 // Chains is the write side of pipeline.Client.
 type Chains interface {
 	StartWrite(w *pipeline.WriteRequest, done func(error))
-	SyncWithToken(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []pipeline.Hop, token proto.ChunkToken) error
+	SyncFenced(ctx context.Context, chunk uuid.UUID, version proto.Version, chain []pipeline.Hop, token proto.ChunkToken, fence proto.Fence) error
 }

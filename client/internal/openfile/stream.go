@@ -182,7 +182,7 @@ func (st *stream) send() {
 	}
 	w := &pipeline.WriteRequest{
 		Chunk: i.Session.ChunkUUID(loc.Chunk), Version: loc.Version, Chain: loc.Chain, Offset: uint64(e.off),
-		Create: st.next == 0 && !st.created && !loc.Committed, Sync: e.sync, Token: loc.ChainToken,
+		Create: st.next == 0 && !st.created && !loc.Committed, Sync: e.sync, Token: loc.ChainToken, Fence: loc.Fence,
 	}
 	if e.buf != nil {
 		w.Data, w.Buffer, w.Sums = e.buf[:e.n], e.mem, e.sums
@@ -368,6 +368,9 @@ func (st *stream) recover() {
 			loc, err = i.Chunks.Replace(recovery, failure)
 			if head, ok := failure.BrokenHead(); ok {
 				i.Cache.AvoidHead(head)
+			}
+			if loc.Fence > failure.Fence {
+				i.Cache.DropFenced(loc.Fence)
 			}
 		})
 		if err == nil && loc.ReadOnly() && !loc.Shared {

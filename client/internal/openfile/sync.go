@@ -181,7 +181,7 @@ func (t *Table) syncOrReplace(ctx context.Context, budget *retry.Budget, ino pro
 		return true, loc, nil
 	}
 	if err = loc.Writable("sync"); err == nil {
-		err = t.cfg.Chains.SyncWithToken(budget.Context(), t.cfg.Session.ChunkUUID(loc.Chunk), loc.Version, loc.Chain, loc.ChainToken)
+		err = t.cfg.Chains.SyncFenced(budget.Context(), t.cfg.Session.ChunkUUID(loc.Chunk), loc.Version, loc.Chain, loc.ChainToken, loc.Fence)
 	}
 	if err == nil {
 		return true, loc, nil
