@@ -49,6 +49,15 @@ func (m *Master) describe(method string, req, reply any) action {
 		return action{"start", "started", "fsck --repair"}
 	case *pb.SetPolicyRequest:
 		return describePolicy(req, reply)
+	case *pb.CreateSnapshotRequest:
+		if created, _ := reply.(*pb.CreateSnapshotReply); created != nil && created.Snapshot == nil {
+			return action{} // the request will be repeated
+		}
+		return action{"take", "took", fmt.Sprintf("the snapshot %.300q of %.300s", req.Name, req.Path)}
+	case *pb.DeleteSnapshotRequest:
+		return action{"delete", "deleted", fmt.Sprintf("snapshot %d of %.300s", req.Id, req.Path)}
+	case *pb.SetScheduleRequest:
+		return action{"change", "changed", fmt.Sprintf("the snapshot schedule of %.300s", req.Path)}
 	case *pb.OperateRequest:
 		return m.describeOperation(req)
 	case *pb.EndSessionRequest:

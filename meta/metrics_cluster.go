@@ -39,6 +39,7 @@ func (t *term) collect(s metrics.Scrape, addOwn func(*pb.StatusReply) *pb.Status
 	s.Gauge("distrifs_cluster_lease_waiters", "Requests that wait for a recall.", float64(leases.Waiting))
 	s.Counter("distrifs_cluster_lease_recalls_total", "Recalls that this leader has sent.", leases.Recalls)
 
+	s.Gauge("distrifs_cluster_snapshot_schedules_failing", "Snapshot schedules whose last attempt failed, up to 100.", float64(len(status.FailingSchedules)))
 	t.collectRepair(s)
 	collectChunkservers(s, status.Nodes)
 }

@@ -87,6 +87,11 @@ var rules = map[string]rule{
 	pb.Policies_SetPolicy_FullMethodName: {fileRoles, untilSecure, true},
 	pb.Policies_GetPolicy_FullMethodName: forFiles,
 
+	pb.SnapshotAdmin_CreateSnapshot_FullMethodName: forManagers,
+	pb.SnapshotAdmin_DeleteSnapshot_FullMethodName: forManagers,
+	pb.SnapshotAdmin_SetSchedule_FullMethodName:    forManagers,
+	pb.SnapshotAdmin_ListSnapshots_FullMethodName:  forFiles,
+
 	pb.Master_Status_FullMethodName:           forReports,
 	pb.Monitor_Activity_FullMethodName:        forReports,
 	pb.Master_Operate_FullMethodName:          forOperators,

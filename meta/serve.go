@@ -3,9 +3,7 @@ package meta
 import (
 	"context"
 
-	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/wire"
-	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -54,11 +52,9 @@ func unary[Q, R any](ctx context.Context, m *Master, req Q, handle func(*term, c
 			return err
 		}
 		defer t.countRequest(ctx, req, m.cfg.Now())
-		who := access.From(ctx)
-		if who.Restricted() {
-			if t.store.Read(func(st *state.State) { err = who.Confine(st, req) }); err != nil {
-				return err
-			}
+		ctx, who, err := t.confine(ctx, req)
+		if err != nil {
+			return err
 		}
 		if reply, err = handle(t, ctx, req); err != nil {
 			return err

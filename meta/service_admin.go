@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/policy"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
+	"github.com/distrifs/distrifs/meta/internal/snapshot"
 	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/internal/timeouts"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -29,6 +30,7 @@ type adminService struct {
 	reconciler *reconcile.Reconciler
 	schedule   *backup.Schedule
 	policies   *policy.Service
+	snapshots  *snapshot.Service
 }
 
 func (s *adminService) Status() (*pb.StatusReply, error) {
@@ -45,6 +47,7 @@ func (s *adminService) Status() (*pb.StatusReply, error) {
 func (s *adminService) completeStatus(reply *pb.StatusReply) *pb.StatusReply {
 	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), s.freshness.StaleReason()
 	reply.Policies.Jobs = s.policies.Jobs()
+	reply.FailingSchedules = s.snapshots.Failing()
 	s.reconciler.AddStatus(reply.Nodes)
 	reply.Backup, reply.Restore = s.schedule.Status(), s.reconciler.Status()
 	stats := s.leases.Stats()

@@ -10,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chain"
 	"github.com/distrifs/distrifs/meta/internal/datanode"
+	"github.com/distrifs/distrifs/meta/internal/fence"
 	"github.com/distrifs/distrifs/meta/internal/gc"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -23,6 +24,7 @@ type dataService struct {
 	*requests
 	*locator
 	reflinks   *session.Reflinks
+	fence      *fence.Fence
 	collector  *gc.Collector
 	capacity   *datanode.Capacity
 	repairWake chan<- struct{}
@@ -68,6 +70,9 @@ func (s *dataService) GetChunkLocation(ctx context.Context, r *request, req *pb.
 	reply, ino, span := &pb.ChunkLocations{}, proto.InodeID(req.Inode), int(req.Count)
 	if req.OverHoles {
 		span = math.MaxInt
+	}
+	if req.Refused {
+		s.fence.AwaitIssued(ctx)
 	}
 	r.DataPath = true
 	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {

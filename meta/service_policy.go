@@ -32,10 +32,7 @@ func (t *term) setPolicy(ctx context.Context, r *request, req *pb.SetPolicyReque
 		return nil, err
 	}
 	reply, err := t.policies.Set(ctx, r.Cred, target, req)
-	if e, ok := err.(*proto.Error); ok && e.Op == "" && e.Err == nil {
-		return nil, r.Fail(e.Kind, e.Detail)
-	}
-	return reply, r.Wrap(err)
+	return reply, r.named(err)
 }
 
 func (t *term) getPolicy(ctx context.Context, r *request, req *pb.GetPolicyRequest) (*pb.GetPolicyReply, error) {

@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/datanode"
 	"github.com/distrifs/distrifs/meta/internal/feature"
+	"github.com/distrifs/distrifs/meta/internal/fence"
 	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/gc"
 	"github.com/distrifs/distrifs/meta/internal/membership"
@@ -25,6 +26,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/repair"
 	"github.com/distrifs/distrifs/meta/internal/security"
 	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/internal/snapshot"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/internal/timeouts"
@@ -64,6 +66,7 @@ type term struct {
 	meter      *activity.Meter
 	nodes      *registry.Registry
 	levels     *feature.Levels
+	fence      *fence.Fence
 	commands   *command.Sender
 	chunkLocks chunklock.Table
 	safeMode   *datanode.SafeMode
@@ -83,6 +86,7 @@ type term struct {
 	coding     *coding.Manager
 	repairs    *repair.Scheduler
 	policies   *policy.Service
+	snapshots  *snapshot.Service
 	members    *membership.Service
 	security   *security.Service
 
@@ -138,15 +142,25 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 		Address: p.address, Admit: t.admitMaster, AuditEvery: cfg.AuditEvery,
 	})
 	t.buildPeers(cfg, cluster)
+	t.fence, err = fence.Begin(fence.Config{
+		Store: st, Nodes: t.nodes, Now: cfg.Now, OldPeers: func() error { return t.levels.CheckConnected(proto.FeatureLevel10) },
+	})
+	if err != nil {
+		t.tasks.Stop()
+		return nil, err
+	}
 	p.events.NameNodes(t.nodes.Name)
 	t.buildChunks(cfg, cluster)
 	t.buildCoherence(cfg)
 	t.buildMaintenance(cfg)
+	t.buildSnapshots(cfg)
 	t.buildServices(cfg, cluster, p)
 	t.buildSecurity(cfg, p.security)
 
 	st.Observe(t.applied)
 	t.tasks.Go(t.prober.Run)
+	t.tasks.Go(t.snapshots.Free)
+	t.tasks.Go(t.snapshots.Schedule)
 	for _, loop := range []func(context.Context){
 		t.expireSessions, t.datanodes.Run, t.chains.Run, t.collector.Run, t.reaper.Run, t.repairs.Run, t.sampleLoad,
 		t.policies.Run, t.reconciler.Run, t.members.Run, t.security.Run, func(ctx context.Context) { t.timeouts.Run(ctx, t.leases.Any) },
@@ -254,7 +268,7 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 	t.datanodes = datanode.New(datanode.Config{
 		Store: t.store, Tasks: t.tasks, Nodes: t.nodes, Commands: t.commands, Capacity: t.capacity,
 		Freshness: t.freshness, Reconciler: t.reconciler, Levels: t.levels, Log: cfg.Logger, Now: cfg.Now, Dial: cfg.Dial,
-		Orphaned: t.collector.Orphaned, RepairWake: t.repairWake,
+		Fence: t.fence.Limits, Orphaned: t.collector.Orphaned, RepairWake: t.repairWake,
 		Heartbeat: cfg.Heartbeat, Report: cfg.Report, DeadAfter: cfg.DeadAfter,
 	})
 }
@@ -300,7 +314,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	t.attrService = attrService{clients, chunks}
 	t.openService = openService{clients, chunks, &t.reflinks, t.locks}
 	t.dataService = dataService{
-		requests: clients, locator: chunks, reflinks: &t.reflinks,
+		requests: clients, locator: chunks, reflinks: &t.reflinks, fence: t.fence,
 		collector: t.collector, capacity: t.capacity, repairWake: t.repairWake, log: cfg.Logger,
 	}
 	t.coherenceService = coherenceService{clients, chunks, t.locks, cfg.Logger}
@@ -311,6 +325,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	}
 	t.backupService = newBackupService(t.store, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
 	t.adminService = adminService{
+		snapshots:  t.snapshots,
 		reconciler: t.reconciler, schedule: p.schedule, timeouts: t.timeouts, policies: t.policies,
 		requests: clients, tasks: t.tasks, freshness: t.freshness, levels: t.levels, datanodes: t.datanodes,
 		admin: admin.New(admin.Config{

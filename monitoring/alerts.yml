@@ -94,7 +94,7 @@ groups:
         expr: >-
           distrifs_cluster_problem{
             code!~"under_replicated|repair_paused|misplaced|corrupt_replicas|failed_disks|sick_disks",
-            code!~"backup_failed|backup_overdue"
+            code!~"backup_failed|backup_overdue|schedule_failed"
           } == 1
         for: 30m
         labels: {severity: warning}
@@ -164,6 +164,13 @@ groups:
         annotations:
           summary: "Master {{ $labels.instance }} has no recent backup."
           description: "Check that its --backup-dir responds, and that it keeps up with the leader."
+      - alert: DistriFSSnapshotScheduleFailing
+        expr: distrifs_cluster_snapshot_schedules_failing > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} cannot take some of its scheduled snapshots."
+          description: "'distrifs health' names the volume and the reason."
 
   - name: distrifs-chunkservers
     rules:

@@ -67,6 +67,7 @@ func Of(s *pb.StatusReply, now time.Time) Verdict {
 	j.disks()
 	j.masters()
 	j.backups()
+	j.schedules()
 	j.security(now)
 	j.moves()
 	j.conversions()

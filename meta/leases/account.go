@@ -1,6 +1,8 @@
 package leases
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/distrifs/distrifs/proto"
@@ -44,6 +46,9 @@ func (t *Table) Open(id proto.SessionID) {
 	}
 	t.accounts[id] = a
 }
+
+// Sessions lists those with an account, in order.
+func (t *Table) Sessions() []proto.SessionID { return slices.Sorted(maps.Keys(t.accounts)) }
 
 // Exclusive lists the inodes on which a session has an exclusive lease or a range lease, in the
 // order of the grants.

@@ -22,6 +22,15 @@ func (r *Registry) PresumedDead(id proto.NodeID) bool {
 	return n == nil || !n.buried.IsZero() || r.silence(n, r.opts.Now()) >= r.opts.DeadAfter
 }
 
+// LeaseExpired is PresumedDead without the evidence of a refused connection, which a firewall can
+// fake while the chunkserver still serves clients.
+func (r *Registry) LeaseExpired(id proto.NodeID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n := r.nodes[id]
+	return n == nil || r.silence(n, r.opts.Now()) >= r.opts.DeadAfter
+}
+
 // Registered reports whether a chunkserver has registered in this term.
 func (r *Registry) Registered(id proto.NodeID) bool {
 	r.mu.Lock()

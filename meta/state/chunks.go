@@ -145,7 +145,7 @@ func (t *tables) describe(slot uint32, info *Chunk) {
 	*info = Chunk{
 		ID:      proto.ChunkID(proto.MakeID(slot, c.generation)),
 		Version: proto.Version(c.version), Committed: c.committed(), References: c.references(),
-		Chain: t.appendChain(info.Chain[:0], c), Policy: t.chunkPolicy(c),
+		Chain: t.appendChain(info.Chain[:0], c), Policy: t.chunkPolicy(c), Fence: t.fence.Issued,
 	}
 	if c.shard() {
 		info.References, info.ShardOf = 0, t.chunkID(c.indexLow)

@@ -34,7 +34,11 @@ func decodeLevel10(op Op, t *take) Command {
 	case OpCreateSnapshot, OpReadySnapshot, OpDeleteSnapshot, OpFreeSnapshot:
 		return decodeSnapshotCommand(op, t)
 
-		// Fences and schedules.
+	// Fences and schedules.
+	case OpSetFence:
+		return t.setFence()
+	case OpSetSchedule:
+		return t.setSchedule()
 
 		// Trash and flags.
 
@@ -51,6 +55,8 @@ func (w *checkpointWriter) level10(t *tables) {
 	w.snapshots(t)
 
 	// Fences and schedules.
+	w.fence(t)
+	w.schedules(t)
 
 	// Trash and flags.
 
@@ -64,6 +70,8 @@ func (l *loader) level10() {
 	l.loadSnapshots()
 
 	// Fences and schedules.
+	l.each(sectionFence, l.loadFence)
+	l.each(sectionSchedules, l.loadSchedule)
 
 	// Trash and flags.
 
@@ -76,6 +84,7 @@ func (t *tables) forgetVolume(id uint32) {
 	// Snapshots.
 
 	// Fences and schedules.
+	t.forgetSchedules(id)
 
 	// Trash and flags.
 

@@ -69,6 +69,7 @@ func (s *State) applyRestore(c *Restore) Result {
 	}
 	if c.Epoch > s.restore.Epoch {
 		s.skipSnapshotIDs()
+		s.skipFences()
 	}
 	s.restore = *c
 	s.lastSession = max(s.lastSession, proto.SessionID(c.Epoch.Start()*sessionsPerStart))

@@ -73,6 +73,9 @@ type Chunk struct {
 	// Reserving says that its replicas may have reserved blocks. Sharing ends that.
 	Reserving bool
 
+	// Fence is the number that its location carries. Not kept for a repeated request.
+	Fence proto.Fence
+
 	Coding  *Coding       // the shards of a chunk that is coded or being encoded; see coding.go
 	ShardOf proto.ChunkID // the chunk that this one is a shard of; 0: it is not a shard
 }

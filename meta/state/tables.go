@@ -19,6 +19,8 @@ type tables struct {
 	epochs      []proto.Epoch // the last ones, ascending; see epochs.go
 	restore     Restore
 	timeouts    Timeouts
+	fence       SetFence
+	schedules   []SetSchedule // replaced by a change
 	records     *Records
 	usage       usageTable
 	snapshots   snapshotTable

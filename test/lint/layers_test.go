@@ -33,7 +33,7 @@ var layers = map[string][][]string{
 		{"remote"},
 		{"endpoint", "localauth", "volumepath"},
 		{"supervisor"},
-		{"local", "files", "transfer", "inspect", "admin", "security", "backup", "policy", "fsck", "bench"},
+		{"local", "files", "transfer", "inspect", "admin", "security", "backup", "policy", "fsck", "bench", "snapshot"},
 	},
 	"fusefs": {
 		{"backend", "procfs", "mountpoint", "transport", "mapped"},
@@ -44,9 +44,10 @@ var layers = map[string][][]string{
 		{"activity", "task", "wire", "store", "peer", "health", "chunklock", "command", "watch"},
 		{"access"},
 		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "reach", "nodetest"},
-		{"coding"},
+		{"coding", "fence"},
 		{"coherence", "writeback", "repair"},
 		{"admin", "policy"},
+		{"snapshot"},
 	},
 }
 

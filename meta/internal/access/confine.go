@@ -86,6 +86,7 @@ func (s *scope) confineRead(req any) (writes, known bool) {
 			req.Inode = 0
 		}
 	case *pb.GetPolicyRequest: // its path starts at the export's root
+	case *pb.ListSnapshotsRequest: // likewise
 	case *pb.LookupRequest:
 		s.entry(&req.Parent, &req.Name)
 	case *pb.GetAttrRequest:
@@ -168,6 +169,7 @@ func (s *scope) confineWrite(req any) (known bool) {
 		s.inode(&req.From)
 		s.inode(&req.To)
 	case *pb.ReserveRequest, *pb.SetPolicyRequest:
+	case *pb.CreateSnapshotRequest, *pb.DeleteSnapshotRequest, *pb.SetScheduleRequest:
 	case *pb.ReportChainFailureRequest:
 		if s.inode(&req.Inode); !s.holds(proto.InodeID(req.Inode), proto.ChunkID(req.Chunk)) {
 			req.Chunk = nowhere

@@ -77,6 +77,7 @@ func (i issuer) file(inode uint64, locations ...*pb.ChunkLocation) {
 	read, write := i.rights(inode)
 	for _, l := range locations {
 		a := i.access(l.Chunk, l.Version)
+		a.Fence = proto.Fence(l.Fence)
 		if read {
 			token := i.Keys.Issue(a)
 			l.ReadToken = token[:]

@@ -153,6 +153,7 @@ func (m *Manager) Locate(c state.Chunk) *pb.ChunkLocation {
 func Location(c state.Chunk, readers []registry.Member) *pb.ChunkLocation {
 	location := &pb.ChunkLocation{
 		Index: c.Index, Chunk: uint64(c.ID), Version: uint64(c.Version), Committed: c.Committed, Shared: c.Shared(),
+		Fence: uint32(c.Fence),
 	}
 	for _, member := range readers {
 		location.Chain = append(location.Chain, &pb.Replica{Node: uint32(member.Node), Address: member.Address})

@@ -143,6 +143,9 @@ func (m *Manager) AllFenced() bool {
 	return len(m.fencing.queued) == 0
 }
 
+// Unfenced lists the chunks that are waiting to be fenced.
+func (m *Manager) Unfenced() []proto.ChunkID { return m.fencing.list() }
+
 // Run fences the queued chunks until ctx ends.
 func (m *Manager) Run(ctx context.Context) {
 	task.Every(ctx, m.cfg.RetryEvery, m.fencing.wake, func() {

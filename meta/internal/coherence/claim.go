@@ -59,7 +59,7 @@ type Claim struct {
 	unannounced   bool            // the lease is free, but the write must be logged first
 	tail          tailCheck
 	queued        leases.Claim
-	absent        <-chan struct{} // the absence that it waits for rather than for queued, or nil
+	absent        <-chan struct{} // the absence or pause that it waits for rather than for queued, or nil
 	restated      <-chan struct{} // also ends that wait
 	changing      []proto.InodeID // its keys in Leases.changers
 
@@ -288,6 +288,9 @@ func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
 			return true
 		}
 	}
+	if want == leases.Own && c.awaitsResume(t, ino) {
+		return false
+	}
 	partial := c.Write != Write{}
 	usable := c.queued.Covers(ino, want) ||
 		partial && c.queued.CoversScoped(ino, want, leases.Ranges) && !(c.queued.IsGranted() && t.Outdated(&c.queued))
@@ -348,7 +351,7 @@ func (c *Claim) grant(t *leases.Table) {
 		return got
 	}
 	mode := func(ino proto.InodeID, exclusive bool) leases.Mode {
-		if exclusive && (c.OpensForWriting || sessions.IsOpenOnlyBy(c.call.Session, ino)) &&
+		if exclusive && !c.paused(ino) && (c.OpensForWriting || sessions.IsOpenOnlyBy(c.call.Session, ino)) &&
 			c.call.Peer.MayWrite(c.st, ino) && !c.MustAsk(c.st, ino) && !c.leases.absentConflict(id, ino, leases.Own) {
 			return leases.Exclusive
 		}

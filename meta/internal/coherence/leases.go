@@ -65,6 +65,7 @@ type Leases struct {
 	// them open; otherwise repeated lookups could keep one alive forever.
 	orphans map[proto.InodeID]bool
 	empty   chan struct{} // closed when no lease is held; nil unless RevokeAll has waited for that
+	pause   *writePause   // nil: there is none
 	// restated has the exclusive leases that sessions have resumed with. It is nil after the grace
 	// period, and without footprints.
 	restated map[proto.InodeID]bool

@@ -36,7 +36,7 @@ func (permissive) SetNode(proto.NodeID, *pb.LevelRange)            {}
 func newService(c *nodetest.Cluster, dialErr error) *Service {
 	return New(Config{
 		Store: c.Store, Tasks: c.Tasks, Nodes: c.Nodes, Commands: c.Commands, Freshness: permissive{}, Levels: permissive{},
-		Reconciler: permissive{}, Log: c.Log, Now: time.Now, DeadAfter: nodetest.DeadAfter,
+		Reconciler: permissive{}, Log: c.Log, Now: time.Now, DeadAfter: nodetest.DeadAfter, Fence: func() *pb.WriteFence { return nil },
 		Dial: func(context.Context, string) (net.Conn, error) { return nil, dialErr },
 	})
 }

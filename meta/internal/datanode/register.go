@@ -61,6 +61,9 @@ func (s *Service) register(ctx context.Context, req *pb.RegisterDataNodeRequest)
 	if err := s.cfg.Levels.Check(opRegister, p.address, req.Levels); err != nil {
 		return nil, err
 	}
+	if s.cfg.Fence() != nil && proto.LevelRangeOf(req.Levels).Max < proto.FeatureLevel10 {
+		return nil, p.refusal(proto.NotSupported, "this cluster uses snapshots, which it cannot protect: upgrade it")
+	}
 	known, _ := s.findNode(func(n state.NodeInfo) bool { return n.Instance == instance })
 	if step, err := s.cfg.Reconciler.Reconcile(req, descendsFrom(req, proto.Incarnation(known.Incarnation))); err != nil {
 		return nil, err
@@ -121,7 +124,7 @@ func (s *Service) admit(node proto.NodeID, req *pb.RegisterDataNodeRequest) (*pb
 		Cluster: s.cluster.Cluster.String(), Node: uint32(node), ChunkSize: s.cluster.ChunkSize, Buckets: registry.Buckets,
 		Epoch: s.cfg.Freshness.EpochToStore(req), FeatureLevel: uint32(s.cfg.Store.FeatureLevel()),
 		HeartbeatMs: uint32(s.cfg.Heartbeat.Milliseconds()), ReportMs: uint32(s.cfg.Report.Milliseconds()),
-		DeadAfterMs: uint32(s.cfg.DeadAfter.Milliseconds()), Restored: s.cfg.Reconciler.Mark(),
+		DeadAfterMs: uint32(s.cfg.DeadAfter.Milliseconds()), Restored: s.cfg.Reconciler.Mark(), Fence: s.cfg.Fence(),
 	}, nil
 }
 

@@ -60,6 +60,7 @@ type Config struct {
 	Freshness  Freshness
 	Reconciler Reconciler
 	Levels     Levels
+	Fence      func() *pb.WriteFence // the limits of the write fence; nil while it is 0
 	Log        *slog.Logger
 	Now        func() time.Time
 	Dial       func(ctx context.Context, address string) (net.Conn, error)
@@ -174,7 +175,7 @@ func (s *Service) acknowledge(conn *registry.Stream, beat *pb.HeartbeatRequest, 
 	if !current {
 		s.cfg.Log.Debug("ignoring an outdated heartbeat", "node", beat.Node, "sequence", beat.Sequence)
 	}
-	ack := &pb.Acknowledge{FeatureLevel: uint32(s.cfg.Store.FeatureLevel())}
+	ack := &pb.Acknowledge{FeatureLevel: uint32(s.cfg.Store.FeatureLevel()), Fence: s.cfg.Fence()}
 	ack.TypicalLatencyUs, ack.TypicalReadLatencyUs = s.cfg.Nodes.TypicalLatencies()
 	return &pb.NodeCommand{Epoch: uint64(s.cluster.Epoch), Command: &pb.NodeCommand_Acknowledge{Acknowledge: ack}}
 }

@@ -106,16 +106,46 @@ func (l *Levels) Raise(req *pb.OperateRequest) error {
 		return refuse(proto.NotSupported, "the master supports %v", proto.SupportedLevels())
 	}
 	if peers := l.peersLacking(level); len(peers) > 0 {
-		if more := len(peers) - maxNamedPeers; more > 0 {
-			peers = append(peers[:maxNamedPeers], fmt.Sprintf("and %d more", more))
-		}
-		return refuse(proto.Busy, "first upgrade, unmount or decommission these: %s", strings.Join(peers, "; "))
+		return refuse(proto.Busy, "%s", upgradeFirst(peers))
 	}
 	if _, err := l.store.Propose(&state.RaiseFeatureLevel{Level: level}); err != nil {
 		return refuse(proto.KindOf(err), "%v", err)
 	}
 	l.log.Info("feature level raised", "from", current, "to", level)
 	return nil
+}
+
+// CheckConnected fails if a client or a live chunkserver is known not to support a level. They may
+// join a cluster of a higher level as long as it uses nothing that they would misunderstand.
+func (l *Levels) CheckConnected(level proto.FeatureLevel) error {
+	var peers []string
+	lacks := func(stated *pb.LevelRange) bool { return stated != nil && proto.LevelRangeOf(stated).Max < level }
+	for _, n := range l.nodes.Status() {
+		if n.Alive && lacks(l.OfNode(proto.NodeID(n.Node))) {
+			peers = append(peers, fmt.Sprintf("chunkserver %d (%q)", n.Node, n.Address))
+		}
+	}
+	for _, s := range l.sessionStatus() {
+		if lacks(s.Levels) {
+			peers = append(peers, fmt.Sprintf("session %d (%q)", s.Session, s.Client))
+		}
+	}
+	if len(peers) == 0 {
+		return nil
+	}
+	return proto.E(proto.NotSupported, "", "", upgradeFirst(peers))
+}
+
+func upgradeFirst(peers []string) string {
+	if more := len(peers) - maxNamedPeers; more > 0 {
+		peers = append(peers[:maxNamedPeers], fmt.Sprintf("and %d more", more))
+	}
+	return "first upgrade, unmount or decommission these: " + strings.Join(peers, "; ")
+}
+
+func (l *Levels) sessionStatus() (sessions []*pb.SessionStatus) {
+	l.store.Read(func(st *state.State) { sessions = l.sessions.Status(st) })
+	return sessions
 }
 
 // peersLacking describes the peers that are not known to support a level.
@@ -135,9 +165,7 @@ func (l *Levels) peersLacking(level proto.FeatureLevel) (peers []string) {
 			check(fmt.Sprintf("chunkserver %d (%q)", n.Node, n.Address), l.OfNode(proto.NodeID(n.Node)))
 		}
 	}
-	var sessions []*pb.SessionStatus
-	l.store.Read(func(st *state.State) { sessions = l.sessions.Status(st) })
-	for _, s := range sessions {
+	for _, s := range l.sessionStatus() {
 		check(fmt.Sprintf("session %d (%q)", s.Session, s.Client), s.Levels)
 	}
 	return peers

@@ -228,6 +228,10 @@ func (h Chain) Refillable(unwritten bool, suspects []proto.NodeID) (nodes []prot
 // because all others wait for the source. It returns the zero Member if none of nodes is connected.
 func (h Chain) ResyncSource(nodes []proto.NodeID) registry.Member {
 	c := h.Chunk
+	if c.Shared() { // a head that missed the fence may have a write that the snapshot lacks
+		h.Members = slices.Clone(h.Members)
+		slices.Reverse(h.Members)
+	}
 	given := func(m registry.Member) bool { return m.Connected && slices.Contains(nodes, m.Node) }
 	for _, fits := range []func(registry.Member) bool{
 		func(m registry.Member) bool { return m.Connected && m.Good(c.Version) },

@@ -9,3 +9,11 @@ func (t *Table) Supports(s *Session, level proto.FeatureLevel) bool {
 	defer t.mu.RUnlock()
 	return s == nil || proto.LevelRangeOf(s.levels).Max >= level
 }
+
+// Predates reports whether a session is known not to support a feature level.
+func (t *Table) Predates(id proto.SessionID, level proto.FeatureLevel) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	s := t.byID[id]
+	return s != nil && s.levels != nil && proto.LevelRangeOf(s.levels).Max < level
+}

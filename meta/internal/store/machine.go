@@ -99,13 +99,15 @@ func (*machine) Essential(op uint8) bool {
 		return true // they complete writes that have already returned
 	case state.OpRecoverLength, state.OpAnnounceWrite, state.OpSetFootprint:
 		return true // reads and overwrites wait for them
+	case state.OpSetFence:
+		return true // writers wait for it
 	case state.OpSetChain, state.OpEndSession, state.OpExpireSession:
 		return true // they fence failed chunkservers and clients
 	case state.OpBeginEpoch, state.OpRegisterNode, state.OpSetSite, state.OpOpenSession, state.OpSetTimeouts, state.OpSetSilence:
 		return true // without them a restarted process cannot even read
 	case state.OpPutRecords, state.OpBindSession:
 		return true // peers must be able to connect, and operators to revoke them
-	case state.OpReap, state.OpDropAssigned, state.OpDropTombstones:
+	case state.OpReap, state.OpDropAssigned, state.OpDropTombstones, state.OpDeleteSnapshot, state.OpFreeSnapshot:
 		return true // they free chunks, which may be on the same disk
 	}
 	return false

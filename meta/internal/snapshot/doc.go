@@ -1,0 +1,25 @@
+// Package snapshot takes and deletes the snapshots of volumes, on request and by schedule. Package
+// state stores them. One attempt to take some snapshots has these steps:
+//
+//  1. Clients write back what they hold in the volumes, and chunkservers answer. Dead ones of both
+//     expire meanwhile. Nobody waits for this step.
+//  2. Write leases in the volumes are recalled again, and none is granted until step 3 has ended.
+//  3. Inside a new write fence (package fence), the snapshots are logged as pending.
+//  4. The chunkservers sync, and the snapshots are logged as ready, which makes them visible.
+//
+// # Invariants
+//
+//   - A ready snapshot has every write that a client with a live lease acknowledged before step 2,
+//     and no write that began after step 3. Its data is durable on every live chunkserver.
+//   - Steps 2 and 3 end within maxPause, apart from the log's syncs. Otherwise the attempt fails, and
+//     writers get some time before the next.
+//   - A pending snapshot that no running attempt has logged is deleted, and never becomes ready.
+//   - A deleted snapshot is freed only after no client caches it.
+//   - Schedules delete only the snapshots that bear their own interval.
+//
+// # Locks and blocking
+//
+// The token of steps 2 and 3 is held across recalls, commands and proposals. The mutexes are leaves,
+// and may be taken inside Store.Read. The methods that take a context wait until it ends at most,
+// and for the log.
+package snapshot

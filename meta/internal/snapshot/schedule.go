@@ -1,0 +1,213 @@
+package snapshot
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Time is cut into each rule's intervals, counted from 1970. A rule is due while none of its
+// snapshots lies in the present one. So a new leader needs to know nothing, and missed runs are
+// skipped.
+
+const (
+	scheduleEvery = 250 * time.Millisecond
+	retryFailed   = time.Minute // or the rule's interval, if that is shorter
+	maxTogether   = 256         // snapshots that share a fence
+	maxBatches    = 16          // in progress
+)
+
+// rules is what a term has learned about the logged rules.
+type rules struct {
+	mu      sync.Mutex
+	logged  []state.SetSchedule
+	of      map[state.SetSchedule]*progress
+	batches int
+}
+
+type progress struct {
+	notBefore time.Time
+	running   bool
+	alone     bool // it may be why others have failed
+	fault     string
+}
+
+// SetSchedule logs a rule. Removing a missing one is no error.
+func (s *Service) SetSchedule(rule state.SetSchedule) error {
+	switch result, err := s.cfg.Store.Propose(&rule); {
+	case result.Kind == proto.NotFound && rule.Keep == 0:
+		return nil
+	case result.Kind == proto.NoSpace:
+		return proto.E(proto.NoSpace, "", "", fmt.Sprintf("a volume can have %d schedules and a cluster %d", state.MaxVolumeSchedules, state.MaxSchedules))
+	default:
+		return err
+	}
+}
+
+// Schedule takes the snapshots that are due and deletes the surplus, until ctx ends.
+func (s *Service) Schedule(ctx context.Context) {
+	task.Every(ctx, scheduleEvery, nil, func() {
+		var logged []state.SetSchedule
+		s.cfg.Store.Read(func(st *state.State) { logged = st.Schedules() })
+		if len(logged) > 0 && s.cfg.MayChange(ctx) != nil {
+			return
+		}
+		for _, batch := range s.rules.begin(logged, s.cfg.Now()) {
+			s.cfg.Tasks.Go(func(ctx context.Context) { s.run(ctx, batch) })
+		}
+	})
+}
+
+// begin returns the rules that may be due, in the batches that are to run.
+func (r *rules) begin(logged []state.SetSchedule, now time.Time) (batches [][]state.SetSchedule) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !slices.Equal(logged, r.logged) {
+		of := make(map[state.SetSchedule]*progress, len(logged))
+		for _, rule := range logged {
+			of[rule] = cmp.Or(r.of[rule], &progress{})
+		}
+		r.logged, r.of = logged, of
+	}
+	var together []state.SetSchedule
+	var alone [][]state.SetSchedule
+	for _, rule := range logged {
+		p := r.of[rule]
+		switch wait := p.notBefore.Sub(now); {
+		case p.running || wait > 0 && wait <= rule.Every(): // a longer wait: the clock was set back
+		case p.alone:
+			alone = append(alone, []state.SetSchedule{rule})
+		default:
+			together = append(together, rule)
+		}
+	}
+	batches = append(slices.Collect(slices.Chunk(together, maxTogether)), alone...)
+	batches = batches[:min(len(batches), maxBatches-r.batches)]
+	r.batches += len(batches)
+	for _, rule := range slices.Concat(batches...) {
+		r.of[rule].running = true
+	}
+	return batches
+}
+
+// end records the outcome of a batch, of which the rules in tried were due.
+func (r *rules) end(batch, tried []state.SetSchedule, began, now time.Time, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.batches--
+	for _, rule := range batch {
+		p := r.of[rule]
+		switch {
+		case p == nil: // it was removed
+		case err == nil || !slices.Contains(tried, rule):
+			*p = progress{notBefore: intervalOf(rule, began).Add(rule.Every())}
+		case len(tried) > 1:
+			*p = progress{alone: true}
+		default:
+			*p = progress{alone: true, notBefore: now.Add(min(rule.Every(), retryFailed)), fault: cmp.Or(proto.ToFailure(err).Detail, err.Error())}
+		}
+	}
+}
+
+// intervalOf returns the start of the interval that a time lies in.
+func intervalOf(rule state.SetSchedule, t time.Time) time.Time {
+	return time.Unix(t.Unix()-t.Unix()%int64(rule.Seconds), 0)
+}
+
+// label marks a rule's snapshots.
+func label(rule state.SetSchedule) string {
+	return strings.ReplaceAll(proto.FormatDuration(rule.Every()), " ", "")
+}
+
+// takenBy returns the ready snapshots of a rule, oldest first.
+func (s *Service) takenBy(rule state.SetSchedule) []*state.SnapshotInfo {
+	own := label(rule)
+	return slices.DeleteFunc(s.ready(rule.Volume), func(info *state.SnapshotInfo) bool { return info.Rule != own })
+}
+
+func (s *Service) run(ctx context.Context, batch []state.SetSchedule) {
+	now := s.cfg.Now()
+	var due []state.SetSchedule
+	j := newJob()
+	for _, rule := range batch {
+		current := func(info *state.SnapshotInfo) bool {
+			return intervalOf(rule, timeOf(info)).Equal(intervalOf(rule, now))
+		}
+		if !slices.ContainsFunc(s.takenBy(rule), current) {
+			due = append(due, rule)
+			j.wanted = append(j.wanted, state.CreateSnapshot{
+				Volume: rule.Volume, UUID: uuid.New(), Rule: label(rule),
+				Name: "auto-" + label(rule) + now.UTC().Format("-2006-01-02-150405"),
+			})
+		}
+	}
+	if len(due) > 0 {
+		if s.take(ctx, j); j.err != nil && ctx.Err() == nil {
+			s.cfg.Log.Warn("scheduled snapshot failed", "volume", due[0].Volume, "rules", len(due), "error", j.err)
+		}
+	}
+	for _, rule := range batch {
+		s.prune(rule.Volume, rule.Seconds)
+	}
+	s.rules.end(batch, due, now, s.cfg.Now(), j.err)
+}
+
+// prune reads the rule again, because it may have been changed or removed while it ran.
+func (s *Service) prune(volume, seconds uint32) {
+	for _, rule := range s.logged(volume) {
+		if rule.Seconds != seconds {
+			continue
+		}
+		taken := s.takenBy(rule)
+		for _, info := range taken[:max(0, len(taken)-int(rule.Keep))] {
+			if err := s.delete(info); err != nil { // the next run tries again
+				return
+			}
+		}
+	}
+}
+
+func (s *Service) logged(volume uint32) (list []state.SetSchedule) {
+	s.cfg.Store.Read(func(st *state.State) { list = st.SchedulesOf(volume) })
+	return list
+}
+
+func (s *Service) schedulesOf(volume uint32) (list []*pb.SnapshotSchedule) {
+	for _, rule := range s.logged(volume) {
+		list = append(list, s.rules.describe(rule))
+	}
+	return list
+}
+
+func (r *rules) describe(rule state.SetSchedule) *pb.SnapshotSchedule {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return &pb.SnapshotSchedule{EverySeconds: rule.Seconds, Keep: rule.Keep, Fault: cmp.Or(r.of[rule], &progress{}).fault}
+}
+
+// maxFailing bounds the list in the cluster's status.
+const maxFailing = 100
+
+// Failing describes rules whose last attempt failed.
+func (s *Service) Failing() (list []*pb.SnapshotSchedule) {
+	var logged []state.SetSchedule
+	s.cfg.Store.Read(func(st *state.State) { logged = st.Schedules() })
+	for _, rule := range logged {
+		if described := s.rules.describe(rule); described.Fault != "" && len(list) < maxFailing {
+			described.Path = strings.ToValidUTF8(s.cfg.PathOf(rule.Volume), "\uFFFD")
+			list = append(list, described)
+		}
+	}
+	return list
+}

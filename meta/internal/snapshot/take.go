@@ -1,0 +1,221 @@
+package snapshot
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/meta/internal/fence"
+	"github.com/distrifs/distrifs/meta/internal/store"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+const (
+	maxPause    = 2 * time.Second        // of the writers
+	minRest     = 100 * time.Millisecond // between two pauses, so that refused writers catch up
+	giveUpAfter = 90 * time.Second       // long enough for a client that ignores a recall to expire
+	syncTimeout = 10 * time.Minute
+)
+
+var retryDelay = backoff.Policy{Min: 250 * time.Millisecond, Max: 10 * time.Second}
+
+// job takes some snapshots at one instant.
+type job struct {
+	wanted  []state.CreateSnapshot
+	waiting atomic.Pointer[string] // what for
+
+	done  chan struct{} // closed when the fields below are set
+	taken []*state.SnapshotInfo
+	err   error
+}
+
+func newJob(wanted ...state.CreateSnapshot) *job {
+	j := &job{wanted: wanted, done: make(chan struct{})}
+	j.await("the master")
+	return j
+}
+
+func (j *job) await(what string) { j.waiting.Store(&what) }
+
+// take repeats attempts that fail with Busy.
+func (s *Service) take(term context.Context, j *job) {
+	defer close(j.done)
+	ctx, cancel := context.WithTimeout(term, giveUpAfter)
+	defer cancel()
+	for delays := retryDelay.Start(); ; {
+		if j.taken, j.err = s.attempt(term, ctx, j); proto.KindOf(j.err) != proto.Busy {
+			break
+		}
+		s.cfg.Log.Info("cannot take a snapshot yet", "volume", j.wanted[0].Volume, "name", j.wanted[0].Name, "error", j.err)
+		if j.await("another attempt, because " + proto.ToFailure(j.err).Detail); delays.Wait(ctx) != nil {
+			break
+		}
+	}
+	if j.err != nil && term.Err() != nil { // the next leader is asked again
+		j.err = wire.Stopping("take a snapshot")
+	}
+}
+
+// attempt does not bound the sync by ctx, because a new attempt would only have to wait for it again.
+func (s *Service) attempt(term, ctx context.Context, j *job) (taken []*state.SnapshotInfo, err error) {
+	if err := s.deleteAbandoned(); err != nil {
+		return nil, err
+	}
+	if taken, err := s.checkNames(j.wanted); taken != nil || err != nil {
+		return taken, err
+	}
+	volumes := state.VolumeSet{}
+	for _, c := range j.wanted {
+		volumes[c.Volume] = true
+	}
+	j.await("the chunkservers to answer")
+	if err := s.cfg.Fence.Prepare(ctx); err != nil {
+		return nil, err
+	}
+	j.await("the clients to write back")
+	if err := s.cfg.Leases.FlushWrites(ctx, volumes); err != nil {
+		return nil, err
+	}
+	if err := s.checkFenced(volumes); err != nil {
+		return nil, err
+	}
+	s.setRunning(j, true)
+	defer s.setRunning(j, false)
+	ids, written, err := s.logPending(ctx, j, volumes)
+	if err != nil {
+		return nil, err
+	}
+	j.await("the chunkservers to sync")
+	ctx, cancel := context.WithTimeout(term, syncTimeout)
+	defer cancel()
+	if err := s.cfg.Fence.Sync(ctx, written); err != nil {
+		return nil, err
+	}
+	for _, id := range ids {
+		info := s.byID(id)
+		if _, err := s.cfg.Store.Propose(&state.ReadySnapshot{ID: id}); err != nil {
+			return nil, err
+		}
+		taken = append(taken, info)
+		s.cfg.Log.Info("snapshot taken", "volume", info.Volume, "name", info.Name, "id", id)
+	}
+	return taken, nil
+}
+
+// checkNames finds what would fail before any writer is paused. It returns the result of a repeated
+// request that has succeeded.
+func (s *Service) checkNames(wanted []state.CreateSnapshot) (taken []*state.SnapshotInfo, err error) {
+	if s.cfg.Store.Full() {
+		return nil, proto.E(proto.NoSpace, "", "", "the master's disk is full")
+	}
+	s.cfg.Store.Read(func(st *state.State) {
+		for _, c := range wanted {
+			switch info, exists := st.SnapshotByName(c.Volume, c.Name); {
+			case exists && info.UUID == c.UUID && info.Phase == state.SnapshotReady && len(wanted) == 1:
+				taken = append(taken, info)
+			case exists:
+				err = explain(proto.Exists, c)
+			case len(st.SnapshotsOf(c.Volume)) >= state.MaxVolumeSnapshots || len(st.Snapshots()) >= state.MaxSnapshots:
+				err = explain(proto.NoSpace, c)
+			}
+		}
+	})
+	return taken, err
+}
+
+// explain describes a failure of CreateSnapshot.
+func explain(kind proto.Kind, c state.CreateSnapshot) error {
+	var why string
+	switch kind {
+	case proto.Exists:
+		why = fmt.Sprintf("it already has a snapshot named %q", c.Name)
+	case proto.NoSpace:
+		why = fmt.Sprintf("a volume can have %d snapshots and a cluster %d, while the master's tables are under half full; delete some",
+			state.MaxVolumeSnapshots, state.MaxSnapshots)
+	case proto.NotFound:
+		why = "the volume has been removed"
+	case proto.Busy:
+		why = "the length of a file is still being recovered"
+	}
+	return proto.E(kind, "", "", why)
+}
+
+// mayBeIn is true for every shared chunk, because it is not known which files have one.
+func mayBeIn(st *state.State, c state.Chunk, volumes state.VolumeSet) bool {
+	return c.Committed && (c.Inode == 0 || st.InVolumes(c.Inode, volumes))
+}
+
+// checkFenced fails while a chunk's replicas may differ in what an expired session was writing. The
+// resync would change the snapshot.
+func (s *Service) checkFenced(volumes state.VolumeSet) (err error) {
+	for batch := range slices.Chunk(s.cfg.Unfenced(), store.ScanBatch) {
+		s.cfg.Store.Read(func(st *state.State) {
+			for _, id := range batch {
+				if c, live := st.Chunk(id); live && mayBeIn(st, c, volumes) {
+					err = proto.E(proto.Busy, "", "", fmt.Sprintf("chunk %v of an expired session has not been recovered", id))
+					return
+				}
+			}
+		})
+	}
+	return err
+}
+
+// logPending is steps 2 and 3.
+func (s *Service) logPending(ctx context.Context, j *job, volumes state.VolumeSet) (ids []proto.SnapshotID, written fence.Written, err error) {
+	select {
+	case s.pausing <- struct{}{}:
+	case <-ctx.Done():
+		return nil, written, proto.E(proto.Busy, "", "", "too many other snapshots are being taken")
+	}
+	defer func() { time.AfterFunc(minRest, func() { <-s.pausing }) }()
+	ctx, cancel := context.WithTimeout(ctx, maxPause)
+	defer cancel()
+	resume, err := s.cfg.Leases.PauseWrites(ctx, volumes)
+	if err != nil {
+		return nil, written, err
+	}
+	defer resume()
+	matters := func(st *state.State, c state.Chunk) bool { return mayBeIn(st, c, volumes) }
+	written, err = s.cfg.Fence.Around(ctx, matters, func() (err error) {
+		if err = s.checkFenced(volumes); err == nil {
+			ids, err = s.create(j.wanted)
+		}
+		return err
+	})
+	return ids, written, err
+}
+
+// create logs snapshots together, so that they share a sync.
+func (s *Service) create(wanted []state.CreateSnapshot) ([]proto.SnapshotID, error) {
+	ids, now := make([]proto.SnapshotID, len(wanted)), store.Time(s.cfg.Now())
+	var group errgroup.Group
+	for i, c := range wanted {
+		group.Go(func() error {
+			c.Now = now
+			result, err := s.cfg.Store.Propose(&c)
+			if ids[i] = result.Snapshot; result.Kind != proto.OK {
+				return explain(result.Kind, c)
+			}
+			return err
+		})
+	}
+	return ids, group.Wait()
+}
+
+func (s *Service) setRunning(j *job, running bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range j.wanted {
+		if s.running[c.UUID] = true; !running {
+			delete(s.running, c.UUID)
+		}
+	}
+}

@@ -1,0 +1,141 @@
+package meta
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"github.com/distrifs/distrifs/meta/internal/coherence"
+	"github.com/distrifs/distrifs/meta/internal/snapshot"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// snapshotAdminServer implements pb.SnapshotAdminServer.
+type snapshotAdminServer struct {
+	pb.UnimplementedSnapshotAdminServer
+	master *Master
+}
+
+// CreateSnapshot takes a snapshot of a volume.
+func (s snapshotAdminServer) CreateSnapshot(ctx context.Context, req *pb.CreateSnapshotRequest) (*pb.CreateSnapshotReply, error) {
+	return serve(ctx, s.master, req, anonymous, "take a snapshot of", fmt.Sprintf("%.300q", req.Path), (*term).createSnapshot)
+}
+
+// DeleteSnapshot deletes one.
+func (s snapshotAdminServer) DeleteSnapshot(ctx context.Context, req *pb.DeleteSnapshotRequest) (*pb.DeleteSnapshotReply, error) {
+	return serve(ctx, s.master, req, anonymous, "delete a snapshot of", fmt.Sprintf("%.300q", req.Path), (*term).deleteSnapshot)
+}
+
+// ListSnapshots describes the snapshots and schedules of a volume.
+func (s snapshotAdminServer) ListSnapshots(ctx context.Context, req *pb.ListSnapshotsRequest) (*pb.ListSnapshotsReply, error) {
+	return serve(ctx, s.master, req, anonymous, "list the snapshots of", fmt.Sprintf("%.300q", req.Path), (*term).listSnapshots)
+}
+
+// SetSchedule changes the schedules of a volume.
+func (s snapshotAdminServer) SetSchedule(ctx context.Context, req *pb.SetScheduleRequest) (*pb.SetScheduleReply, error) {
+	return serve(ctx, s.master, req, anonymous, "schedule snapshots of", fmt.Sprintf("%.300q", req.Path), (*term).setSchedule)
+}
+
+func (t *term) buildSnapshots(cfg *Config) {
+	t.snapshots = snapshot.New(snapshot.Config{
+		Store: t.store, Tasks: t.tasks, Leases: revokingAll{t.leases}, Fence: t.fence, Unfenced: t.chains.Unfenced, Log: cfg.Logger, Now: cfg.Now,
+		PathOf: func(volume uint32) string { return fmt.Sprint("volume ", volume) },
+		MayChange: func(ctx context.Context) error {
+			if err := t.freshness.Await(ctx); err != nil {
+				return err
+			}
+			return t.reconciler.Check(proto.Busy)
+		},
+	})
+}
+
+// revokingAll takes the leases in a snapshot back together with all others.
+type revokingAll struct{ *coherence.Leases }
+
+func (l revokingAll) RevokeSnapshot(ctx context.Context, _ proto.SnapshotID) error {
+	release, err := l.RevokeAll(ctx, "recall leases")
+	if err == nil {
+		release()
+	}
+	return err
+}
+
+// named gives an error that has only a kind and a detail the request's operation and subject.
+func (r *request) named(err error) error {
+	if e, ok := err.(*proto.Error); ok && e.Op == "" && e.Err == nil {
+		return r.Fail(e.Kind, e.Detail)
+	}
+	return r.Wrap(err)
+}
+
+// snapshotVolume is manageVolume, but makes no volume if no snapshot could be taken of it.
+func (t *term) snapshotVolume(ctx context.Context, r *request, path []byte) (v state.Volume, made bool, err error) {
+	if err := t.mayManage(r); err != nil {
+		return v, false, err
+	}
+	if err := t.fence.CheckPeers(); err != nil {
+		return v, false, r.named(err)
+	}
+	return t.manageVolume(ctx, r, string(path))
+}
+
+func (t *term) createSnapshot(ctx context.Context, r *request, req *pb.CreateSnapshotRequest) (*pb.CreateSnapshotReply, error) {
+	id, err := uuid.Parse(req.Uuid)
+	if err != nil || id == uuid.Nil {
+		return nil, r.Fail(proto.Invalid, "the request needs a UUID")
+	}
+	if err := state.CheckSnapshotName(req.Name); err != nil {
+		return nil, r.Fail(proto.Invalid, err.Error())
+	}
+	v, made, err := t.snapshotVolume(ctx, r, req.Path)
+	if err != nil {
+		return nil, err
+	}
+	reply, err := t.snapshots.Create(ctx, v.ID, req.Name, id)
+	if err != nil {
+		return nil, r.named(err)
+	}
+	reply.Made = made
+	return reply, nil
+}
+
+func (t *term) deleteSnapshot(ctx context.Context, r *request, req *pb.DeleteSnapshotRequest) (*pb.DeleteSnapshotReply, error) {
+	if err := t.mayManage(r); err != nil {
+		return nil, err
+	}
+	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
+	if err == nil && isRoot {
+		err = r.named(t.snapshots.Delete(ctx, v.ID, proto.SnapshotID(req.Id)))
+	}
+	return &pb.DeleteSnapshotReply{}, err
+}
+
+func (t *term) listSnapshots(ctx context.Context, r *request, req *pb.ListSnapshotsRequest) (*pb.ListSnapshotsReply, error) {
+	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
+	if err != nil || !isRoot {
+		return &pb.ListSnapshotsReply{}, err
+	}
+	reply, err := t.snapshots.List(ctx, v.ID, req)
+	return reply, r.named(err)
+}
+
+func (t *term) setSchedule(ctx context.Context, r *request, req *pb.SetScheduleRequest) (*pb.SetScheduleReply, error) {
+	if req.EverySeconds == 0 || req.Keep >= state.MaxVolumeSnapshots {
+		return nil, r.Fail(proto.Invalid, fmt.Sprintf("a schedule needs an interval, and can keep at most %d snapshots", state.MaxVolumeSnapshots-1))
+	}
+	var v state.Volume
+	var err error
+	reply, isRoot := &pb.SetScheduleReply{}, true
+	if req.Keep > 0 {
+		v, reply.Made, err = t.snapshotVolume(ctx, r, req.Path)
+	} else if err = t.mayManage(r); err == nil {
+		v, isRoot, err = t.findVolume(ctx, r, string(req.Path))
+	}
+	if err != nil || !isRoot {
+		return reply, err
+	}
+	return reply, r.named(t.snapshots.SetSchedule(state.SetSchedule{Volume: v.ID, Seconds: req.EverySeconds, Keep: req.Keep}))
+}

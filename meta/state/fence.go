@@ -1,0 +1,88 @@
+package state
+
+import (
+	"math"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// The write fence revokes all chunk locations at once; package meta/internal/fence explains how.
+//
+//	100 SetFence  u32 required, u32 issued
+//
+// Section 40 of a checkpoint has that payload as its only record, unless both numbers are 0.
+const (
+	OpSetFence Op = 100
+
+	sectionFence uint8 = 40
+)
+
+// SetFence raises the write fence, and is also its state. Invalid: a number would fall, or Issued
+// would exceed Required.
+type SetFence struct {
+	Required proto.Fence // chunkservers may be told to refuse writes below it
+	Issued   proto.Fence // locations carry it; while it is lower, they are of no use to writers
+}
+
+// Op returns the operation code.
+func (*SetFence) Op() Op { return OpSetFence }
+
+// Encode appends the payload to dst.
+func (c *SetFence) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.u32(uint32(c.Required))
+	p.u32(uint32(c.Issued))
+	return dst
+}
+
+func (t *take) setFence() *SetFence { return &SetFence{proto.Fence(t.u32()), proto.Fence(t.u32())} }
+
+func (c *SetFence) apply(s *State) Result {
+	if c.Required < s.fence.Required || c.Issued < s.fence.Issued || c.Issued > c.Required {
+		return Result{Kind: proto.Invalid}
+	}
+	s.fence = *c
+	return Result{}
+}
+
+// fencesLost bounds the numbers that were issued after a backup, beyond one a second.
+const fencesLost = 1 << 20
+
+// skipFences runs once for each restore, so that no location of the history that it gives up can
+// pass a later fence. A fence of 0 stays, because old clients depend on that.
+func (t *tables) skipFences() {
+	if t.fence.Required != 0 {
+		next := t.fence.Required + min(fencesLost, math.MaxUint32-t.fence.Required)
+		t.fence = SetFence{Required: next, Issued: next}
+	}
+}
+
+// Fence returns the write fence.
+func (s *State) Fence() SetFence { return s.fence }
+
+// VolumeSet is a set of volume ids.
+type VolumeSet map[uint32]bool
+
+// InVolumes reports whether an inode is in one of the volumes, or in one nested in them.
+func (s *State) InVolumes(ino proto.InodeID, set VolumeSet) bool {
+	if slot, ok := s.inode(ino); ok {
+		for id := range s.volumeAndOuter(s.volume(slot)) {
+			if set[id] {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (w *checkpointWriter) fence(t *tables) {
+	w.begin(sectionFence)
+	if t.fence != (SetFence{}) {
+		w.put = t.fence.Encode(w.put)
+	}
+}
+
+func (l *loader) loadFence() {
+	c := l.setFence()
+	l.check(l.fence == SetFence{} && c.Required != 0 && l.executeLevel10(c).Kind == proto.OK, "a write fence out of range")
+}

@@ -1,0 +1,113 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// The log holds only the rules of snapshot schedules. What is due follows from the snapshots.
+//
+//	101 SetSchedule  u32 volume, u32 seconds between snapshots, u32 how many to keep
+//
+// Section 41 of a checkpoint has these payloads, in order of volumes and intervals.
+const (
+	OpSetSchedule Op = 101
+
+	sectionSchedules uint8 = 41
+)
+
+// Limits of schedules.
+const (
+	MaxSchedules       = 1 << 16
+	MaxVolumeSchedules = 8
+)
+
+// SetSchedule adds the rule of a volume for one interval or replaces it, and is also such a rule.
+// NotFound: the volume, or the rule to remove, does not exist. NoSpace: a limit is reached.
+type SetSchedule struct {
+	Volume  uint32
+	Seconds uint32 // not 0
+	Keep    uint32 // 0 removes the rule
+}
+
+// Every returns the interval.
+func (c *SetSchedule) Every() time.Duration { return time.Duration(c.Seconds) * time.Second }
+
+// Op returns the operation code.
+func (*SetSchedule) Op() Op { return OpSetSchedule }
+
+// Encode appends the payload to dst.
+func (c *SetSchedule) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.u32(c.Volume)
+	p.u32(c.Seconds)
+	p.u32(c.Keep)
+	return dst
+}
+
+func (t *take) setSchedule() *SetSchedule { return &SetSchedule{t.u32(), t.u32(), t.u32()} }
+
+func compareSchedules(a, b SetSchedule) int {
+	return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.Seconds, b.Seconds))
+}
+
+// apply replaces the slice, because checkpoints and readers share it.
+func (c *SetSchedule) apply(s *State) Result {
+	i, found := slices.BinarySearchFunc(s.schedules, *c, compareSchedules)
+	switch {
+	case c.Seconds == 0:
+		return Result{Kind: proto.Invalid}
+	case !s.isLiveVolume(c.Volume) || !found && c.Keep == 0:
+		return Result{Kind: proto.NotFound}
+	case !found && (len(s.schedules) >= MaxSchedules || len(s.SchedulesOf(c.Volume)) >= MaxVolumeSchedules):
+		return Result{Kind: proto.NoSpace}
+	}
+	var rule []SetSchedule
+	if c.Keep > 0 {
+		rule = append(rule, *c)
+	}
+	rest := s.schedules[i:]
+	if found {
+		rest = rest[1:]
+	}
+	s.schedules = slices.Concat(s.schedules[:i], rule, rest)
+	return Result{}
+}
+
+// Schedules returns all rules, in order of volumes and intervals. The caller may keep the slice,
+// but must not change it.
+func (s *State) Schedules() []SetSchedule { return s.schedules }
+
+// SchedulesOf is Schedules for one volume.
+func (s *State) SchedulesOf(volume uint32) []SetSchedule {
+	first, _ := slices.BinarySearchFunc(s.schedules, SetSchedule{Volume: volume}, compareSchedules)
+	end := first
+	for end < len(s.schedules) && s.schedules[end].Volume == volume {
+		end++
+	}
+	return s.schedules[first:end:end]
+}
+
+func (t *tables) forgetSchedules(volume uint32) {
+	t.schedules = slices.DeleteFunc(slices.Clone(t.schedules), func(c SetSchedule) bool { return c.Volume == volume })
+}
+
+func (w *checkpointWriter) schedules(t *tables) {
+	w.begin(sectionSchedules)
+	for _, c := range t.schedules {
+		w.put = c.Encode(w.put)
+		w.next()
+	}
+}
+
+func (l *loader) loadSchedule() {
+	c, n := l.setSchedule(), len(l.schedules)
+	inOrder := n == 0 || compareSchedules(l.schedules[n-1], *c) < 0
+	fits := n < MaxSchedules && len(l.SchedulesOf(c.Volume)) < MaxVolumeSchedules
+	l.check(inOrder && fits && c.Seconds > 0 && c.Keep > 0 && l.isLiveVolume(c.Volume) && l.level >= proto.FeatureLevel10,
+		"a schedule out of order or range")
+	l.schedules = append(l.schedules, *c)
+}
