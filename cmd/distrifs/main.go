@@ -15,6 +15,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/policy"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/security"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/snapshot"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/transfer"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
@@ -72,6 +73,9 @@ distrifs down`,
 		fsck.Command(master), policy.Command(master), admin.DecommissionCommand(master),
 		admin.MaintenanceCommand(master), admin.RebalanceCommand(master),
 		admin.FeatureLevelCommand(master), admin.SessionsCommand(master))
+	group(volumeGroup,
+		snapshot.Command(master),
+	)
 	group("Security Commands:",
 		initCommand(master), security.TokenCommand(master), security.JoinCommand(master),
 		security.IdentitiesCommand(master), security.CACommand(master), security.SecureCommand(master))

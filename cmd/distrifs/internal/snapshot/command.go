@@ -1,0 +1,121 @@
+package snapshot
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+)
+
+// action is a subcommand. Its first operand is always PATH.
+type action struct {
+	name     string
+	operands []string // after PATH
+	use      remote.Use
+	flags    []string                // that apply to it, besides --json
+	check    func(*invocation) error // optional; runs before the cluster is contacted
+	run      func(context.Context, *invocation) error
+}
+
+var actions = []action{
+	{name: "create", operands: []string{"NAME"}, use: remote.Modify, run: create},
+	{name: "delete", operands: []string{"NAME"}, use: remote.Modify, run: remove},
+	{name: "list", use: remote.Inspect, run: list},
+	{name: "schedule", use: remote.Modify, flags: []string{"every", "keep", "remove"}, check: checkSchedule, run: schedule},
+}
+
+// invocation is one run of an action.
+type invocation struct {
+	flags  *pflag.FlagSet
+	master string   // the default one
+	args   []string // the operands after PATH
+	out    io.Writer
+	asJSON bool
+	rule   ruleFlags
+
+	client *client.Client // this and the next are not set during a check
+	at     remote.Location
+}
+
+// Command returns 'distrifs snapshot'.
+func Command(master *string) *cobra.Command {
+	var names []string
+	for _, a := range actions {
+		names = append(names, a.name)
+	}
+	c := &cobra.Command{
+		Use:   "snapshot " + strings.Join(names, "|") + " PATH [NAME...]",
+		Short: "Take, list, delete and schedule snapshots of a directory",
+		Long: `A snapshot is a read-only copy of a volume at one instant, under PATH/.snapshots/NAME. It
+has every write that returned before it was requested, on any mount, and takes space only as
+the volume changes. A plain directory becomes a volume with its first snapshot or schedule.
+
+  create PATH NAME   takes a snapshot, and returns when it is durable
+  delete PATH NAME   deletes one; its space is freed in the background
+  list PATH          shows them, and the data that deleting each would free
+  schedule PATH      shows the rules for automatic snapshots; --every and --keep set the rule
+                     for one interval, and --every with --remove removes it
+
+A rule deletes only its own snapshots, and skips the runs that it has missed. After the first
+snapshot of a cluster, clients of releases without snapshots can only read.`,
+		Example: `distrifs snapshot create :/projects before-upgrade
+distrifs snapshot list /mnt/distrifs/projects
+distrifs snapshot schedule :/projects --every 1h --keep 24
+distrifs snapshot delete :/projects before-upgrade`,
+	}
+	v := &invocation{flags: c.Flags()}
+	asJSON := output.JSONFlag(c)
+	v.rule.add(c.Flags())
+	var chosen action
+	c.Args = func(c *cobra.Command, args []string) (err error) {
+		if len(args) == 0 {
+			return cli.Args(2, -1)(c, args)
+		}
+		i := slices.Index(names, args[0])
+		if i < 0 {
+			return cli.Usagef("unknown action %q: expected one of %s", args[0], strings.Join(names, ", "))
+		}
+		chosen = actions[i]
+		return chosen.checkArgs(c.Flags(), args[1:])
+	}
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
+		v.master, v.args, v.out, v.asJSON = *master, args[2:], output.Stdout(ctx), *asJSON
+		if chosen.check != nil {
+			if err := chosen.check(v); err != nil {
+				return err
+			}
+		}
+		use := chosen.use
+		if chosen.name == "schedule" && v.rule.every == "" {
+			use = remote.Inspect
+		}
+		return volumepath.With(ctx, "snapshot", args[1], *master, use, func(c *client.Client, at remote.Location) error {
+			v.client, v.at = c, at
+			return chosen.run(ctx, v)
+		})
+	})
+	return c
+}
+
+func (a action) checkArgs(flags *pflag.FlagSet, args []string) error {
+	if len(args) != 1+len(a.operands) {
+		return cli.Usagef("expected: distrifs snapshot %s", strings.Join(append([]string{a.name, "PATH"}, a.operands...), " "))
+	}
+	for _, other := range actions {
+		for _, name := range other.flags {
+			if flags.Changed(name) && !slices.Contains(a.flags, name) {
+				return cli.Usagef("--%s does not apply to 'snapshot %s'", name, a.name)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,2 @@
+// Package snapshot implements 'distrifs snapshot'. The table in command.go lists its actions.
+package snapshot
