@@ -33,7 +33,9 @@ func (c *Client) Find(ctx context.Context, cred Cred, parent proto.InodeID, name
 }
 
 func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (metacache.Found, error) {
-	cacheable := key.Name != ".."
+	// No lease says which snapshots there are.
+	snapshots := key.Name == proto.SnapshotDir
+	cacheable := key.Name != ".." && !snapshots && !key.Dir.IsSnapshotDir()
 	found, ok := c.cachedEntry(cred, key)
 	if !ok && cacheable && c.prefetch.BeforeLookup(ctx, key.Dir) {
 		found, ok = c.cachedEntry(cred, key)
@@ -47,7 +49,9 @@ func (c *Client) lookup(ctx context.Context, cred Cred, key metacache.Key) (meta
 	leased := cacheable && c.cache.Enabled()
 	began, stamp := c.cache.Begin(), c.chunks.Stamp()
 	reply, err := session.Call(ctx, c.sessions, cred, "lookup", wire.EntryName(key.Dir, key.Name), func(ctx context.Context, who *pb.Caller) (*pb.AttrReply, error) {
-		return c.master.Lookup(ctx, &pb.LookupRequest{Caller: who, Parent: uint64(key.Dir), Name: []byte(key.Name), Absent: leased, First: leased})
+		return c.master.Lookup(ctx, &pb.LookupRequest{
+			Caller: who, Parent: uint64(key.Dir), Name: []byte(key.Name), Absent: leased, First: leased, Snapshots: snapshots,
+		})
 	})
 	if err != nil {
 		return metacache.Found{}, err

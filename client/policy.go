@@ -47,6 +47,9 @@ func callWithPath[R any](ctx context.Context, c *Client, op, name string, send f
 	if err != nil {
 		return nil, pathError(op, name, err)
 	}
+	if at.attr.Inode.InSnapshot() {
+		return nil, proto.E(proto.ReadOnly, op, name, "it is in a snapshot; name the live path")
+	}
 	return session.Call(ctx, c.sessions, c.cred, op, name, func(ctx context.Context, who *pb.Caller) (*R, error) {
 		return send(ctx, who, []byte(at.path))
 	})

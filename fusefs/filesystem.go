@@ -171,6 +171,9 @@ func (s *fileSystem) checkRoot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if s.hides(s.root) {
+		return proto.E(proto.NotSupported, "mount", proto.SnapshotDir, "with inode32, mount a single snapshot")
+	}
 	if attr.Mode&fuse.S_IFDIR == 0 {
 		return proto.E(proto.NotDir, "mount", "inode "+s.root.String(), "only a directory can be mounted")
 	}

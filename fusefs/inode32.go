@@ -17,6 +17,11 @@ func (s *fileSystem) number(ino proto.InodeID) uint64 {
 	return uint64(ino)
 }
 
+// hides reports whether an inode is the list of a volume's snapshots and must not be shown. All
+// versions of a file would get one number, so that cp and diff would take them for one file. A single
+// snapshot can be mounted.
+func (s *fileSystem) hides(ino proto.InodeID) bool { return s.inode32 && ino.IsSnapshotDir() }
+
 const (
 	offsetShift = 33 // keeps 30 bits of a cookie, which leaves room for collisions below 2^31
 	firstOffset = cookieDotDot + 1

@@ -33,6 +33,9 @@ func (s *fileSystem) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name stri
 		at = s.entry(in.NodeId, name)
 		attr, err = s.backend.Find(ctx, s.backend.Cred(&in.Caller, 0), at.Dir, name)
 	}
+	if err == nil && s.hides(attr.Inode) {
+		return fuse.ENOENT
+	}
 	if err != nil {
 		return s.absent(ctx, out, at, err)
 	}

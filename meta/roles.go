@@ -91,6 +91,7 @@ var rules = map[string]rule{
 	pb.SnapshotAdmin_DeleteSnapshot_FullMethodName: forManagers,
 	pb.SnapshotAdmin_SetSchedule_FullMethodName:    forManagers,
 	pb.SnapshotAdmin_ListSnapshots_FullMethodName:  forFiles,
+	pb.SnapshotDiff_DiffSnapshots_FullMethodName:   forFiles,
 
 	pb.Master_Status_FullMethodName:           forReports,
 	pb.Monitor_Activity_FullMethodName:        forReports,

@@ -52,6 +52,7 @@ func newServer(m *Master, d door, peers pb.PeersServer) *grpc.Server {
 	pb.RegisterBackupsServer(server, backupServer{master: m})
 	pb.RegisterPoliciesServer(server, policyServer{master: m})
 	pb.RegisterSnapshotAdminServer(server, snapshotAdminServer{master: m})
+	pb.RegisterSnapshotDiffServer(server, snapshotDiffServer{master: m})
 	pb.RegisterDataNodesServer(server, m)
 	pb.RegisterMastersServer(server, mastersServer{master: m})
 	pb.RegisterMonitorServer(server, monitorServer{master: m})

@@ -45,6 +45,8 @@ func (s *dataService) mayWrite(st *state.State, r *request, ino proto.InodeID) p
 		return kind
 	case !isRegular(&attr):
 		return proto.Invalid
+	case ino.InSnapshot():
+		return proto.ReadOnly
 	case !r.Peer.MayWrite(st, ino): // whatever opens the session claims
 		return proto.Access
 	case s.sessions.HasWritable(r.Session, ino):
@@ -266,6 +268,9 @@ func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequ
 //
 // If the requester has stopped waiting, the copy may still happen, unless it has changed the file
 // since: the command names the change counter that it is valid for.
+//
+// None of this is needed for a source in a snapshot, whose chunks the write fence has closed to
+// everybody. So it may be open anywhere, and the target may be in another volume.
 func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRangeRequest) (*pb.CopyRangeReply, error) {
 	c := &state.CopyChunks{
 		Header: s.header(r), From: proto.InodeID(req.From), To: proto.InodeID(req.To),
@@ -274,7 +279,9 @@ func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRan
 	defer s.reflinks.Begin(c.From)()
 	r.NeedLength = true
 	result, err := s.mutate(ctx, r, c, func(st *state.State) proto.Kind {
-		r.Cover(c.From)
+		if !c.From.InSnapshot() {
+			r.Cover(c.From)
+		}
 		r.Cover(c.To)
 		if kind := s.mayRead(st, r, c.From); kind != proto.OK {
 			return kind
@@ -282,7 +289,7 @@ func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRan
 		if kind := s.mayWrite(st, r, c.To); kind != proto.OK {
 			return kind
 		}
-		if !s.sessions.IsOpenOnlyBy(r.Session, c.From) || !r.Peer.MayReflink(st, c.From, c.To) {
+		if !c.From.InSnapshot() && (!s.sessions.IsOpenOnlyBy(r.Session, c.From) || !r.Peer.MayReflink(st, c.From, c.To)) {
 			return proto.Busy
 		}
 		return proto.OK
@@ -292,8 +299,9 @@ func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRan
 	}
 	from, to := state.Attr{}, result.Attr
 	r.Grant(func(st *state.State) {
-		from, _ = st.Attr(c.From)
-		r.Cover(c.From)
+		if from, _ = st.Attr(c.From); from.Inode != 0 {
+			r.Cover(c.From)
+		}
 		if now, kind := st.Attr(c.To); kind == proto.OK {
 			to = now
 			r.Cover(c.To)

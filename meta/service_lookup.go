@@ -24,7 +24,11 @@ func (s *lookupService) Lookup(ctx context.Context, r *request, req *pb.LookupRe
 	r.EntryIn = parent
 	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		reply.Attr, reply.First = nil, nil
-		switch attr, kind := st.Lookup(parent, req.Name, r.Cred); {
+		attr, kind := st.Lookup(parent, req.Name, r.Cred)
+		if kind == proto.NotFound && req.Snapshots && string(req.Name) == proto.SnapshotDir {
+			attr, kind = st.SnapshotDirOf(parent)
+		}
+		switch {
 		case kind == proto.OK:
 			reply.Attr = wire.Attr(attr)
 			if req.First {

@@ -23,6 +23,9 @@ func (r *request) checkAdd(st *state.State, parent proto.InodeID, name []byte) p
 	case proto.OK:
 		return proto.Exists
 	case proto.NotFound:
+		if namesSnapshots(st, parent, name) {
+			return proto.Exists
+		}
 		return st.Access(parent, r.Cred, posix.Write|posix.Exec)
 	default:
 		return kind
@@ -33,11 +36,24 @@ func (r *request) checkAdd(st *state.State, parent proto.InodeID, name []byte) p
 func (r *request) checkRemove(st *state.State, parent proto.InodeID, name []byte) proto.Kind {
 	r.CoverEntries(parent)
 	attr, kind := st.Lookup(parent, name, r.Cred)
+	if kind == proto.NotFound && namesSnapshots(st, parent, name) {
+		return proto.ReadOnly
+	}
 	if kind != proto.OK {
 		return kind
 	}
 	r.Cover(attr.Inode)
 	return st.Access(parent, r.Cred, posix.Write|posix.Exec)
+}
+
+// namesSnapshots reports whether a name that has no entry leads to a volume's snapshots. An entry
+// would hide them.
+func namesSnapshots(st *state.State, parent proto.InodeID, name []byte) bool {
+	if string(name) != proto.SnapshotDir {
+		return false
+	}
+	_, kind := st.SnapshotDirOf(parent)
+	return kind == proto.OK
 }
 
 // changeIfEntry returns a directory's change counter if a name leads to ino. Otherwise a later
@@ -150,6 +166,8 @@ func (s *namespaceService) Rename(ctx context.Context, r *request, req *pb.Renam
 		}
 		if target, kind := st.Lookup(c.NewParent, c.NewName, r.Cred); kind == proto.OK {
 			r.Cover(target.Inode)
+		} else if kind == proto.NotFound && namesSnapshots(st, c.NewParent, c.NewName) {
+			return proto.ReadOnly
 		}
 		r.CoverEntries(c.NewParent)
 		return r.checkRemove(st, c.Parent, c.Name)

@@ -59,7 +59,9 @@ func (s *openService) createExisting(ctx context.Context, r *request, req *pb.Cr
 	parent := proto.InodeID(req.Parent)
 	var attr state.Attr
 	err := r.AdmitRead(ctx, func(st *state.State) (kind proto.Kind) {
-		if attr, kind = st.Lookup(parent, req.Name, r.Cred); kind != proto.OK {
+		if attr, kind = st.Lookup(parent, req.Name, r.Cred); kind == proto.NotFound && namesSnapshots(st, parent, req.Name) {
+			return proto.IsDir
+		} else if kind != proto.OK {
 			return kind
 		}
 		r.Cover(attr.Inode)

@@ -127,6 +127,13 @@ func (s Set) Widen(before, after uint32) (wide Set) {
 	return wide
 }
 
+// CoversSnapshots reports whether the session may cache an inode of some snapshot. Those have the
+// highest slots.
+func (f *Footprint) CoversSnapshots() bool {
+	reaches := func(s Set) bool { return len(s) > 0 && proto.InodeID(proto.MakeID(s[len(s)-1].Last, 0)).InSnapshot() }
+	return reaches(f[Cached]) || reaches(f[Written])
+}
+
 // Covers reports whether the session may hold an inode in that way.
 func (f *Footprint) Covers(hold Hold, ino proto.InodeID) bool {
 	return f[hold].contains(ino.Slot()) || hold == Cached && f[Written].contains(ino.Slot())

@@ -34,13 +34,16 @@ type Table struct {
 	ranges     map[uint32]*rangeLease // by place
 	rangeCount int                    // in all of them
 	zeroTail   map[proto.InodeID]bool // see ZeroTail
+
+	inSnapshot map[proto.SnapshotID]int // leases; no entry is 0
 }
 
 // New makes an empty table.
 func New(limits Limits, now func() time.Time) *Table {
 	return &Table{
 		limits: limits, now: now, ranges: map[uint32]*rangeLease{}, zeroTail: map[proto.InodeID]bool{},
-		byInode: map[proto.InodeID]uint32{}, points: map[proto.InodeID]*point{}, accounts: map[proto.SessionID]*account{},
+		inSnapshot: map[proto.SnapshotID]int{},
+		byInode:    map[proto.InodeID]uint32{}, points: map[proto.InodeID]*point{}, accounts: map[proto.SessionID]*account{},
 	}
 }
 
@@ -188,6 +191,7 @@ func (t *Table) insert(a *account, ino proto.InodeID, mode Mode) (place uint32) 
 	t.append(a, place)
 	a.held++
 	t.held++
+	t.countInSnapshot(ino, 1)
 	return place
 }
 
@@ -216,6 +220,7 @@ func (t *Table) remove(place uint32) {
 	t.leases.release(place)
 	a.held--
 	t.held--
+	t.countInSnapshot(ino, -1)
 }
 
 // Restore gives an exclusive lease that a session held before the table was made. If
@@ -225,7 +230,7 @@ func (t *Table) Restore(id proto.SessionID, ino proto.InodeID) bool {
 	if a == nil || t.find(id, ino) != nil {
 		return a != nil
 	}
-	if t.Free(id, ino, None) && !t.contested(id, ino, Exclusive) && t.held < t.limits.Held && a.held < t.limits.HeldBySession {
+	if !ino.InSnapshot() && t.Free(id, ino, None) && !t.contested(id, ino, Exclusive) && t.held < t.limits.Held && a.held < t.limits.HeldBySession {
 		t.insert(a, ino, Exclusive)
 		return true
 	}

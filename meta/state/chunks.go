@@ -249,7 +249,8 @@ func (s *State) assignChunks(c *AssignChunks) Result {
 			return Result{Kind: kind}
 		}
 		found := s.chunkAt(s.inodes.get(slot).content, c.First+uint64(i))
-		if isNew := found == 0 || s.chunks.get(found).reference(); isNew && !s.suits(chain, s.policyNumber(slot)) {
+		isNew := found == 0 || s.chunks.get(found).reference() || s.chunks.get(found).committed() && s.snapshotted(slot)
+		if isNew && !s.suits(chain, s.policyNumber(slot)) {
 			return Result{Kind: proto.TooFewReplicas}
 		}
 	}

@@ -86,6 +86,13 @@ func (t *tables) addTypedEntry(dir uint32, name []byte, cookie uint64, inode uin
 	d := t.mutDirectory(dir)
 	d.root = t.entryTrie().insert(d.root, cookie, entry)
 	d.entries++
+	t.noteCookie(inode, mode, cookie)
+}
+
+func (t *tables) noteCookie(inode uint32, mode uint16, cookie uint64) {
+	if uint32(mode)&typeMask == typeDir {
+		t.mutDirectory(inode).cookie = cookie
+	}
 }
 
 func (t *tables) newEntry(name []byte, cookie uint64, inode uint32, mode uint16) ref {
@@ -101,6 +108,7 @@ func (t *tables) newEntry(name []byte, cookie uint64, inode uint32, mode uint16)
 func (t *tables) pointEntry(l *location, inode uint32) {
 	t.preserveEntry(l.dir, l.cookie, l.name)
 	putEntryInode(t.arena.mut(l.entry), inode, t.inodes.get(inode).mode)
+	t.noteCookie(inode, t.inodes.get(inode).mode, l.cookie)
 }
 
 func putEntryInode(e []byte, inode uint32, mode uint16) {

@@ -52,6 +52,7 @@ type directory struct {
 	nlink   uint32 // 2 and one for each subdirectory; 0: removed
 	entries uint32
 	root    uint32 // of the trie of entries
+	cookie  uint64 // of its entry in parent, so that its name is found without a search
 }
 
 func (d *directory) freeLink() *uint32 { return &d.parent }

@@ -14,7 +14,8 @@ import (
 //	33 snapshots      in order of ids: u32 id, u8 phase, then as the payload of CreateSnapshot
 //	34 versions       in order of slots and snapshots:
 //	                  u8 1, u32 slot, u32 snapshot, u32 volume, u32 slot of the copy (0: none); with a
-//	                  copy also: u32 nlink, u32 entries, u32 parent (both 0 unless a directory).
+//	                  copy also: u32 nlink, and of a directory (else 0) u32 entries, u32 parent, u64
+//	                  cookie of its entry there.
 //	                  A directory's is followed by its changed entries, in order of cookies:
 //	                  u8 2, u32 inode slot (0: absent), u8 discriminator, u8 type (mode >> 12), name
 const (
@@ -52,6 +53,7 @@ func (w *checkpointWriter) snapshots(t *tables) {
 			w.u32(v.nlink)
 			w.u32(v.entries)
 			w.u32(v.parent)
+			w.u64(v.cookie)
 		}
 		w.next()
 		return t.entryTrie().walk(v.changed, 0, func(entry uint32) bool {
@@ -119,7 +121,7 @@ func (l *versionLoader) load() {
 func (l *versionLoader) loadVersion() {
 	v := version{slot: l.u32(), snapshot: l.snapshotID(), volume: l.u32(), copy: l.u32()}
 	if v.copy != 0 {
-		v.nlink, v.entries, v.parent = l.u32(), l.u32(), l.u32()
+		v.nlink, v.entries, v.parent, v.cookie = l.u32(), l.u32(), l.u32(), l.u64()
 	}
 	var before version
 	if l.previous != 0 {
@@ -151,9 +153,10 @@ func (l *versionLoader) checkCopy(v, before *version) {
 		(before.slot != v.slot || before.copy == 0 || l.inodes.get(before.copy).kind() == n.kind())
 	l.check(sameType, "a version of another type than its inode")
 	if n.isDir() {
-		l.check(v.nlink != 1 && v.nlink <= maxDirLinks && v.parent != 0 && v.parent < l.inodes.length, "a version of a directory out of range")
+		l.check(v.nlink != 1 && v.nlink <= maxDirLinks && v.parent != 0 && v.parent < l.inodes.length && v.cookie <= math.MaxInt64,
+			"a version of a directory out of range")
 	} else {
-		l.check(v.nlink >= 1 && v.nlink <= MaxLinks && v.entries == 0 && v.parent == 0, "a version of a file out of range")
+		l.check(v.nlink >= 1 && v.nlink <= MaxLinks && v.entries == 0 && v.parent == 0 && v.cookie == 0, "a version of a file out of range")
 	}
 }
 
@@ -192,11 +195,15 @@ func (l *versionLoader) checkInodes() {
 	})
 }
 
-// checkEntries checks that the changed entries lead to inodes that their snapshot sees.
+// checkEntries checks that parents and changed entries lead to inodes that their snapshot sees.
 func (l *versionLoader) checkEntries() {
 	l.versionsByInode().walk(l.snapshots.byInode, 0, func(i uint32) bool {
 		v := l.version(i)
 		snapshot := l.snapshots.get(v.snapshot)
+		if v.parent != 0 && v.nlink > 0 && snapshot.Phase <= SnapshotReady && v.slot != l.volumeInfo(snapshot.Volume).Root.Slot() {
+			parent, ok := l.viewIn(snapshot, v.parent)
+			l.check(ok && l.inodes.get(parent.data).isDir(), "a directory whose parent its snapshot lacks")
+		}
 		return snapshot.Phase == SnapshotFreeing || l.entryTrie().walk(v.changed, 0, func(entry uint32) bool {
 			if e := l.arena.block(entry); entryInode(e) != 0 {
 				child, ok := l.viewIn(snapshot, entryInode(e))

@@ -180,10 +180,30 @@ func (s *State) snapshotParent(ino proto.InodeID) (proto.InodeID, proto.Kind) {
 		return 0, kind
 	case ino == s.SnapshotRoot(v.snapshot):
 		return proto.SnapshotDirInode(v.snapshot.Volume), proto.OK
-	case v.version != nil:
-		return v.id(v.version.parent), proto.OK
 	}
-	return v.id(s.directory(v.slot).parent), proto.OK
+	parent, _ := s.placeOf(v)
+	return v.id(parent), proto.OK
+}
+
+// placeOf returns the slot of a directory's parent and the cookie of its entry there.
+func (t *tables) placeOf(dir view) (parent uint32, cookie uint64) {
+	if dir.version != nil {
+		return dir.version.parent, dir.version.cookie
+	}
+	return t.directory(dir.slot).parent, t.directory(dir.slot).cookie
+}
+
+// entryAt returns the entry with a cookie, or nil.
+func (t *tables) entryAt(layers []uint32, cookie uint64) []byte {
+	for _, root := range layers {
+		if entry, key := t.entryTrie().ceil(root, cookie); entry != 0 && key == cookie {
+			if e := t.arena.block(entry); entryInode(e) != 0 {
+				return e
+			}
+			break
+		}
+	}
+	return nil
 }
 
 func (s *State) snapshotLookup(parent proto.InodeID, name []byte, cred *Cred) (Attr, proto.Kind) {
@@ -294,29 +314,4 @@ func (t *tables) eachEntry(layers []uint32, first, last uint64, fn func(e []byte
 		}
 		at = lowest.cookie + 1
 	}
-}
-
-// CheckTargets returns the error of a client's command that would change a snapshot.
-func CheckTargets(c Command) proto.Kind {
-	var targets proto.InodeID
-	switch c := c.(type) {
-	case *Link:
-		if targets = c.Parent; c.Inode.InSnapshot() && !targets.InSnapshot() {
-			return proto.CrossDevice
-		}
-	case *Rename:
-		targets = c.Parent | c.NewParent
-	case *Unlink:
-		targets = c.Parent
-	case *SetAttr:
-		targets = c.Inode
-	case *SetXattr:
-		targets = c.Inode
-	case *RemoveXattr:
-		targets = c.Inode
-	}
-	if targets.InSnapshot() {
-		return proto.ReadOnly
-	}
-	return proto.OK
 }

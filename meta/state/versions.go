@@ -26,6 +26,7 @@ type version struct {
 	nlink    uint32 // 0: the inode had no name
 
 	entries, parent uint32 // of a directory
+	cookie          uint64 // likewise
 	changed         uint32 // trie of entries as in directories.go; inode 0: there was none
 }
 
@@ -170,7 +171,10 @@ func (t *tables) preserveAbsence(slot uint32) {
 func (t *tables) addFrozenVersion(slot uint32, id proto.SnapshotID, nlink uint32) {
 	v := version{slot: slot, snapshot: id, volume: t.volume(slot), copy: t.newFrozenCopy(slot), nlink: nlink}
 	if t.inodes.get(slot).isDir() {
-		v.entries, v.parent = t.directory(slot).entries, t.directory(slot).parent
+		d := t.directory(slot)
+		if v.entries, v.parent = d.entries, d.parent; nlink > 0 {
+			v.cookie = d.cookie
+		}
 	}
 	t.addVersion(v)
 }

@@ -2766,8 +2766,9 @@ type LookupRequest struct {
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
 	Parent        uint64                 `protobuf:"varint,2,opt,name=parent,proto3" json:"parent,omitempty"`
 	Name          []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	Absent        bool                   `protobuf:"varint,4,opt,name=absent,proto3" json:"absent,omitempty"` // answer that a name is not there without attr, rather than with NotFound
-	First         bool                   `protobuf:"varint,5,opt,name=first,proto3" json:"first,omitempty"`   // of a file, tell where its first chunk is
+	Absent        bool                   `protobuf:"varint,4,opt,name=absent,proto3" json:"absent,omitempty"`       // answer that a name is not there without attr, rather than with NotFound
+	First         bool                   `protobuf:"varint,5,opt,name=first,proto3" json:"first,omitempty"`         // of a file, tell where its first chunk is
+	Snapshots     bool                   `protobuf:"varint,6,opt,name=snapshots,proto3" json:"snapshots,omitempty"` // if the name is ".snapshots" and there is no such entry, find the volume's snapshots
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2833,6 +2834,13 @@ func (x *LookupRequest) GetAbsent() bool {
 func (x *LookupRequest) GetFirst() bool {
 	if x != nil {
 		return x.First
+	}
+	return false
+}
+
+func (x *LookupRequest) GetSnapshots() bool {
+	if x != nil {
+		return x.Snapshots
 	}
 	return false
 }
@@ -9161,13 +9169,14 @@ const file_master_proto_rawDesc = "" +
 	"\x04kind\x18\x04 \x01(\rR\x04kind\x12\x16\n" +
 	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x12\n" +
 	"\x04full\x18\x06 \x01(\bR\x04full\x12\x19\n" +
-	"\blog_full\x18\a \x01(\bR\alogFull\"\x93\x01\n" +
+	"\blog_full\x18\a \x01(\bR\alogFull\"\xb1\x01\n" +
 	"\rLookupRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
 	"\x06parent\x18\x02 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\fR\x04name\x12\x16\n" +
 	"\x06absent\x18\x04 \x01(\bR\x06absent\x12\x14\n" +
-	"\x05first\x18\x05 \x01(\bR\x05first\"P\n" +
+	"\x05first\x18\x05 \x01(\bR\x05first\x12\x1c\n" +
+	"\tsnapshots\x18\x06 \x01(\bR\tsnapshots\"P\n" +
 	"\x0eGetAttrRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\xe2\x02\n" +

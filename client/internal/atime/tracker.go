@@ -81,7 +81,7 @@ func due(mode fstypes.Atime, attr *fstypes.Attr, last, at time.Time) bool {
 // first read is then recorded, and the master decides.
 func (t *Tracker) Note(ino proto.InodeID, attr *fstypes.Attr) {
 	mode := t.Mode()
-	if mode == fstypes.NoAtime {
+	if mode == fstypes.NoAtime || ino.InSnapshot() {
 		return
 	}
 	now := t.now()

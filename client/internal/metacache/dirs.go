@@ -195,6 +195,9 @@ func (c *Cache) resolve(dir *lease, name string) (ino proto.InodeID, known bool)
 		return 0, false
 	}
 	e, had := dir.dir.entries[name]
+	if e.ino == 0 && name == proto.SnapshotDir { // it appears without a change of the directory
+		return 0, false
+	}
 	return e.ino, had || dir.dir.complete && !dir.dir.dropped.mayHave(name)
 }
 

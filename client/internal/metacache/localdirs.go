@@ -66,10 +66,11 @@ func (c *Cache) mutableEntry(cred fstypes.Cred, key Key) (dir *lease, ino proto.
 	return dir, ino
 }
 
-// detachable returns the lease on an inode whose entry in dir the caller may remove, or nil.
+// detachable returns the lease on an inode whose entry in dir the caller may remove, or nil. The
+// root of a volume is left to the master, which knows whether it has snapshots.
 func (c *Cache) detachable(cred fstypes.Cred, dir *lease, ino proto.InodeID) *lease {
 	l, who := c.mutable(ino), unprivileged(cred)
-	if l == nil || l.attr.Nlink == 0 || !who.StickyAllows(inodeOf(&dir.attr), inodeOf(&l.attr)) {
+	if l == nil || l.attr.Nlink == 0 || l.attr.Volume != dir.attr.Volume || !who.StickyAllows(inodeOf(&dir.attr), inodeOf(&l.attr)) {
 		return nil
 	}
 	return l

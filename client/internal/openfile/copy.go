@@ -119,6 +119,9 @@ func (i *Inode) reflink(ctx context.Context, dst *Handle, off, dstOff, n int64) 
 		ordered = []*Inode{to, i}
 	}
 	for _, ino := range ordered { // all leases before any token
+		if ino.id.InSnapshot() {
+			continue
+		}
 		release, _, err := ino.pin(ctx, false)
 		if err != nil {
 			return 0, err

@@ -87,6 +87,13 @@ func (i *Inode) read(ctx context.Context, ahead *readahead.Stream, p []byte, off
 			break
 		}
 	}
+	if i.id.InSnapshot() {
+		// Once the snapshot is deleted, its chunks may be overwritten in place. So the bytes count
+		// only if it still exists after the read.
+		if _, err := i.getAttr(ctx); err != nil {
+			return 0, err
+		}
+	}
 	if n < len(p) {
 		return n, io.EOF
 	}

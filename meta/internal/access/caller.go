@@ -94,7 +94,7 @@ func (c *Caller) MayManage(op, subject string) error {
 
 // MayWrite reports whether the export lets some user change an inode that is inside it.
 func (c *Caller) MayWrite(st *state.State, ino proto.InodeID) bool {
-	return !c.Restricted() || !c.Export.ReadOnly && c.anyUserMay(st, ino, posix.Write)
+	return !ino.InSnapshot() && (!c.Restricted() || !c.Export.ReadOnly && c.anyUserMay(st, ino, posix.Write))
 }
 
 // MayRead is MayWrite for reading.

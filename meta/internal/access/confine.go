@@ -87,6 +87,7 @@ func (s *scope) confineRead(req any) (writes, known bool) {
 		}
 	case *pb.GetPolicyRequest: // its path starts at the export's root
 	case *pb.ListSnapshotsRequest: // likewise
+	case *pb.DiffSnapshotsRequest: // likewise
 	case *pb.LookupRequest:
 		s.entry(&req.Parent, &req.Name)
 	case *pb.GetAttrRequest:

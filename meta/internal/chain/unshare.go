@@ -74,6 +74,9 @@ func (m *Manager) copyOnWrite(ctx context.Context, by state.Cred, ino proto.Inod
 		return err
 	}
 	clone := result.Chunks[0]
+	if clone.Committed { // the last snapshot of it has just been deleted, so it is writable again
+		return nil
+	}
 	unlock, err := m.cfg.Locks.Lock(ctx, clone.ID)
 	if err != nil {
 		return proto.Unavailable

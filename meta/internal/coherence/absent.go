@@ -70,9 +70,9 @@ func conflicting(want leases.Want) footprint.Hold {
 }
 
 // leasesKnown reports whether the table has all leases on an inode, whatever the footprints say. It
-// needs mu.
+// needs mu. No lease in a snapshot conflicts with a request.
 func (l *Leases) leasesKnown(id proto.SessionID, ino proto.InodeID) bool {
-	return !l.inGrace() || l.restated[ino] || l.table.Holds(id, ino) == leases.Exclusive
+	return !l.inGrace() || ino.InSnapshot() || l.restated[ino] || l.table.Holds(id, ino) == leases.Exclusive
 }
 
 // absentConflict reports whether an absent session may have a lease that conflicts with what a

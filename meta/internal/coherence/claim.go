@@ -209,7 +209,9 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 		ready := true
 		l.cfg.Store.Read(func(st *state.State) {
 			c.count, c.st, c.unannounced, c.tail.due = 0, st, false, false
-			kind = check(st)
+			if kind = check(st); want >= leases.Write {
+				kind = c.refuseSnapshots(kind)
+			}
 			c.noteGrowing(st)
 			switch {
 			case c.count == 0 || l.disabled() || kind == proto.Stale:
@@ -311,6 +313,7 @@ func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
 	case !ready || c.growing[0]: // the length is recovered first, and admit tries again
 	case c.WillWrite && !owns && c.leases.cfg.Tombstones.Reclaimable(c.st, ino):
 		c.unannounced = true
+	case ino.IsSnapshotDir():
 	case c.queued.Covers(ino, want):
 		t.Acquire(&c.queued)
 		c.grant(t)
@@ -328,7 +331,7 @@ func (c *Claim) grant(t *leases.Table) {
 		return t.Free(id, ino, leases.Shared) && !c.leases.absentConflict(id, ino, leases.Read)
 	}
 	grantable := func(ino proto.InodeID) bool {
-		return c.leases.granting() && !c.leases.absentConflict(id, ino, leases.Share) &&
+		return c.leases.granting() && !ino.IsSnapshotDir() && !c.leases.absentConflict(id, ino, leases.Share) &&
 			(!c.leases.orphans[ino] || sessions.HasOpen(c.call.Session, ino))
 	}
 	add := func(ino proto.InodeID, mode leases.Mode) (got leases.Mode) {

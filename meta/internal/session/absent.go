@@ -82,10 +82,15 @@ func (t *Table) AwaitAbsent(hold footprint.Hold, ino proto.InodeID) (over <-chan
 	if !t.AbsentMayHold(hold, ino) {
 		return nil
 	}
+	return t.AwaitAbsentIf(func(f *footprint.Footprint) bool { return f.Covers(hold, ino) })
+}
+
+// AwaitAbsentIf is AwaitAbsent for the sessions whose footprints match.
+func (t *Table) AwaitAbsentIf(match func(*footprint.Footprint) bool) (over <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, a := range t.absent {
-		if a.footprint.Covers(hold, ino) {
+		if match(&a.footprint) {
 			a.awaited, over = true, a.over
 		}
 	}

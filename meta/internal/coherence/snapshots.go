@@ -1,0 +1,56 @@
+package coherence
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/footprint"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/leases"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// The inodes of a snapshot never change, so their leases are recalled only when it is deleted. A
+// proto.SnapshotDir is never leased, so that taking a snapshot waits for no reader.
+
+// revokePoll is how often RevokeSnapshot looks whether the recalls have been answered.
+const revokePoll = 5 * time.Millisecond
+
+// refuseSnapshots turns the result of a writer's check into ReadOnly if it covers an inode of a
+// snapshot. As on a read-only mount, a name that is taken is reported first.
+func (c *Claim) refuseSnapshots(kind proto.Kind) proto.Kind {
+	if kind != proto.Exists && kind != proto.Stale && slices.ContainsFunc(c.covered(), proto.InodeID.InSnapshot) {
+		return proto.ReadOnly
+	}
+	return kind
+}
+
+// RevokeSnapshot waits until no client has a lease in a snapshot. Its deletion must be logged, so
+// that none is granted any more.
+func (l *Leases) RevokeSnapshot(ctx context.Context, id proto.SnapshotID) error {
+	const op = "recall the leases in a snapshot"
+	if l.disabled() {
+		return nil
+	}
+	for page, more := 0, true; more; page++ {
+		l.update(func(t *leases.Table) { more = t.RecallSnapshot(id, page) })
+	}
+	poll := time.NewTicker(revokePoll)
+	defer poll.Stop()
+	for {
+		l.mu.Lock()
+		held := l.table.HeldIn(id)
+		l.mu.Unlock()
+		if l.cfg.Sessions.AwaitAbsentIf((*footprint.Footprint).CoversSnapshots) == nil && !held {
+			return nil
+		}
+		select {
+		case <-poll.C:
+		case <-l.cfg.Stopping:
+			return wire.Stopping(op)
+		case <-ctx.Done():
+			return proto.E(proto.Unavailable, op, "", "some clients have not released their leases; try again")
+		}
+	}
+}
