@@ -6,7 +6,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/distrifs/distrifs/meta/internal/coherence"
 	"github.com/distrifs/distrifs/meta/internal/snapshot"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -41,7 +40,7 @@ func (s snapshotAdminServer) SetSchedule(ctx context.Context, req *pb.SetSchedul
 
 func (t *term) buildSnapshots(cfg *Config) {
 	t.snapshots = snapshot.New(snapshot.Config{
-		Store: t.store, Tasks: t.tasks, Leases: revokingAll{t.leases}, Fence: t.fence, Unfenced: t.chains.Unfenced, Log: cfg.Logger, Now: cfg.Now,
+		Store: t.store, Tasks: t.tasks, Leases: t.leases, Fence: t.fence, Unfenced: t.chains.Unfenced, Log: cfg.Logger, Now: cfg.Now,
 		PathOf: func(volume uint32) string { return fmt.Sprint("volume ", volume) },
 		MayChange: func(ctx context.Context) error {
 			if err := t.freshness.Await(ctx); err != nil {
@@ -50,17 +49,6 @@ func (t *term) buildSnapshots(cfg *Config) {
 			return t.reconciler.Check(proto.Busy)
 		},
 	})
-}
-
-// revokingAll takes the leases in a snapshot back together with all others.
-type revokingAll struct{ *coherence.Leases }
-
-func (l revokingAll) RevokeSnapshot(ctx context.Context, _ proto.SnapshotID) error {
-	release, err := l.RevokeAll(ctx, "recall leases")
-	if err == nil {
-		release()
-	}
-	return err
 }
 
 // named gives an error that has only a kind and a detail the request's operation and subject.

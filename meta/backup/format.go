@@ -51,6 +51,8 @@ type Info struct {
 	// Epoch is the last one that the source includes. Of two masters' directories, the newer has the
 	// higher Epoch.Start, or the same and the higher Index.
 	Epoch proto.Epoch
+	// Snapshots counts the snapshots of volumes that clients can see.
+	Snapshots int
 }
 
 // Write streams a backup of a snapshot, which the caller still has to release.

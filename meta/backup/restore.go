@@ -85,6 +85,11 @@ func readSource(fsys disk.FS, source string) (*state.State, Info, error) {
 	st, info, err := loadSource(fsys, source)
 	if err == nil {
 		info.Epoch = st.Config().Epoch
+		for _, s := range st.Snapshots() {
+			if s.Phase == state.SnapshotReady {
+				info.Snapshots++
+			}
+		}
 		for range st.Records().All() {
 			info.Secure = true
 			break

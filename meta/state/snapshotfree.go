@@ -179,3 +179,22 @@ func (t *tables) bytesInChunk(slot uint32, index uint64) uint64 {
 	held := min(size-min(size, index*t.config.ChunkSize), t.config.ChunkSize)
 	return chunksOf(held, proto.BlockSize) * proto.BlockSize
 }
+
+// SnapshotsKeeping returns snapshots whose frozen copies have some of the chunks that match: for each
+// such copy the newest that sees it. It visits all versions.
+func (s *State) SnapshotsKeeping(match func(proto.ChunkID) bool) map[proto.SnapshotID]bool {
+	found := map[proto.SnapshotID]bool{}
+	s.versionsByInode().walk(s.snapshots.byInode, 0, func(i uint32) bool {
+		v := s.version(i)
+		if v.copy == 0 || s.inodes.get(v.copy).kind() != typeFile {
+			return true
+		}
+		for chunk, at := s.committedFrom(v.copy, 0); chunk != 0 && !found[v.snapshot]; chunk, at = s.committedFrom(v.copy, at+1) {
+			if match(s.chunkID(chunk)) {
+				found[v.snapshot] = true
+			}
+		}
+		return true
+	})
+	return found
+}

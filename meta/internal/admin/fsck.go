@@ -29,6 +29,7 @@ type fsck struct {
 	tree     *state.State                        // a snapshot
 	findings map[proto.ChunkID][]*pb.FsckFinding // without path and index until they are sent
 	summary  *pb.FsckSummary
+	volumes  map[uint32]string // paths of those that have snapshots
 }
 
 // Fsck checks the namespace against the chunk table, and the table against the reported replicas.
@@ -63,6 +64,9 @@ func (s *Service) Fsck(ctx context.Context, repair bool, send func(*pb.FsckFindi
 	}
 	f.checkSurplus(surplus)
 	if err := f.walk(); err != nil {
+		return err
+	}
+	if err := f.sendSnapshots(); err != nil {
 		return err
 	}
 	if err := f.sendUnreachable(); err != nil {
@@ -115,11 +119,15 @@ func (f *fsck) walk() error {
 		inode proto.InodeID
 		path  string
 	}
+	f.volumes = map[uint32]string{}
 	linked := map[proto.InodeID]bool{} // a file counts once, whatever its number of names
 	for stack := []dir{{proto.RootInode, ""}}; len(stack) > 0; {
 		at := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
 		f.summary.Directories++
+		if dir, kind := f.tree.SnapshotDirOf(at.inode); kind == proto.OK {
+			f.volumes[dir.Volume] = at.path
+		}
 		var err error
 		kind := f.tree.ReadDir(at.inode, 0, func(e state.DirEntry) bool {
 			path := at.path + "/" + string(e.Name)
@@ -155,15 +163,21 @@ func (f *fsck) sendFile(ino proto.InodeID, path string) (err error) {
 		return nil
 	}
 	f.tree.FileChunks(ino, 0, int(f.cluster.LastChunk()), func(c state.Chunk) bool {
-		for _, finding := range f.findings[c.ID] {
-			finding.Path, finding.Index, finding.Inode = path, c.Index, uint64(ino)
-			if err = f.send(finding); err != nil {
-				return false
-			}
-		}
-		return true
+		err = f.sendChunk(c, path)
+		return err == nil
 	})
 	return err
+}
+
+// sendChunk sends the findings about a chunk of the file at a path.
+func (f *fsck) sendChunk(c state.Chunk, path string) error {
+	for _, finding := range f.findings[c.ID] {
+		finding.Path, finding.Index, finding.Inode = path, c.Index, uint64(c.Inode)
+		if err := f.send(finding); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // sendUnreachable sends the findings about chunks that no path leads to.

@@ -130,6 +130,9 @@ from before the last 'distrifs ca rotate' needs new ones.`,
 			return err
 		}
 		_, err = fmt.Printf("restored %s\nstop the old master and all mounts, then start a master with --dir %s\n", describeBackup(info), output.Printable(*dir))
+		if err == nil && info.Snapshots > 0 {
+			_, err = fmt.Printf("warning: it has snapshots (%d); delete again those that were deleted after the backup, because they may have lost data or show newer bytes\n", info.Snapshots)
+		}
 		if err == nil && info.Secure {
 			_, err = fmt.Printf(secureRestore, output.Printable(login.CredentialsDir(*dir)), output.ShellWord(*dir))
 		}

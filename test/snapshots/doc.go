@@ -1,0 +1,2 @@
+// Package snapshots tests snapshots with real processes and mounts.
+package snapshots
