@@ -39,6 +39,9 @@ func (t *term) collect(s metrics.Scrape, addOwn func(*pb.StatusReply) *pb.Status
 	s.Gauge("distrifs_cluster_lease_waiters", "Requests that wait for a recall.", float64(leases.Waiting))
 	s.Counter("distrifs_cluster_lease_recalls_total", "Recalls that this leader has sent.", leases.Recalls)
 
+	ready, deleting := t.snapshots.Count()
+	s.Gauge("distrifs_cluster_snapshots", "Snapshots that can be read.", float64(ready))
+	s.Gauge("distrifs_cluster_snapshots_deleting", "Deleted snapshots whose space is still being freed.", float64(deleting))
 	s.Gauge("distrifs_cluster_snapshot_schedules_failing", "Snapshot schedules whose last attempt failed, up to 100.", float64(len(status.FailingSchedules)))
 	t.collectRepair(s)
 	collectChunkservers(s, status.Nodes)

@@ -20,6 +20,7 @@ var ownAlerts = map[string]string{
 	"sick_disks":       "DiskUnhealthy",
 	"backup_failed":    "BackupFailing",
 	"backup_overdue":   "BackupOverdue",
+	"schedule_failed":  "SnapshotScheduleFailing",
 }
 
 // documentedProblems returns the manual's codes by exit status.

@@ -122,6 +122,9 @@ type Written struct {
 // matters is true still has a write in progress, or replicas that differ; matters runs inside
 // Store.Read. Calls must not overlap.
 func (f *Fence) Around(ctx context.Context, matters func(*state.State, state.Chunk) bool, change func() error) (w Written, err error) {
+	if err := f.CheckPeers(); err != nil {
+		return w, err
+	}
 	old := f.logged().Issued
 	if old == math.MaxUint32 {
 		return w, proto.E(proto.NoSpace, "", "", "the numbers of the write fence are used up")

@@ -31,6 +31,7 @@ func (s *Service) Free(ctx context.Context) {
 				s.cfg.Log.Debug("cannot free a deleted snapshot yet", "id", info.ID, "error", err)
 				return
 			}
+			s.cfg.Log.Info("snapshot freed", "volume", info.Volume, "name", info.Name, "id", info.ID)
 		}
 	})
 }

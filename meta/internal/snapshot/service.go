@@ -156,6 +156,20 @@ func (s *Service) ready(volume uint32) (list []*state.SnapshotInfo) {
 	return list
 }
 
+// Count returns how many snapshots the cluster shows, and how many it has yet to free.
+func (s *Service) Count() (ready, deleting int) {
+	var all []*state.SnapshotInfo
+	s.cfg.Store.Read(func(st *state.State) { all = st.Snapshots() })
+	for _, info := range all {
+		if info.Phase == state.SnapshotReady {
+			ready++
+		} else if info.Phase >= state.SnapshotDeleted {
+			deleting++
+		}
+	}
+	return ready, deleting
+}
+
 // List describes the snapshots and schedules of a volume.
 func (s *Service) List(ctx context.Context, volume uint32, req *pb.ListSnapshotsRequest) (*pb.ListSnapshotsReply, error) {
 	reply, began := &pb.ListSnapshotsReply{Schedules: s.schedulesOf(volume)}, s.cfg.Now()
