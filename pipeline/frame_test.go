@@ -162,7 +162,7 @@ func TestHeadersOverALimitAreMalformed(t *testing.T) {
 		{"kind 0", 0, func(h *header) { h.kind = 0 }},
 		{"kind 7", 0, func(h *header) { h.kind = 7 }},
 		{"kind 9", 9, func(h *header) { h.kind = 9 }},
-		{"unknown flag", 0, func(h *header) { h.flags = 16 }},
+		{"unknown flag", 0, func(h *header) { h.flags = 32 }},
 		{"token missing", 2, func(h *header) { h.flags = flagToken }},
 		{"token in place of hops", 3, func(h *header) { h.flags = flagToken }},
 		{"token without its flag", 12, func(h *header) { h.flags = 0 }},

@@ -33,7 +33,8 @@ var rpcTable = map[string]string{
 		Master/StatFS Master/Open Master/Release Master/SetLock Master/TestLock Master/HandLocks Master/Acquire
 		Master/Reserve Master/ChangeBehind Master/GetChunkLocation Master/AssignChunk Master/Commit
 		Master/Fallocate Master/ReportChainFailure Master/ReportCorrupt Master/CopyRange Recovery/Reclaim
-		Policies/SetPolicy Policies/GetPolicy SnapshotDiff/DiffSnapshots Calls/Carry`,
+		Policies/SetPolicy Policies/GetPolicy SnapshotDiff/DiffSnapshots Calls/Carry
+		SnapshotAdmin/CreateSnapshot SnapshotAdmin/DeleteSnapshot SnapshotAdmin/ListSnapshots SnapshotAdmin/SetSchedule`,
 	"admin viewer": `Master/Status Monitor/Activity Monitor/WebLogin`,
 	"admin": `Master/Operate Master/Fsck Masters/Remove Masters/Transfer
 		Backups/Backup Backups/WriteOff Backups/PurgeQuarantine Monitor/EndSession`,
