@@ -78,7 +78,8 @@ func (c *Client) PurgeQuarantine(ctx context.Context, node uint32) error {
 // StatFS returns the capacity and free space of the cluster under the root's storage policy.
 func (c *Client) StatFS(ctx context.Context) (FSStat, error) { return c.StatFSAt(ctx, 0) }
 
-// StatFSAt is StatFS under the storage policy of a file or directory.
+// StatFSAt is StatFS under the storage policy of a file or directory. In a volume with a quota,
+// it reports the quota.
 func (c *Client) StatFSAt(ctx context.Context, ino proto.InodeID) (FSStat, error) {
 	c.awaitReleases(ctx)
 	reply, err := session.Call(ctx, c.sessions, c.cred, "statfs", "", func(ctx context.Context, who *pb.Caller) (*pb.StatFSReply, error) {
@@ -87,5 +88,8 @@ func (c *Client) StatFSAt(ctx context.Context, ino proto.InodeID) (FSStat, error
 	if err != nil {
 		return FSStat{}, err
 	}
-	return FSStat{TotalBytes: reply.TotalBytes, FreeBytes: reply.FreeBytes, Inodes: reply.Inodes, FreeInodes: reply.FreeInodes}, nil
+	return FSStat{
+		TotalBytes: reply.TotalBytes, FreeBytes: reply.FreeBytes, Inodes: reply.Inodes, FreeInodes: reply.FreeInodes,
+		UnavailableBytes: reply.UnavailableBytes,
+	}, nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/internal/atime"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/credit"
 	"github.com/distrifs/distrifs/client/internal/datarpc"
 	"github.com/distrifs/distrifs/client/internal/dirprefetch"
 	"github.com/distrifs/distrifs/client/internal/filelock"
@@ -53,6 +54,7 @@ type Client struct {
 	sessions *session.Manager
 	locks    *filelock.Table
 	atimes   *atime.Tracker
+	credit   *credit.Book
 	cache    *metacache.Cache
 	locker   *filelock.Manager
 	chunks   *chunkmap.Map
@@ -129,10 +131,11 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 	})
 	atimes := atime.New(sessions.Now)
 	atimes.SetMode(opts.Atime)
+	book := credit.New(background, credit.NewMaster(sessions, conn), workers.Go)
 	cache := metacache.New(background, metacache.Config{
 		Leases: !opts.NoLeases, WriteBack: opts.NamesBehind, MaxLeases: opts.maxLeases,
 		AcquireTimeout: opts.IOTimeout, DoubtTime: session.AttemptTimeout + 5*time.Second,
-		Master: sessions, Queue: queue, Locks: locks, Now: sessions.Now, Go: workers.Go,
+		Master: sessions, Queue: queue, Locks: locks, Credit: book, Now: sessions.Now, Go: workers.Go,
 	})
 	locker := filelock.New(filelock.Config{
 		Table: locks, Sessions: sessions, Delegator: cache, Background: background, Go: workers.Go,
@@ -147,7 +150,7 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 		ReadAhead: opts.ReadAhead, ReadBuffer: opts.ReadBuffer, WriteBuffer: opts.WriteBuffer,
 		IOTimeout: opts.IOTimeout, AttrTTL: metacache.UnleasedTTL, KeepSetIDs: opts.KeepSetIDs,
 		Session: sessions, Master: rpc, Cache: cache, Queue: queue, Locks: locks,
-		Chains: data, Chunks: chunks, Replicas: replicas, Atimes: atimes,
+		Chains: data, Chunks: chunks, Replicas: replicas, Atimes: atimes, Credit: book,
 		Background: background, Go: workers.Go, Logger: log,
 	})
 	metadata := &view.View{Sessions: sessions, RPC: rpc, Cache: cache, Chunks: chunks, Files: files, Atimes: atimes}
@@ -156,7 +159,7 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 	})
 	return &Client{
 		opts: opts, cred: opts.Cred, conn: conn, master: sessions.Master(), data: data,
-		queue: queue, sessions: sessions, locks: locks, atimes: atimes, cache: cache, locker: locker,
+		queue: queue, sessions: sessions, locks: locks, atimes: atimes, credit: book, cache: cache, locker: locker,
 		chunks: chunks, replicas: replicas, files: files, view: metadata, prefetch: prefetch,
 		background: background, stop: stop, workers: workers, releaseNow: make(chan chan struct{}),
 	}
@@ -165,7 +168,8 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 // start runs the background loops. A part that must notify a later one gets it here.
 func (c *Client) start() {
 	ctx, spawn := c.background, c.workers.Go
-	spawn(func() { c.sessions.Run(ctx, session.Handler{Leases: c.cache, Locks: c.locks}) })
+	spawn(func() { c.sessions.Run(ctx, session.Handler{Leases: c.cache, Locks: c.locks, Credit: c.credit}) })
+	spawn(func() { c.credit.Run(c.files) })
 	spawn(func() { c.queue.Run(ctx, c.sessions, c.cache, c.files) })
 	spawn(func() { c.cache.Run(c.files) })
 	spawn(func() {

@@ -178,7 +178,7 @@ func (s *fileSystem) StatFs(cancel <-chan struct{}, in *fuse.InHeader, out *fuse
 	*out = fuse.StatfsOut{
 		Blocks:  stat.TotalBytes / statfsBlock,
 		Bfree:   stat.FreeBytes / statfsBlock,
-		Bavail:  stat.FreeBytes / statfsBlock,
+		Bavail:  (stat.FreeBytes - min(stat.UnavailableBytes, stat.FreeBytes)) / statfsBlock,
 		Files:   stat.Inodes + stat.FreeInodes,
 		Ffree:   stat.FreeInodes,
 		Bsize:   statfsBlock,

@@ -7,6 +7,7 @@ import (
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/coherence"
+	"github.com/distrifs/distrifs/meta/internal/quota"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/wire"
@@ -21,6 +22,7 @@ type requests struct {
 	sessions   *session.Table
 	leases     *coherence.Leases
 	footprints *coherence.Footprints
+	quotas     *quota.Lender
 	names      nameLocks
 }
 
@@ -29,6 +31,7 @@ type request struct {
 	session.Call
 	coherence.Claim
 	changedBlocks *blockset.Run // the part of the block map that the reply needs; nil: all
+	releaseQuota  func()        // nil unless admitCost has run
 }
 
 // requestKind says what a request needs before its handler runs.
@@ -69,6 +72,9 @@ func covered[R any](f *coherence.Footprints, r *request, reply *R, err error) (*
 }
 
 func (r *request) end() {
+	if r.releaseQuota != nil {
+		r.releaseQuota()
+	}
 	r.Release()
 	r.FreeSlot()
 }
@@ -93,6 +99,9 @@ func (s *requests) mutate(ctx context.Context, r *request, c state.Command, chec
 			}
 			return check(st)
 		})
+		if !repeated && err == nil {
+			err = s.admitCost(ctx, r, c)
+		}
 		if repeated || err != nil {
 			return result, err
 		}

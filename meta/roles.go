@@ -80,6 +80,13 @@ var rules = map[string]rule{
 	pb.Master_CopyRange_FullMethodName:          forFiles,
 	pb.Recovery_Reclaim_FullMethodName:          forFiles,
 
+	pb.Volumes_MakeVolume_FullMethodName:  forManagers,
+	pb.Volumes_SetQuota_FullMethodName:    forManagers,
+	pb.Volumes_GetVolume_FullMethodName:   forFiles,
+	pb.Volumes_ListVolumes_FullMethodName: forFiles,
+	pb.Credit_Borrow_FullMethodName:       forFiles,
+	pb.Credit_Return_FullMethodName:       forFiles,
+
 	// Each call that it carries is checked against its own row too.
 	pb.Calls_Carry_FullMethodName: forFiles,
 

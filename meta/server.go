@@ -51,6 +51,8 @@ func newServer(m *Master, d door, peers pb.PeersServer) *grpc.Server {
 	pb.RegisterRecoveryServer(server, recoveryServer{master: m})
 	pb.RegisterBackupsServer(server, backupServer{master: m})
 	pb.RegisterPoliciesServer(server, policyServer{master: m})
+	pb.RegisterVolumesServer(server, volumeServer{master: m})
+	pb.RegisterCreditServer(server, creditServer{master: m})
 	pb.RegisterSnapshotAdminServer(server, snapshotAdminServer{master: m})
 	pb.RegisterSnapshotDiffServer(server, snapshotDiffServer{master: m})
 	pb.RegisterDataNodesServer(server, m)

@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/feature"
 	"github.com/distrifs/distrifs/meta/internal/freshness"
 	"github.com/distrifs/distrifs/meta/internal/policy"
+	"github.com/distrifs/distrifs/meta/internal/quota"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
 	"github.com/distrifs/distrifs/meta/internal/snapshot"
 	"github.com/distrifs/distrifs/meta/internal/task"
@@ -31,6 +32,7 @@ type adminService struct {
 	schedule   *backup.Schedule
 	policies   *policy.Service
 	snapshots  *snapshot.Service
+	volumes    *quota.Reporter
 }
 
 func (s *adminService) Status() (*pb.StatusReply, error) {
@@ -46,7 +48,7 @@ func (s *adminService) Status() (*pb.StatusReply, error) {
 // completeStatus adds what is cheap to find out, and so is also part of every scrape.
 func (s *adminService) completeStatus(reply *pb.StatusReply) *pb.StatusReply {
 	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), s.freshness.StaleReason()
-	reply.Policies.Jobs = s.policies.Jobs()
+	reply.Policies.Jobs, reply.Quotas = s.policies.Jobs(), s.volumes.Status()
 	reply.FailingSchedules = s.snapshots.Failing()
 	s.reconciler.AddStatus(reply.Nodes)
 	reply.Backup, reply.Restore = s.schedule.Status(), s.reconciler.Status()

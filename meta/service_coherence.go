@@ -40,6 +40,11 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 			reply.Changes = s.leases.ChangesSince(ino, req.Since, reply.Attr.Change)
 		}
 	default:
+		if exclusive {
+			if err := s.checkKnowsQuotas(r, ino); err != nil {
+				return nil, err
+			}
+		}
 		r.WillWrite = exclusive
 		err = r.Acquire(ctx, exclusive, func(st *state.State) proto.Kind {
 			kind := r.readAttr(ino, &reply.Attr)(st)
@@ -104,7 +109,7 @@ func (s *coherenceService) leaseForLock(ctx context.Context, r *request, ino pro
 	reply := &pb.SetLockReply{}
 	err := r.Acquire(ctx, true, func(st *state.State) proto.Kind {
 		attr, kind := st.Attr(ino)
-		if kind != proto.OK || !isRegular(&attr) || !r.Peer.MayWrite(st, ino) || r.MustAsk(st, ino) {
+		if kind != proto.OK || !isRegular(&attr) || !r.Peer.MayWrite(st, ino) || r.MustAsk(st, ino) || r.PredatesQuotaOn(st, ino) {
 			return proto.Access
 		}
 		r.Cover(ino)

@@ -106,7 +106,10 @@ func (s *dataService) AssignChunk(ctx context.Context, r *request, req *pb.Assig
 		return nil, r.Fail(proto.FileTooBig, "")
 	}
 	r.NeedLength, r.DataPath = true, true
-	count, err := s.unshareFirst(ctx, r, ino, req.First, count)
+	count, err := s.limitAssignment(r, ino, req.First, count)
+	if err == nil {
+		count, err = s.unshareFirst(ctx, r, ino, req.First, count)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -44,6 +44,9 @@ func (s *sessionService) expireSessions(ctx context.Context) {
 		for _, client := range s.leases.Overdue() {
 			s.endSession(client, endReason{text: "others wait for its leases", unrenewed: overdue})
 		}
+		for _, client := range s.quotas.Overdue(overdue) {
+			s.endSession(client, endReason{text: "others wait for its share of a quota", unrenewed: overdue})
+		}
 		for _, client := range s.leases.Awaited() {
 			s.endSession(client, endReason{text: "absent since the master started", unrenewed: limit.Lease})
 		}
@@ -91,6 +94,7 @@ func (s *sessionService) endSession(client *session.Session, why endReason) bool
 	}
 	s.leases.EndSession(client)
 	s.locks.EndSession(client)
+	s.quotas.EndSession(client.ID)
 	s.footprints.EndSession(client)
 	s.sessions.Finish(client)
 	s.checkGrace()
@@ -128,7 +132,9 @@ func (s *sessionService) Reclaim(ctx context.Context, r *request, req *pb.Reclai
 	case req.Done:
 		s.tombstones.Release(t)
 	case req.Inode != 0:
-		err = s.reclaimInode(ctx, r, t, req)
+		if err = s.reclaimInode(ctx, r, t, req); err == nil {
+			s.quotas.Reclaimed(r.Session.ID)
+		}
 	}
 	return &pb.ReclaimReply{Applied: t.Applied}, err
 }

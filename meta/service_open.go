@@ -27,6 +27,9 @@ const (
 )
 
 func (s *openService) Create(ctx context.Context, r *request, req *pb.CreateRequest) (*pb.CreateReply, error) {
+	if err := s.checkKnowsQuotas(r, proto.InodeID(req.Parent)); err != nil {
+		return nil, err
+	}
 	c := &state.Make{
 		Header: s.header(r), Parent: proto.InodeID(req.Parent), Name: req.Name,
 		Mode: posix.TypeRegular | req.Mode&posix.PermMask, Umask: req.Caller.GetUmask(),
@@ -93,6 +96,9 @@ func (s *openService) createExisting(ctx context.Context, r *request, req *pb.Cr
 }
 
 func (s *openService) CreateUnnamed(ctx context.Context, r *request, req *pb.CreateUnnamedRequest) (*pb.CreateReply, error) {
+	if err := s.checkKnowsQuotas(r, proto.InodeID(req.Parent)); err != nil {
+		return nil, err
+	}
 	c := &state.MakeUnnamed{
 		Header: s.header(r), Parent: proto.InodeID(req.Parent),
 		Mode: req.Mode & posix.PermMask, Umask: req.Caller.GetUmask(), Chain: s.tryPlace(s.policyOf(proto.InodeID(req.Parent))),
@@ -135,6 +141,11 @@ func (s *openService) locateFirstNew(r *request, created state.Result) (location
 
 func (s *openService) Open(ctx context.Context, r *request, req *pb.OpenRequest) (*pb.OpenReply, error) {
 	ino, truncate := proto.InodeID(req.Inode), req.Flags&syscall.O_TRUNC != 0
+	if forWriting(req.Flags) {
+		if err := s.checkKnowsQuotas(r, ino); err != nil {
+			return nil, err
+		}
+	}
 	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		attr, kind := st.Attr(ino)
 		if kind != proto.OK {

@@ -30,16 +30,17 @@ type reservation struct {
 	ino        proto.InodeID
 	blocks     blockset.Run
 	first, end uint64 // indexes of its chunks
+	last       *state.Fallocate
 }
 
 // reserve takes a fallocate one step further. After the last one it logs c.
 func (s *dataService) reserve(ctx context.Context, r *request, req *pb.FallocateRequest, c *state.Fallocate) (*pb.AttrReply, error) {
 	size := s.cluster.ChunkSize
-	v := reservation{s, r, c.Inode, c.Allocated, req.Offset / size, (req.Offset+req.Length-1)/size + 1}
+	v := reservation{s, r, c.Inode, c.Allocated, req.Offset / size, (req.Offset+req.Length-1)/size + 1, c}
 	var repeated bool
 	if s.store.Read(func(st *state.State) { _, repeated = r.LoggedReply(st) }); !repeated {
 		next, err := v.advance(ctx, v.first+min(req.ReservedChunks, v.end-v.first-1))
-		if proto.KindOf(err) == proto.NoSpace {
+		if kind := proto.KindOf(err); kind == proto.NoSpace || kind == proto.QuotaExceeded {
 			s.chains.Release(ctx, v.ino, v.blocks)
 		}
 		if err != nil {
@@ -60,6 +61,9 @@ func (v *reservation) mayChange(st *state.State) proto.Kind {
 // advance reserves the chunks from an index on, and returns the index to continue at. At the end of
 // the range it commits them all.
 func (v *reservation) advance(ctx context.Context, from uint64) (next uint64, err error) {
+	if err := v.admitCost(ctx, v.r, v.last); err != nil {
+		return 0, err
+	}
 	if from == v.first {
 		if err := v.begin(ctx); err != nil {
 			return 0, err

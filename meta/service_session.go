@@ -89,6 +89,7 @@ func (s *sessionService) serve(stream sessionStream) error {
 	if client.Ended() { // a Welcome would renew its leases
 		return errExpired
 	}
+	creditRecalled := s.quotas.Attach(client)
 	s.checkGrace()
 	full, fullChanged := s.capacity.Watch()
 	if proto.LevelRangeOf(hello.Levels).Max == proto.FeatureLevel1 {
@@ -121,6 +122,8 @@ func (s *sessionService) serve(stream sessionStream) error {
 			if err = sendLockGrants(stream, feed); err == nil {
 				err = s.sendRecalls(stream, client, s.leases.TakeRecalls(client, feed))
 			}
+		case <-creditRecalled:
+			err = s.sendCreditRecall(stream, client.ID)
 		case <-announce:
 			err = stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Position{Position: s.freshness.Position()}})
 		case <-fullChanged:
@@ -206,7 +209,7 @@ func (s *sessionService) resume(who *access.Caller, hello *pb.Hello) (*session.S
 		return nil, errExpired
 	case client.Evicted():
 		return nil, proto.E(proto.Unavailable, "resume session", wire.SessionName(client.ID), "an operator is ending it")
-	case s.leases.IgnoresRecall(client):
+	case s.leases.IgnoresRecall(client) || s.quotas.IgnoresRecall(client.ID):
 		return nil, proto.E(proto.Unavailable, "resume session", wire.SessionName(client.ID),
 			"it has ignored a lease recall and is about to expire")
 	case !s.sessions.KeepAlive(client): // it must not expire while its state is restored
@@ -262,7 +265,7 @@ func (s *sessionService) checkGrace() {
 // keepAlive answers a keepalive, which renews the session's leases.
 func (s *sessionService) keepAlive(stream sessionStream, client *session.Session) error {
 	switch {
-	case client.Evicted() || s.leases.IgnoresRecall(client):
+	case client.Evicted() || s.leases.IgnoresRecall(client) || s.quotas.IgnoresRecall(client.ID):
 		return nil
 	case !s.sessions.KeepAlive(client):
 		return errExpired
@@ -276,7 +279,7 @@ func (s *sessionService) welcome(who *access.Caller, client *session.Session, fu
 		TimeoutMs: uint32(s.cfg.SessionTimeout.Milliseconds()), LeaseMs: uint32(s.cfg.LeaseTime.Milliseconds()),
 		ChunkSize: s.cluster.ChunkSize, Replicas: uint32(s.capacity.Default().Replicas), MinReplicas: uint32(s.capacity.Default().MinReplicas),
 		LogIndex: s.store.Applied(), FeatureLevel: uint32(s.store.FeatureLevel()),
-		Slots: session.Slots, Root: uint64(who.Root()), Export: who.Export, Full: full,
+		Slots: session.Slots, Root: uint64(who.Root()), Export: who.Export, Full: full, Quotas: s.quotas.Enabled(),
 	}}}
 }
 

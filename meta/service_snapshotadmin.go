@@ -41,7 +41,7 @@ func (s snapshotAdminServer) SetSchedule(ctx context.Context, req *pb.SetSchedul
 func (t *term) buildSnapshots(cfg *Config) {
 	t.snapshots = snapshot.New(snapshot.Config{
 		Store: t.store, Tasks: t.tasks, Leases: t.leases, Fence: t.fence, Unfenced: t.chains.Unfenced, Log: cfg.Logger, Now: cfg.Now,
-		PathOf: func(volume uint32) string { return fmt.Sprint("volume ", volume) },
+		PathOf: func(volume uint32) string { return t.volumes.Path(volume, nil) },
 		MayChange: func(ctx context.Context) error {
 			if err := t.freshness.Await(ctx); err != nil {
 				return err

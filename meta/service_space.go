@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/meta/internal/quota"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -32,10 +33,12 @@ func (s *dataService) StatFS(ctx context.Context, r *request, req *pb.StatFSRequ
 		return nil, r.Fail(proto.Unavailable, "the master has just started and has heard from too few chunkservers")
 	}
 	inodes := stats.Named() + stats.Directories + stats.Others
-	return &pb.StatFSReply{
+	reply := &pb.StatFSReply{
 		TotalBytes: capacity.TotalBytes, FreeBytes: capacity.FreeBytes,
 		Inodes: inodes, FreeInodes: freeInodes(inodes, capacity.FreeChunks),
-	}, nil
+	}
+	s.store.Read(func(st *state.State) { quota.LimitStatFS(st, cmp.Or(proto.InodeID(req.Inode), r.Peer.Root()), reply) })
+	return reply, nil
 }
 
 func (s *dataService) Fallocate(ctx context.Context, r *request, req *pb.FallocateRequest) (reply *pb.AttrReply, err error) {

@@ -21,6 +21,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/gc"
 	"github.com/distrifs/distrifs/meta/internal/membership"
 	"github.com/distrifs/distrifs/meta/internal/policy"
+	"github.com/distrifs/distrifs/meta/internal/quota"
 	"github.com/distrifs/distrifs/meta/internal/reach"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
 	"github.com/distrifs/distrifs/meta/internal/repair"
@@ -81,6 +82,8 @@ type term struct {
 	locks      *coherence.Locks
 	footprints *coherence.Footprints
 	writeback  *writeback.Service
+	quotas     *quota.Lender
+	volumes    *quota.Reporter
 	reflinks   session.Reflinks
 	reaper     *gc.Reaper
 	coding     *coding.Manager
@@ -200,6 +203,8 @@ func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r
 	switch c := c.(type) {
 	case *state.Reap:
 		t.leases.Forget(c.Inodes)
+	case *state.SetQuota:
+		t.quotas.QuotasChanged()
 	case *state.SetPolicy:
 		t.capacity.SetDefault(st.DefaultPolicy())
 	case *state.Operate:
@@ -280,7 +285,9 @@ func (t *term) buildCoherence(cfg *Config) {
 	})
 	t.locks = coherence.NewLocks(t.leases)
 	t.footprints = coherence.NewFootprints(t.leases, t.locks)
-	t.writeback = writeback.New(t.store, t.sessions, t.leases, t.tasks.Done())
+	t.quotas = quota.New(quota.Config{Store: t.store, Sessions: t.sessions, AwaitDeletions: t.collector.AwaitDeletions, Stopping: t.tasks.Done()})
+	t.volumes = quota.NewReporter(t.store)
+	t.writeback = writeback.New(t.store, t.sessions, t.leases, t.quotas.CheckWriteBack, t.tasks.Done())
 }
 
 func (t *term) buildMaintenance(cfg *Config) {
@@ -307,7 +314,7 @@ func (t *term) buildMaintenance(cfg *Config) {
 }
 
 func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
-	clients := &requests{store: t.store, sessions: t.sessions, leases: t.leases, footprints: t.footprints}
+	clients := &requests{store: t.store, sessions: t.sessions, leases: t.leases, footprints: t.footprints, quotas: t.quotas}
 	chunks := &locator{cluster: cluster, nodes: t.nodes, chains: t.chains}
 	t.lookupService = lookupService{clients, chunks}
 	t.namespaceService = namespaceService{clients, chunks}
@@ -326,7 +333,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	t.backupService = newBackupService(t.store, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
 	t.adminService = adminService{
 		snapshots:  t.snapshots,
-		reconciler: t.reconciler, schedule: p.schedule, timeouts: t.timeouts, policies: t.policies,
+		reconciler: t.reconciler, schedule: p.schedule, timeouts: t.timeouts, policies: t.policies, volumes: t.volumes,
 		requests: clients, tasks: t.tasks, freshness: t.freshness, levels: t.levels, datanodes: t.datanodes,
 		admin: admin.New(admin.Config{
 			Store: t.store, Nodes: t.nodes, Locks: &t.chunkLocks, Chains: t.chains, Repair: t.repairs,

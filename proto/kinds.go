@@ -62,6 +62,7 @@ const (
 
 	Unauthenticated // no valid credentials; waiting does not help
 	TokenRefused    // a chunkserver does not accept the token: ask the master for the location again
+	QuotaExceeded   // a quota has no room; applications see this too
 	kindCount
 )
 
@@ -120,6 +121,7 @@ var kindTable = [kindCount]kindInfo{
 
 	Unauthenticated: {"not authenticated", syscall.EACCES, codes.Unauthenticated},
 	TokenRefused:    {"token refused", syscall.EIO, codes.PermissionDenied},
+	QuotaExceeded:   {"disk quota exceeded", syscall.EDQUOT, codes.ResourceExhausted},
 }
 
 func (k Kind) info() kindInfo {

@@ -65,6 +65,8 @@ type TimeSet struct {
 type FSStat struct {
 	TotalBytes, FreeBytes uint64
 	Inodes, FreeInodes    uint64
+	// UnavailableBytes is the part of a quota's FreeBytes that the cluster or an outer quota lacks.
+	UnavailableBytes uint64
 }
 
 // Atime selects which reads update the access time.

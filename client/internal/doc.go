@@ -13,6 +13,7 @@
 //	window       doubling sizes for prefetching and preallocation
 //	session      the session at the master: RPCs, slots, open counts, the master's clock
 //	writeback    the queue of metadata operations that were completed locally
+//	credit       the share of the quotas that writes and local creations spend
 //	filelock     fcntl and flock locks
 //	atime        reads that are not yet reported to the master
 //	commit       the pure decision what to commit of a file, and when

@@ -17,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/security"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/snapshot"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/transfer"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/volume"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
@@ -74,6 +75,8 @@ distrifs down`,
 		admin.MaintenanceCommand(master), admin.RebalanceCommand(master),
 		admin.FeatureLevelCommand(master), admin.SessionsCommand(master))
 	group(volumeGroup,
+		volume.Command(master),
+		volume.QuotaCommand(master),
 		snapshot.Command(master),
 	)
 	group("Security Commands:",

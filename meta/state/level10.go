@@ -29,6 +29,8 @@ func (s *State) executeLevel10(c level10Command) Result {
 func decodeLevel10(op Op, t *take) Command {
 	switch op {
 	// Quotas.
+	case OpSetQuota:
+		return t.setQuota()
 
 	// Snapshots.
 	case OpCreateSnapshot, OpReadySnapshot, OpDeleteSnapshot, OpFreeSnapshot:
@@ -50,6 +52,7 @@ func decodeLevel10(op Op, t *take) Command {
 // directories and owners by now.
 func (w *checkpointWriter) level10(t *tables) {
 	// Quotas.
+	w.quotas(t)
 
 	// Snapshots.
 	w.snapshots(t)
@@ -65,6 +68,7 @@ func (w *checkpointWriter) level10(t *tables) {
 // level10 reads what checkpointWriter.level10 wrote.
 func (l *loader) level10() {
 	// Quotas.
+	l.loadQuotas()
 
 	// Snapshots.
 	l.loadSnapshots()
@@ -80,6 +84,7 @@ func (l *loader) level10() {
 // forgetVolume drops the settings of a volume whose root has been removed.
 func (t *tables) forgetVolume(id uint32) {
 	// Quotas.
+	t.quotas.forget(id)
 
 	// Snapshots.
 

@@ -182,6 +182,7 @@ func (s *State) link(c *Link) Result {
 		return Result{Kind: proto.TooManyLinks}
 	}
 	now := c.Now
+	s.meter(slot)
 	s.preserve(slot)
 	s.inodes.mut(slot).nlink++
 	s.changed(slot, now)
@@ -233,6 +234,7 @@ func unlinkDots(name []byte, rmdir bool) proto.Kind {
 // dropName takes account of a name that an inode lost in a directory. The last one
 // makes it an orphan.
 func (t *tables) dropName(dir, slot uint32, now Time) {
+	t.meter(slot)
 	t.preserve(dir)
 	t.preserve(slot)
 	n := t.inodes.mut(slot)

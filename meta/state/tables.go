@@ -23,6 +23,7 @@ type tables struct {
 	schedules   []SetSchedule // replaced by a change
 	records     *Records
 	usage       usageTable
+	quotas      quotaTable
 	snapshots   snapshotTable
 
 	// A change replaces the first three, so a frozen copy can share them. It does not read claims.
@@ -91,6 +92,7 @@ func newTables() tables {
 		nodes:    newSlab[node](8),
 		volumes:  newSlab[volumeRecord](10),
 		usage:    usageTable{volumes: map[uint32]*volumeUsage{}},
+		quotas:   newQuotaTable(),
 		arena:    newArena(),
 		hash:     hashName,
 		limits: limits{
@@ -109,7 +111,7 @@ func (t *tables) freeze() tables {
 	f.inodes, f.owners, f.colds, f.dirs = t.inodes.freeze(), t.owners.freeze(), t.colds.freeze(), t.dirs.freeze()
 	f.chunks, f.maps = t.chunks.freeze(), t.maps.freeze()
 	f.sessions, f.slots, f.nodes = t.sessions.freeze(), t.slots.freeze(), t.nodes.freeze()
-	f.volumes, f.usage = t.volumes.freeze(), usageTable{}
+	f.volumes, f.usage, f.quotas = t.volumes.freeze(), usageTable{}, t.quotas.freeze()
 	f.snapshots.versions, f.snapshots.preserving = t.snapshots.versions.freeze(), nil
 	f.arena = t.arena.freeze()
 	f.footprints = maps.Clone(t.footprints)

@@ -19,9 +19,6 @@ type Usage struct{ Inodes, Bytes uint64 }
 
 func (u Usage) plus(v Usage) Usage { return Usage{u.Inodes + v.Inodes, u.Bytes + v.Bytes} }
 
-// minus may wrap around, which a later plus undoes.
-func (u Usage) minus(v Usage) Usage { return Usage{u.Inodes - v.Inodes, u.Bytes - v.Bytes} }
-
 // Scope selects the inodes of a volume that a counter or a quota covers.
 type Scope uint8
 
@@ -42,15 +39,34 @@ type Account struct {
 // Payer is the volume, user and group that an inode is charged to.
 type Payer struct{ Volume, UID, GID uint32 }
 
+// Tree counts the inodes of a volume that have a name, as a walk would.
+type Tree struct {
+	Files, Directories   uint64 // files are everything else
+	Bytes, ApparentBytes uint64
+}
+
+// add adds another tree once, or with sign -1 takes it off.
+func (t *Tree) add(u Tree, sign int64) {
+	n := uint64(sign)
+	*t = Tree{t.Files + n*u.Files, t.Directories + n*u.Directories, t.Bytes + n*u.Bytes, t.ApparentBytes + n*u.ApparentBytes}
+}
+
 // charge is what one inode adds to the counters.
 type charge struct {
 	Payer
 	Usage
+	tree Tree
+}
+
+func (c *charge) add(d charge, sign int64) {
+	c.Usage = c.plus(Usage{uint64(sign) * d.Inodes, uint64(sign) * d.Bytes})
+	c.tree.add(d.tree, sign)
 }
 
 // volumeUsage holds the counters of a volume. Its maps have no zero values.
 type volumeUsage struct {
 	total         Usage
+	tree          Tree
 	users, groups map[uint32]Usage
 }
 
@@ -85,6 +101,13 @@ func (t *tables) chargeOf(slot uint32) charge {
 		}
 		c.Bytes = blocks * 512
 	}
+	switch {
+	case t.nlink(slot) == 0:
+	case n.isDir():
+		c.tree = Tree{Directories: 1}
+	default:
+		c.tree = Tree{Files: 1, Bytes: c.Bytes, ApparentBytes: t.size(n)}
+	}
 	return c
 }
 
@@ -102,24 +125,27 @@ func (t *tables) settleUsage() {
 	if u.metered == 0 {
 		return
 	}
-	after := t.chargeOf(u.metered)
-	if u.metered = 0; after.Payer == u.before.Payer {
-		t.addUsage(u.volumes, after.Payer, after.minus(u.before.Usage))
-		return
+	change := t.chargeOf(u.metered)
+	if u.metered = 0; change.Payer != u.before.Payer {
+		t.addUsage(u.volumes, change)
+		change = charge{Payer: u.before.Payer}
 	}
-	t.addUsage(u.volumes, after.Payer, after.Usage)
-	t.addUsage(u.volumes, u.before.Payer, Usage{}.minus(u.before.Usage))
+	change.add(u.before, -1) // it may wrap around, which adding it to a counter undoes
+	t.addUsage(u.volumes, change)
 }
 
-func (t *tables) addUsage(to map[uint32]*volumeUsage, p Payer, by Usage) {
-	if by == (Usage{}) {
+func (t *tables) addUsage(to map[uint32]*volumeUsage, c charge) {
+	if c == (charge{Payer: c.Payer}) {
 		return
 	}
-	for id := range t.volumeAndOuter(p.Volume) {
+	for id := range t.volumeAndOuter(c.Volume) {
 		v := needUsage(to, id)
-		addTo(v.users, p.UID, by)
-		addTo(v.groups, p.GID, by)
-		if v.total = v.total.plus(by); v.total == (Usage{}) {
+		if v.tree.add(c.tree, 1); c.Usage == (Usage{}) {
+			continue
+		}
+		addTo(v.users, c.UID, c.Usage)
+		addTo(v.groups, c.GID, c.Usage)
+		if v.total = v.total.plus(c.Usage); v.total == (Usage{}) {
 			delete(to, id)
 		}
 	}
@@ -151,6 +177,7 @@ func (t *tables) nestUsage(outer, inner uint32) {
 	}
 	to := needUsage(t.usage.volumes, outer)
 	to.total = to.total.plus(from.total)
+	to.tree.add(from.tree, 1)
 	for id, u := range from.users {
 		addTo(to.users, id, u)
 	}
@@ -161,19 +188,17 @@ func (t *tables) nestUsage(outer, inner uint32) {
 
 // countUsage computes the counters from the inodes.
 func (t *tables) countUsage() map[uint32]*volumeUsage {
-	byOwner := make([]Usage, t.owners.length)
+	byOwner := make([]charge, t.owners.length)
 	for slot := uint32(1); slot < t.inodes.length; slot++ {
 		if c := t.chargeOf(slot); c.Usage != (Usage{}) {
-			number := t.ownerNumber(t.inodes.get(slot))
-			byOwner[number] = byOwner[number].plus(c.Usage)
+			sum := &byOwner[t.ownerNumber(t.inodes.get(slot))]
+			sum.Payer = c.Payer
+			sum.add(c, 1)
 		}
 	}
 	counters := map[uint32]*volumeUsage{}
-	for number, sum := range byOwner {
-		if sum != (Usage{}) {
-			owner := t.owners.get(uint32(number))
-			t.addUsage(counters, Payer{owner.volume, owner.uid, owner.gid}, sum)
-		}
+	for _, sum := range byOwner {
+		t.addUsage(counters, sum)
 	}
 	return counters
 }
@@ -190,6 +215,14 @@ func (s *State) Usage(a Account) Usage {
 	default:
 		return v.total
 	}
+}
+
+// Tree counts what has a name in a volume and those nested in it.
+func (s *State) Tree(volume uint32) Tree {
+	if v := s.usage.volumes[volume]; v != nil {
+		return v.tree
+	}
+	return Tree{}
 }
 
 // Accounts yields the counters of a volume that are not zero, in no order.
@@ -219,11 +252,21 @@ func (s *State) Charge(ino proto.InodeID) (Payer, Usage, proto.Kind) {
 	return c.Payer, c.Usage, proto.OK
 }
 
+// AuditedSnapshot is Snapshot, and also returns a check that the counters were right at that moment.
+// The check takes the state that was loaded from the snapshot, which has counted afresh.
+func (s *State) AuditedSnapshot() (*Snapshot, func(loaded *State) error) {
+	kept := make(map[uint32]*volumeUsage, len(s.usage.volumes))
+	for id, v := range s.usage.volumes {
+		kept[id] = &volumeUsage{v.total, v.tree, maps.Clone(v.users), maps.Clone(v.groups)}
+	}
+	return s.Snapshot(), func(loaded *State) error { return compareUsage(kept, loaded.usage.volumes) }
+}
+
 // compareUsage describes the first volume whose counters differ from recomputed ones.
 func compareUsage(kept, counted map[uint32]*volumeUsage) error {
 	for id, c := range counted {
 		switch k := kept[id]; {
-		case k == nil || k.total != c.total:
+		case k == nil || k.total != c.total || k.tree != c.tree:
 			return fmt.Errorf("the usage of volume %d is counted wrongly: it has %d inodes and %d bytes", id, c.total.Inodes, c.total.Bytes)
 		case !maps.Equal(k.users, c.users) || !maps.Equal(k.groups, c.groups):
 			return fmt.Errorf("the usage of a user or group in volume %d is counted wrongly", id)

@@ -900,6 +900,7 @@ type SessionEvent struct {
 	//	*SessionEvent_Recall
 	//	*SessionEvent_Position
 	//	*SessionEvent_Full
+	//	*SessionEvent_CreditRecall
 	Event         isSessionEvent_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1005,6 +1006,15 @@ func (x *SessionEvent) GetFull() bool {
 	return false
 }
 
+func (x *SessionEvent) GetCreditRecall() *CreditRecall {
+	if x != nil {
+		if x, ok := x.Event.(*SessionEvent_CreditRecall); ok {
+			return x.CreditRecall
+		}
+	}
+	return nil
+}
+
 type isSessionEvent_Event interface {
 	isSessionEvent_Event()
 }
@@ -1037,6 +1047,10 @@ type SessionEvent_Full struct {
 	Full bool `protobuf:"varint,7,opt,name=full,proto3,oneof"` // Welcome.full has changed; only if Hello stated levels
 }
 
+type SessionEvent_CreditRecall struct {
+	CreditRecall *CreditRecall `protobuf:"bytes,20,opt,name=credit_recall,json=creditRecall,proto3,oneof"` // only for clients of feature level 10
+}
+
 func (*SessionEvent_Welcome) isSessionEvent_Event() {}
 
 func (*SessionEvent_Alive) isSessionEvent_Event() {}
@@ -1050,6 +1064,8 @@ func (*SessionEvent_Recall) isSessionEvent_Event() {}
 func (*SessionEvent_Position) isSessionEvent_Event() {}
 
 func (*SessionEvent_Full) isSessionEvent_Event() {}
+
+func (*SessionEvent_CreditRecall) isSessionEvent_Event() {}
 
 type Welcome struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1068,6 +1084,7 @@ type Welcome struct {
 	Full          bool                   `protobuf:"varint,13,opt,name=full,proto3" json:"full,omitempty"`                                     // no new chunk can be placed: clients write through
 	Security      *SecurityState         `protobuf:"bytes,14,opt,name=security,proto3" json:"security,omitempty"`                              // absent in an open cluster
 	Export        *Export                `protobuf:"bytes,15,opt,name=export,proto3" json:"export,omitempty"`                                  // absent: the client is not limited
+	Quotas        bool                   `protobuf:"varint,20,opt,name=quotas,proto3" json:"quotas,omitempty"`                                 // writes and local creations need credit, as after any CreditRecall
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1205,6 +1222,13 @@ func (x *Welcome) GetExport() *Export {
 		return x.Export
 	}
 	return nil
+}
+
+func (x *Welcome) GetQuotas() bool {
+	if x != nil {
+		return x.Quotas
+	}
+	return false
 }
 
 type Alive struct {
@@ -5209,13 +5233,14 @@ func (x *StatFSRequest) GetInode() uint64 {
 
 // StatFSReply counts usable space: the file data whose replicas can be placed.
 type StatFSReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	TotalBytes    uint64                 `protobuf:"varint,1,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
-	FreeBytes     uint64                 `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
-	Inodes        uint64                 `protobuf:"varint,3,opt,name=inodes,proto3" json:"inodes,omitempty"`
-	FreeInodes    uint64                 `protobuf:"varint,4,opt,name=free_inodes,json=freeInodes,proto3" json:"free_inodes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	TotalBytes       uint64                 `protobuf:"varint,1,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	FreeBytes        uint64                 `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	Inodes           uint64                 `protobuf:"varint,3,opt,name=inodes,proto3" json:"inodes,omitempty"`
+	FreeInodes       uint64                 `protobuf:"varint,4,opt,name=free_inodes,json=freeInodes,proto3" json:"free_inodes,omitempty"`
+	UnavailableBytes uint64                 `protobuf:"varint,5,opt,name=unavailable_bytes,json=unavailableBytes,proto3" json:"unavailable_bytes,omitempty"` // of a quota's free_bytes, which the cluster or an outer quota lacks
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *StatFSReply) Reset() {
@@ -5272,6 +5297,13 @@ func (x *StatFSReply) GetInodes() uint64 {
 func (x *StatFSReply) GetFreeInodes() uint64 {
 	if x != nil {
 		return x.FreeInodes
+	}
+	return 0
+}
+
+func (x *StatFSReply) GetUnavailableBytes() uint64 {
+	if x != nil {
+		return x.UnavailableBytes
 	}
 	return 0
 }
@@ -6770,6 +6802,7 @@ type StatusReply struct {
 	Masters          []*MasterStatus        `protobuf:"bytes,33,rep,name=masters,proto3" json:"masters,omitempty"`
 	Security         *SecurityStatus        `protobuf:"bytes,34,opt,name=security,proto3" json:"security,omitempty"`
 	Policies         *PolicyStatus          `protobuf:"bytes,35,opt,name=policies,proto3" json:"policies,omitempty"`
+	Quotas           *QuotaStatus           `protobuf:"bytes,45,opt,name=quotas,proto3" json:"quotas,omitempty"`
 	FailingSchedules []*SnapshotSchedule    `protobuf:"bytes,50,rep,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"` // at most 100
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -7053,6 +7086,13 @@ func (x *StatusReply) GetSecurity() *SecurityStatus {
 func (x *StatusReply) GetPolicies() *PolicyStatus {
 	if x != nil {
 		return x.Policies
+	}
+	return nil
+}
+
+func (x *StatusReply) GetQuotas() *QuotaStatus {
+	if x != nil {
+		return x.Quotas
 	}
 	return nil
 }
@@ -8949,7 +8989,7 @@ var File_master_proto protoreflect.FileDescriptor
 
 const file_master_proto_rawDesc = "" +
 	"\n" +
-	"\fmaster.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fpolicy.proto\x1a\x13snapshotadmin.proto\"\xac\x01\n" +
+	"\fmaster.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fpolicy.proto\x1a\x13snapshotadmin.proto\x1a\fvolume.proto\"\xac\x01\n" +
 	"\x0eSessionRequest\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.distrifs.HelloH\x00R\x05hello\x124\n" +
 	"\n" +
@@ -8992,7 +9032,7 @@ const file_master_proto_rawDesc = "" +
 	"\agoodbye\x18\x01 \x01(\bR\agoodbye\x12\x1d\n" +
 	"\n" +
 	"read_bytes\x18\x02 \x01(\x04R\treadBytes\x12#\n" +
-	"\rwritten_bytes\x18\x03 \x01(\x04R\fwrittenBytes\"\xc8\x02\n" +
+	"\rwritten_bytes\x18\x03 \x01(\x04R\fwrittenBytes\"\x87\x03\n" +
 	"\fSessionEvent\x12-\n" +
 	"\awelcome\x18\x01 \x01(\v2\x11.distrifs.WelcomeH\x00R\awelcome\x12'\n" +
 	"\x05alive\x18\x02 \x01(\v2\x0f.distrifs.AliveH\x00R\x05alive\x12-\n" +
@@ -9000,8 +9040,9 @@ const file_master_proto_rawDesc = "" +
 	"\tlock_turn\x18\x04 \x01(\v2\x12.distrifs.LockTurnH\x00R\blockTurn\x12*\n" +
 	"\x06recall\x18\x05 \x01(\v2\x10.distrifs.RecallH\x00R\x06recall\x123\n" +
 	"\bposition\x18\x06 \x01(\v2\x15.distrifs.LogPositionH\x00R\bposition\x12\x14\n" +
-	"\x04full\x18\a \x01(\bH\x00R\x04fullB\a\n" +
-	"\x05event\"\xca\x03\n" +
+	"\x04full\x18\a \x01(\bH\x00R\x04full\x12=\n" +
+	"\rcredit_recall\x18\x14 \x01(\v2\x16.distrifs.CreditRecallH\x00R\fcreditRecallB\a\n" +
+	"\x05event\"\xe2\x03\n" +
 	"\aWelcome\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -9020,7 +9061,8 @@ const file_master_proto_rawDesc = "" +
 	"\rfeature_level\x18\f \x01(\rR\ffeatureLevel\x12\x12\n" +
 	"\x04full\x18\r \x01(\bR\x04full\x123\n" +
 	"\bsecurity\x18\x0e \x01(\v2\x17.distrifs.SecurityStateR\bsecurity\x12(\n" +
-	"\x06export\x18\x0f \x01(\v2\x10.distrifs.ExportR\x06export\"[\n" +
+	"\x06export\x18\x0f \x01(\v2\x10.distrifs.ExportR\x06export\x12\x16\n" +
+	"\x06quotas\x18\x14 \x01(\bR\x06quotas\"[\n" +
 	"\x05Alive\x12\x1d\n" +
 	"\n" +
 	"unix_nanos\x18\x01 \x01(\x03R\tunixNanos\x123\n" +
@@ -9393,7 +9435,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\fR\x04name\"O\n" +
 	"\rStatFSRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
-	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\x86\x01\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\"\xb3\x01\n" +
 	"\vStatFSReply\x12\x1f\n" +
 	"\vtotal_bytes\x18\x01 \x01(\x04R\n" +
 	"totalBytes\x12\x1d\n" +
@@ -9401,7 +9443,8 @@ const file_master_proto_rawDesc = "" +
 	"free_bytes\x18\x02 \x01(\x04R\tfreeBytes\x12\x16\n" +
 	"\x06inodes\x18\x03 \x01(\x04R\x06inodes\x12\x1f\n" +
 	"\vfree_inodes\x18\x04 \x01(\x04R\n" +
-	"freeInodes\"\x81\x01\n" +
+	"freeInodes\x12+\n" +
+	"\x11unavailable_bytes\x18\x05 \x01(\x04R\x10unavailableBytes\"\x81\x01\n" +
 	"\vOpenRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
@@ -9508,7 +9551,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\x86\v\n" +
+	"\rStatusRequest\"\xb5\v\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -9549,7 +9592,8 @@ const file_master_proto_rawDesc = "" +
 	"\arestore\x18  \x01(\v2\x17.distrifs.RestoreStatusR\arestore\x120\n" +
 	"\amasters\x18! \x03(\v2\x16.distrifs.MasterStatusR\amasters\x124\n" +
 	"\bsecurity\x18\" \x01(\v2\x18.distrifs.SecurityStatusR\bsecurity\x122\n" +
-	"\bpolicies\x18# \x01(\v2\x16.distrifs.PolicyStatusR\bpolicies\x12G\n" +
+	"\bpolicies\x18# \x01(\v2\x16.distrifs.PolicyStatusR\bpolicies\x12-\n" +
+	"\x06quotas\x18- \x01(\v2\x15.distrifs.QuotaStatusR\x06quotas\x12G\n" +
 	"\x11failing_schedules\x182 \x03(\v2\x1a.distrifs.SnapshotScheduleR\x10failingSchedules\"\x91\x01\n" +
 	"\x0eSecurityStatus\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x1e\n" +
@@ -9932,15 +9976,17 @@ var file_master_proto_goTypes = []any{
 	(*CopyRangeReply)(nil),            // 104: distrifs.CopyRangeReply
 	(*ReclaimRequest)(nil),            // 105: distrifs.ReclaimRequest
 	(*ReclaimReply)(nil),              // 106: distrifs.ReclaimReply
-	(*SecurityState)(nil),             // 107: distrifs.SecurityState
-	(*Export)(nil),                    // 108: distrifs.Export
-	(*Caller)(nil),                    // 109: distrifs.Caller
-	(*Attr)(nil),                      // 110: distrifs.Attr
-	(*ChunkLocation)(nil),             // 111: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 112: distrifs.Replica
-	(*UsableSpace)(nil),               // 113: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 114: distrifs.PolicyStatus
-	(*SnapshotSchedule)(nil),          // 115: distrifs.SnapshotSchedule
+	(*CreditRecall)(nil),              // 107: distrifs.CreditRecall
+	(*SecurityState)(nil),             // 108: distrifs.SecurityState
+	(*Export)(nil),                    // 109: distrifs.Export
+	(*Caller)(nil),                    // 110: distrifs.Caller
+	(*Attr)(nil),                      // 111: distrifs.Attr
+	(*ChunkLocation)(nil),             // 112: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 113: distrifs.Replica
+	(*UsableSpace)(nil),               // 114: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 115: distrifs.PolicyStatus
+	(*QuotaStatus)(nil),               // 116: distrifs.QuotaStatus
+	(*SnapshotSchedule)(nil),          // 117: distrifs.SnapshotSchedule
 }
 var file_master_proto_depIdxs = []int32{
 	7,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -9959,209 +10005,211 @@ var file_master_proto_depIdxs = []int32{
 	17,  // 13: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
 	25,  // 14: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	10,  // 15: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	107, // 16: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	108, // 17: distrifs.Welcome.export:type_name -> distrifs.Export
-	107, // 18: distrifs.Alive.security:type_name -> distrifs.SecurityState
-	19,  // 19: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
-	20,  // 20: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
-	23,  // 21: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
-	22,  // 22: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
-	1,   // 23: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
-	1,   // 24: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
-	11,  // 25: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	109, // 26: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
-	1,   // 27: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
-	19,  // 28: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
-	23,  // 29: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
-	21,  // 30: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	110, // 31: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
-	18,  // 32: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
-	24,  // 33: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	109, // 34: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	111, // 35: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 36: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
-	32,  // 37: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
-	5,   // 38: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
-	39,  // 39: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
-	39,  // 40: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
-	22,  // 41: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	109, // 42: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	109, // 43: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	110, // 44: distrifs.AttrReply.attr:type_name -> distrifs.Attr
-	18,  // 45: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	111, // 46: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	110, // 47: distrifs.AttrReply.parent:type_name -> distrifs.Attr
-	37,  // 48: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
-	109, // 49: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
-	39,  // 50: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
-	39,  // 51: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	109, // 52: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
-	42,  // 53: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
-	18,  // 54: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
-	43,  // 55: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
-	41,  // 56: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	112, // 57: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	109, // 58: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
-	18,  // 59: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	109, // 60: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	109, // 61: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	110, // 62: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	111, // 63: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
-	18,  // 64: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	110, // 65: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	109, // 66: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	109, // 67: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	109, // 68: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	109, // 69: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	109, // 70: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	110, // 71: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	109, // 72: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
-	56,  // 73: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	110, // 74: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	110, // 75: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
-	36,  // 76: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	109, // 77: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	109, // 78: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	109, // 79: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	109, // 80: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	109, // 81: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	110, // 82: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	111, // 83: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 84: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	109, // 85: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
-	11,  // 86: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
-	68,  // 87: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
-	2,   // 88: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	109, // 89: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
-	70,  // 90: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	110, // 91: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
-	18,  // 92: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	111, // 93: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
-	109, // 94: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	70,  // 95: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	109, // 96: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	70,  // 97: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	70,  // 98: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	109, // 99: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	111, // 100: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 101: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	109, // 102: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	109, // 103: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	39,  // 104: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	22,  // 105: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	109, // 106: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	109, // 107: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	109, // 108: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	93,  // 109: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	99,  // 110: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	113, // 111: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	101, // 112: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	92,  // 113: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	91,  // 114: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	9,   // 115: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	89,  // 116: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	90,  // 117: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	88,  // 118: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	87,  // 119: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	114, // 120: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	115, // 121: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	89,  // 122: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	9,   // 123: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	102, // 124: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	9,   // 125: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	3,   // 126: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	96,  // 127: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	4,   // 128: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	100, // 129: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	9,   // 130: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	109, // 131: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	110, // 132: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	110, // 133: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	18,  // 134: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	109, // 135: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	6,   // 136: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	34,  // 137: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	35,  // 138: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	38,  // 139: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	40,  // 140: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	44,  // 141: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	46,  // 142: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	47,  // 143: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	49,  // 144: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	50,  // 145: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	51,  // 146: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	52,  // 147: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	53,  // 148: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	53,  // 149: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	55,  // 150: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	58,  // 151: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	35,  // 152: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	61,  // 153: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	62,  // 154: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	63,  // 155: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	65,  // 156: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	67,  // 157: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	71,  // 158: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	75,  // 159: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	73,  // 160: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	27,  // 161: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	29,  // 162: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	31,  // 163: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	77,  // 164: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	79,  // 165: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	80,  // 166: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	81,  // 167: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	82,  // 168: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	83,  // 169: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	85,  // 170: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	97,  // 171: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	94,  // 172: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	103, // 173: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	105, // 174: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	13,  // 175: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	36,  // 176: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	36,  // 177: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	36,  // 178: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	41,  // 179: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	45,  // 180: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	48,  // 181: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	48,  // 182: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	36,  // 183: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	36,  // 184: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	36,  // 185: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	36,  // 186: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	54,  // 187: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	54,  // 188: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	57,  // 189: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	59,  // 190: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	60,  // 191: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	36,  // 192: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	36,  // 193: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	64,  // 194: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	66,  // 195: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	69,  // 196: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	72,  // 197: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	76,  // 198: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	74,  // 199: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	28,  // 200: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	30,  // 201: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	33,  // 202: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	78,  // 203: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	78,  // 204: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	36,  // 205: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	36,  // 206: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	111, // 207: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	84,  // 208: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	86,  // 209: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	98,  // 210: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	95,  // 211: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	104, // 212: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	106, // 213: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	175, // [175:214] is the sub-list for method output_type
-	136, // [136:175] is the sub-list for method input_type
-	136, // [136:136] is the sub-list for extension type_name
-	136, // [136:136] is the sub-list for extension extendee
-	0,   // [0:136] is the sub-list for field type_name
+	107, // 16: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
+	108, // 17: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	109, // 18: distrifs.Welcome.export:type_name -> distrifs.Export
+	108, // 19: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	19,  // 20: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
+	20,  // 21: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
+	23,  // 22: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
+	22,  // 23: distrifs.DataChanges.modified:type_name -> distrifs.ByteRange
+	1,   // 24: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
+	1,   // 25: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
+	11,  // 26: distrifs.Returned.uses:type_name -> distrifs.OpenCount
+	110, // 27: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	1,   // 28: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
+	19,  // 29: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
+	23,  // 30: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
+	21,  // 31: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
+	111, // 32: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	18,  // 33: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
+	24,  // 34: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
+	110, // 35: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	112, // 36: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	18,  // 37: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
+	32,  // 38: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
+	5,   // 39: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
+	39,  // 40: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
+	39,  // 41: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
+	22,  // 42: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
+	110, // 43: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	110, // 44: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	111, // 45: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	18,  // 46: distrifs.AttrReply.grants:type_name -> distrifs.Grants
+	112, // 47: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	111, // 48: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	37,  // 49: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
+	110, // 50: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	39,  // 51: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
+	39,  // 52: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
+	110, // 53: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	42,  // 54: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
+	18,  // 55: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
+	43,  // 56: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
+	41,  // 57: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
+	113, // 58: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	110, // 59: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	18,  // 60: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
+	110, // 61: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	110, // 62: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	111, // 63: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	112, // 64: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	18,  // 65: distrifs.CreateReply.grants:type_name -> distrifs.Grants
+	111, // 66: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	110, // 67: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	110, // 68: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	110, // 69: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	110, // 70: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	110, // 71: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	111, // 72: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	110, // 73: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	56,  // 74: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
+	111, // 75: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	111, // 76: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	36,  // 77: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
+	110, // 78: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	110, // 79: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	110, // 80: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	110, // 81: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	110, // 82: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	111, // 83: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	112, // 84: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	18,  // 85: distrifs.OpenReply.grants:type_name -> distrifs.Grants
+	110, // 86: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	11,  // 87: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
+	68,  // 88: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
+	2,   // 89: distrifs.Lock.mode:type_name -> distrifs.LockMode
+	110, // 90: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	70,  // 91: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
+	111, // 92: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	18,  // 93: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
+	112, // 94: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	110, // 95: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	70,  // 96: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	110, // 97: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	70,  // 98: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	70,  // 99: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	110, // 100: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	112, // 101: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	18,  // 102: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	110, // 103: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	110, // 104: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	39,  // 105: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	22,  // 106: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	110, // 107: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	110, // 108: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	110, // 109: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	93,  // 110: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	99,  // 111: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	114, // 112: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	101, // 113: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	92,  // 114: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	91,  // 115: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	9,   // 116: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	89,  // 117: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	90,  // 118: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	88,  // 119: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	87,  // 120: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	115, // 121: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	116, // 122: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	117, // 123: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	89,  // 124: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	9,   // 125: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	102, // 126: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	9,   // 127: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	3,   // 128: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	96,  // 129: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	4,   // 130: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	100, // 131: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	9,   // 132: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	110, // 133: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	111, // 134: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	111, // 135: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	18,  // 136: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	110, // 137: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	6,   // 138: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	34,  // 139: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	35,  // 140: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	38,  // 141: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	40,  // 142: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	44,  // 143: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	46,  // 144: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	47,  // 145: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	49,  // 146: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	50,  // 147: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	51,  // 148: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	52,  // 149: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	53,  // 150: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	53,  // 151: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	55,  // 152: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	58,  // 153: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	35,  // 154: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	61,  // 155: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	62,  // 156: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	63,  // 157: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	65,  // 158: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	67,  // 159: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	71,  // 160: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	75,  // 161: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	73,  // 162: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	27,  // 163: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	29,  // 164: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	31,  // 165: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	77,  // 166: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	79,  // 167: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	80,  // 168: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	81,  // 169: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	82,  // 170: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	83,  // 171: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	85,  // 172: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	97,  // 173: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	94,  // 174: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	103, // 175: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	105, // 176: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	13,  // 177: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	36,  // 178: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	36,  // 179: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	36,  // 180: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	41,  // 181: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	45,  // 182: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	48,  // 183: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	48,  // 184: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	36,  // 185: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	36,  // 186: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	36,  // 187: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	36,  // 188: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	54,  // 189: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	54,  // 190: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	57,  // 191: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	59,  // 192: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	60,  // 193: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	36,  // 194: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	36,  // 195: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	64,  // 196: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	66,  // 197: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	69,  // 198: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	72,  // 199: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	76,  // 200: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	74,  // 201: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	28,  // 202: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	30,  // 203: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	33,  // 204: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	78,  // 205: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	78,  // 206: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	36,  // 207: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	36,  // 208: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	112, // 209: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	84,  // 210: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	86,  // 211: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	98,  // 212: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	95,  // 213: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	104, // 214: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	106, // 215: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	177, // [177:216] is the sub-list for method output_type
+	138, // [138:177] is the sub-list for method input_type
+	138, // [138:138] is the sub-list for extension type_name
+	138, // [138:138] is the sub-list for extension extendee
+	0,   // [0:138] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -10172,6 +10220,7 @@ func file_master_proto_init() {
 	file_common_proto_init()
 	file_policy_proto_init()
 	file_snapshotadmin_proto_init()
+	file_volume_proto_init()
 	file_master_proto_msgTypes[0].OneofWrappers = []any{
 		(*SessionRequest_Hello)(nil),
 		(*SessionRequest_KeepAlive)(nil),
@@ -10185,6 +10234,7 @@ func file_master_proto_init() {
 		(*SessionEvent_Recall)(nil),
 		(*SessionEvent_Position)(nil),
 		(*SessionEvent_Full)(nil),
+		(*SessionEvent_CreditRecall)(nil),
 	}
 	file_master_proto_msgTypes[23].OneofWrappers = []any{}
 	file_master_proto_msgTypes[32].OneofWrappers = []any{}

@@ -17,6 +17,9 @@ const localMark = "§"
 
 var localType = regexp.MustCompile(localMark + `\.(\w+)`)
 
+// resultName matches what the compiler calls the results of a function that ranges over an iterator.
+var resultName = regexp.MustCompile(`#rv\d+ `)
+
 // recorder prints the exported API of a package as Go declarations.
 type recorder struct {
 	pkg     *types.Package
@@ -70,7 +73,7 @@ func record(pkg *types.Package, moved ...*types.Named) ([]byte, error) {
 	for _, name := range slices.Sorted(maps.Keys(r.imports)) {
 		fmt.Fprintf(&head, "import %s %q\n", name, r.imports[name])
 	}
-	return format.Source([]byte(head.String() + body.String()))
+	return format.Source([]byte(head.String() + resultName.ReplaceAllString(body.String(), "")))
 }
 
 func (r *recorder) qualify(pkg *types.Package) string {

@@ -12,7 +12,7 @@ var layers = map[string][][]string{
 	"client": {
 		{"wire", "window", "retry", "stride", "commit", "kernelcache"},
 		{"session", "chunkmap", "atime"},
-		{"writeback", "filelock", "replica", "readahead", "datacache", "unsynced"},
+		{"credit", "writeback", "filelock", "replica", "readahead", "datacache", "unsynced"},
 		{"metacache", "openfile"},
 		{"dirprefetch", "datarpc", "recovery"},
 		{"view"},
@@ -33,7 +33,7 @@ var layers = map[string][][]string{
 		{"remote"},
 		{"endpoint", "localauth", "volumepath"},
 		{"supervisor"},
-		{"local", "files", "transfer", "inspect", "admin", "security", "backup", "policy", "fsck", "bench", "snapshot"},
+		{"volume", "local", "files", "transfer", "inspect", "admin", "security", "backup", "policy", "fsck", "bench", "snapshot"},
 	},
 	"fusefs": {
 		{"backend", "procfs", "mountpoint", "transport", "mapped"},
@@ -44,7 +44,7 @@ var layers = map[string][][]string{
 		{"activity", "task", "wire", "store", "peer", "health", "chunklock", "command", "watch"},
 		{"access"},
 		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "reach", "nodetest"},
-		{"coding", "fence"},
+		{"coding", "quota", "fence"},
 		{"coherence", "writeback", "repair"},
 		{"admin", "policy"},
 		{"snapshot"},

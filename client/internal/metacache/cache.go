@@ -12,6 +12,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/credit"
 	"github.com/distrifs/distrifs/client/internal/kernelcache"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/boottime"
@@ -105,6 +106,7 @@ type Config struct {
 	Master Master
 	Queue  Queue
 	Locks  Locks
+	Credit *credit.Book
 	Now    func() time.Time // the master's wall clock
 	Go     func(func())     // starts a background task
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/commit"
+	"github.com/distrifs/distrifs/client/internal/credit"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/posix"
@@ -19,6 +20,13 @@ func (c *Cache) SetAttr(cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAtt
 	l := c.mutableWithXattrs(ino)
 	if !c.mayQueue() || l == nil || !predictable(cred, inodeOf(&l.attr), &set) {
 		return Applied{}, false
+	}
+	if credit.ChangesOwner(&l.attr, &set) {
+		ticket, free := c.cfg.Credit.TryChown(l.attr.Volume)
+		if !free {
+			return Applied{}, false
+		}
+		defer ticket.Done()
 	}
 	now := c.timestamp(l)
 	op := newOp(pb.ChangeBehind_SET_ATTR, cred, ino, now)

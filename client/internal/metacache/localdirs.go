@@ -6,6 +6,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
+	"github.com/distrifs/distrifs/client/internal/credit"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
@@ -184,6 +185,11 @@ func (c *Cache) Create(cred fstypes.Cred, key Key, n Node) (a Applied, first chu
 	if mode&posix.TypeMask != posix.TypeDir && n.Mode&^mode&posix.SetGID != 0 {
 		return a, first, false // a privilege might keep the bit
 	}
+	ticket, paid := c.cfg.Credit.TryCreate(credit.Payer{Volume: dir.attr.Volume, UID: cred.UID, GID: gid}, key.Dir)
+	if !paid {
+		return a, first, false
+	}
+	defer ticket.Done()
 	r, ok := c.takeReserved(n.WithChunk, dir.attr.Policy)
 	if !ok {
 		return a, first, false

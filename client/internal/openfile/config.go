@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/atime"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/commit"
+	"github.com/distrifs/distrifs/client/internal/credit"
 	"github.com/distrifs/distrifs/client/internal/filelock"
 	"github.com/distrifs/distrifs/client/internal/readahead"
 	"github.com/distrifs/distrifs/client/internal/replica"
@@ -40,6 +41,7 @@ type Config struct {
 	Chunks   *chunkmap.Map
 	Replicas *replica.Reader
 	Atimes   *atime.Tracker
+	Credit   *credit.Book
 
 	Background context.Context // of work that no caller waits for
 	Go         func(func())    // starts such work

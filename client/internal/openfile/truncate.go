@@ -20,6 +20,11 @@ const (
 
 // SetAttr changes attributes, in order with the file's writes and commits.
 func (t *Table) SetAttr(ctx context.Context, cred fstypes.Cred, id proto.InodeID, set fstypes.SetAttr) (fstypes.Attr, error) {
+	endChown, err := t.beginChown(ctx, id, &set)
+	if err != nil {
+		return fstypes.Attr{}, err
+	}
+	defer endChown()
 	if set.Mode != nil && *set.Mode&posix.SetIDs != 0 && !t.cfg.KeepSetIDs {
 		// A commit clears set-ID bits, so that of earlier writes must not follow this change.
 		i := t.Acquire(id)

@@ -8,6 +8,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/commit"
+	"github.com/distrifs/distrifs/client/internal/credit"
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/pipeline"
@@ -115,17 +116,12 @@ func (h *Handle) buffer(ctx context.Context, w Write, pin fstypes.Pin) (n int, e
 	if err != nil {
 		return 0, err
 	}
-	if w.Placed != nil {
-		w.Placed(off)
-	}
-	if w.Piece != nil {
-		if err := i.adopt(ctx, w.Piece, len(w.Data), off); err != nil {
-			return 0, err
+	for first := true; first || n < len(w.Data); first = false {
+		part := w
+		if part.Data = w.Data[n:min(n+credit.MaxWrite, len(w.Data))]; !first {
+			part.Placed = nil
 		}
-		n = len(w.Data)
-	}
-	for n < len(w.Data) {
-		k, err := i.copyIn(ctx, w.Data[n:], off+int64(n))
+		k, err := i.payAndBuffer(ctx, part, off+int64(n))
 		if n += k; err != nil {
 			return n, err
 		}
@@ -139,6 +135,31 @@ func (h *Handle) buffer(ctx context.Context, w Write, pin fstypes.Pin) (n int, e
 	}
 	if i.writes++; i.writes == 1 && int64(n) == i.size() && i.table.singleWrites.Load() {
 		i.sealAll(false, true)
+	}
+	return n, nil
+}
+
+// payAndBuffer writes nothing unless the quotas have room for all of it. The writing token is held.
+func (i *Inode) payAndBuffer(ctx context.Context, w Write, off int64) (n int, err error) {
+	ticket, err := i.pay(ctx, off, len(w.Data))
+	if err != nil {
+		return 0, err
+	}
+	defer ticket.Done()
+	if w.Placed != nil {
+		w.Placed(off)
+	}
+	if w.Piece != nil {
+		if err := i.adopt(ctx, w.Piece, len(w.Data), off); err != nil {
+			return 0, err
+		}
+		return len(w.Data), nil
+	}
+	for n < len(w.Data) {
+		k, err := i.copyIn(ctx, w.Data[n:], off+int64(n))
+		if n += k; err != nil {
+			return n, err
+		}
 	}
 	return n, nil
 }

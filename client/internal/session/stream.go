@@ -31,6 +31,15 @@ const (
 type Handler struct {
 	Leases Leases
 	Locks  Locks
+	Credit Credit // may be nil
+}
+
+// Credit is the client's share of the quotas. Its methods must not block.
+type Credit interface {
+	// Established reports a Welcome, before any call can use the session.
+	Established(w *pb.Welcome, resumed bool)
+	// Recall starts to return all credit.
+	Recall(*pb.CreditRecall)
 }
 
 // Leases is the client's lease table. Times are boottime readings.
@@ -266,6 +275,11 @@ func (s *stream) loop() (err error) {
 				continue // nor does this
 			case *pb.SessionEvent_Recall:
 				s.Leases.Recall(e.Recall)
+			case *pb.SessionEvent_CreditRecall:
+				if s.Credit != nil {
+					s.Credit.Recall(e.CreditRecall)
+				}
+				continue // nor does this
 			case *pb.SessionEvent_LockTurn:
 				s.Locks.Wake(e.LockTurn.Ticket)
 			case *pb.SessionEvent_Expired:
@@ -424,6 +438,9 @@ func (s *stream) adopt(w *pb.Welcome) error {
 	m.cluster, m.epoch, m.logIndex = w.Cluster, w.Epoch, w.LogIndex
 	resumed := m.current != nil && m.current.ID() == proto.SessionID(w.Session)
 	s.Leases.Established(w, s.helloSent, resumed)
+	if s.Credit != nil {
+		s.Credit.Established(w, resumed)
+	}
 	if !resumed {
 		m.current = &Session{welcome: w, slots: newSlotTable(w.Slots), gone: make(chan struct{})}
 	}

@@ -90,6 +90,7 @@ func (s *scope) confineRead(req any) (writes, known bool) {
 	case *pb.DiffSnapshotsRequest: // likewise
 	case *pb.LookupRequest:
 		s.entry(&req.Parent, &req.Name)
+	case *pb.VolumeRequest, *pb.ListVolumesRequest, *pb.ReturnCreditRequest: // MakeVolume needs --manage
 	case *pb.GetAttrRequest:
 		s.inode(&req.Inode)
 	case *pb.ReadLinkRequest:
@@ -159,6 +160,9 @@ func (s *scope) confineWrite(req any) (known bool) {
 	case *pb.SetXattrRequest:
 		s.inode(&req.Inode)
 	case *pb.RemoveXattrRequest:
+		s.inode(&req.Inode)
+	case *pb.SetQuotaRequest:
+	case *pb.BorrowRequest:
 		s.inode(&req.Inode)
 	case *pb.AssignChunkRequest:
 		s.inode(&req.Inode)

@@ -45,11 +45,18 @@ func (s *Service) Fsck(ctx context.Context, repair bool, send func(*pb.FsckFindi
 	}
 	f := &fsck{Service: s, ctx: ctx, out: send, repair: repair, findings: map[proto.ChunkID][]*pb.FsckFinding{}, summary: &pb.FsckSummary{}}
 	var err error
-	if f.tree, err = s.reload(); err != nil {
+	snapshot, checkUsage := s.cfg.Store.AuditedSnapshot()
+	if f.tree, err = reload(snapshot); err != nil {
 		return errors.Join(f.send(&pb.FsckFinding{
 			Kind: pb.FsckKind_FSCK_DAMAGED, Detail: fmt.Sprintf("the metadata is inconsistent: %v", err),
 			Remedy: "preserve the master's directory and start from the last checkpoint that loads",
 		}), send(&pb.FsckFinding{Summary: f.summary}))
+	}
+	if wrong := checkUsage(f.tree); wrong != nil {
+		err := f.send(&pb.FsckFinding{Kind: pb.FsckKind_FSCK_DAMAGED, Detail: wrong.Error(), Remedy: "restart the masters, which count again; nothing is lost"})
+		if err != nil {
+			return err
+		}
 	}
 	if !f.checkChunks() {
 		return proto.E(proto.Unavailable, "fsck", "", "chunkservers are still reporting their chunks to a new master; try again in a minute")
@@ -80,8 +87,7 @@ func (s *Service) Fsck(ctx context.Context, repair bool, send func(*pb.FsckFindi
 }
 
 // reload returns a copy of the state that has passed all checks of a start.
-func (s *Service) reload() (*state.State, error) {
-	snapshot := s.cfg.Store.Snapshot()
+func reload(snapshot *state.Snapshot) (*state.State, error) {
 	r, w := io.Pipe()
 	go func() {
 		_, err := snapshot.WriteTo(w)

@@ -355,7 +355,8 @@ func (c *Claim) grant(t *leases.Table) {
 	}
 	mode := func(ino proto.InodeID, exclusive bool) leases.Mode {
 		if exclusive && !c.paused(ino) && (c.OpensForWriting || sessions.IsOpenOnlyBy(c.call.Session, ino)) &&
-			c.call.Peer.MayWrite(c.st, ino) && !c.MustAsk(c.st, ino) && !c.leases.absentConflict(id, ino, leases.Own) {
+			c.call.Peer.MayWrite(c.st, ino) && !c.MustAsk(c.st, ino) && !c.leases.absentConflict(id, ino, leases.Own) &&
+			!c.PredatesQuotaOn(c.st, ino) {
 			return leases.Exclusive
 		}
 		return leases.Shared

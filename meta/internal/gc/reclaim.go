@@ -41,7 +41,7 @@ func (g *Collector) WithReclaim(ctx context.Context, try func() error) error {
 // AfterReclaim reclaims space and then runs try. While space is still being freed it returns
 // Unavailable instead of NoSpace, so that the client retries.
 func (g *Collector) AfterReclaim(ctx context.Context, try func() error) error {
-	drained := g.awaitOrphans(ctx, releaseGrace, orphanWait)
+	drained := g.awaitOrphans(ctx, g.orphansWithData(), releaseGrace, orphanWait)
 	f, _ := g.queue.requestFlush(true)
 	select {
 	case <-f.done:
@@ -59,10 +59,24 @@ func (g *Collector) AfterReclaim(ctx context.Context, try func() error) error {
 	return err
 }
 
+// AwaitDeletions waits briefly until the unlinked and closed inodes of a volume count no more.
+func (g *Collector) AwaitDeletions(ctx context.Context, volume uint32) {
+	var orphans []proto.InodeID
+	g.cfg.Store.Read(func(st *state.State) {
+		st.EachOrphan(func(ino proto.InodeID) bool {
+			if payer, used, _ := st.Charge(ino); used != (state.Usage{}) && st.Encloses(volume, payer.Volume) {
+				orphans = append(orphans, ino)
+			}
+			return len(orphans) < store.ScanBatch
+		})
+	})
+	g.awaitOrphans(ctx, orphans, releaseGrace, orphanWait)
+}
+
 // awaitOrphans waits up to limit for the reaper to free the files that have been unlinked, and are
 // closed within grace. It returns false if some of them are kept for an absent session.
-func (g *Collector) awaitOrphans(ctx context.Context, grace, limit time.Duration) bool {
-	orphans, drained := g.orphansWithData(), true
+func (g *Collector) awaitOrphans(ctx context.Context, orphans []proto.InodeID, grace, limit time.Duration) bool {
+	drained := true
 	for began := time.Now(); len(orphans) > 0 && time.Since(began) < limit; {
 		released := time.Since(began) >= grace
 		g.cfg.Store.Read(func(st *state.State) {

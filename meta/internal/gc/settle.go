@@ -34,7 +34,7 @@ type measurement struct {
 func (g *Collector) Settle(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, settleFor)
 	defer cancel()
-	g.awaitOrphans(ctx, 0, stalledAfter)
+	g.awaitOrphans(ctx, g.orphansWithData(), 0, stalledAfter)
 	index, m := g.cfg.Store.Applied(), &g.measured
 	for {
 		pause := time.Duration(len(g.cfg.Nodes.Reclaimers())) * measurePause

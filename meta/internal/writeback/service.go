@@ -41,15 +41,17 @@ type Service struct {
 	store    *store.Store
 	sessions *session.Table
 	leases   Leases
+	admit    func(state.Command) error
 	stopping <-chan struct{}
 
 	mu     sync.Mutex
 	queues map[proto.SessionID]*queue
 }
 
-// New returns a service whose streams end when stopping is closed.
-func New(st *store.Store, sessions *session.Table, leases Leases, stopping <-chan struct{}) *Service {
-	return &Service{store: st, sessions: sessions, leases: leases, stopping: stopping, queues: map[proto.SessionID]*queue{}}
+// New returns a service whose streams end when stopping is closed. admit may refuse an operation that
+// no correct client sends.
+func New(st *store.Store, sessions *session.Table, leases Leases, admit func(state.Command) error, stopping <-chan struct{}) *Service {
+	return &Service{store: st, sessions: sessions, leases: leases, admit: admit, stopping: stopping, queues: map[proto.SessionID]*queue{}}
 }
 
 // Serve handles one stream. The goroutine that receives operations also submits and acknowledges
@@ -118,6 +120,16 @@ func (w *Service) Drain(s *session.Session) {
 	w.mu.Unlock()
 	if q != nil {
 		q.drain()
+	}
+}
+
+// Flush waits until what has been received so far is applied, unless the log takes no commands.
+func (w *Service) Flush() {
+	w.mu.Lock()
+	queues := slices.Collect(maps.Values(w.queues))
+	w.mu.Unlock()
+	if slices.ContainsFunc(queues, (*queue).isPending) {
+		_, _ = w.store.Propose(&state.Reap{}) // it does nothing, after all earlier commands
 	}
 }
 
@@ -201,6 +213,9 @@ func (w *Service) submit(s *stream, sequence uint64, change *pb.ChangeBehind) er
 		return proto.E(proto.Stale, op, wire.InodeName(change.Inode), "the session lacks an exclusive lease")
 	}
 	c, err := command(s.peer, id, sequence, change, w.store.FeatureLevel)
+	if err == nil {
+		err = w.admit(c)
+	}
 	if err != nil {
 		return err
 	}

@@ -72,6 +72,12 @@ func (q *queue) drain() {
 	}
 }
 
+func (q *queue) isPending() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.pending > 0
+}
+
 // add counts operations that are about to be submitted.
 func (q *queue) add(s *stream, count int) proto.Kind {
 	q.mu.Lock()

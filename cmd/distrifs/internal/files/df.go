@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // DfCommand returns 'distrifs df'.
@@ -26,7 +27,8 @@ func DfCommand(master *string) *cobra.Command {
 placed on at least the minimum number of replicas. 'distrifs status' shows raw capacity.
 
 Each PATH selects a cluster and a storage policy: the figures say how much would fit if all
-data were stored like that of PATH. The default is the root of the cluster at --master.`,
+data were stored like that of PATH. In a volume with a quota, they show the quota. The default
+is the root of the cluster at --master.`,
 		Example: `distrifs df
 distrifs df localhost:9420:/
 distrifs df :/scratch :/archive`,
@@ -39,25 +41,22 @@ distrifs df :/scratch :/archive`,
 		table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', tabwriter.AlignRight)
 		fmt.Fprintln(table, "Master\tSize\tUsed\tAvail\tUse%\tFiles\t")
 		err := remote.Each(ctx, "df", args, *master, remote.Follow, func(c *client.Client, at remote.Location) error {
-			s, err := c.StatFS(ctx)
-			if err != nil {
-				return err
-			}
+			var ino proto.InodeID // 0: the root of the export
 			name := remote.DisplayPath(at.Path)
 			label := "" // the root has none: scripts match its row
 			if name != "/" {
-				if _, err := c.Stat(ctx, at.Path); err != nil {
-					return err
-				}
-				label = "  " + output.Printable(name)
-				storage, err := ifAvailable(c.Policy(ctx, at.Path))
+				attr, err := c.Stat(ctx, at.Path)
 				if err != nil {
 					return err
-				} else if storage != nil {
-					s.TotalBytes, s.FreeBytes = storage.TotalBytes, storage.FreeBytes
 				}
+				ino, label = attr.Inode, "  "+output.Printable(name)
+			}
+			s, err := c.StatFSAt(ctx, ino)
+			if err != nil {
+				return err
 			}
 			used := s.TotalBytes - min(s.FreeBytes, s.TotalBytes)
+			s.FreeBytes -= min(s.UnavailableBytes, s.FreeBytes)
 			rows = append(rows, map[string]any{
 				"master": at.Master, "path": name, "total_bytes": s.TotalBytes, "used_bytes": used, "free_bytes": s.FreeBytes, "files": s.Inodes,
 			})

@@ -44,7 +44,10 @@ func DuCommand(master *string) *cobra.Command {
 		Args:  cli.Args(0, -1),
 		Long: `Show the space and the number of files below each directory, like du -h. Sizes are before
 replication. A hole counts if data follows it in the same 64 MiB chunk. A file with several
-names counts once for each PATH, and reflinked copies count in full. The default PATH is :/.`,
+names counts once for each PATH, and reflinked copies count in full. The default PATH is :/.
+
+With -s or -d, the total of a volume, such as :/, comes from the master's counters at once.
+They lack up to 5 seconds of writes to files that are still open.`,
 		Example: `distrifs du -d 1
 distrifs du -s :/home :/projects`,
 	}
@@ -73,7 +76,7 @@ distrifs du -s :/home :/projects`,
 				return err
 			}
 			w.linked, w.failures = map[proto.InodeID]bool{}, failures{}
-			_, err = w.visit(ctx, c, remote.DisplayPath(at.Path), attr, 0)
+			_, err = w.visit(ctx, c, remote.DisplayPath(at.Path), attr, 0, 0)
 			return cmp.Or(err, w.failures.err())
 		})
 		return output.FinishJSON(w.out, w.asJSON, w.rows, err)
@@ -81,11 +84,29 @@ distrifs du -s :/home :/projects`,
 	return c
 }
 
-// visit sums up a tree. It continues after a directory that it cannot read.
-func (w *usageWalk) visit(ctx context.Context, c *client.Client, name string, attr client.Attr, level int) (usage, error) {
+// volumeUsage returns the master's counters if a directory is the root of a volume. After any error
+// the caller walks the tree, which reports what is wrong.
+func volumeUsage(ctx context.Context, c *client.Client, name string) (usage, bool) {
+	reply, err := c.Volume(ctx, name)
+	if err != nil || !reply.IsRoot {
+		return usage{}, false
+	}
+	v := reply.Volume
+	return usage{Path: name, Bytes: v.Bytes, ApparentBytes: v.ApparentBytes, Files: v.Files, Directories: v.Directories}, true
+}
+
+// visit sums up a tree in the volume outer. It continues after a directory that it cannot read.
+func (w *usageWalk) visit(ctx context.Context, c *client.Client, name string, attr client.Attr, outer uint32, level int) (usage, error) {
 	sum := usage{Path: name, Bytes: attr.Blocks * 512, ApparentBytes: attr.Size, Files: 1}
 	if attr.IsDir() {
 		sum = usage{Path: name, Directories: 1}
+		if w.depth >= 0 && level >= w.depth && (level == 0 || attr.Volume != outer) {
+			if counted, ok := volumeUsage(ctx, c, name); ok && level == w.depth {
+				return counted, w.print(counted)
+			} else if ok {
+				return counted, nil
+			}
+		}
 		entries, err := c.List(ctx, name)
 		if ctx.Err() != nil {
 			return sum, context.Cause(ctx)
@@ -93,7 +114,7 @@ func (w *usageWalk) visit(ctx context.Context, c *client.Client, name string, at
 			w.failures.add(err)
 		}
 		for _, entry := range entries {
-			part, err := w.visit(ctx, c, remote.Join(name, entry.Name), *entry.Attr, level+1)
+			part, err := w.visit(ctx, c, remote.Join(name, entry.Name), *entry.Attr, attr.Volume, level+1)
 			if err != nil {
 				return sum, err
 			}

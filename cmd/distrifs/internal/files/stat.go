@@ -32,7 +32,7 @@ func StatCommand(master *string) *cobra.Command {
 file, also show the space that its replicas and shards take. Symlinks are not followed.`,
 		Example: "distrifs stat :/docs/notes.txt",
 	}
-	names := userNames{}
+	names := output.UserNames{}
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		var files []fileInfo
@@ -140,7 +140,7 @@ func unixSeconds(t time.Time) json.Number {
 	return json.Number(seconds.Add(seconds, big.NewRat(t.Unix(), 1)).FloatString(9))
 }
 
-func printStat(file fileInfo, a client.Attr, names userNames) {
+func printStat(file fileInfo, a client.Attr, names output.UserNames) {
 	name := output.Printable(file.Path)
 	if file.Target != "" {
 		name += " -> " + output.Printable(file.Target)
@@ -149,7 +149,7 @@ func printStat(file fileInfo, a client.Attr, names userNames) {
 	fmt.Printf("  File: %s\n", name)
 	fmt.Printf("  Size: %-12d Blocks: %-10d %s\n", a.Size, a.Blocks, kindText(a.Mode))
 	fmt.Printf(" Inode: %-12d Links: %d\n", a.Inode, a.Nlink)
-	fmt.Printf("Access: (%04o/%s)  Uid: (%d/%s)  Gid: (%d/%s)\n", a.Mode&0o7777, modeText(a.Mode), a.UID, names.user(a.UID), a.GID, names.group(a.GID))
+	fmt.Printf("Access: (%04o/%s)  Uid: (%d/%s)  Gid: (%d/%s)\n", a.Mode&0o7777, modeText(a.Mode), a.UID, names.User(a.UID), a.GID, names.Group(a.GID))
 	for _, row := range []struct {
 		name string
 		t    time.Time

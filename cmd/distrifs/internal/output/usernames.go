@@ -1,14 +1,15 @@
-package files
+package output
 
 import (
 	"os/user"
 	"strconv"
 )
 
-// userNames remembers the names of users ("u0") and groups ("g0") of this machine.
-type userNames map[string]string
+// UserNames remembers the names of users ("u0") and groups ("g0") of this machine.
+type UserNames map[string]string
 
-func (n userNames) user(id uint32) string {
+// User returns the name of a user, or else the number.
+func (n UserNames) User(id uint32) string {
 	return n.name('u', id, func(text string) (string, error) {
 		u, err := user.LookupId(text)
 		if err != nil {
@@ -18,7 +19,8 @@ func (n userNames) user(id uint32) string {
 	})
 }
 
-func (n userNames) group(id uint32) string {
+// Group returns the name of a group, or else the number.
+func (n UserNames) Group(id uint32) string {
 	return n.name('g', id, func(text string) (string, error) {
 		g, err := user.LookupGroupId(text)
 		if err != nil {
@@ -29,7 +31,7 @@ func (n userNames) group(id uint32) string {
 }
 
 // name falls back to the number.
-func (n userNames) name(kind byte, id uint32, lookup func(string) (string, error)) string {
+func (n UserNames) name(kind byte, id uint32, lookup func(string) (string, error)) string {
 	text := strconv.FormatUint(uint64(id), 10)
 	key := string(kind) + text
 	if n[key] == "" {

@@ -1,0 +1,118 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// QuotaCommand returns 'distrifs quota'.
+func QuotaCommand(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "quota",
+		Short: "Limit the space and the inodes of a directory, or of a user or group in it",
+		Long: `A quota limits a volume, including those nested in it, or the files of one user or group in
+it. The call that would exceed a limit fails with EDQUOT, also for root. Bytes count as in du,
+before replication. A plain directory becomes a volume with its first quota.
+
+  set PATH      changes the limits that are given; 0 or none removes one
+  get PATH      shows the quotas that apply in PATH, with their use
+  list [PATH]   shows the quotas at or below PATH, or all
+
+A limit below the present use is allowed: nothing can be added until enough is deleted.
+Clients of releases without quotas cannot write where a quota applies.`,
+		Example: `distrifs quota set :/projects --bytes 1T --inodes 1M
+distrifs quota set :/home --user alice --bytes 50G
+distrifs quota set :/projects --inodes none
+distrifs quota get /mnt/distrifs/projects`,
+	}
+	f := newQuotaFlags(c.Flags())
+	dispatch(c, master, []action{
+		{"set", remote.Modify, f.set},
+		{"get", remote.Inspect, f.get},
+		{"list", remote.Inspect, f.list},
+	}, f.parse)
+	return c
+}
+
+func (f *quotaFlags) set(ctx context.Context, v *invocation) error {
+	reply, err := v.client.SetQuota(ctx, v.at.Path, f.quota)
+	if err != nil {
+		return err
+	}
+	volumepath.Announce(v.at, reply.Made)
+	row := f.own(reply.Volume)
+	if !reply.IsRoot { // only removing a limit leaves a directory plain
+		return fmt.Errorf("%s has no quota of its own: it is a plain directory in the volume %s", volumepath.Name(v.at), output.Printable(row.Path))
+	}
+	if row.MaxBytes != 0 && row.Bytes > row.MaxBytes {
+		fmt.Fprintf(os.Stderr, "warning: %s already uses %s, above the limit of %s; no data can be added until some is deleted\n",
+			row.subject(), humanize.IBytes(row.Bytes), humanize.IBytes(row.MaxBytes))
+	}
+	if row.MaxInodes != 0 && row.Inodes > row.MaxInodes {
+		fmt.Fprintf(os.Stderr, "warning: %s already has %s, above the limit of %s; no file can be created until some are deleted\n",
+			row.subject(), output.Counted(row.Inodes, "inode"), output.Count(row.MaxInodes))
+	}
+	return v.printQuotas([]accountRow{row})
+}
+
+// own returns the account that the flags select in a volume, which may be unused.
+func (f *quotaFlags) own(volume *pb.VolumeInfo) accountRow {
+	selected := &pb.VolumeInfo{Path: volume.Path, Accounts: []*pb.Account{{Scope: f.quota.Scope, Id: f.quota.ID}}}
+	for _, a := range volume.Accounts {
+		if a.Scope == f.quota.Scope && a.Id == f.quota.ID {
+			selected.Accounts[0] = a
+		}
+	}
+	return accountRowsOf(selected)[0]
+}
+
+// limited returns the quotas of some volumes, or only those of the user or group in the flags.
+func (f *quotaFlags) limited(volumes []*pb.VolumeInfo) []accountRow {
+	rows := []accountRow{}
+	for _, volume := range volumes {
+		if f.quota.Scope == pb.QuotaScope_QUOTA_VOLUME {
+			rows = append(rows, accountRowsOf(volume)...)
+		} else {
+			rows = append(rows, f.own(volume))
+		}
+	}
+	return slices.DeleteFunc(rows, func(row accountRow) bool { return !row.hasLimit() })
+}
+
+// get starts with the selected account of the path's volume, even if that has no limit.
+func (f *quotaFlags) get(ctx context.Context, v *invocation) error {
+	reply, err := v.client.Volume(ctx, v.at.Path)
+	if err != nil {
+		return err
+	}
+	rows := f.limited(append([]*pb.VolumeInfo{reply.Volume}, reply.Enclosing...))
+	if own := f.own(reply.Volume); !own.hasLimit() {
+		rows = slices.Insert(rows, 0, own)
+	}
+	return v.printQuotas(rows)
+}
+
+func (f *quotaFlags) list(ctx context.Context, v *invocation) error {
+	volumes, err := v.volumesBelow(ctx, true)
+	if err != nil {
+		return err
+	}
+	return v.printQuotas(f.limited(volumes))
+}
+
+func (v *invocation) printQuotas(rows []accountRow) error {
+	if v.asJSON {
+		return output.WriteJSON(v.out, rows)
+	}
+	return printAccounts(v.out, rows)
+}

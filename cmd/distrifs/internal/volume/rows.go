@@ -1,0 +1,103 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// usage is what counts against a quota, with the limits; 0 is none.
+type usage struct {
+	Bytes     uint64 `json:"bytes"`
+	MaxBytes  uint64 `json:"max_bytes"`
+	Inodes    uint64 `json:"inodes"`
+	MaxInodes uint64 `json:"max_inodes"`
+}
+
+func usageOf(a *pb.Account) usage { return usage{a.Bytes, a.MaxBytes, a.Inodes, a.MaxInodes} }
+
+// columns returns four cells of a table.
+func (u usage) columns() string {
+	limit := func(n uint64, format func(uint64) string) string {
+		if n == 0 {
+			return "-"
+		}
+		return format(n)
+	}
+	return fmt.Sprintf("%s\t%s\t%s\t%s\t",
+		humanize.IBytes(u.Bytes), limit(u.MaxBytes, humanize.IBytes), output.Count(u.Inodes), limit(u.MaxInodes, output.Count))
+}
+
+type volumeRow struct {
+	Path string `json:"path"`
+	ID   uint32 `json:"id"`
+	usage
+	Files         uint64 `json:"files"`
+	Directories   uint64 `json:"directories"`
+	ApparentBytes uint64 `json:"apparent_bytes"`
+}
+
+func volumeRowOf(v *pb.VolumeInfo) volumeRow {
+	row := volumeRow{Path: string(v.Path), ID: v.Id, Files: v.Files, Directories: v.Directories, ApparentBytes: v.ApparentBytes}
+	for _, a := range v.Accounts {
+		if a.Scope == pb.QuotaScope_QUOTA_VOLUME {
+			row.usage = usageOf(a)
+		}
+	}
+	return row
+}
+
+type accountRow struct {
+	Path  string `json:"path"`  // empty: the volume is outside the caller's export
+	Scope string `json:"scope"` // volume, user or group
+	ID    uint32 `json:"id"`    // of the user or group
+	usage
+}
+
+func accountRowsOf(v *pb.VolumeInfo) (rows []accountRow) {
+	for _, a := range v.Accounts {
+		scope := strings.ToLower(strings.TrimPrefix(a.Scope.String(), "QUOTA_"))
+		rows = append(rows, accountRow{string(v.Path), scope, a.Id, usageOf(a)})
+	}
+	return rows
+}
+
+func (a accountRow) hasLimit() bool { return a.MaxBytes != 0 || a.MaxInodes != 0 }
+
+// subject names the volume, and the user or group in it.
+func (a accountRow) subject() string {
+	name := cmp.Or(output.Printable(a.Path), "(outside this export)")
+	switch a.Scope {
+	case "user":
+		return name + ", user " + output.UserNames{}.User(a.ID)
+	case "group":
+		return name + ", group " + output.UserNames{}.Group(a.ID)
+	}
+	return name
+}
+
+func printAccounts(out io.Writer, rows []accountRow) error {
+	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
+	fmt.Fprintln(table, "Used\tLimit\tInodes\tLimit\t  Of")
+	for _, row := range rows {
+		fmt.Fprintf(table, "%s  %s\n", row.columns(), row.subject())
+	}
+	return table.Flush()
+}
+
+// volumesBelow returns the volumes at or below the invocation's path, in order of their paths.
+func (v *invocation) volumesBelow(ctx context.Context, withQuotas bool) ([]*pb.VolumeInfo, error) {
+	volumes, err := v.client.Volumes(ctx, v.at.Path, withQuotas)
+	volumes = slices.DeleteFunc(volumes, func(volume *pb.VolumeInfo) bool { return len(volume.Path) == 0 }) // removed meanwhile
+	slices.SortFunc(volumes, func(a, b *pb.VolumeInfo) int { return slices.Compare(a.Path, b.Path) })
+	return volumes, err
+}

@@ -1,0 +1,152 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+)
+
+// action is a subcommand. Its only operand is PATH, which 'list' may omit.
+type action struct {
+	name string
+	use  remote.Use
+	run  func(context.Context, *invocation) error
+}
+
+// invocation is one run of an action.
+type invocation struct {
+	client *client.Client
+	at     remote.Location
+	out    io.Writer
+	asJSON bool
+}
+
+// dispatch makes a command run the action that its first operand names. check may refuse the flags.
+func dispatch(c *cobra.Command, master *string, actions []action, check func(action string) error) {
+	var names []string
+	for _, a := range actions {
+		names = append(names, a.name)
+	}
+	c.Use += " " + strings.Join(names, "|") + " PATH"
+	asJSON := output.JSONFlag(c)
+	c.Args = func(c *cobra.Command, args []string) error {
+		switch {
+		case len(args) == 0:
+			return cli.Args(1, 2)(c, args)
+		case !slices.Contains(names, args[0]):
+			return cli.Usagef("unknown action %q: expected one of %s", args[0], strings.Join(names, ", "))
+		case len(args) == 1 && args[0] != "list":
+			return cli.Usagef("missing argument after %q: expected a remote path, such as :/projects", args[0])
+		}
+		if err := cli.Args(1, 2)(c, args); err != nil {
+			return err
+		}
+		return check(args[0])
+	}
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
+		a, path := actions[slices.Index(names, args[0])], cli.OrDefault(args[1:], ":/")[0]
+		return volumepath.With(ctx, c.Name(), path, *master, a.use, func(open *client.Client, at remote.Location) error {
+			return a.run(ctx, &invocation{open, at, output.Stdout(ctx), *asJSON})
+		})
+	})
+}
+
+// Command returns 'distrifs volume'.
+func Command(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "volume",
+		Short: "Create, list and describe volumes",
+		Long: `A volume is a directory tree whose usage the master counts, and which can have quotas,
+snapshots and a trash. :/ is a volume, and volumes may be nested. As between filesystems,
+rename and link across the boundary of a volume fail with EXDEV, so mv copies.
+
+  create PATH   makes a new directory, or an existing one, a volume
+  list [PATH]   shows the volumes at or below PATH, or all
+  info PATH     shows the usage of the volume that PATH is in, by user and group`,
+		Example: `distrifs volume create :/projects
+distrifs volume list
+distrifs volume info /mnt/distrifs/projects`,
+	}
+	dispatch(c, master, []action{
+		{"create", remote.Modify, create},
+		{"list", remote.Inspect, list},
+		{"info", remote.Inspect, info},
+	}, func(string) error { return nil })
+	return c
+}
+
+func create(ctx context.Context, v *invocation) error {
+	before, err := v.client.Volume(ctx, v.at.Path)
+	missing := errors.Is(err, fs.ErrNotExist)
+	switch {
+	case missing:
+		err = v.client.OS(ctx).Mkdir(v.at.Path, 0o777)
+	case before.GetIsRoot():
+		err = fmt.Errorf("%s is already a volume", volumepath.Name(v.at))
+	}
+	if err != nil {
+		return err
+	}
+	reply, err := v.client.MakeVolume(ctx, v.at.Path)
+	if err != nil {
+		if missing {
+			_ = v.client.Remove(ctx, v.at.Path) // it stays if somebody has used it meanwhile
+		}
+		return err
+	}
+	if volumepath.Announce(v.at, true); v.asJSON {
+		return output.WriteJSON(v.out, volumeRowOf(reply.Volume))
+	}
+	return nil
+}
+
+func list(ctx context.Context, v *invocation) error {
+	volumes, err := v.volumesBelow(ctx, false)
+	if err != nil {
+		return err
+	}
+	rows := []volumeRow{}
+	for _, volume := range volumes {
+		rows = append(rows, volumeRowOf(volume))
+	}
+	if v.asJSON {
+		return output.WriteJSON(v.out, rows)
+	}
+	table := tabwriter.NewWriter(v.out, 0, 0, 2, ' ', tabwriter.AlignRight)
+	fmt.Fprintln(table, "Used\tLimit\tInodes\tLimit\t  Volume")
+	for _, row := range rows {
+		fmt.Fprintf(table, "%s  %s\n", row.columns(), output.Printable(row.Path))
+	}
+	return table.Flush()
+}
+
+func info(ctx context.Context, v *invocation) error {
+	reply, err := v.client.Volume(ctx, v.at.Path)
+	if err != nil {
+		return err
+	}
+	row, accounts := volumeRowOf(reply.Volume), accountRowsOf(reply.Volume)
+	if v.asJSON {
+		return output.WriteJSON(v.out, struct {
+			volumeRow
+			Accounts []accountRow `json:"accounts"`
+		}{row, accounts})
+	}
+	fmt.Fprintf(v.out, "Volume       %s\nID           %d\nFiles        %s\nDirectories  %s\nApparent     %s\n\n",
+		output.Printable(row.Path), row.ID, output.Count(row.Files), output.Count(row.Directories), humanize.IBytes(row.ApparentBytes))
+	return printAccounts(v.out, accounts)
+}

@@ -1,0 +1,16 @@
+package coherence
+
+import (
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// PredatesQuotaOn reports whether a quota may apply to an inode, and the caller's client cannot
+// borrow credit. It gets no exclusive lease there, so the master sees each change before it counts.
+func (c *Claim) PredatesQuotaOn(st *state.State, ino proto.InodeID) bool {
+	if st.QuotaCount() == 0 || c.leases.cfg.Sessions.Supports(c.call.Session, proto.FeatureLevel10) {
+		return false
+	}
+	v, _ := st.VolumeOf(ino)
+	return st.UnderQuota(v.ID)
+}

@@ -1,0 +1,89 @@
+package meta
+
+import (
+	"context"
+
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// creditServer implements pb.CreditServer.
+type creditServer struct {
+	pb.UnimplementedCreditServer
+	master *Master
+}
+
+// Borrow lends a session a part of the quotas.
+func (s creditServer) Borrow(ctx context.Context, req *pb.BorrowRequest) (*pb.BorrowReply, error) {
+	return serve(ctx, s.master, req, inSession, "write to", wire.InodeName(req.Inode),
+		func(t *term, ctx context.Context, r *request, req *pb.BorrowRequest) (*pb.BorrowReply, error) {
+			return t.quotas.Borrow(ctx, &r.Call, req)
+		})
+}
+
+// Return takes back all credit of a session.
+func (s creditServer) Return(ctx context.Context, req *pb.ReturnCreditRequest) (*pb.ReturnCreditReply, error) {
+	return serve(ctx, s.master, req, inSession, "return credit", "",
+		func(t *term, _ context.Context, r *request, req *pb.ReturnCreditRequest) (*pb.ReturnCreditReply, error) {
+			t.quotas.Return(r.Session.ID, req.Recall)
+			return &pb.ReturnCreditReply{}, nil
+		})
+}
+
+// admitCost holds room in the quotas for a command until the request ends. Only a request's first
+// call counts.
+func (s *requests) admitCost(ctx context.Context, r *request, c state.Command) (err error) {
+	if r.releaseQuota == nil && s.quotas.Enabled() {
+		r.releaseQuota, err = s.quotas.Admit(ctx, &r.Call, func(st *state.State) []state.Cost { return st.Costs(c) })
+	}
+	return err
+}
+
+// checkKnowsQuotas keeps a client that cannot borrow credit from writing where a quota may apply. It
+// could only learn of the limit after its write had returned.
+func (s *requests) checkKnowsQuotas(r *request, ino proto.InodeID) (err error) {
+	if s.quotas.Enabled() {
+		s.store.Read(func(st *state.State) {
+			if r.PredatesQuotaOn(st, ino) {
+				err = r.Fail(proto.ReadOnly, "this volume has a quota; upgrade the client to write to it")
+			}
+		})
+	}
+	return err
+}
+
+// limitAssignment returns how many chunks from an index on a file may get. A volume without room
+// gets none that a client has not paid for.
+func (s *dataService) limitAssignment(r *request, ino proto.InodeID, first uint64, count int) (_ int, err error) {
+	if !s.quotas.Enabled() {
+		return count, nil
+	}
+	s.store.Read(func(st *state.State) {
+		v, _ := st.VolumeOf(ino)
+		if err = s.quotas.CheckUnasked(st, r.Session.ID, v.ID, false); err == nil {
+			return
+		}
+		paid := len(st.BlocksWithin(ino, s.cluster.ChunkBlocks(first))) > 0
+		st.FileChunks(ino, first, 1, func(state.Chunk) bool {
+			paid = true
+			return false
+		})
+		if paid {
+			count, err = 1, nil
+		}
+	})
+	if err != nil {
+		return 0, r.Fail(proto.QuotaExceeded, proto.ToFailure(err).Detail)
+	}
+	return count, s.checkKnowsQuotas(r, ino)
+}
+
+func (s *sessionService) sendCreditRecall(stream sessionStream, id proto.SessionID) error {
+	recall := s.quotas.Recall(id)
+	if recall == nil {
+		return nil
+	}
+	return stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_CreditRecall{CreditRecall: recall}})
+}

@@ -1,0 +1,132 @@
+package meta
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// volumeServer implements pb.VolumesServer.
+type volumeServer struct {
+	pb.UnimplementedVolumesServer
+	master *Master
+}
+
+// MakeVolume makes a directory a volume.
+func (s volumeServer) MakeVolume(ctx context.Context, req *pb.VolumeRequest) (*pb.VolumeReply, error) {
+	return serve(ctx, s.master, req, anonymous, "make a volume of", fmt.Sprintf("%.300q", req.Path), (*term).createVolume)
+}
+
+// GetVolume describes the volume of a directory.
+func (s volumeServer) GetVolume(ctx context.Context, req *pb.VolumeRequest) (*pb.VolumeReply, error) {
+	return serve(ctx, s.master, req, anonymous, "get the volume of", fmt.Sprintf("%.300q", req.Path), (*term).getVolume)
+}
+
+// ListVolumes returns a page of volumes.
+func (s volumeServer) ListVolumes(ctx context.Context, req *pb.ListVolumesRequest) (*pb.ListVolumesReply, error) {
+	return serve(ctx, s.master, req, anonymous, "list the volumes in", fmt.Sprintf("%.300q", req.Path), (*term).listVolumes)
+}
+
+// SetQuota sets the limits of a volume, or of a user or group in it.
+func (s volumeServer) SetQuota(ctx context.Context, req *pb.SetQuotaRequest) (*pb.VolumeReply, error) {
+	return serve(ctx, s.master, req, anonymous, "set a quota on", fmt.Sprintf("%.300q", req.Path), (*term).setQuota)
+}
+
+func (t *term) createVolume(ctx context.Context, r *request, req *pb.VolumeRequest) (*pb.VolumeReply, error) {
+	v, made, err := t.manageVolume(ctx, r, string(req.Path))
+	if err != nil {
+		return nil, err
+	}
+	return t.describeVolume(r, v, true, made)
+}
+
+func (t *term) getVolume(ctx context.Context, r *request, req *pb.VolumeRequest) (*pb.VolumeReply, error) {
+	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
+	if err != nil {
+		return nil, err
+	}
+	return t.describeVolume(r, v, isRoot, false)
+}
+
+func (t *term) describeVolume(r *request, v state.Volume, isRoot, made bool) (*pb.VolumeReply, error) {
+	t.writeback.Flush() // so that every closed file counts
+	reply := t.volumes.Describe(v, r.Peer.Export)
+	reply.IsRoot, reply.Made = isRoot, made
+	return reply, nil
+}
+
+func (t *term) listVolumes(ctx context.Context, r *request, req *pb.ListVolumesRequest) (*pb.ListVolumesReply, error) {
+	top, err := t.findDirectory(ctx, sessionless(r), r.Peer.Root(), string(req.Path))
+	if err != nil {
+		return nil, err
+	}
+	t.writeback.Flush()
+	return t.volumes.List(top.Inode, req, r.Peer.Export), nil
+}
+
+func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest) (*pb.VolumeReply, error) {
+	c := &state.SetQuota{
+		Account: state.Account{Scope: state.Scope(req.Scope), ID: req.Id}, SetInodes: req.MaxInodes != nil, SetBytes: req.MaxBytes != nil,
+		Limit: state.Usage{Inodes: req.GetMaxInodes(), Bytes: req.GetMaxBytes()},
+	}
+	if !c.Valid() || pb.QuotaScope(c.Scope) != req.Scope || !c.SetInodes && !c.SetBytes {
+		return nil, r.Fail(proto.Invalid, "a quota needs a known scope, and limits below 2^63")
+	}
+	if err := t.mayManage(r); err != nil {
+		return nil, err
+	}
+	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
+	switch removes := c.Limit == (state.Usage{}); {
+	case err == nil && removes && !isRoot: // that makes no volume
+		return t.describeVolume(r, v, false, false)
+	case err == nil && !removes:
+		err = t.checkClientsKnowQuotas(r, v.ID)
+	}
+	if err != nil {
+		return nil, err
+	}
+	v, made, err := t.manageVolume(ctx, r, string(req.Path))
+	if err != nil {
+		return nil, err
+	}
+	var old state.Usage
+	c.Volume = v.ID
+	t.store.Read(func(st *state.State) { old = st.Limit(c.Account) })
+	if c.After(old) != old { // a retry must not start the wait below again
+		if _, err := t.store.Propose(c); proto.KindOf(err) == proto.NoSpace {
+			return nil, r.Fail(proto.NoSpace, fmt.Sprintf("the master's disk is full, or the cluster has %d quotas", state.MaxQuotas))
+		} else if err != nil {
+			return nil, r.Wrap(err)
+		}
+		t.sessionService.cfg.Logger.Info("quota set", "path", string(req.Path), "scope", req.Scope.String(), "id", req.Id,
+			"bytes", c.After(old).Bytes, "inodes", c.After(old).Inodes)
+	}
+	if err := t.quotas.AwaitSettled(ctx, &r.Call); err != nil {
+		return nil, err
+	}
+	return t.describeVolume(r, v, true, made)
+}
+
+// checkClientsKnowQuotas refuses a limit in a volume where a client could have buffered writes
+// without credit. None can where a quota applies already.
+func (t *term) checkClientsKnowQuotas(r *request, volume uint32) error {
+	var limited bool
+	if t.store.Read(func(st *state.State) { limited = st.UnderQuota(volume) }); limited {
+		return nil
+	}
+	if !t.sessions.GraceOver() {
+		t.sessions.AwaitAll()
+		return r.Fail(proto.Unavailable, "clients are still reconnecting; try again")
+	}
+	var sessions []*pb.SessionStatus
+	t.store.Read(func(st *state.State) { sessions = t.sessions.Status(st) })
+	for _, s := range sessions {
+		if t.sessions.Predates(proto.SessionID(s.Session), proto.FeatureLevel10) {
+			return r.Fail(proto.NotSupported, fmt.Sprintf("session %d (%q) predates quotas; upgrade or unmount it first", s.Session, s.Client))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,279 @@
+package state
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// A quota limits the usage of an account. The state only stores the limits. Apply never checks them,
+// because a command may stand for something that a client has already reported as done; the leader
+// checks them before it logs a command or lends credit.
+//
+//	80 SetQuota  account, flag set-inodes, u64 inodes, flag set-bytes, u64 bytes
+//	account      u32 volume, u8 scope, u32 id
+//
+// The checkpoint section has, in order of accounts: account, u64 inodes, u64 bytes.
+const (
+	OpSetQuota    Op    = 80
+	sectionQuotas uint8 = 29
+)
+
+// Bounds of quotas.
+const (
+	MaxQuotas = 1 << 16
+	MaxLimit  = 1<<63 - 1
+)
+
+// SetQuota changes the limits of an account; 0 is no limit. NotFound: the volume has been removed.
+// NoSpace: there are MaxQuotas others.
+type SetQuota struct {
+	Account
+	Limit               Usage
+	SetInodes, SetBytes bool // otherwise that limit stays
+}
+
+// Op returns the operation code.
+func (*SetQuota) Op() Op { return OpSetQuota }
+
+// Encode appends the payload to dst.
+func (c *SetQuota) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.account(c.Account)
+	p.flag(c.SetInodes)
+	p.u64(c.Limit.Inodes)
+	p.flag(c.SetBytes)
+	p.u64(c.Limit.Bytes)
+	return dst
+}
+
+func (t *take) setQuota() *SetQuota {
+	c := &SetQuota{Account: t.account()}
+	c.SetInodes, c.Limit.Inodes, c.SetBytes, c.Limit.Bytes = t.flag(), t.u64(), t.flag(), t.u64()
+	return c
+}
+
+func (p *put) account(a Account) {
+	p.u32(a.Volume)
+	p.u8(uint8(a.Scope))
+	p.u32(a.ID)
+}
+
+func (t *take) account() Account { return Account{t.u32(), Scope(t.u8()), t.u32()} }
+
+// Compare orders accounts by volume, scope and id.
+func (a Account) Compare(b Account) int {
+	return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.Scope, b.Scope), cmp.Compare(a.ID, b.ID))
+}
+
+// Valid reports whether the scope, id and limits are in range.
+func (c *SetQuota) Valid() bool {
+	return c.Scope <= ScopeGroup && (c.Scope != ScopeVolume || c.ID == 0) && max(c.Limit.Inodes, c.Limit.Bytes) <= MaxLimit
+}
+
+// After returns the limits that the command makes of earlier ones.
+func (c *SetQuota) After(limit Usage) Usage {
+	if c.SetInodes {
+		limit.Inodes = c.Limit.Inodes
+	}
+	if c.SetBytes {
+		limit.Bytes = c.Limit.Bytes
+	}
+	return limit
+}
+
+// quotaTable holds the limits that are not zero.
+type quotaTable struct {
+	limits   map[Account]Usage
+	byVolume map[uint32]map[Account]struct{} // an index; not in a frozen copy
+}
+
+func newQuotaTable() quotaTable {
+	return quotaTable{map[Account]Usage{}, map[uint32]map[Account]struct{}{}}
+}
+
+func (q *quotaTable) freeze() quotaTable { return quotaTable{limits: maps.Clone(q.limits)} }
+
+func (q *quotaTable) put(a Account, limit Usage) {
+	if limit == (Usage{}) {
+		delete(q.limits, a)
+		if delete(q.byVolume[a.Volume], a); len(q.byVolume[a.Volume]) == 0 {
+			delete(q.byVolume, a.Volume)
+		}
+		return
+	}
+	if q.byVolume[a.Volume] == nil {
+		q.byVolume[a.Volume] = map[Account]struct{}{}
+	}
+	q.limits[a], q.byVolume[a.Volume][a] = limit, struct{}{}
+}
+
+func (q *quotaTable) forget(volume uint32) {
+	for a := range q.byVolume[volume] {
+		q.put(a, Usage{})
+	}
+}
+
+func (c *SetQuota) apply(s *State) Result {
+	old, exists := s.quotas.limits[c.Account]
+	limit := c.After(old)
+	switch {
+	case !c.Valid():
+		return Result{Kind: proto.Invalid}
+	case !s.isLiveVolume(c.Volume):
+		return Result{Kind: proto.NotFound}
+	case !exists && limit != Usage{} && len(s.quotas.limits) >= MaxQuotas:
+		return Result{Kind: proto.NoSpace}
+	}
+	s.quotas.put(c.Account, limit)
+	return Result{}
+}
+
+// QuotaCount returns how many accounts have a limit.
+func (s *State) QuotaCount() int { return len(s.quotas.limits) }
+
+// Limit returns the limits of an account; 0 is none.
+func (s *State) Limit(a Account) Usage { return s.quotas.limits[a] }
+
+// Quotas yields all accounts that have a limit, in no order.
+func (s *State) Quotas() iter.Seq2[Account, Usage] { return maps.All(s.quotas.limits) }
+
+// QuotasOf yields the accounts of one volume that have a limit, in no order.
+func (s *State) QuotasOf(volume uint32) iter.Seq[Account] {
+	return maps.Keys(s.quotas.byVolume[volume])
+}
+
+// Limited returns the accounts with a limit that a payer's inodes count in, innermost first. byOwner
+// reports whether those may differ for another user or group.
+func (s *State) Limited(p Payer) (accounts []Account, byOwner bool) {
+	for id := range s.volumeAndOuter(p.Volume) {
+		set := s.quotas.byVolume[id]
+		if _, whole := set[Account{Volume: id}]; len(set) > 1 || len(set) == 1 && !whole {
+			byOwner = true
+		}
+		for _, a := range [...]Account{{Volume: id}, {id, ScopeUser, p.UID}, {id, ScopeGroup, p.GID}} {
+			if _, ok := set[a]; ok {
+				accounts = append(accounts, a)
+			}
+		}
+	}
+	return accounts, byOwner
+}
+
+// UnderQuota reports whether a volume, or one that encloses it, has any quota.
+func (s *State) UnderQuota(volume uint32) bool {
+	for id := range s.volumeAndOuter(volume) {
+		if len(s.quotas.byVolume[id]) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// Cost is the most that a command adds to the usage of Payer. Accounts that From counts in too, if it
+// is set, have the bytes and the inode already.
+type Cost struct {
+	Payer
+	Usage
+	From *Payer
+}
+
+// Costs returns what a command would add, unless it would fail for lack of permission. Written data
+// is not included, because clients pay for it with credit.
+func (s *State) Costs(c Command) []Cost {
+	switch c := c.(type) {
+	case *Make:
+		return s.costOfEntry(c.Parent, &c.Cred)
+	case *MakeReserved:
+		return s.costOfEntry(c.Parent, &c.Cred)
+	case *Rename:
+		if c.Whiteout {
+			return s.costOfEntry(c.Parent, &c.Cred)
+		}
+	case *Link:
+		return s.costOfLink(c)
+	case *SetAttr:
+		return s.costOfChown(c)
+	case *Fallocate:
+		if slot, kind := s.regularFile(c.Inode); kind == proto.OK {
+			return s.costOfBlocks(slot, blockset.Of(c.Allocated), c.Allocated)
+		}
+	case *CopyChunks:
+		from, fromKind := s.regularFile(c.From)
+		if to, kind := s.regularFile(c.To); kind == proto.OK && fromKind == proto.OK && s.checkCopy(from, to, c) == proto.OK {
+			return s.costOfBlocks(to, s.reflinkedBlocks(from, c), s.copiedBlocks(c))
+		}
+	}
+	return nil
+}
+
+func (t *tables) costOfEntry(parent proto.InodeID, cred *Cred) []Cost {
+	dir, ok := t.inode(parent)
+	if !ok {
+		return nil
+	}
+	_, gid := cred.Inherit(t.perms(dir), typeFile, 0)
+	return []Cost{{Payer: Payer{t.volume(dir), cred.UID, gid}, Usage: Usage{Inodes: 1}}}
+}
+
+// costOfLink is that of a first name, with which a file may also move to an inner volume.
+func (t *tables) costOfLink(c *Link) []Cost {
+	slot, ok := t.inode(c.Inode)
+	dir, dirOK := t.inode(c.Parent)
+	if !ok || !dirOK || t.inodes.get(slot).nlink != unnamed {
+		return nil
+	}
+	now := t.chargeOf(slot)
+	to := Payer{t.volume(dir), now.UID, now.GID}
+	return []Cost{{Payer: to, Usage: Usage{Inodes: 1}}, {Payer: to, Usage: now.Usage, From: &now.Payer}}
+}
+
+func (t *tables) costOfChown(c *SetAttr) []Cost {
+	slot, ok := t.inode(c.Inode)
+	if !ok || c.Set&(SetUID|SetGID) == 0 || t.checkOwner(c, slot) != proto.OK {
+		return nil
+	}
+	now := t.chargeOf(slot)
+	to := now.Payer
+	if c.Set&SetUID != 0 {
+		to.UID = c.UID
+	}
+	if c.Set&SetGID != 0 {
+		to.GID = c.GID
+	}
+	return []Cost{{Payer: to, Usage: now.Usage, From: &now.Payer}}
+}
+
+// costOfBlocks is that of replacing a file's blocks within a run by added.
+func (t *tables) costOfBlocks(slot uint32, added blockset.Set, within blockset.Run) []Cost {
+	if len(added) == 0 {
+		return nil
+	}
+	blocks := added.Count()
+	blocks -= min(blocks, t.blocksWithin(slot, within).Count())
+	return []Cost{{Payer: t.chargeOf(slot).Payer, Usage: Usage{Bytes: blocks * proto.BlockSize}}}
+}
+
+func (w *checkpointWriter) quotas(t *tables) {
+	w.begin(sectionQuotas)
+	for _, a := range slices.SortedFunc(maps.Keys(t.quotas.limits), Account.Compare) {
+		w.account(a)
+		w.u64(t.quotas.limits[a].Inodes)
+		w.u64(t.quotas.limits[a].Bytes)
+		w.next()
+	}
+}
+
+func (l *loader) loadQuotas() {
+	var last *Account
+	l.each(sectionQuotas, func() {
+		c := SetQuota{Account: l.account(), Limit: Usage{l.u64(), l.u64()}, SetInodes: true, SetBytes: true}
+		ok := (last == nil || last.Compare(c.Account) < 0) && c.Limit != Usage{}
+		l.check(ok && c.apply(l.State).Kind == proto.OK, "a quota out of order or range")
+		last = &c.Account
+	})
+}
