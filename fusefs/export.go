@@ -34,10 +34,14 @@ func (s *fileSystem) parentOf(ctx context.Context, ino proto.InodeID) (client.At
 	return attr, err
 }
 
-// generation returns what the kernel compares with a handle's. It expects 0 for the root.
-func (s *fileSystem) generation(ino proto.InodeID) uint64 {
-	if ino == s.root {
+// generation returns what the kernel compares with a handle's. It expects 0 for the root. It never
+// uses a directory again that it has removed, so one from the trash must look like another.
+func (s *fileSystem) generation(attr *client.Attr) uint64 {
+	switch {
+	case attr.Inode == s.root:
 		return 0
+	case attr.Revived:
+		return uint64(attr.Inode.Generation() ^ 1<<31)
 	}
-	return uint64(ino.Generation())
+	return uint64(attr.Inode.Generation())
 }

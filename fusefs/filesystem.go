@@ -126,7 +126,7 @@ func (s *fileSystem) fillEntry(ctx *call, out *fuse.EntryOut, source coherence.E
 // fillEntryFor is fillEntry where the lookup is counted and the timeouts are known.
 func (s *fileSystem) fillEntryFor(out *fuse.EntryOut, attr *client.Attr, entryTTL, attrTTL time.Duration) {
 	out.NodeId = s.caches.Node(attr.Inode)
-	out.Generation = s.generation(attr.Inode)
+	out.Generation = s.generation(attr)
 	out.SetEntryTimeout(entryTTL)
 	out.SetAttrTimeout(attrTTL)
 	s.fillAttr(&out.Attr, attr)

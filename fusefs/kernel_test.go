@@ -179,7 +179,7 @@ func TestKernelFiles(t *testing.T) {
 	if string(head[:6]) != "mapped" {
 		t.Errorf("after a write through a mapping: %q", head)
 	}
-	_, err = unix.IoctlGetInt(int(f.Fd()), unix.FS_IOC_GETFLAGS)
+	_, err = unix.IoctlGetInt(int(f.Fd()), unix.TIOCGPGRP)
 	wantErrno(t, "ioctl", err, unix.ENOTTY)
 	noError(t, unix.FcntlFlock(f.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_WRLCK}))
 	noError(t, unix.Flock(int(f.Fd()), unix.LOCK_EX))

@@ -172,6 +172,16 @@ func (m *memory) GetAttr(ctx context.Context, ino proto.InodeID) (client.Attr, e
 	return n.stat(), nil
 }
 
+func (m *memory) SetFlags(ctx context.Context, cred client.Cred, ino proto.InodeID, flags proto.InodeFlags) error {
+	n, err := m.lock(ino)
+	if err != nil {
+		return err
+	}
+	defer m.mu.Unlock()
+	n.attr.Flags = flags
+	return nil
+}
+
 func (m *memory) SetAttr(ctx context.Context, cred client.Cred, ino proto.InodeID, set client.SetAttr) (client.Attr, error) {
 	n, err := m.lock(ino)
 	if err != nil {

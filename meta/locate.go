@@ -126,5 +126,5 @@ func (f *firstChunks) locate(st *state.State, attr *state.Attr) listing.First {
 			f.table = append(f.table, &pb.Chain{Replicas: chain.Location(*c, readers).Chain})
 		}
 	}
-	return listing.First{Chunk: uint64(c.ID), Version: uint64(c.Version), Shared: c.Shared(), Chain: at}
+	return listing.First{Chunk: uint64(c.ID), Version: uint64(c.Version), Shared: c.Shared() || c.Immutable, Chain: at}
 }

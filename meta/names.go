@@ -29,6 +29,8 @@ func namesOf(c state.Command) []entryName {
 		return []entryName{{c.Parent, string(c.Name)}}
 	case *state.Unlink:
 		return []entryName{{c.Parent, string(c.Name)}}
+	case *state.Untrash:
+		return []entryName{{c.Parent, string(c.Name)}}
 	case *state.Rename:
 		names := []entryName{{c.Parent, string(c.Name)}, {c.NewParent, string(c.NewName)}}
 		slices.SortFunc(names, func(a, b entryName) int { return cmp.Or(cmp.Compare(a.dir, b.dir), cmp.Compare(a.name, b.name)) })

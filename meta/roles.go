@@ -100,6 +100,13 @@ var rules = map[string]rule{
 	pb.SnapshotAdmin_ListSnapshots_FullMethodName:  forFiles,
 	pb.SnapshotDiff_DiffSnapshots_FullMethodName:   forFiles,
 
+	pb.Trash_SetTrash_FullMethodName:   forManagers,
+	pb.Trash_PurgeTrash_FullMethodName: forManagers,
+	pb.Trash_ListTrash_FullMethodName:  forFiles,
+	pb.Trash_Untrash_FullMethodName:    forFiles,
+	pb.Trees_RemoveTree_FullMethodName: forFiles,
+	pb.Flags_SetFlags_FullMethodName:   forFiles,
+
 	pb.Master_Status_FullMethodName:           forReports,
 	pb.Monitor_Activity_FullMethodName:        forReports,
 	pb.Master_Operate_FullMethodName:          forOperators,

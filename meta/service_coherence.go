@@ -51,7 +51,7 @@ func (s *coherenceService) Acquire(ctx context.Context, req *pb.AcquireRequest) 
 			if kind == proto.OK && exclusive && !r.Peer.MayWrite(st, ino) {
 				return proto.Access
 			}
-			if r.Write = (coherence.Write{}); kind == proto.OK && exclusive && allowsRangeLeases(st, reply.Attr) {
+			if r.Write = (coherence.Write{}); kind == proto.OK && exclusive && reply.Attr.Flags == 0 && allowsRangeLeases(st, reply.Attr) {
 				r.Write = coherence.WriteOf(st, req, reply.Attr.Size)
 			}
 			return kind

@@ -49,6 +49,8 @@ func (s *dataService) mayWrite(st *state.State, r *request, ino proto.InodeID) p
 		return proto.ReadOnly
 	case !r.Peer.MayWrite(st, ino): // whatever opens the session claims
 		return proto.Access
+	case attr.Flags&proto.Immutable != 0:
+		return proto.NotPermitted
 	case s.sessions.HasWritable(r.Session, ino):
 		return proto.OK
 	}

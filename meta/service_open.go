@@ -213,6 +213,8 @@ func mayOpen(st *state.State, attr state.Attr, cred state.Cred, flags uint32, tr
 		return proto.IsDir
 	case kind == posix.TypeSymlink:
 		return proto.Loop // the client resolves symlinks
+	case checkOpenFlags(&attr, flags, truncate) != proto.OK:
+		return proto.NotPermitted
 	}
 	return st.Access(attr.Inode, cred, mask)
 }

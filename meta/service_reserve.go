@@ -91,11 +91,12 @@ func (v *reservation) advance(ctx context.Context, from uint64) (next uint64, er
 // begin refuses a range that df has no room for, before it takes any space from other writers.
 func (v *reservation) begin(ctx context.Context) error {
 	var marked bool
-	err := v.collector.WithReclaim(ctx, func() error {
+	var short uint64
+	err := v.collector.WithReclaimFor(ctx, &short, func() error {
 		var kind proto.Kind
 		v.store.Read(func(st *state.State) {
 			if kind, marked = v.mayWrite(st, v.r, v.ino), st.Reserving(v.ino); kind == proto.OK {
-				kind = v.checkFree(st, v.ino, v.missing(st)*proto.BlockSize)
+				short, kind = v.checkFree(st, v.ino, v.missing(st)*proto.BlockSize)
 			}
 		})
 		if kind == proto.NoSpace {

@@ -62,13 +62,15 @@ func (s *dataService) Fallocate(ctx context.Context, r *request, req *pb.Falloca
 	if req.Reserve && !req.Hole && s.store.FeatureLevel() >= proto.FeatureLevel9 {
 		return s.reserve(ctx, r, req, c)
 	}
-	err = s.collector.WithReclaim(ctx, func() (err error) {
-		reply, err = s.mutateInode(ctx, r, c.Inode, c, func(st *state.State) proto.Kind {
+	var short uint64
+	err = s.collector.WithReclaimFor(ctx, &short, func() (err error) {
+		reply, err = s.mutateInode(ctx, r, c.Inode, c, func(st *state.State) (kind proto.Kind) {
 			r.Cover(c.Inode)
-			if kind := s.mayWrite(st, r, c.Inode); kind != proto.OK || req.Hole {
+			if kind = s.mayWrite(st, r, c.Inode); kind != proto.OK || req.Hole {
 				return kind
 			}
-			return s.checkSpace(st, c.Inode, req.Offset, req.Length)
+			short, kind = s.checkSpace(st, c.Inode, req.Offset, req.Length)
+			return kind
 		})
 		return err
 	})
@@ -80,10 +82,10 @@ func (s *dataService) Fallocate(ctx context.Context, r *request, req *pb.Falloca
 
 // checkSpace checks that the part of a range that the file does not hold yet can be placed. A chunk
 // holds nothing past the end of the file or before its commit, and a shared one has to be copied.
-func (s *dataService) checkSpace(st *state.State, ino proto.InodeID, offset, length uint64) proto.Kind {
+func (s *dataService) checkSpace(st *state.State, ino proto.InodeID, offset, length uint64) (short uint64, kind proto.Kind) {
 	attr, kind := st.Attr(ino)
 	if kind != proto.OK {
-		return kind
+		return 0, kind
 	}
 	size := s.cluster.ChunkSize
 	first, end := offset/size, min(offset+length, attr.Size)
@@ -96,22 +98,26 @@ func (s *dataService) checkSpace(st *state.State, ino proto.InodeID, offset, len
 		return from < end
 	})
 	if kind != proto.OK {
-		return kind
+		return 0, kind
 	}
 	return s.checkFree(st, ino, missing)
 }
 
-// checkFree checks that so many more bytes of a file can be placed.
-func (s *dataService) checkFree(st *state.State, ino proto.InodeID, missing uint64) proto.Kind {
+// checkFree checks that so many more bytes of a file can be placed. With NoSpace, short is what the
+// trash would have to give up. No amount is sure to help a file with a label of its own.
+func (s *dataService) checkFree(st *state.State, ino proto.InodeID, missing uint64) (short uint64, kind proto.Kind) {
 	policy, _ := st.PolicyOf(ino)
 	policy.Data, policy.Parity = 0, 0 // all of it may be written before any is encoded
-	switch capacity := s.nodes.Capacity(policy); {
+	capacity := s.nodes.Capacity(policy)
+	switch {
 	case missing <= capacity.FreeBytes && missing/s.cluster.ChunkSize <= capacity.FreeChunks:
-		return proto.OK
+		return 0, proto.OK
 	case capacity.Degraded || s.nodes.Awaits(nil):
-		return proto.TooFewReplicas
+		return 0, proto.TooFewReplicas
+	case missing <= capacity.FreeBytes || policy.Label != st.DefaultPolicy().Label:
+		return math.MaxUint64, proto.NoSpace
 	}
-	return proto.NoSpace
+	return missing - capacity.FreeBytes, proto.NoSpace
 }
 
 // addBlockMap completes the attributes in a reply that grants the file's exclusive lease, so that

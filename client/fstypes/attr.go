@@ -28,8 +28,10 @@ type Attr struct {
 	Atime, Mtime, Ctime, Btime time.Time
 	Change                     uint64 // incremented by every change of the inode
 	Plain                      bool   // known to have no extended attributes
+	Revived                    bool   // of a directory: changes with each restore from the trash
 	Volume                     uint32 // links and renames cannot cross volumes
 	Policy                     uint32 // of a directory: identifies the storage policy of its new files
+	Flags                      proto.InodeFlags
 
 	lease    Lease
 	blockMap *blockMap // nil: the file has none

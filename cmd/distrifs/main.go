@@ -17,6 +17,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/security"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/snapshot"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/transfer"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/trash"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volume"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
@@ -78,6 +79,7 @@ distrifs down`,
 		volume.Command(master),
 		volume.QuotaCommand(master),
 		snapshot.Command(master),
+		trash.Command(master),
 	)
 	group("Security Commands:",
 		initCommand(master), security.TokenCommand(master), security.JoinCommand(master),

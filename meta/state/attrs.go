@@ -40,7 +40,7 @@ func (s *State) setAttr(c *SetAttr) Result {
 	if !ok {
 		return Result{Kind: proto.Stale}
 	}
-	for _, check := range []func(*SetAttr, uint32) proto.Kind{s.checkMode, s.checkOwner, s.checkSize, s.checkDrop, s.checkTimes} {
+	for _, check := range []func(*SetAttr, uint32) proto.Kind{s.checkFlags, s.checkMode, s.checkOwner, s.checkSize, s.checkDrop, s.checkTimes} {
 		if kind := check(c, slot); kind != proto.OK {
 			return Result{Kind: kind}
 		}

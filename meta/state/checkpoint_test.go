@@ -272,6 +272,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add(checkpointOf(f, everything(&t).State))
 	f.Add(checkpointOf(f, atLevel2(&t).State))
 	f.Add(checkpointOf(f, atLevel4(&t).State))
+	f.Add(checkpointOf(f, withTrash(&t).State))
 	f.Add(checkpointOf(f, atLevel5(&t).State))
 	f.Add(checkpointOf(f, atLevel6(&t).State))
 	f.Add(checkpointOf(f, atLevel8(&t).State))

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -159,6 +160,7 @@ func (t *tables) describe(slot uint32, info *Chunk) {
 			info.Snapshotted, info.Sealed = true, false
 		}
 		info.Index, info.Inode = place.index(), t.inodeID(place.inode)
+		info.Immutable = t.inSet(t.flagged.immutable, place.inode)
 		info.Reserving = !c.shared() && t.inSet(t.reserving, place.inode)
 	}
 }
@@ -233,7 +235,7 @@ func (s *State) EachChunk(from uint32, fn func(Chunk) bool) {
 }
 
 func (s *State) assignChunks(c *AssignChunks) Result {
-	slot, kind := s.regularFile(c.Inode)
+	slot, kind := s.writableFile(c.Inode, posix.Extend)
 	if kind != proto.OK {
 		return Result{Kind: kind}
 	}
@@ -272,7 +274,7 @@ func (s *State) assignChunks(c *AssignChunks) Result {
 }
 
 func (s *State) commit(c *Commit) Result {
-	slot, kind := s.regularFile(c.Inode)
+	slot, kind := s.writableFile(c.Inode, posix.Extend)
 	switch {
 	case kind != proto.OK:
 		return Result{Kind: kind}
@@ -338,7 +340,7 @@ func (s *State) reap(c *Reap) Result {
 	var r Result
 	for _, id := range c.Inodes {
 		if slot, ok := s.inode(id); ok && s.nlink(slot) == 0 {
-			r.Freed = s.freeInode(slot, r.Freed)
+			r.Freed = s.reapOrphan(slot, r.Freed)
 		}
 	}
 	return r

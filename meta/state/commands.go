@@ -267,7 +267,8 @@ type SetChain struct {
 	Chain    []proto.NodeID // at least the policy's min-replicas (L4), or no shorter than before
 }
 
-// Reap frees orphans and their chunks. Inodes that are no orphans are passed over.
+// Reap frees orphans and their chunks, or leaves them to the trash. Inodes that are no orphans are
+// passed over.
 type Reap struct{ Inodes []proto.InodeID }
 
 // DropAssigned frees chunks of a file that were assigned and never committed. Others

@@ -135,6 +135,9 @@ func reload(t testing.TB, s *State) *State {
 	if err := compareUsage(s.usage.volumes, loaded.usage.volumes); err != nil {
 		t.Fatal(err)
 	}
+	if err := compareTrash(s.trash.queues, loaded.trash.queues); err != nil {
+		t.Fatal(err)
+	}
 	for id := range s.volumes.length {
 		if was, is := s.volumeInfo(id), loaded.volumeInfo(id); was != is {
 			t.Fatalf("volume %+v, after a checkpoint %+v", was, is)

@@ -64,7 +64,7 @@ func (t *tables) inode(id proto.InodeID) (uint32, bool) {
 		return 0, false
 	}
 	n := t.inodes.get(slot)
-	return slot, n.mode != 0 && n.generation == id.Generation() && !n.frozen()
+	return slot, n.mode != 0 && n.generation == id.Generation() && !n.frozen() && !t.isKept(slot)
 }
 
 func (t *tables) inodeID(slot uint32) proto.InodeID {
@@ -113,6 +113,7 @@ func (t *tables) releaseContent(slot uint32, freed []Chunk) []Chunk {
 	case typeLink:
 		t.arena.freeBlob(n.content)
 	}
+	t.forgetFlags(slot)
 	t.owners.drop(t.ownerNumber(n))
 	if n.cold != 0 {
 		c := t.colds.get(n.cold)
@@ -230,13 +231,14 @@ func (t *tables) attr(slot uint32) Attr {
 		Inode: t.inodeID(slot), Mode: uint32(n.mode), Nlink: t.nlink(slot), UID: owner.uid, GID: owner.gid,
 		Size:  t.size(n),
 		Atime: w.atime, Mtime: w.mtime, Ctime: w.ctime, Btime: w.btime,
-		Change: t.change(slot), Plain: t.xattrs(slot) == 0, Volume: owner.volume,
+		Change: t.change(slot), Plain: t.xattrs(slot) == 0, Volume: owner.volume, Flags: t.flags(slot),
 	}
 	switch n.kind() {
 	case typeFile:
 		a.Blocks, a.UsedBlocks = t.fileBlocks(n), t.usedBlocks(slot)
 	case typeDir:
 		a.Size, a.Policy = uint64(t.directory(slot).entries), t.orDefault(owner.policy)
+		a.Revived = t.inSet(t.flagged.revived, slot)
 	case typeChar, typeBlock:
 		a.Rdev = n.content
 	}

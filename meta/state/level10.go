@@ -42,8 +42,11 @@ func decodeLevel10(op Op, t *take) Command {
 	case OpSetSchedule:
 		return t.setSchedule()
 
-		// Trash and flags.
-
+	// Trash and flags.
+	case OpSetTrash, OpDropTrash, OpUntrash:
+		return decodeTrash(op, t)
+	case OpSetFlags:
+		return &SetFlags{Header: t.header(), Inode: t.inode(), Flags: proto.InodeFlags(t.u32())}
 	}
 	return nil
 }
@@ -62,7 +65,8 @@ func (w *checkpointWriter) level10(t *tables) {
 	w.schedules(t)
 
 	// Trash and flags.
-
+	w.trash(t)
+	w.flags(t)
 }
 
 // level10 reads what checkpointWriter.level10 wrote.
@@ -78,7 +82,8 @@ func (l *loader) level10() {
 	l.each(sectionSchedules, l.loadSchedule)
 
 	// Trash and flags.
-
+	l.loadTrash()
+	l.loadFlags()
 }
 
 // forgetVolume drops the settings of a volume whose root has been removed.
@@ -91,6 +96,5 @@ func (t *tables) forgetVolume(id uint32) {
 	// Fences and schedules.
 	t.forgetSchedules(id)
 
-	// Trash and flags.
-
+	// The setting of the trash stays, because the root may be in it.
 }

@@ -41,6 +41,8 @@ func (t *tables) mayAdd(l *location, cred *Cred) proto.Kind {
 	switch {
 	case t.directory(l.dir).nlink == 0: // the directory was removed
 		return proto.NotFound
+	case posix.CheckFlags(t.flags(l.dir), posix.Extend) != proto.OK:
+		return proto.NotPermitted
 	case !t.may(l.dir, cred, posix.Write|posix.Exec):
 		return proto.Access
 	case l.cookie == 0:
@@ -52,11 +54,13 @@ func (t *tables) mayAdd(l *location, cred *Cred) proto.Kind {
 // mayTake checks that the caller may take a name that is there away, and that it is,
 // or is not, a directory's.
 func (t *tables) mayTake(l *location, cred *Cred, wantDir bool) proto.Kind {
-	if !t.may(l.dir, cred, posix.Write|posix.Exec) {
-		return proto.Access
-	}
 	switch n := t.inodes.get(l.inode); {
-	case !cred.StickyAllows(t.perms(l.dir), t.perms(l.inode)):
+	case posix.CheckFlags(t.flags(l.dir), posix.Extend) != proto.OK:
+		return proto.NotPermitted
+	case !t.may(l.dir, cred, posix.Write|posix.Exec):
+		return proto.Access
+	case !cred.StickyAllows(t.perms(l.dir), t.perms(l.inode)),
+		posix.CheckFlags(t.flags(l.dir)|t.flags(l.inode), posix.Alter) != proto.OK:
 		return proto.NotPermitted
 	case wantDir && !n.isDir():
 		return proto.NotDir
@@ -168,7 +172,7 @@ func (s *State) link(c *Link) Result {
 		return Result{Kind: kind}
 	}
 	switch n := s.inodes.get(slot); {
-	case n.isDir():
+	case n.isDir(), posix.CheckFlags(s.flags(slot), posix.Alter) != proto.OK:
 		return Result{Kind: proto.NotPermitted}
 	case n.nlink == 0:
 		return Result{Kind: proto.NotFound}
@@ -213,6 +217,7 @@ func (s *State) unlink(c *Unlink) Result {
 	}
 	now := c.Now
 	id := s.inodeID(l.inode)
+	s.keepName(&l, &c.Cred, now, 0)
 	s.removeEntry(l.dir, l.cookie)
 	s.dropName(l.dir, l.inode, now)
 	s.modified(l.dir, now)

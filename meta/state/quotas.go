@@ -196,6 +196,8 @@ func (s *State) Costs(c Command) []Cost {
 		}
 	case *Link:
 		return s.costOfLink(c)
+	case *Untrash:
+		return s.costOfUntrash(c)
 	case *SetAttr:
 		return s.costOfChown(c)
 	case *Fallocate:

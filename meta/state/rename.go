@@ -33,6 +33,9 @@ func (s *State) rename(c *Rename) Result {
 		s.preserve(to.inode)
 		r.Replaced = s.inodeID(to.inode)
 	}
+	if to.inode != 0 && !c.Exchange {
+		s.keepName(&to, &c.Cred, now, markReplaced)
+	}
 	if c.Exchange {
 		s.exchange(&from, &to, now)
 	} else {

@@ -42,6 +42,10 @@ type Attr struct {
 	Plain                      bool   // no extended attributes; false, as a slot recalls it: perhaps some
 	Volume                     uint32 // see volumes.go
 	Policy                     uint32 // of a directory: the number that its new files get
+
+	// A slot keeps neither of these.
+	Flags   proto.InodeFlags
+	Revived bool // of a directory: it changes with each restore from the trash
 }
 
 // Chunk is a chunk as the log knows it: who may be trusted at which version.
@@ -69,6 +73,9 @@ type Chunk struct {
 	// Snapshotted marks a committed chunk of a file that has not changed since a snapshot. It must not
 	// change either, although it may have no References yet.
 	Snapshotted bool
+
+	// Immutable marks a chunk of an immutable file, which clients are told is shared.
+	Immutable bool
 
 	// Reserving says that its replicas may have reserved blocks. Sharing ends that.
 	Reserving bool

@@ -1,6 +1,9 @@
 package state
 
-import "github.com/distrifs/distrifs/proto"
+import (
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/proto"
+)
 
 // A chunk that stands in several places is shared. Its record then belongs to no file
 // (inode: chunkShared and the number of its references; index: its policy), and in each place
@@ -139,7 +142,7 @@ func (s *State) copyChunks(c *CopyChunks) Result {
 	if kind != proto.OK {
 		return Result{Kind: kind}
 	}
-	to, kind := s.regularFile(c.To)
+	to, kind := s.writableFile(c.To, posix.Alter)
 	if kind != proto.OK {
 		return Result{Kind: kind}
 	}

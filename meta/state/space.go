@@ -5,7 +5,7 @@ import "github.com/distrifs/distrifs/proto"
 // What space files take: holes, and how much is held.
 
 func (s *State) fallocate(c *Fallocate) Result {
-	slot, kind := s.regularFile(c.Inode)
+	slot, kind := s.writableFile(c.Inode, c.change())
 	switch {
 	case kind != proto.OK:
 		return Result{Kind: kind}

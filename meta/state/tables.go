@@ -32,6 +32,9 @@ type tables struct {
 	policyJobs []PolicyJob
 	claims     map[uint32][]claim // by slot of a shared chunk; see policyclaims.go
 
+	trash   trashTables
+	flagged flagSets
+
 	tombstones      []*Tombstone // oldest first; elements are appended, never overwritten
 	tombstoneInodes int          // in all of them
 
@@ -115,6 +118,7 @@ func (t *tables) freeze() tables {
 	f.snapshots.versions, f.snapshots.preserving = t.snapshots.versions.freeze(), nil
 	f.arena = t.arena.freeze()
 	f.footprints = maps.Clone(t.footprints)
+	f.trash = t.trash.freeze()
 	return f
 }
 

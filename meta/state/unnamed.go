@@ -17,6 +17,8 @@ func (s *State) makeUnnamed(c *MakeUnnamed) Result {
 		return Result{Kind: kind}
 	case s.directory(dir).nlink == 0:
 		return Result{Kind: proto.NotFound}
+	case posix.CheckFlags(s.flags(dir), posix.Extend) != proto.OK:
+		return Result{Kind: proto.NotPermitted}
 	case !s.may(dir, &c.Cred, posix.Write|posix.Exec):
 		return Result{Kind: proto.Access}
 	}

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"fmt"
 	"iter"
 	"maps"
@@ -79,7 +80,7 @@ type usageTable struct {
 
 // isUncounted reports whether an inode is kept only for a snapshot or the trash.
 func (t *tables) isUncounted(slot uint32) bool {
-	return t.inodes.get(slot).frozen()
+	return t.inodes.get(slot).frozen() || t.isKept(slot)
 }
 
 // chargeOf returns an inode's charge. One that never had a name counts only with its bytes, so
@@ -94,13 +95,7 @@ func (t *tables) chargeOf(slot uint32) charge {
 	if n.nlink != unnamed {
 		c.Inodes = 1
 	}
-	if n.kind() == typeFile {
-		blocks := t.usedBlocks(slot)
-		if blocks == 0 {
-			blocks = t.fileBlocks(n)
-		}
-		c.Bytes = blocks * 512
-	}
+	c.Bytes = t.chargedBytes(slot)
 	switch {
 	case t.nlink(slot) == 0:
 	case n.isDir():
@@ -109,6 +104,18 @@ func (t *tables) chargeOf(slot uint32) charge {
 		c.tree = Tree{Files: 1, Bytes: c.Bytes, ApparentBytes: t.size(n)}
 	}
 	return c
+}
+
+func (t *tables) chargedBytes(slot uint32) uint64 {
+	n := t.inodes.get(slot)
+	if n.kind() != typeFile {
+		return 0
+	}
+	blocks := t.usedBlocks(slot)
+	if blocks == 0 {
+		blocks = t.fileBlocks(n)
+	}
+	return blocks * 512
 }
 
 // meter must precede any change to what chargeOf reads of an inode.
@@ -259,7 +266,10 @@ func (s *State) AuditedSnapshot() (*Snapshot, func(loaded *State) error) {
 	for id, v := range s.usage.volumes {
 		kept[id] = &volumeUsage{v.total, v.tree, maps.Clone(v.users), maps.Clone(v.groups)}
 	}
-	return s.Snapshot(), func(loaded *State) error { return compareUsage(kept, loaded.usage.volumes) }
+	trash := maps.Clone(s.trash.queues)
+	return s.Snapshot(), func(loaded *State) error {
+		return errors.Join(compareUsage(kept, loaded.usage.volumes), compareTrash(trash, loaded.trash.queues))
+	}
 }
 
 // compareUsage describes the first volume whose counters differ from recomputed ones.

@@ -113,6 +113,9 @@ func (t *tables) freeXattrs(r ref) {
 
 // checkXattr decides whether the caller may read or change the named attribute.
 func (t *tables) checkXattr(slot uint32, name []byte, cred *Cred, mask uint32) proto.Kind {
+	if mask&posix.Write != 0 && posix.CheckFlags(t.flags(slot), posix.Alter) != proto.OK {
+		return proto.NotPermitted
+	}
 	n := t.perms(slot)
 	n.ACL = func() acl.List { return t.acl(slot, acl.AccessXattr) }
 	return posix.CheckXattr(cred, n, name, mask)

@@ -64,6 +64,8 @@ func Add(to *pb.Entries, e *Entry) {
 	put(&to.Volumes, i, a.Volume)
 	put(&to.Policies, i, a.Policy)
 	put(&to.UsedBlocks, i, a.UsedBlocks)
+	put(&to.Flags, i, a.Flags)
+	put(&to.Revived, i, a.Revived)
 	put(&to.Chunks, i, e.First.Chunk)
 	put(&to.Versions, i, e.First.Version)
 	put(&to.Shared, i, e.First.Shared)
@@ -186,6 +188,7 @@ func (r *Reader) Next(e *Entry) bool {
 	a.Change, a.Plain = at(from.Changes, i), at(from.Plains, i)
 	a.Policy = at(from.Policies, i)
 	a.Volume, a.UsedBlocks = at(from.Volumes, i), at(from.UsedBlocks, i)
+	a.Flags, a.Revived = at(from.Flags, i), at(from.Revived, i)
 	e.Attr = a
 	e.First = First{Chunk: at(from.Chunks, i), Version: at(from.Versions, i), Shared: at(from.Shared, i), Chain: at(from.Chains, i)}
 	if end := (i + 1) * tokenBytes; end <= len(from.ReadTokens) {

@@ -280,6 +280,8 @@ type Attr struct {
 	// meaning because clients derive from it how many chunks an fsync must find.
 	UsedBlocks    uint64 `protobuf:"varint,21,opt,name=used_blocks,json=usedBlocks,proto3" json:"used_blocks,omitempty"`
 	BlockMap      []byte `protobuf:"bytes,22,opt,name=block_map,json=blockMap,proto3" json:"block_map,omitempty"` // see internal/blockset; only with an exclusive lease, and not always
+	Flags         uint32 `protobuf:"varint,23,opt,name=flags,proto3" json:"flags,omitempty"`                      // a proto.InodeFlags
+	Revived       bool   `protobuf:"varint,24,opt,name=revived,proto3" json:"revived,omitempty"`                  // of a directory: it changes with each restore from the trash
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -466,6 +468,20 @@ func (x *Attr) GetBlockMap() []byte {
 		return x.BlockMap
 	}
 	return nil
+}
+
+func (x *Attr) GetFlags() uint32 {
+	if x != nil {
+		return x.Flags
+	}
+	return 0
+}
+
+func (x *Attr) GetRevived() bool {
+	if x != nil {
+		return x.Revived
+	}
+	return false
 }
 
 // Replica is one chunkserver of a chain.
@@ -991,7 +1007,7 @@ const file_common_proto_rawDesc = "" +
 	"\x05umask\x18\a \x01(\rR\x05umask\x12\x1e\n" +
 	"\n" +
 	"privileges\x18\b \x01(\rR\n" +
-	"privileges\"\xb6\x04\n" +
+	"privileges\"\xe6\x04\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -1020,7 +1036,9 @@ const file_common_proto_rawDesc = "" +
 	"\x06policy\x18\x14 \x01(\rR\x06policy\x12\x1f\n" +
 	"\vused_blocks\x18\x15 \x01(\x04R\n" +
 	"usedBlocks\x12\x1b\n" +
-	"\tblock_map\x18\x16 \x01(\fR\bblockMap\"7\n" +
+	"\tblock_map\x18\x16 \x01(\fR\bblockMap\x12\x14\n" +
+	"\x05flags\x18\x17 \x01(\rR\x05flags\x12\x18\n" +
+	"\arevived\x18\x18 \x01(\bR\arevived\"7\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xca\x02\n" +

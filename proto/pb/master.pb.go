@@ -3539,6 +3539,8 @@ type Entries struct {
 	Chains        []uint32 `protobuf:"varint,43,rep,packed,name=chains,proto3" json:"chains,omitempty"`                   // places in ReadDirReply.chains
 	ReadTokens    []byte   `protobuf:"bytes,44,opt,name=read_tokens,json=readTokens,proto3" json:"read_tokens,omitempty"` // a proto.ChunkToken for every entry, zero without a chunk; or empty
 	Policies      []uint32 `protobuf:"varint,45,rep,packed,name=policies,proto3" json:"policies,omitempty"`
+	Flags         []uint32 `protobuf:"varint,46,rep,packed,name=flags,proto3" json:"flags,omitempty"`
+	Revived       []bool   `protobuf:"varint,47,rep,packed,name=revived,proto3" json:"revived,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3800,6 +3802,20 @@ func (x *Entries) GetReadTokens() []byte {
 func (x *Entries) GetPolicies() []uint32 {
 	if x != nil {
 		return x.Policies
+	}
+	return nil
+}
+
+func (x *Entries) GetFlags() []uint32 {
+	if x != nil {
+		return x.Flags
+	}
+	return nil
+}
+
+func (x *Entries) GetRevived() []bool {
+	if x != nil {
+		return x.Revived
 	}
 	return nil
 }
@@ -9281,7 +9297,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06change\x18\x05 \x01(\x04R\x06change\x12'\n" +
 	"\x06chains\x18\x06 \x03(\v2\x0f.distrifs.ChainR\x06chains\x12\x14\n" +
 	"\x05inode\x18\a \x01(\x04R\x05inode\x12*\n" +
-	"\x04also\x18\b \x03(\v2\x16.distrifs.ReadDirReplyR\x04also\"\xf2\x06\n" +
+	"\x04also\x18\b \x03(\v2\x16.distrifs.ReadDirReplyR\x04also\"\xa2\a\n" +
 	"\aEntries\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x14\n" +
 	"\x05names\x18\x02 \x01(\fR\x05names\x12\x1d\n" +
@@ -9327,7 +9343,9 @@ const file_master_proto_rawDesc = "" +
 	"\x06chains\x18+ \x03(\rR\x06chains\x12\x1f\n" +
 	"\vread_tokens\x18, \x01(\fR\n" +
 	"readTokens\x12\x1a\n" +
-	"\bpolicies\x18- \x03(\rR\bpolicies\"6\n" +
+	"\bpolicies\x18- \x03(\rR\bpolicies\x12\x14\n" +
+	"\x05flags\x18. \x03(\rR\x05flags\x12\x18\n" +
+	"\arevived\x18/ \x03(\bR\arevived\"6\n" +
 	"\x05Chain\x12-\n" +
 	"\breplicas\x18\x01 \x03(\v2\x11.distrifs.ReplicaR\breplicas\"Q\n" +
 	"\x0fReadLinkRequest\x12(\n" +

@@ -204,7 +204,10 @@ type VolumeInfo struct {
 	Bytes         uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	ApparentBytes uint64 `protobuf:"varint,7,opt,name=apparent_bytes,json=apparentBytes,proto3" json:"apparent_bytes,omitempty"`
 	// That of the whole volume, and then those of users and groups that have a quota.
-	Accounts      []*Account `protobuf:"bytes,8,rep,name=accounts,proto3" json:"accounts,omitempty"`
+	Accounts []*Account `protobuf:"bytes,8,rep,name=accounts,proto3" json:"accounts,omitempty"`
+	// What is in the trash; only in VolumeReply.volume.
+	TrashNames    uint64 `protobuf:"varint,20,opt,name=trash_names,json=trashNames,proto3" json:"trash_names,omitempty"`
+	TrashBytes    uint64 `protobuf:"varint,21,opt,name=trash_bytes,json=trashBytes,proto3" json:"trash_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -293,6 +296,20 @@ func (x *VolumeInfo) GetAccounts() []*Account {
 		return x.Accounts
 	}
 	return nil
+}
+
+func (x *VolumeInfo) GetTrashNames() uint64 {
+	if x != nil {
+		return x.TrashNames
+	}
+	return 0
+}
+
+func (x *VolumeInfo) GetTrashBytes() uint64 {
+	if x != nil {
+		return x.TrashBytes
+	}
+	return 0
 }
 
 // Account is what counts against a quota, which includes files that are unlinked but still open.
@@ -1071,7 +1088,7 @@ const file_volume_proto_rawDesc = "" +
 	"\x06volume\x18\x01 \x01(\v2\x14.distrifs.VolumeInfoR\x06volume\x12\x17\n" +
 	"\ais_root\x18\x02 \x01(\bR\x06isRoot\x12\x12\n" +
 	"\x04made\x18\x03 \x01(\bR\x04made\x122\n" +
-	"\tenclosing\x18\x04 \x03(\v2\x14.distrifs.VolumeInfoR\tenclosing\"\xec\x01\n" +
+	"\tenclosing\x18\x04 \x03(\v2\x14.distrifs.VolumeInfoR\tenclosing\"\xae\x02\n" +
 	"\n" +
 	"VolumeInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
@@ -1081,7 +1098,11 @@ const file_volume_proto_rawDesc = "" +
 	"\vdirectories\x18\x05 \x01(\x04R\vdirectories\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12%\n" +
 	"\x0eapparent_bytes\x18\a \x01(\x04R\rapparentBytes\x12-\n" +
-	"\baccounts\x18\b \x03(\v2\x11.distrifs.AccountR\baccounts\"\xaf\x01\n" +
+	"\baccounts\x18\b \x03(\v2\x11.distrifs.AccountR\baccounts\x12\x1f\n" +
+	"\vtrash_names\x18\x14 \x01(\x04R\n" +
+	"trashNames\x12\x1f\n" +
+	"\vtrash_bytes\x18\x15 \x01(\x04R\n" +
+	"trashBytes\"\xaf\x01\n" +
 	"\aAccount\x12*\n" +
 	"\x05scope\x18\x01 \x01(\x0e2\x14.distrifs.QuotaScopeR\x05scope\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\rR\x02id\x12\x14\n" +

@@ -10,7 +10,7 @@ import (
 // may import only packages of earlier rows, and never the package that wires them together.
 var layers = map[string][][]string{
 	"client": {
-		{"wire", "window", "retry", "stride", "commit", "kernelcache"},
+		{"wire", "window", "retry", "stride", "commit", "kernelcache", "undelete"},
 		{"session", "chunkmap", "atime"},
 		{"credit", "writeback", "filelock", "replica", "readahead", "datacache", "unsynced"},
 		{"metacache", "openfile"},
@@ -33,7 +33,7 @@ var layers = map[string][][]string{
 		{"remote"},
 		{"endpoint", "localauth", "volumepath"},
 		{"supervisor"},
-		{"volume", "local", "files", "transfer", "inspect", "admin", "security", "backup", "policy", "fsck", "bench", "snapshot"},
+		{"volume", "local", "files", "transfer", "inspect", "admin", "security", "backup", "policy", "fsck", "bench", "snapshot", "trash"},
 	},
 	"fusefs": {
 		{"backend", "procfs", "mountpoint", "transport", "mapped"},

@@ -36,6 +36,7 @@ const (
 	slowDisks    fault = "slowdisk"  // chunkservers' disks take long to sync
 
 	reserves fault = "reserve" // a client calls fallocate; at the end, all disks are full and it writes
+	trashes  fault = "trash"   // a tree is removed and restored, and a file is made immutable
 
 	// Faults of a cluster with racks and storage policies.
 	policies fault = "policy" // the policy of the archive changes, and writes race with conversions
@@ -91,7 +92,7 @@ func (f fault) needsSecurity() bool { return f == conversions || slices.Contains
 var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, mtus, kills, powers, flips, sick, blackouts,
 	remounts, crowds, pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
-	reserves, slowDisks,
+	reserves, trashes, slowDisks,
 }, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
@@ -261,6 +262,8 @@ func (r *round) happen(f fault) {
 		r.episode(f, r.rollBackChunkserver)
 	case rebalances:
 		r.episode(f, r.moveReplicas)
+	case trashes:
+		r.episode(f, r.useTrash)
 	case reserves:
 		r.episode(f, r.reserveSpace)
 	case slowDisks:

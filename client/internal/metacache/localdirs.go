@@ -33,9 +33,10 @@ type Applied struct {
 	Mark writeback.Mark // of the operation in the queue
 }
 
-// mutable returns an exclusive lease with cached attributes that nothing else is changing.
+// mutable returns an exclusive lease with cached attributes that nothing else is changing. Only the
+// master judges an inode with flags.
 func (c *Cache) mutable(ino proto.InodeID) *lease {
-	if l := c.usable(ino); l != nil && l.exclusive() && l.hasAttr && c.quiet(l) {
+	if l := c.usable(ino); l != nil && l.exclusive() && l.hasAttr && l.attr.Flags == 0 && c.quiet(l) {
 		return l
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/writeback"
+	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -20,6 +21,9 @@ func (h *Handle) Zero(ctx context.Context, off, n int64, keepSize, counted bool)
 	i := h.ino
 	return h.changeSpace(ctx, "zero range of", off, n, func(ctx context.Context) error {
 		if _, err := i.getAttr(ctx); err != nil { // another client may have written
+			return err
+		}
+		if err := i.checkFlags("zero range of", posix.Alter); err != nil {
 			return err
 		}
 		size, _ := i.stat()

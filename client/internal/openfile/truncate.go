@@ -101,6 +101,11 @@ func (i *Inode) tryTruncate(ctx context.Context, cred fstypes.Cred, set fstypes.
 		return attr, err
 	}
 	defer release()
+	if size > 0 { // the master's check would come after the zeros
+		if err := i.checkFlags("truncate", posix.Alter); err != nil {
+			return attr, err
+		}
+	}
 	if err := i.lockWriting(ctx, "truncate"); err != nil {
 		return attr, err
 	}

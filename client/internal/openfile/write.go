@@ -177,6 +177,9 @@ func (h *Handle) place(ctx context.Context, w Write, pin fstypes.Pin) (off int64
 		err = h.takeError()
 	}
 	size, streams := i.size(), len(i.streams)
+	if err == nil {
+		err = i.refusedByFlags("write", changeOf(w, size))
+	}
 	i.writer = h.writer()
 	i.mu.Unlock()
 	if off = w.Offset; w.Append {

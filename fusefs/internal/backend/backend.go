@@ -43,6 +43,7 @@ type Backend interface {
 	GetAttr(ctx context.Context, ino proto.InodeID) (client.Attr, error)
 	SearchAttr(dir proto.InodeID) (client.Attr, bool)
 	SetAttr(ctx context.Context, cred client.Cred, ino proto.InodeID, set client.SetAttr) (client.Attr, error)
+	SetFlags(ctx context.Context, cred client.Cred, ino proto.InodeID, flags proto.InodeFlags) error
 	OpenDir(ctx context.Context, ino proto.InodeID) error // keeps the inode until CloseDir
 	CloseDir(ino proto.InodeID)
 	ReadDir(ctx context.Context, cred client.Cred, ino proto.InodeID, cookie uint64, want client.ListAttrs) (client.DirPage, error)

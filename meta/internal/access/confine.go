@@ -51,6 +51,12 @@ func (s *scope) lock(l *pb.Lock) {
 	}
 }
 
+func (s *scope) place(p *pb.TrashPlace) {
+	if p != nil {
+		s.inode(&p.Top)
+	}
+}
+
 func (s *scope) locks(list []*pb.Lock) []*pb.Lock { return keepInside(s, list) }
 
 func keepInside[T interface{ GetInode() uint64 }](s *scope, list []T) []T {
@@ -93,6 +99,8 @@ func (s *scope) confineRead(req any) (writes, known bool) {
 	case *pb.VolumeRequest, *pb.ListVolumesRequest, *pb.ReturnCreditRequest: // MakeVolume needs --manage
 	case *pb.GetAttrRequest:
 		s.inode(&req.Inode)
+	case *pb.ListTrashRequest:
+		s.place(req.Place)
 	case *pb.ReadLinkRequest:
 		s.inode(&req.Inode)
 	case *pb.GetXattrRequest:
@@ -153,6 +161,17 @@ func (s *scope) confineWrite(req any) (known bool) {
 	case *pb.RenameRequest:
 		s.entry(&req.Parent, &req.Name)
 		s.entry(&req.NewParent, &req.NewName)
+	case *pb.SetTrashRequest:
+	case *pb.PurgeTrashRequest:
+		s.place(req.Place)
+	case *pb.UntrashRequest: // the handler checks the entries, which no inode id finds
+		for _, item := range req.Items {
+			s.entry(&item.Parent, &item.Name)
+		}
+	case *pb.RemoveTreeRequest:
+		s.entry(&req.Parent, &req.Name)
+	case *pb.SetFlagsRequest:
+		s.inode(&req.Inode)
 	case *pb.CreateUnnamedRequest:
 		s.inode(&req.Parent)
 	case *pb.SetAttrRequest:

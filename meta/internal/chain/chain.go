@@ -152,7 +152,7 @@ func (m *Manager) Locate(c state.Chunk) *pb.ChunkLocation {
 // Location is Locate for a caller that has the result of Readers.
 func Location(c state.Chunk, readers []registry.Member) *pb.ChunkLocation {
 	location := &pb.ChunkLocation{
-		Index: c.Index, Chunk: uint64(c.ID), Version: uint64(c.Version), Committed: c.Committed, Shared: c.Shared(),
+		Index: c.Index, Chunk: uint64(c.ID), Version: uint64(c.Version), Committed: c.Committed, Shared: c.Shared() || c.Immutable,
 		Fence: uint32(c.Fence),
 	}
 	for _, member := range readers {

@@ -6,7 +6,9 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"time"
 
+	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/state"
@@ -27,6 +29,8 @@ const (
 	parallelFences = 8
 )
 
+var fencePolls = backoff.Policy{Min: time.Millisecond, Max: 50 * time.Millisecond}
+
 // fenceQueue holds the chunks whose locations are restricted.
 type fenceQueue struct {
 	wake chan struct{}
@@ -43,6 +47,13 @@ func (q *fenceQueue) restrictions(id proto.ChunkID) (hidden, unfenced bool) {
 	defer q.mu.Unlock()
 	failed, queued := q.queued[id]
 	return q.hidden[id] > 0 || queued && !failed, failed
+}
+
+func (q *fenceQueue) untried(id proto.ChunkID) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	failed, queued := q.queued[id]
+	return queued && !failed
 }
 
 // hide hides a chunk's location until show is called. The caller holds the chunk's lock.
@@ -106,8 +117,22 @@ func (q *fenceQueue) takeSuspect(ino proto.InodeID) bool {
 }
 
 // FenceFile queues the chunks of a file that an expired session may have been writing.
-func (m *Manager) FenceFile(ino proto.InodeID) {
-	var chunks []proto.ChunkID
+func (m *Manager) FenceFile(ino proto.InodeID) { m.queueFile(ino) }
+
+// FenceFileNow is FenceFile that waits for the first attempt at each chunk. After a failed one, the
+// chunk stays queued.
+func (m *Manager) FenceFileNow(ctx context.Context, ino proto.InodeID) error {
+	for _, id := range m.queueFile(ino) {
+		for retry := fencePolls.Start(); m.fencing.untried(id); {
+			if retry.Wait(ctx) != nil || m.cfg.Tasks.Context().Err() != nil {
+				return proto.E(proto.Unavailable, "", "", "the file's chunks are still being fenced; try again")
+			}
+		}
+	}
+	return nil
+}
+
+func (m *Manager) queueFile(ino proto.InodeID) (chunks []proto.ChunkID) {
 	m.cfg.Store.Read(func(st *state.State) {
 		st.FileChunks(ino, 0, math.MaxInt, func(c state.Chunk) bool {
 			if c.Committed && !c.Shared() {
@@ -119,6 +144,7 @@ func (m *Manager) FenceFile(ino proto.InodeID) {
 	if len(chunks) > 0 {
 		m.fencing.add(chunks)
 	}
+	return chunks
 }
 
 // SuspectAllFiles records that an expired session may have been writing any file.

@@ -212,6 +212,9 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 			if kind = check(st); want >= leases.Write {
 				kind = c.refuseSnapshots(kind)
 			}
+			if kind == proto.OK && want == leases.Own && !c.flagsAllowWriter(st, c.inodes[0]) {
+				kind = proto.NotPermitted
+			}
 			c.noteGrowing(st)
 			switch {
 			case c.count == 0 || l.disabled() || kind == proto.Stale:
@@ -356,7 +359,7 @@ func (c *Claim) grant(t *leases.Table) {
 	mode := func(ino proto.InodeID, exclusive bool) leases.Mode {
 		if exclusive && !c.paused(ino) && (c.OpensForWriting || sessions.IsOpenOnlyBy(c.call.Session, ino)) &&
 			c.call.Peer.MayWrite(c.st, ino) && !c.MustAsk(c.st, ino) && !c.leases.absentConflict(id, ino, leases.Own) &&
-			!c.PredatesQuotaOn(c.st, ino) {
+			!c.PredatesQuotaOn(c.st, ino) && c.flagsAllowWriter(c.st, ino) {
 			return leases.Exclusive
 		}
 		return leases.Shared

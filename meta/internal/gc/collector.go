@@ -62,6 +62,7 @@ type Collector struct {
 	foreign atomic.Uint64 // reports of chunks that were never issued
 
 	measured measurement
+	yielding yielding
 	reapNow  chan struct{}
 }
 

@@ -12,6 +12,8 @@
 //     directory is confirmed to be the newest.
 //   - An orphan is reaped only when no client has it open, holds a lease on it, owes one, or may
 //     reclaim it, and no absent session may hold it.
+//   - No round of the Reaper overlaps the restore of one of its orphans from the trash (spare.go).
+//   - The trash loses entries only when they are due, or to a request that lacks space (trash.go).
 //
 // # Locks and blocking
 //

@@ -51,7 +51,7 @@ type Tombstones interface {
 }
 
 // Reaper frees the unlinked inodes that no client has open, and the uncommitted chunks of files
-// that no client has open. All fields are required.
+// that no client has open. All exported fields are required.
 type Reaper struct {
 	Store      *store.Store
 	Nodes      *registry.Registry
@@ -63,6 +63,8 @@ type Reaper struct {
 	Now        func() time.Time
 	Grace      time.Duration   // how long an unused uncommitted chunk is kept
 	Hurry      <-chan struct{} // requests a round
+
+	spared spared
 }
 
 // keptForAbsent reports whether a session that has not restated its opens in this term may need an
@@ -95,10 +97,12 @@ func (r *Reaper) Run(ctx context.Context) {
 // rest. Waiting lets an open arrive that follows a lookup. Leases are checked before opens, because
 // a client reports its delegated opens before it releases a lease.
 func (r *Reaper) reapRound(previous map[proto.InodeID]time.Time) map[proto.InodeID]time.Time {
+	spared, end := r.spared.beginRound()
+	defer end()
 	var orphans []proto.InodeID
 	r.Store.Read(func(st *state.State) {
 		st.EachOrphan(func(ino proto.InodeID) bool {
-			if !keptForAbsent(r.Sessions, st, ino) && !r.Sessions.IsOpen(ino) && !r.Tombstones.RetainsReserved(st, ino) {
+			if spared[ino] == 0 && !keptForAbsent(r.Sessions, st, ino) && !r.Sessions.IsOpen(ino) && !r.Tombstones.RetainsReserved(st, ino) {
 				orphans = append(orphans, ino)
 			}
 			return len(orphans) < maxOrphans

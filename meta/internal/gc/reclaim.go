@@ -32,15 +32,26 @@ const (
 
 // WithReclaim runs try, and then AfterReclaim if it fails with NoSpace.
 func (g *Collector) WithReclaim(ctx context.Context, try func() error) error {
+	return g.WithReclaimFor(ctx, new(uint64), try)
+}
+
+// WithReclaimFor is WithReclaim for a request that knows how many bytes it lacks. try sets short
+// whenever it fails with NoSpace.
+func (g *Collector) WithReclaimFor(ctx context.Context, short *uint64, try func() error) error {
 	if err := try(); proto.KindOf(err) != proto.NoSpace {
 		return err
 	}
-	return g.AfterReclaim(ctx, try)
+	return g.afterReclaim(ctx, short, try)
 }
 
 // AfterReclaim reclaims space and then runs try. While space is still being freed it returns
 // Unavailable instead of NoSpace, so that the client retries.
 func (g *Collector) AfterReclaim(ctx context.Context, try func() error) error {
+	return g.afterReclaim(ctx, new(uint64), try)
+}
+
+func (g *Collector) afterReclaim(ctx context.Context, short *uint64, try func() error) error {
+	round := g.yielding.round()
 	drained := g.awaitOrphans(ctx, g.orphansWithData(), releaseGrace, orphanWait)
 	f, _ := g.queue.requestFlush(true)
 	select {
@@ -53,7 +64,7 @@ func (g *Collector) AfterReclaim(ctx context.Context, try func() error) error {
 	}
 	g.cfg.UpdateCapacity()
 	err := try()
-	if proto.KindOf(err) == proto.NoSpace && !drained {
+	if proto.KindOf(err) == proto.NoSpace && (!drained || g.yieldTrash(ctx, round, *short)) {
 		return proto.E(proto.Unavailable, "", "", "the space of deleted files is still being freed; try again")
 	}
 	return err

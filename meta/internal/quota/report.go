@@ -81,6 +81,8 @@ func (r *Reporter) Describe(v state.Volume, export *pb.Export) *pb.VolumeReply {
 	var visible []*pb.VolumeInfo
 	r.store.Read(func(st *state.State) {
 		reply.Volume = info(st, v, largestAccounts(st, v.ID))
+		names, kept := st.TrashUsage(v.ID)
+		reply.Volume.TrashNames, reply.Volume.TrashBytes = names, kept.Bytes
 		visible = append(visible, reply.Volume)
 		for outer := v; outer.ID != 0; {
 			if outer, _ = st.Volume(outer.Parent); !hasQuota(st, outer.ID) {

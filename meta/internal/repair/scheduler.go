@@ -319,12 +319,11 @@ func (s *Scheduler) Length(st *state.State, c state.Chunk) uint64 {
 	if c.Reserving { // which may reach beyond the end of the file
 		return st.BlocksWithin(c.Inode, st.Config().ChunkBlocks(c.Index)).Count() * proto.BlockSize
 	}
-	attr, kind := st.Attr(c.Inode)
-	start := c.Index * s.chunkSize
-	if kind != proto.OK || attr.Size <= start {
+	size, start := st.FileSize(c.Inode), c.Index*s.chunkSize
+	if size <= start {
 		return 0
 	}
-	return min(s.chunkSize, attr.Size-start)
+	return min(s.chunkSize, size-start)
 }
 
 // A copy makes the writers of a chunk wait, so it is postponed while the chunk is hot. A file that

@@ -107,7 +107,7 @@ func (*machine) Essential(op uint8) bool {
 		return true // without them a restarted process cannot even read
 	case state.OpPutRecords, state.OpBindSession:
 		return true // peers must be able to connect, and operators to revoke them
-	case state.OpReap, state.OpDropAssigned, state.OpDropTombstones, state.OpDeleteSnapshot, state.OpFreeSnapshot:
+	case state.OpReap, state.OpDropAssigned, state.OpDropTombstones, state.OpDropTrash, state.OpDeleteSnapshot, state.OpFreeSnapshot:
 		return true // they free chunks, which may be on the same disk
 	}
 	return false

@@ -32,7 +32,7 @@ func PutAttr(to *pb.Attr, a *state.Attr) {
 	to.Inode, to.Mode, to.Nlink, to.Uid, to.Gid, to.Rdev = uint64(a.Inode), a.Mode, a.Nlink, a.UID, a.GID, a.Rdev
 	to.Size, to.Blocks, to.Change, to.Plain = a.Size, a.Blocks, a.Change, a.Plain
 	to.Volume, to.Policy = a.Volume, a.Policy
-	to.UsedBlocks = a.UsedBlocks
+	to.UsedBlocks, to.Flags, to.Revived = a.UsedBlocks, uint32(a.Flags), a.Revived
 	to.AtimeSec, to.AtimeNsec, to.MtimeSec, to.MtimeNsec = a.Atime.Sec, a.Atime.Nsec, a.Mtime.Sec, a.Mtime.Nsec
 	to.CtimeSec, to.CtimeNsec, to.BtimeSec, to.BtimeNsec = a.Ctime.Sec, a.Ctime.Nsec, a.Btime.Sec, a.Btime.Nsec
 }

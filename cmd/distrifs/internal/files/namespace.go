@@ -8,7 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/endpoint"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/proto"
@@ -20,7 +22,8 @@ func RemoveCommand(master *string) *cobra.Command {
 		Use:   "rm PATH...",
 		Short: "Remove files or directories",
 		Args:  cli.Args(0, -1),
-		Long:  "Remove remote files like rm(1). If one PATH fails, the others are still removed.",
+		Long: `Remove remote files like rm(1). If one PATH fails, the others are still removed. With -r the
+master walks the tree, so it takes no round trip for each file.`,
 		Example: `distrifs rm :/docs/old.pdf
 distrifs rm -r :/docs`,
 	}
@@ -53,6 +56,11 @@ func removePath(ctx context.Context, c *client.Client, at remote.Location, recur
 		return c.Remove(ctx, at.Path)
 	case !recursive:
 		return fmt.Errorf("%s: is a directory; use -r to remove it and its contents", at)
+	}
+	progress := output.NewProgress(true)
+	defer progress.End()
+	if err := c.RemoveTree(ctx, at.Path, progress.Counting("removed")); !control.IsUnimplemented(err) {
+		return err
 	}
 	return c.RemoveAll(ctx, at.Path)
 }

@@ -69,14 +69,15 @@ func dispatch(c *cobra.Command, master *string, actions []action, check func(act
 func Command(master *string) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "volume",
-		Short: "Create, list and describe volumes",
+		Short: "Create, list, describe and remove volumes",
 		Long: `A volume is a directory tree whose usage the master counts, and which can have quotas,
 snapshots and a trash. :/ is a volume, and volumes may be nested. As between filesystems,
 rename and link across the boundary of a volume fail with EXDEV, so mv copies.
 
   create PATH   makes a new directory, or an existing one, a volume
   list [PATH]   shows the volumes at or below PATH, or all
-  info PATH     shows the usage of the volume that PATH is in, by user and group`,
+  info PATH     shows the usage of the volume that PATH is in, by user and group
+  remove PATH   removes a volume without snapshots, and everything in it`,
 		Example: `distrifs volume create :/projects
 distrifs volume list
 distrifs volume info /mnt/distrifs/projects`,
@@ -85,6 +86,7 @@ distrifs volume info /mnt/distrifs/projects`,
 		{"create", remote.Modify, create},
 		{"list", remote.Inspect, list},
 		{"info", remote.Inspect, info},
+		{"remove", remote.Modify, remove},
 	}, func(string) error { return nil })
 	return c
 }
@@ -112,6 +114,18 @@ func create(ctx context.Context, v *invocation) error {
 		return output.WriteJSON(v.out, volumeRowOf(reply.Volume))
 	}
 	return nil
+}
+
+func remove(ctx context.Context, v *invocation) error {
+	progress, removed := output.NewProgress(false), uint64(0)
+	err := v.client.RemoveVolume(ctx, v.at.Path, func(n uint64) {
+		removed = n
+		progress.Counting("removed")(n)
+	})
+	if progress.End(); err != nil || !v.asJSON {
+		return err
+	}
+	return output.WriteJSON(v.out, map[string]any{"path": remote.DisplayPath(v.at.Path), "removed": removed})
 }
 
 func list(ctx context.Context, v *invocation) error {
@@ -143,10 +157,13 @@ func info(ctx context.Context, v *invocation) error {
 	if v.asJSON {
 		return output.WriteJSON(v.out, struct {
 			volumeRow
-			Accounts []accountRow `json:"accounts"`
-		}{row, accounts})
+			TrashNames uint64       `json:"trash_names"`
+			TrashBytes uint64       `json:"trash_bytes"`
+			Accounts   []accountRow `json:"accounts"`
+		}{row, reply.Volume.TrashNames, reply.Volume.TrashBytes, accounts})
 	}
-	fmt.Fprintf(v.out, "Volume       %s\nID           %d\nFiles        %s\nDirectories  %s\nApparent     %s\n\n",
-		output.Printable(row.Path), row.ID, output.Count(row.Files), output.Count(row.Directories), humanize.IBytes(row.ApparentBytes))
+	fmt.Fprintf(v.out, "Volume       %s\nID           %d\nFiles        %s\nDirectories  %s\nApparent     %s\nTrash        %s, %s\n\n",
+		output.Printable(row.Path), row.ID, output.Count(row.Files), output.Count(row.Directories), humanize.IBytes(row.ApparentBytes),
+		humanize.IBytes(reply.Volume.TrashBytes), output.Counted(reply.Volume.TrashNames, "name"))
 	return printAccounts(v.out, accounts)
 }

@@ -15,12 +15,16 @@ import (
 // remote.Modify for a command that changes something, and otherwise remote.Inspect.
 func With(ctx context.Context, verb, path, master string, use remote.Use, fn func(*client.Client, remote.Location) error) error {
 	return remote.Each(ctx, verb, []string{path}, master, use|remote.Follow, func(c *client.Client, at remote.Location) error {
-		err := fn(c, at)
-		if control.IsUnimplemented(err) {
-			return fmt.Errorf("the master at %s predates 'distrifs %s'; upgrade it first", at.Master, verb)
-		}
-		return err
+		return ExplainOldMaster(verb, at, fn(c, at))
 	})
+}
+
+// ExplainOldMaster replaces the error of a master that does not know a command.
+func ExplainOldMaster(verb string, at remote.Location, err error) error {
+	if control.IsUnimplemented(err) {
+		return fmt.Errorf("the master at %s predates 'distrifs %s'; upgrade it first", at.Master, verb)
+	}
+	return err
 }
 
 // Name returns a location's path in the cluster, for output.

@@ -1,0 +1,59 @@
+package client
+
+import (
+	"context"
+
+	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// RemoveTree is RemoveAll done by the master, which saves the round trips for each name. It calls
+// progress, unless that is nil, with the number of names removed so far. It needs a master that is
+// newer than release 0.2.0.
+func (c *Client) RemoveTree(ctx context.Context, name string, progress func(removed uint64)) error {
+	at, err := c.find(ctx, name, noFollow)
+	if err != nil || at.parent == 0 || !at.attr.IsDir() {
+		return c.RemoveAll(ctx, name)
+	}
+	return c.removeAtMaster(ctx, name, at, false, progress)
+}
+
+// RemoveVolume is RemoveTree for the root of a volume. It removes nothing of a plain directory
+// (Invalid), or of a volume with snapshots (Busy).
+func (c *Client) RemoveVolume(ctx context.Context, name string, progress func(removed uint64)) error {
+	at, err := c.find(ctx, name, noFollow)
+	switch {
+	case err != nil:
+		return pathError("remove", name, err)
+	case !at.attr.IsDir():
+		return proto.E(proto.NotDir, "remove", name, "")
+	case at.attr.Inode == c.Root():
+		return proto.E(proto.Busy, "remove", name, "the root cannot be removed")
+	case at.parent == 0:
+		return proto.E(proto.Invalid, "remove", name, `refusing a path that ends in "." or ".."`)
+	}
+	return c.removeAtMaster(ctx, name, at, true, progress)
+}
+
+func (c *Client) removeAtMaster(ctx context.Context, name string, at resolved, volume bool, progress func(uint64)) error {
+	for removed := uint64(0); ; {
+		reply, err := session.Call(ctx, c.sessions, c.cred, "remove", name, func(ctx context.Context, who *pb.Caller) (*pb.RemoveTreeReply, error) {
+			return pb.NewTreesClient(c.conn).RemoveTree(ctx, &pb.RemoveTreeRequest{
+				Caller: who, Parent: uint64(at.parent), Name: []byte(at.name), Inode: uint64(at.attr.Inode), Volume: volume,
+			})
+		})
+		if err != nil {
+			return err
+		}
+		if removed += reply.Removed; progress != nil {
+			progress(removed)
+		}
+		switch {
+		case reply.Gone:
+			return nil
+		case reply.Removed == 0: // this finds out why, and removes what lies beyond the refusals
+			return c.removeTree(ctx, name, at)
+		}
+	}
+}

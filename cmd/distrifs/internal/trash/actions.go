@@ -1,0 +1,139 @@
+package trash
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// report prints the outcome of an action as text, or as JSON with the path added.
+func (v *invocation) report(text string, object map[string]any) error {
+	if v.asJSON {
+		object["path"] = remote.DisplayPath(v.path.Path)
+		return output.WriteJSON(v.out, object)
+	}
+	_, err := fmt.Fprintln(v.out, text)
+	return err
+}
+
+func set(ctx context.Context, v *invocation) error {
+	reply, err := v.client.SetTrash(ctx, v.path.Path, v.keep, uint64(v.max))
+	if err != nil {
+		return err
+	}
+	volumepath.Announce(v.path, reply.Made)
+	return v.report(v.describe(v.keep, uint64(v.max)), map[string]any{"keep_seconds": v.keep.Seconds(), "max_bytes": uint64(v.max)})
+}
+
+func (v *invocation) describe(keep time.Duration, maxBytes uint64) string {
+	text := "the trash of " + volumepath.Name(v.path)
+	if keep == 0 {
+		return text + " is off"
+	}
+	length := keep.String()
+	for _, zero := range []string{"m0s", "h0m"} {
+		if strings.HasSuffix(length, zero) {
+			length = length[:len(length)-2]
+		}
+	}
+	if text += " keeps removed files for " + length; maxBytes > 0 {
+		text += ", up to " + humanize.IBytes(maxBytes)
+	}
+	return text
+}
+
+// row is an entry in JSON.
+type row struct {
+	Path      string    `json:"path"`
+	Type      string    `json:"type"`
+	Size      uint64    `json:"size"`
+	Mode      string    `json:"mode"`
+	UID       uint32    `json:"uid"`
+	GID       uint32    `json:"gid"`
+	Removed   time.Time `json:"removed"`
+	RemovedBy uint32    `json:"removed_by"`
+	Replaced  bool      `json:"replaced"`
+}
+
+var types = map[uint32]string{posix.TypeRegular: "file", posix.TypeDir: "directory", posix.TypeSymlink: "symlink"}
+
+func rowOf(e *pb.TrashEntry) row {
+	return row{
+		Path: "/" + string(e.Path), Type: cmp.Or(types[e.Mode&posix.TypeMask], "special"), Size: e.Size,
+		Mode: fmt.Sprintf("%04o", e.Mode&posix.PermMask), UID: e.Uid, GID: e.Gid,
+		Removed: time.Unix(0, e.RemovedNs), RemovedBy: e.RemovedBy, Replaced: e.Replaced,
+	}
+}
+
+func list(ctx context.Context, v *invocation) error {
+	const columns = "%-19s  %-8s  %9s  %s\n"
+	out, rows, users, count := bufio.NewWriter(v.out), []row{}, output.UserNames{}, uint64(0)
+	setting, err := v.client.ListTrash(ctx, v.path.Path, func(e *pb.TrashEntry) error {
+		r := rowOf(e)
+		if v.asJSON {
+			rows = append(rows, r)
+			return nil
+		}
+		if count++; count == 1 {
+			fmt.Fprintf(out, columns, "Removed", "By", "Size", "Path")
+		}
+		name, size := output.Printable(r.Path), humanize.IBytes(r.Size)
+		if r.Type == "directory" {
+			name, size = name+"/", "-"
+		}
+		if r.Replaced {
+			name += "  (replaced)"
+		}
+		_, err := fmt.Fprintf(out, columns, r.Removed.Format(time.DateTime), users.User(r.RemovedBy), size, name)
+		return err
+	})
+	if err = cmp.Or(err, out.Flush()); err != nil {
+		return err
+	}
+	if v.asJSON {
+		return output.WriteJSON(v.out, rows)
+	}
+	fmt.Fprintf(os.Stderr, "%s; %s\n", output.Counted(count, "name"), v.describe(time.Duration(setting.GetKeepNs()), setting.GetMaxBytes()))
+	return nil
+}
+
+func restore(ctx context.Context, v *invocation) error {
+	progress := output.NewProgress(false)
+	done, err := v.client.RestoreTrash(ctx, v.path.Path, client.RestoreOptions{At: v.at, To: v.to, Progress: func(restored, total uint64) {
+		progress.Show(fmt.Sprintf("restored %s of %s", output.Count(restored), output.Counted(total, "name")))
+	}})
+	if progress.End(); done.Names == 0 {
+		return err
+	}
+	text := "restored " + output.Counted(done.Names, "name")
+	switch {
+	case err != nil:
+		text += fmt.Sprintf("; the trash still has %s, which another restore continues with", output.Count(done.Left))
+	case done.Left > 0:
+		text += fmt.Sprintf("; the trash still has %s from other times: see 'distrifs trash list'", output.Count(done.Left))
+	}
+	return errors.Join(err, v.report(text, map[string]any{"restored": done.Names, "left": done.Left}))
+}
+
+func purge(ctx context.Context, v *invocation) error {
+	progress := output.NewProgress(false)
+	purged, err := v.client.PurgeTrash(ctx, v.path.Path, progress.Counting("purged"))
+	if progress.End(); err != nil {
+		return err
+	}
+	return v.report("purged "+output.Counted(purged, "name"), map[string]any{"purged": purged})
+}

@@ -1,0 +1,168 @@
+package trash
+
+import (
+	"context"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+)
+
+// action is a subcommand. Its only operand is PATH.
+type action struct {
+	name  string
+	use   remote.Use
+	flags []string // that apply to it, besides --json
+	run   func(context.Context, *invocation) error
+}
+
+var actions = []action{
+	{"set", remote.Modify, []string{"keep", "max"}, set},
+	{"list", remote.Inspect, nil, list},
+	{"restore", remote.Modify, []string{"at", "to"}, restore},
+	{"purge", remote.Modify, nil, purge},
+}
+
+// invocation is one run of an action.
+type invocation struct {
+	client *client.Client
+	path   remote.Location
+	out    io.Writer
+	asJSON bool
+
+	keep time.Duration
+	max  cli.Size
+	at   time.Time
+	to   string // a path in the same cluster
+}
+
+// Command returns 'distrifs trash'.
+func Command(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "trash set|list|restore|purge PATH",
+		Short: "Keep removed files for a while, and bring them back",
+		Long: `With the trash on, a volume keeps the files that are removed, or replaced by a rename. They do
+not count in quotas. The oldest go early at --max, and when the cluster is full.
+
+  set PATH       keeps them for --keep, and makes a plain directory a volume; --keep 0 turns
+                 the trash off and empties it
+  list PATH      shows what was removed at or below PATH, oldest first
+  restore PATH   undoes the last removal of PATH, or in it if it is a directory that exists;
+                 with --at, brings back what was there then; it never overwrites
+  purge PATH     deletes for good what 'list' shows
+
+You see and restore what you removed, what you own, and what was in your directories.
+TIME is a time as 'list' shows it, 14:30 for today, RFC 3339, or an age such as 2h.`,
+		Example: `distrifs trash set :/ --keep 24h
+distrifs trash list /mnt/distrifs/projects
+distrifs trash restore /mnt/distrifs/projects/site
+distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
+	}
+	flags, asJSON := c.Flags(), output.JSONFlag(c)
+	for _, f := range [][2]string{
+		{"keep", "keep removed files for this `duration`, such as 24h or 7d"},
+		{"max", "keep at most this `size` of data (default: no limit)"},
+		{"at", "restore what existed at this `time`"},
+		{"to", "restore to this new `path`, in the same volume"},
+	} {
+		flags.String(f[0], "", f[1])
+		cli.CommandLineOnly(flags.Lookup(f[0]))
+	}
+	var chosen action
+	c.Args = func(c *cobra.Command, args []string) (err error) {
+		if len(args) == 0 {
+			return cli.Args(2, 2)(c, args)
+		}
+		chosen, err = choose(flags, args)
+		return err
+	}
+	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
+		v := &invocation{out: output.Stdout(ctx), asJSON: *asJSON}
+		if err := v.parse(flags, time.Now()); err != nil {
+			return err
+		}
+		if chosen.name == "set" {
+			chosen.use |= remote.Follow // the others act on a symlink itself, as rm does
+		}
+		paths := args[1:]
+		if flags.Changed("to") {
+			paths = append(paths, flags.Lookup("to").Value.String())
+		}
+		locations, err := remote.ParseAll(paths, *master, chosen.use)
+		if err != nil {
+			return err
+		}
+		return remote.WithConnections("trash", func(conns *remote.Connections) error {
+			if err := v.open(ctx, conns, locations); err != nil {
+				return err
+			}
+			return volumepath.ExplainOldMaster("trash", v.path, chosen.run(ctx, v))
+		})
+	})
+	return c
+}
+
+func choose(flags *pflag.FlagSet, args []string) (a action, err error) {
+	var names []string
+	for _, a := range actions {
+		names = append(names, a.name)
+	}
+	i := slices.Index(names, args[0])
+	if i < 0 {
+		return a, cli.Usagef("unknown action %q: expected one of %s", args[0], strings.Join(names, ", "))
+	}
+	if a = actions[i]; len(args) != 2 {
+		return a, cli.Usagef("expected: distrifs trash %s PATH", a.name)
+	}
+	for _, other := range actions {
+		for _, name := range other.flags {
+			if flags.Changed(name) && other.name != a.name {
+				return a, cli.Usagef("--%s applies only to 'trash %s'", name, other.name)
+			}
+		}
+	}
+	if a.name == "set" && !flags.Changed("keep") {
+		return a, cli.Usagef("missing --keep: give a duration such as 24h, or 0 to turn the trash off")
+	}
+	return a, nil
+}
+
+func (v *invocation) parse(flags *pflag.FlagSet, now time.Time) (err error) {
+	flags.Visit(func(f *pflag.Flag) {
+		var bad error
+		switch text := f.Value.String(); f.Name {
+		case "keep":
+			v.keep, bad = cli.ParseDuration(text)
+		case "max":
+			v.max, bad = cli.ParseSize(text)
+		case "at":
+			v.at, bad = parseTime(text, now)
+		}
+		if bad != nil && err == nil {
+			err = cli.Usagef("--%s: %v", f.Name, bad)
+		}
+	})
+	return err
+}
+
+// open connects to the cluster of PATH. A second location is that of --to.
+func (v *invocation) open(ctx context.Context, conns *remote.Connections, locations []remote.Location) (err error) {
+	if v.client, v.path, err = conns.Open(ctx, locations[0]); err != nil || len(locations) == 1 {
+		return err
+	}
+	other, to, err := conns.Open(ctx, locations[1])
+	if err == nil && (other.Cluster() != v.client.Cluster() || other.Root() != v.client.Root()) {
+		return cli.Usagef("%s and %s are in different clusters or exports", v.path, to)
+	}
+	v.to = to.Path
+	return err
+}

@@ -1,0 +1,2 @@
+// Package trash implements 'distrifs trash'.
+package trash

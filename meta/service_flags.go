@@ -1,0 +1,51 @@
+package meta
+
+import (
+	"context"
+	"syscall"
+
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// flagServer implements pb.FlagsServer.
+type flagServer struct {
+	pb.UnimplementedFlagsServer
+	master *Master
+}
+
+// SetFlags replaces the flags of an inode, as chattr does.
+func (s flagServer) SetFlags(ctx context.Context, req *pb.SetFlagsRequest) (*pb.SetFlagsReply, error) {
+	return serve(ctx, s.master, req, anonymous, "set the flags of", wire.InodeName(req.Inode), (*term).setFlags)
+}
+
+// setFlags recalls every lease, so that all acknowledged writes come before the flags. Overwrites
+// bypass the master, so it then fences the chunks of an immutable file. Their new locations are not
+// writable. If the term ends in between, the caller's next attempt fences them.
+func (t *term) setFlags(ctx context.Context, caller *request, req *pb.SetFlagsRequest) (*pb.SetFlagsReply, error) {
+	r, requests := t.subrequest(caller, caller.Subject), t.attrService.requests
+	r.NeedLength = true
+	c := &state.SetFlags{Header: requests.header(r), Inode: proto.InodeID(req.Inode), Flags: proto.InodeFlags(req.Flags)}
+	result, err := requests.mutate(ctx, r, c, func(st *state.State) proto.Kind {
+		r.Cover(c.Inode)
+		return st.CheckSetFlags(c)
+	})
+	if r.end(); err == nil && c.Flags&proto.Immutable != 0 && isRegular(&result.Attr) {
+		err = r.Wrap(t.chains.FenceFileNow(ctx, c.Inode))
+	}
+	return &pb.SetFlagsReply{}, err
+}
+
+// checkOpenFlags decides whether an inode's flags allow an open.
+func checkOpenFlags(attr *state.Attr, flags uint32, truncate bool) proto.Kind {
+	switch {
+	case truncate || flags&syscall.O_TRUNC != 0, forWriting(flags) && flags&syscall.O_APPEND == 0:
+		return posix.CheckFlags(attr.Flags, posix.Alter)
+	case forWriting(flags):
+		return posix.CheckFlags(attr.Flags, posix.Extend)
+	}
+	return proto.OK
+}

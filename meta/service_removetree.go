@@ -1,0 +1,178 @@
+package meta
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// A tree is removed in steps, each of which starts at its root. What is left of the tree is all the
+// progress that there is, so any leader can take the next step, and a caller that stops, stops it.
+
+// Limits of one step.
+const (
+	removeStepNames = 1 << 15 // visited
+	removeStepTime  = time.Second
+)
+
+// treeServer implements pb.TreesServer.
+type treeServer struct {
+	pb.UnimplementedTreesServer
+	master *Master
+}
+
+// RemoveTree takes one step.
+func (s treeServer) RemoveTree(ctx context.Context, req *pb.RemoveTreeRequest) (*pb.RemoveTreeReply, error) {
+	return serve(ctx, s.master, req, anonymous, "remove", wire.EntryName(req.Parent, req.Name), (*term).removeTree)
+}
+
+func (t *term) removeTree(ctx context.Context, r *request, req *pb.RemoveTreeRequest) (*pb.RemoveTreeReply, error) {
+	parent, root := proto.InodeID(req.Parent), state.DirEntry{Name: req.Name, Inode: proto.InodeID(req.Inode), Type: posix.TypeDir}
+	if name := string(req.Name); name == "." || name == ".." {
+		return nil, r.Fail(proto.Invalid, `refusing a path that ends in "." or ".."`)
+	}
+	if root.Inode.InSnapshot() {
+		return nil, r.Fail(proto.ReadOnly, "")
+	}
+	gone := func() (gone bool) {
+		t.store.Read(func(st *state.State) {
+			attr, _ := st.Lookup(parent, req.Name, r.Cred)
+			gone = attr.Inode != root.Inode
+		})
+		return gone
+	}
+	if gone() {
+		return &pb.RemoveTreeReply{Gone: true}, nil
+	}
+	if req.Volume {
+		if err := t.mayRemoveVolume(r, root.Inode); err != nil {
+			return nil, err
+		}
+	}
+	w := &removal{term: t, caller: r, until: time.Now().Add(removeStepTime), workers: make(chan struct{}, parallelNames)}
+	w.remove(ctx, parent, root)
+	if err := w.failure.Load(); err != nil {
+		return nil, *err
+	}
+	return &pb.RemoveTreeReply{Removed: w.removed.Load(), Gone: gone()}, nil
+}
+
+func (t *term) mayRemoveVolume(r *request, root proto.InodeID) error {
+	err := r.Peer.MayManage(r.Op, r.Subject)
+	if err != nil {
+		return err
+	}
+	t.store.Read(func(st *state.State) {
+		v, _ := st.VolumeOf(root)
+		snapshots := 0
+		for _, s := range st.Snapshots() {
+			if s.Phase <= state.SnapshotReady && st.Encloses(v.ID, s.Volume) {
+				snapshots++
+			}
+		}
+		switch {
+		case v.Root != root:
+			err = r.Fail(proto.Invalid, "it is not a volume; 'distrifs rm -r' removes a plain directory")
+		case snapshots > 0:
+			err = r.Fail(proto.Busy, fmt.Sprintf("delete its snapshots first, and those of the volumes in it (%d in all)", snapshots))
+		}
+	})
+	return err
+}
+
+// removal is one step. Each name is an ordinary unlink, with its checks and recalls.
+type removal struct {
+	*term
+	caller  *request
+	until   time.Time
+	workers chan struct{}
+
+	visited, removed atomic.Uint64
+	failure          atomic.Pointer[error] // a transient one
+}
+
+func (w *removal) over() bool {
+	return w.failure.Load() != nil || w.visited.Load() >= removeStepNames || w.removed.Load() > 0 && time.Now().After(w.until)
+}
+
+// note ignores a refusal: the caller finds out about what is left.
+func (w *removal) note(err error) {
+	if err != nil && isTransient(err) {
+		w.failure.CompareAndSwap(nil, &err)
+	}
+}
+
+func (w *removal) remove(ctx context.Context, dir proto.InodeID, e state.DirEntry) {
+	w.visited.Add(1)
+	if e.Type == posix.TypeDir {
+		w.empty(ctx, e.Inode)
+	}
+	r, requests := w.subrequest(w.caller, wire.EntryName(uint64(dir), e.Name)), w.namespaceService.requests
+	defer r.end()
+	c := &state.Unlink{Header: requests.header(r), Parent: dir, Name: e.Name, Dir: e.Type == posix.TypeDir}
+	_, err := requests.mutate(ctx, r, c, func(st *state.State) proto.Kind {
+		kind := r.checkRemove(st, dir, e.Name)
+		switch now, _ := st.Lookup(dir, e.Name, r.Cred); {
+		case kind != proto.OK:
+			return kind
+		case now.Inode != e.Inode:
+			return proto.NotFound
+		case c.Dir && now.Size > 0:
+			return proto.NotEmpty
+		}
+		return proto.OK
+	})
+	if w.note(err); err == nil {
+		w.removed.Add(1)
+	}
+}
+
+// empty removes the entries of a directory, on other goroutines while there are any to spare.
+func (w *removal) empty(ctx context.Context, dir proto.InodeID) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	for page := w.list(ctx, dir, 0); len(page) > 0; page = w.list(ctx, dir, page[len(page)-1].Cookie) {
+		for _, e := range page {
+			if w.note(ctx.Err()); w.over() {
+				return
+			}
+			select {
+			case w.workers <- struct{}{}:
+				running.Go(func() {
+					w.remove(ctx, dir, e)
+					<-w.workers
+				})
+			default:
+				w.remove(ctx, dir, e)
+			}
+		}
+	}
+}
+
+// list returns the next entries of a directory, if the caller may read it.
+func (w *removal) list(ctx context.Context, dir proto.InodeID, cookie uint64) (page []state.DirEntry) {
+	r := w.subrequest(w.caller, wire.InodeName(dir))
+	defer r.end()
+	w.note(r.AdmitRead(ctx, func(st *state.State) proto.Kind {
+		page = nil
+		r.Cover(dir)
+		if kind := st.Access(dir, r.Cred, posix.Read|posix.Exec); kind != proto.OK {
+			return kind
+		}
+		return st.ReadDir(dir, cookie, func(e state.DirEntry) bool {
+			e.Name = slices.Clone(e.Name)
+			page = append(page, e)
+			return len(page) < parallelNames
+		})
+	}))
+	return page
+}

@@ -1,0 +1,213 @@
+package meta
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	maxTrashPage  = 2 << 20 // bytes of a listing
+	trashOverhead = 96      // bytes of an entry there, besides its path
+	maxPurge      = 1 << 15 // entries in a request
+	maxUntrash    = 1 << 10 // likewise
+
+	// parallelNames is how many names one request changes at once. They share recalls and syncs.
+	parallelNames = 256
+)
+
+// trashServer implements pb.TrashServer.
+type trashServer struct {
+	pb.UnimplementedTrashServer
+	master *Master
+}
+
+// SetTrash turns the trash of a volume on or off.
+func (s trashServer) SetTrash(ctx context.Context, req *pb.SetTrashRequest) (*pb.SetTrashReply, error) {
+	return serve(ctx, s.master, req, anonymous, "set the trash of", fmt.Sprintf("%.300q", req.Path), (*term).setTrash)
+}
+
+// ListTrash returns a page of entries.
+func (s trashServer) ListTrash(ctx context.Context, req *pb.ListTrashRequest) (*pb.ListTrashReply, error) {
+	return serve(ctx, s.master, req, anonymous, "list the trash of", fmt.Sprintf("%.300q", req.Place.GetPath()), (*term).listTrash)
+}
+
+// Untrash gives names to entries.
+func (s trashServer) Untrash(ctx context.Context, req *pb.UntrashRequest) (*pb.UntrashReply, error) {
+	return serve(ctx, s.master, req, anonymous, "restore", "from the trash", (*term).untrash)
+}
+
+// PurgeTrash drops a page of entries.
+func (s trashServer) PurgeTrash(ctx context.Context, req *pb.PurgeTrashRequest) (*pb.PurgeTrashReply, error) {
+	return serve(ctx, s.master, req, anonymous, "purge the trash of", fmt.Sprintf("%.300q", req.Place.GetPath()), (*term).purgeTrash)
+}
+
+func (t *term) setTrash(ctx context.Context, r *request, req *pb.SetTrashRequest) (*pb.SetTrashReply, error) {
+	setting := state.TrashSetting{Keep: time.Duration(req.Setting.GetKeepNs()), Max: req.Setting.GetMaxBytes()}
+	if setting.Keep < 0 || setting.Keep > state.MaxTrashKeep {
+		return nil, r.Fail(proto.Invalid, "the time to keep files must be between 0 and 3650 days")
+	}
+	v, made, err := t.manageVolume(ctx, r, string(req.Path))
+	if err != nil {
+		return nil, err
+	}
+	_, err = t.store.Propose(&state.SetTrash{Volume: v.ID, TrashSetting: setting})
+	return &pb.SetTrashReply{Made: made}, r.Wrap(err)
+}
+
+// trashAt returns the entries that a caller can see of a place, and the setting there.
+func (t *term) trashAt(r *request, place *pb.TrashPlace, after uint64) (_ iter.Seq[state.TrashEntry], setting state.TrashSetting, err error) {
+	q := state.TrashQuery{
+		Top: proto.InodeID(place.GetTop()), Path: strings.FieldsFunc(string(place.GetPath()), func(r rune) bool { return r == '/' }),
+		Cred: r.Cred, Volume: r.Peer.Export.GetVolume(), After: after,
+	}
+	if slices.Contains(q.Path, "..") || slices.Contains(q.Path, ".") {
+		return nil, setting, r.Fail(proto.Invalid, `the path must not contain "." or ".."`)
+	}
+	var kind proto.Kind
+	t.store.Read(func(st *state.State) {
+		var at state.Attr
+		at, kind = st.Attr(q.Top)
+		for _, name := range q.Path {
+			next, found := st.Lookup(at.Inode, []byte(name), r.Cred)
+			if found != proto.OK {
+				break
+			}
+			at = next
+		}
+		setting, _ = st.TrashSetting(at.Volume)
+	})
+	return func(yield func(state.TrashEntry) bool) {
+		snapshot := t.store.Snapshot()
+		defer snapshot.Release()
+		snapshot.Trash(q)(yield)
+	}, setting, r.Fail(kind, "")
+}
+
+func (t *term) listTrash(_ context.Context, r *request, req *pb.ListTrashRequest) (*pb.ListTrashReply, error) {
+	entries, setting, err := t.trashAt(r, req.Place, req.After)
+	if err != nil {
+		return nil, err
+	}
+	reply := &pb.ListTrashReply{Setting: &pb.TrashSetting{KeepNs: int64(setting.Keep), MaxBytes: setting.Max}}
+	nanos := func(t state.Time) int64 { return time.Unix(t.Sec, int64(t.Nsec)).UnixNano() }
+	size := 0
+	for e := range entries {
+		reply.Entries = append(reply.Entries, &pb.TrashEntry{
+			Inode: uint64(e.Inode), Sequence: e.Sequence, Parent: uint64(e.Parent), ParentRemoved: e.ParentRemoved,
+			Path: []byte(e.Path), Depth: int32(e.Depth), RemovedNs: nanos(e.Removed), RemovedBy: e.RemovedBy,
+			Replaced: e.Replaced, Taken: e.Taken, Mode: e.Mode, Uid: e.UID, Gid: e.GID, Size: e.Size, BtimeNs: nanos(e.Born),
+		})
+		if size += len(e.Path) + trashOverhead; size >= maxTrashPage {
+			reply.Next = e.Sequence
+			break
+		}
+	}
+	return reply, nil
+}
+
+// purgeTrash goes from old to new, so a directory outlasts its entries, whose paths lead through it.
+func (t *term) purgeTrash(_ context.Context, r *request, req *pb.PurgeTrashRequest) (*pb.PurgeTrashReply, error) {
+	if err := t.mayManage(r); err != nil {
+		return nil, err
+	}
+	entries, _, err := t.trashAt(r, req.Place, req.After)
+	if err != nil {
+		return nil, err
+	}
+	reply := &pb.PurgeTrashReply{}
+	var ids []state.TrashID
+	for e := range entries {
+		if e.Depth < 0 {
+			continue
+		}
+		if ids = append(ids, e.TrashID); len(ids) == maxPurge {
+			reply.Next = e.Sequence
+			break
+		}
+	}
+	for batch := range slices.Chunk(ids, state.MaxTrashBatch) {
+		if _, err := t.store.Propose(&state.DropTrash{Entries: batch}); err != nil {
+			return nil, r.Wrap(err)
+		}
+	}
+	reply.Purged = uint64(len(ids))
+	return reply, nil
+}
+
+func (t *term) untrash(ctx context.Context, r *request, req *pb.UntrashRequest) (*pb.UntrashReply, error) {
+	if len(req.Items) > maxUntrash {
+		return nil, r.Fail(proto.TooLarge, "")
+	}
+	errs := make([]error, len(req.Items))
+	syncx.Each(req.Items, parallelNames, func(i int, item *pb.UntrashItem) { errs[i] = t.untrashOne(ctx, r, item) })
+	reply := &pb.UntrashReply{}
+	for _, err := range errs {
+		switch {
+		case err == nil:
+			reply.Failures = append(reply.Failures, &pb.Failure{})
+		case isTransient(err):
+			return nil, err
+		default:
+			reply.Failures = append(reply.Failures, proto.ToFailure(err))
+		}
+	}
+	return reply, nil
+}
+
+func (t *term) untrashOne(ctx context.Context, caller *request, item *pb.UntrashItem) error {
+	r := t.subrequest(caller, wire.EntryName(item.Parent, item.Name))
+	defer r.end()
+	requests := t.namespaceService.requests
+	c := &state.Untrash{
+		Header: requests.header(r), Entry: state.TrashID{Inode: proto.InodeID(item.Inode), Sequence: item.Sequence},
+		Parent: proto.InodeID(item.Parent), Name: item.Name, Refill: item.Refill,
+	}
+	release, err := t.reaper.Spare(ctx, c.Entry.Inode)
+	if err != nil {
+		return r.Fail(proto.Interrupted, "")
+	}
+	defer release()
+	var repeated bool
+	_, err = requests.mutate(ctx, r, c, func(st *state.State) proto.Kind {
+		if _, kind := st.Attr(c.Parent); kind != proto.OK {
+			return kind
+		}
+		r.CoverEntries(c.Parent)
+		if !st.MayUseTrash(c.Entry, r.Cred, r.Peer.Export.GetVolume()) {
+			now, kind := st.Lookup(c.Parent, c.Name, r.Cred)
+			repeated = kind == proto.OK && now.Inode == c.Entry.Inode
+			return proto.NotFound
+		}
+		r.Cover(c.Entry.Inode)
+		return st.CheckUntrash(c)
+	})
+	if repeated && proto.KindOf(err) == proto.NotFound {
+		return nil
+	}
+	return err
+}
+
+// subrequest begins a part of a request's work, with a claim of its own. It is outside the caller's
+// session, so that session's leases are recalled like any others. It must be ended.
+func (t *term) subrequest(of *request, subject string) *request {
+	r := &request{Call: *sessionless(of)}
+	r.Subject, r.Peer = subject, of.Peer
+	r.Claim = t.leases.NewClaim(&r.Call)
+	return r
+}
+
+// isTransient reports whether the failure of a subrequest says nothing about its subject.
+func isTransient(err error) bool {
+	kind := proto.KindOf(err)
+	return kind == proto.Unavailable || kind == proto.Interrupted || kind == proto.Timeout
+}

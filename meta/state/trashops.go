@@ -1,0 +1,382 @@
+package state
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// The commands of the trash. An id is u64 inode, u64 sequence.
+//
+//	112 SetTrash   u32 volume, u64 keep in ns, u64 max
+//	113 DropTrash  list of id
+//	114 Untrash    header, id, u64 parent, bytes name, flag refill
+//
+// The sections of a checkpoint:
+//
+//	48 trash counter   at most one record: u64 the highest sequence issued (not 0)
+//	49 trash settings  in order of volumes: as the payload of SetTrash
+//	50 trash entries   in order of sequences: the block, see trash.go
+//	51 kept inodes     in order: u32 slot
+const (
+	OpSetTrash  Op = 112
+	OpDropTrash Op = 113
+	OpUntrash   Op = 114
+
+	sectionTrashCounter  uint8 = 48
+	sectionTrashSettings uint8 = 49
+	sectionTrashEntries  uint8 = 50
+	sectionKept          uint8 = 51
+)
+
+// SetTrash replaces the setting of a volume. NotFound: the volume has been removed.
+type SetTrash struct {
+	Volume uint32
+	TrashSetting
+}
+
+// DropTrash removes entries, and frees the kept inodes that lose their last one. It skips entries
+// that are gone.
+type DropTrash struct{ Entries []TrashID }
+
+// Untrash turns an entry into a name, which need not be the old one. It makes the checks of a link.
+// NotFound: the entry is gone, or the caller has no right to it. CrossDevice: the inode would leave
+// its volume.
+type Untrash struct {
+	Header
+	Entry  TrashID
+	Parent proto.InodeID
+	Name   []byte
+	// Refill says that Parent is the old directory, and has just been restored itself. Its owner then
+	// needs no permission on it, and it gets back the modification time from before the removal.
+	Refill bool
+}
+
+// Op returns the operation code.
+func (*SetTrash) Op() Op { return OpSetTrash }
+
+// Op returns the operation code.
+func (*DropTrash) Op() Op { return OpDropTrash }
+
+// Op returns the operation code.
+func (*Untrash) Op() Op { return OpUntrash }
+
+// Encode appends the payload to dst.
+func (c *SetTrash) Encode(dst []byte) []byte {
+	p := put(dst)
+	p.u32(c.Volume)
+	p.u64(uint64(c.Keep))
+	p.u64(c.Max)
+	return p
+}
+
+// Encode appends the payload to dst.
+func (c *DropTrash) Encode(dst []byte) []byte {
+	p := put(dst)
+	p.trashIDs(c.Entries)
+	return p
+}
+
+// Encode appends the payload to dst.
+func (c *Untrash) Encode(dst []byte) []byte {
+	p := put(dst)
+	p.header(&c.Header)
+	p.trashID(c.Entry)
+	p.u64(uint64(c.Parent))
+	p.bytes(c.Name)
+	p.flag(c.Refill)
+	return p
+}
+
+func (p *put) trashID(id TrashID) {
+	p.u64(uint64(id.Inode))
+	p.u64(id.Sequence)
+}
+
+func (p *put) trashIDs(list []TrashID) {
+	p.u32(uint32(len(list)))
+	for _, id := range list {
+		p.trashID(id)
+	}
+}
+
+func (t *take) trashID() TrashID { return TrashID{t.inode(), t.u64()} }
+
+func (t *take) trashIDs() (list []TrashID) {
+	n := t.count(16)
+	if t.bad = t.bad || n > MaxTrashBatch; t.bad {
+		return nil
+	}
+	for range n {
+		list = append(list, t.trashID())
+	}
+	return list
+}
+
+func (t *take) setTrash() *SetTrash {
+	c := &SetTrash{t.u32(), TrashSetting{Keep: time.Duration(t.u64()), Max: t.u64()}}
+	t.bad = t.bad || c.Keep < 0 || c.Keep > MaxTrashKeep
+	return c
+}
+
+func decodeTrash(op Op, t *take) Command {
+	switch op {
+	case OpSetTrash:
+		return t.setTrash()
+	case OpDropTrash:
+		return &DropTrash{Entries: t.trashIDs()}
+	default:
+		return &Untrash{Header: t.header(), Entry: t.trashID(), Parent: t.inode(), Name: t.bytes(), Refill: t.flag()}
+	}
+}
+
+func (c *SetTrash) apply(s *State) Result {
+	if !s.isLiveVolume(c.Volume) {
+		return Result{Kind: proto.NotFound}
+	}
+	settings := map[uint32]TrashSetting{}
+	maps.Copy(settings, s.trash.settings)
+	settings[c.Volume] = c.TrashSetting
+	s.trash.settings = settings
+	return Result{}
+}
+
+func (c *DropTrash) apply(s *State) (r Result) {
+	for _, id := range c.Entries {
+		entry, slot := s.findTrashEntry(id), id.Inode.Slot()
+		if entry == 0 {
+			continue
+		}
+		if s.removeTrashEntry(entry); s.isKept(slot) && s.anyTrashEntry(slot) == 0 {
+			s.setKept(slot, false)
+			r.Freed = s.freeInode(slot, r.Freed)
+		}
+	}
+	return r
+}
+
+// hasRightTo reports whether a caller may see, restore and purge an entry. It must own the directory,
+// or be able to search it and have removed the name or own the inode.
+func (t *tables) hasRightTo(r *trashRecord, cred *Cred) bool {
+	dir, ok := t.inodeOrKept(r.parent)
+	return ok && (cred.Owns(t.perms(dir)) ||
+		t.may(dir, cred, posix.Exec) && (cred.UID == r.uid || cred.Owns(t.perms(r.slot))))
+}
+
+// MayUseTrash reports whether an entry exists, is within a volume, and the caller has a right to it.
+func (s *State) MayUseTrash(id TrashID, cred Cred, volume uint32) bool {
+	entry := s.findTrashEntry(id)
+	if entry == 0 {
+		return false
+	}
+	r := s.trashRecord(entry)
+	return s.encloses(volume, s.volume(r.slot)) && s.hasRightTo(&r, &cred)
+}
+
+func (c *Untrash) apply(s *State) Result {
+	entry, l, kind := s.checkUntrash(c)
+	if kind != proto.OK {
+		return Result{Kind: kind}
+	}
+	r, before := s.trashRecord(entry), s.times(l.dir).mtime
+	s.untrash(entry, &l, c.Now)
+	if c.Refill { // the earliest time wins, so the order of the entries does not matter
+		w := s.times(l.dir)
+		if w.mtime = r.parentMtime.time(); w.mtime.after(before) {
+			w.mtime = before
+		}
+		s.putTimes(l.dir, w)
+	}
+	return Result{Inode: c.Entry.Inode}
+}
+
+// CheckUntrash returns the result that the command would have.
+func (s *State) CheckUntrash(c *Untrash) proto.Kind {
+	_, _, kind := s.checkUntrash(c)
+	return kind
+}
+
+// checkUntrash finds the entry and the new name.
+func (t *tables) checkUntrash(c *Untrash) (entry ref, l location, kind proto.Kind) {
+	if entry = t.findTrashEntry(c.Entry); entry == 0 {
+		return 0, l, proto.NotFound
+	}
+	r, cred := t.trashRecord(entry), &c.Cred
+	switch dir, ok := t.inode(c.Parent); {
+	case !t.hasRightTo(&r, cred):
+		return 0, l, proto.NotFound
+	case c.Refill && c.Parent != r.parent:
+		return 0, l, proto.Invalid
+	case c.Refill && ok && cred.Owns(t.perms(dir)):
+		cred = &Cred{}
+	}
+	if l, kind = t.locate(c.Parent, c.Name, cred); kind != proto.OK {
+		return 0, l, kind
+	}
+	if l.entry != 0 || l.isDots() {
+		return 0, l, proto.Exists
+	}
+	if kind = t.mayAdd(&l, cred); kind == proto.OK {
+		kind = t.mayReturnTo(&r, l.dir, &c.Cred)
+	}
+	return entry, l, kind
+}
+
+// mayReturnTo makes the checks that depend on the inode.
+func (t *tables) mayReturnTo(r *trashRecord, dir uint32, cred *Cred) proto.Kind {
+	own, target, isDir := t.volume(r.slot), t.volume(dir), t.inodes.get(r.slot).isDir()
+	fits := own == target
+	switch old, _ := t.inodeOrKept(r.parent); {
+	case r.marks&markVolumeRoot != 0:
+		fits = t.volumeInfo(own).Parent == target
+	case !fits && t.nlink(r.slot) == 0: // it follows its directory into a volume that was made since
+		fits = t.volume(old) == target && t.encloses(own, target)
+	}
+	switch {
+	case !fits:
+		return proto.CrossDevice
+	case t.flags(r.slot) != 0:
+		return proto.NotPermitted
+	case isDir && r.parent != t.inodeID(dir) && !cred.Owns(t.perms(r.slot)) && !t.may(r.slot, cred, posix.Write):
+		return proto.Access // as for a rename
+	case isDir && t.directory(dir).nlink >= maxDirLinks, !isDir && t.nlink(r.slot) >= MaxLinks:
+		return proto.TooManyLinks
+	case !t.room(0):
+		return proto.NoSpace
+	}
+	return proto.OK
+}
+
+// untrash replaces an entry by a name that checkUntrash has found.
+func (t *tables) untrash(entry ref, l *location, now Time) {
+	r := t.trashRecord(entry)
+	slot := r.slot
+	t.removeTrashEntry(entry)
+	if t.isKept(slot) {
+		t.setKept(slot, false)
+	}
+	if r.marks&markVolumeRoot != 0 {
+		t.volumes.mut(t.volume(slot)).root = t.inodeID(slot)
+	} else {
+		t.putVolume(slot, t.volume(l.dir))
+	}
+	if t.nlink(slot) == 0 {
+		t.putInSet(&t.orphans, slot, false)
+		t.counts.countOrphan(t.inodes.get(slot).kind(), -1)
+		t.preserveAbsence(slot)
+	}
+	t.preserve(slot)
+	t.preserve(l.dir)
+	t.meter(slot)
+	if t.inodes.get(slot).isDir() {
+		d := t.mutDirectory(slot)
+		d.nlink, d.parent = 2, l.dir
+		t.mutDirectory(l.dir).nlink++
+		t.putInSet(&t.flagged.revived, slot, !t.inSet(t.flagged.revived, slot))
+	} else {
+		t.inodes.mut(slot).nlink++
+	}
+	t.changed(slot, now)
+	t.addEntry(l.dir, l.name, l.cookie, slot)
+	t.modified(l.dir, now)
+}
+
+// costOfUntrash is the whole charge of a kept inode. Any other is charged already, but may move.
+func (t *tables) costOfUntrash(c *Untrash) []Cost {
+	entry, l, kind := t.checkUntrash(c)
+	if kind != proto.OK {
+		return nil
+	}
+	slot := t.trashRecord(entry).slot
+	owner := t.owner(t.inodes.get(slot))
+	cost := Cost{Payer: Payer{t.volume(l.dir), owner.uid, owner.gid}, Usage: t.keptUsage(slot)}
+	if !t.isKept(slot) {
+		cost.From = &Payer{owner.volume, owner.uid, owner.gid}
+	}
+	return []Cost{cost}
+}
+
+func (w *checkpointWriter) trash(t *tables) {
+	w.begin(sectionTrashCounter)
+	if t.trash.last != 0 {
+		w.u64(t.trash.last)
+	}
+	w.begin(sectionTrashSettings)
+	for _, volume := range slices.Sorted(maps.Keys(t.trash.settings)) {
+		w.put = (&SetTrash{volume, t.trash.settings[volume]}).Encode(w.put)
+		w.next()
+	}
+	w.begin(sectionTrashEntries)
+	for entry := range t.trashEntries(0, func(uint32) bool { return true }) {
+		r := t.trashRecord(entry)
+		w.put = r.appendTo(w.put)
+		w.next()
+	}
+	w.inodeSet(sectionKept, t, t.trash.kept)
+}
+
+func (l *loader) loadTrash() {
+	l.each(sectionTrashCounter, func() {
+		l.check(l.trash.last == 0, "two trash counters")
+		l.trash.last = l.u64()
+		l.check(l.trash.last != 0 && l.trash.last < 1<<62, "the trash counter is out of range")
+	})
+	l.each(sectionTrashSettings, func() {
+		c := l.setTrash()
+		l.check(c.Volume >= l.last && c.Volume < l.volumes.length, "a trash setting out of order or range")
+		if l.last = c.Volume + 1; l.trash.settings == nil {
+			l.trash.settings = map[uint32]TrashSetting{}
+		}
+		l.trash.settings[c.Volume] = c.TrashSetting
+	})
+	var previous uint64
+	l.each(sectionTrashEntries, func() { previous = l.loadTrashEntry(previous) })
+	l.each(sectionKept, l.loadKept)
+}
+
+func (l *loader) loadTrashEntry(previous uint64) (sequence uint64) {
+	r := trashRecord{
+		sequence: l.u64(), parent: l.take.inode(), at: l.stamp(), parentMtime: l.stamp(),
+		slot: l.u32(), uid: l.u32(), volume: l.u32(), marks: l.u8(), name: l.name(),
+	}
+	if l.bad || !l.liveInode(r.slot) {
+		return 0
+	}
+	n := l.inodes.get(r.slot)
+	l.check(r.sequence > previous && r.sequence <= l.trash.last && !l.hasTrashKey(r.slot, r.sequence), "trash entries out of order")
+	l.check(posix.CheckName(r.name) == proto.OK && !isDot(r.name) && !isDotDot(r.name), "a name out of range")
+	l.check(r.marks < markEnd && r.volume < l.volumes.length && l.encloses(r.volume, l.volume(r.slot)), "a trash entry out of range")
+	l.check(n.nlink != unnamed && (l.nlink(r.slot) > 0 || l.inSet(l.orphans, r.slot)), "a trash entry for an inode that never had a name")
+	l.check(!n.isDir() || l.nlink(r.slot) == 0 && l.anyTrashEntry(r.slot) == 0, "a directory in the trash has another name")
+	l.check(r.marks&markVolumeRoot == 0 || n.isDir() && !l.isLiveVolume(l.volume(r.slot)), "the root of a live volume is in the trash")
+	if dir, ok := l.tables.inode(r.parent); ok { // a directory follows its entries, which rules out cycles
+		l.check(l.inodes.get(dir).isDir() && dir != r.slot && l.anyTrashEntry(dir) == 0, "a trash entry is newer than its directory's")
+	}
+	if l.err == nil {
+		l.addTrashEntry(&r)
+	}
+	return r.sequence
+}
+
+func (l *loader) loadKept() {
+	slot := l.u32()
+	if l.inOrder(slot, false); l.bad || !l.liveInode(slot) {
+		return
+	}
+	l.check(l.inSet(l.orphans, slot) && l.anyTrashEntry(slot) != 0, "a kept inode has a name, or no trash entry")
+	if l.err == nil {
+		l.setKept(slot, true)
+	}
+}
+
+// compareTrash checks the counters of the trash against those of a state that has loaded it.
+func compareTrash(kept, counted map[uint32]trashQueue) error {
+	if !maps.EqualFunc(kept, counted, func(a, b trashQueue) bool { return a.entries == b.entries && a.kept == b.kept }) {
+		return errors.New("the size of the trash is counted wrongly")
+	}
+	return nil
+}
