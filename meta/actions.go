@@ -56,6 +56,10 @@ func (m *Master) describe(method string, req, reply any) action {
 		return action{"take", "took", fmt.Sprintf("the snapshot %.300q of %.300s", req.Name, req.Path)}
 	case *pb.DeleteSnapshotRequest:
 		return action{"delete", "deleted", fmt.Sprintf("snapshot %d of %.300s", req.Id, req.Path)}
+	case *pb.LockVolumeRequest:
+		return action{"lock", "locked", fmt.Sprintf("the volume %.300s", req.Path)}
+	case *pb.UnlockVolumeRequest:
+		return action{"unlock", "unlocked", fmt.Sprint("volume ", req.Volume)}
 	case *pb.SetScheduleRequest:
 		return action{"change", "changed", fmt.Sprintf("the snapshot schedule of %.300s", req.Path)}
 	case *pb.OperateRequest:

@@ -97,6 +97,8 @@ var rules = map[string]rule{
 	pb.SnapshotAdmin_CreateSnapshot_FullMethodName: forManagers,
 	pb.SnapshotAdmin_DeleteSnapshot_FullMethodName: forManagers,
 	pb.SnapshotAdmin_SetSchedule_FullMethodName:    forManagers,
+	pb.SnapshotAdmin_LockVolume_FullMethodName:     forManagers,
+	pb.SnapshotAdmin_UnlockVolume_FullMethodName:   forManagers,
 	pb.SnapshotAdmin_ListSnapshots_FullMethodName:  forFiles,
 	pb.SnapshotDiff_DiffSnapshots_FullMethodName:   forFiles,
 

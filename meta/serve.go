@@ -59,6 +59,7 @@ func unary[Q, R any](ctx context.Context, m *Master, req Q, handle func(*term, c
 		if reply, err = handle(t, ctx, req); err != nil {
 			return err
 		}
+		t.protectLocked(req, reply)
 		who.AddTokens(t.store, t.sessionService.cluster.Cluster, req, reply)
 		// A request may outlive its session, and its reply may then carry the very chunk version
 		// that was meant to fence the session.

@@ -294,7 +294,7 @@ func (s *dataService) CopyRange(ctx context.Context, r *request, req *pb.CopyRan
 		if kind := s.mayWrite(st, r, c.To); kind != proto.OK {
 			return kind
 		}
-		if !c.From.InSnapshot() && (!s.sessions.IsOpenOnlyBy(r.Session, c.From) || !r.Peer.MayReflink(st, c.From, c.To)) {
+		if !c.From.InSnapshot() && (!s.sessions.IsOpenOnlyBy(r.Session, c.From) || !r.Peer.MayReflink(st, c.From, c.To) || r.LockedOut(st, c.From)) {
 			return proto.Busy
 		}
 		return proto.OK

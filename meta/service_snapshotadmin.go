@@ -79,6 +79,9 @@ func (t *term) createSnapshot(ctx context.Context, r *request, req *pb.CreateSna
 		return nil, r.Fail(proto.Invalid, err.Error())
 	}
 	v, made, err := t.snapshotVolume(ctx, r, req.Path)
+	if err == nil {
+		err = r.named(t.snapshots.CheckUnlocked(v.ID, r.SessionID()))
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -95,6 +98,9 @@ func (t *term) deleteSnapshot(ctx context.Context, r *request, req *pb.DeleteSna
 		return nil, err
 	}
 	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
+	if err == nil && isRoot {
+		err = r.named(t.snapshots.CheckUnlocked(v.ID, r.SessionID()))
+	}
 	if err == nil && isRoot {
 		err = r.named(t.snapshots.Delete(ctx, v.ID, proto.SnapshotID(req.Id)))
 	}

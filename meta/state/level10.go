@@ -41,6 +41,8 @@ func decodeLevel10(op Op, t *take) Command {
 		return t.setFence()
 	case OpSetSchedule:
 		return t.setSchedule()
+	case OpSetVolumeLock:
+		return t.setVolumeLock()
 
 	// Trash and flags.
 	case OpSetTrash, OpDropTrash, OpUntrash:
@@ -63,6 +65,7 @@ func (w *checkpointWriter) level10(t *tables) {
 	// Fences and schedules.
 	w.fence(t)
 	w.schedules(t)
+	w.volumeLocks(t)
 
 	// Trash and flags.
 	w.trash(t)
@@ -80,6 +83,7 @@ func (l *loader) level10() {
 	// Fences and schedules.
 	l.each(sectionFence, l.loadFence)
 	l.each(sectionSchedules, l.loadSchedule)
+	l.each(sectionVolumeLocks, l.loadVolumeLock)
 
 	// Trash and flags.
 	l.loadTrash()
@@ -95,6 +99,7 @@ func (t *tables) forgetVolume(id uint32) {
 
 	// Fences and schedules.
 	t.forgetSchedules(id)
+	t.dropVolumeLocks(func(l SetVolumeLock) bool { return l.Volume == id })
 
 	// The setting of the trash stays, because the root may be in it.
 }

@@ -111,6 +111,7 @@ func (s *State) endSession(c *EndSession) Result {
 	s.arena.freeBlob(gone.client)
 	s.sessions.release(i)
 	s.putFootprint(c.Session, footprint.Footprint{})
+	s.dropVolumeLocks(func(l SetVolumeLock) bool { return l.Session == c.Session })
 	return Result{}
 }
 

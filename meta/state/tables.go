@@ -20,7 +20,8 @@ type tables struct {
 	restore     Restore
 	timeouts    Timeouts
 	fence       SetFence
-	schedules   []SetSchedule // replaced by a change
+	schedules   []SetSchedule   // replaced by a change
+	volumeLocks []SetVolumeLock // likewise
 	records     *Records
 	usage       usageTable
 	quotas      quotaTable

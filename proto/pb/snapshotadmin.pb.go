@@ -640,6 +640,190 @@ func (x *SetScheduleReply) GetMade() bool {
 	return false
 }
 
+type LockVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"` // a volume's root
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockVolumeRequest) Reset() {
+	*x = LockVolumeRequest{}
+	mi := &file_snapshotadmin_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockVolumeRequest) ProtoMessage() {}
+
+func (x *LockVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshotadmin_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockVolumeRequest.ProtoReflect.Descriptor instead.
+func (*LockVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *LockVolumeRequest) GetCaller() *Caller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *LockVolumeRequest) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+type LockVolumeReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volume        uint32                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockVolumeReply) Reset() {
+	*x = LockVolumeReply{}
+	mi := &file_snapshotadmin_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockVolumeReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockVolumeReply) ProtoMessage() {}
+
+func (x *LockVolumeReply) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshotadmin_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockVolumeReply.ProtoReflect.Descriptor instead.
+func (*LockVolumeReply) Descriptor() ([]byte, []int) {
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *LockVolumeReply) GetVolume() uint32 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+type UnlockVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Volume        uint32                 `protobuf:"varint,2,opt,name=volume,proto3" json:"volume,omitempty"` // one that the session has not locked is no error
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnlockVolumeRequest) Reset() {
+	*x = UnlockVolumeRequest{}
+	mi := &file_snapshotadmin_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnlockVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnlockVolumeRequest) ProtoMessage() {}
+
+func (x *UnlockVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshotadmin_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnlockVolumeRequest.ProtoReflect.Descriptor instead.
+func (*UnlockVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *UnlockVolumeRequest) GetCaller() *Caller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *UnlockVolumeRequest) GetVolume() uint32 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+type UnlockVolumeReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnlockVolumeReply) Reset() {
+	*x = UnlockVolumeReply{}
+	mi := &file_snapshotadmin_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnlockVolumeReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnlockVolumeReply) ProtoMessage() {}
+
+func (x *UnlockVolumeReply) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshotadmin_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnlockVolumeReply.ProtoReflect.Descriptor instead.
+func (*UnlockVolumeReply) Descriptor() ([]byte, []int) {
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{13}
+}
+
 var File_snapshotadmin_proto protoreflect.FileDescriptor
 
 const file_snapshotadmin_proto_rawDesc = "" +
@@ -686,12 +870,24 @@ const file_snapshotadmin_proto_rawDesc = "" +
 	"\revery_seconds\x18\x03 \x01(\rR\feverySeconds\x12\x12\n" +
 	"\x04keep\x18\x04 \x01(\rR\x04keep\"&\n" +
 	"\x10SetScheduleReply\x12\x12\n" +
-	"\x04made\x18\x01 \x01(\bR\x04made2\xcb\x02\n" +
+	"\x04made\x18\x01 \x01(\bR\x04made\"Q\n" +
+	"\x11LockVolumeRequest\x12(\n" +
+	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\")\n" +
+	"\x0fLockVolumeReply\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\rR\x06volume\"W\n" +
+	"\x13UnlockVolumeRequest\x12(\n" +
+	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x16\n" +
+	"\x06volume\x18\x02 \x01(\rR\x06volume\"\x13\n" +
+	"\x11UnlockVolumeReply2\xdd\x03\n" +
 	"\rSnapshotAdmin\x12P\n" +
 	"\x0eCreateSnapshot\x12\x1f.distrifs.CreateSnapshotRequest\x1a\x1d.distrifs.CreateSnapshotReply\x12P\n" +
 	"\x0eDeleteSnapshot\x12\x1f.distrifs.DeleteSnapshotRequest\x1a\x1d.distrifs.DeleteSnapshotReply\x12M\n" +
 	"\rListSnapshots\x12\x1e.distrifs.ListSnapshotsRequest\x1a\x1c.distrifs.ListSnapshotsReply\x12G\n" +
-	"\vSetSchedule\x12\x1c.distrifs.SetScheduleRequest\x1a\x1a.distrifs.SetScheduleReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
+	"\vSetSchedule\x12\x1c.distrifs.SetScheduleRequest\x1a\x1a.distrifs.SetScheduleReply\x12D\n" +
+	"\n" +
+	"LockVolume\x12\x1b.distrifs.LockVolumeRequest\x1a\x19.distrifs.LockVolumeReply\x12J\n" +
+	"\fUnlockVolume\x12\x1d.distrifs.UnlockVolumeRequest\x1a\x1b.distrifs.UnlockVolumeReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
 
 var (
 	file_snapshotadmin_proto_rawDescOnce sync.Once
@@ -705,7 +901,7 @@ func file_snapshotadmin_proto_rawDescGZIP() []byte {
 	return file_snapshotadmin_proto_rawDescData
 }
 
-var file_snapshotadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_snapshotadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_snapshotadmin_proto_goTypes = []any{
 	(*SnapshotEntry)(nil),         // 0: distrifs.SnapshotEntry
 	(*CreateSnapshotRequest)(nil), // 1: distrifs.CreateSnapshotRequest
@@ -717,29 +913,39 @@ var file_snapshotadmin_proto_goTypes = []any{
 	(*SnapshotSchedule)(nil),      // 7: distrifs.SnapshotSchedule
 	(*SetScheduleRequest)(nil),    // 8: distrifs.SetScheduleRequest
 	(*SetScheduleReply)(nil),      // 9: distrifs.SetScheduleReply
-	(*Caller)(nil),                // 10: distrifs.Caller
+	(*LockVolumeRequest)(nil),     // 10: distrifs.LockVolumeRequest
+	(*LockVolumeReply)(nil),       // 11: distrifs.LockVolumeReply
+	(*UnlockVolumeRequest)(nil),   // 12: distrifs.UnlockVolumeRequest
+	(*UnlockVolumeReply)(nil),     // 13: distrifs.UnlockVolumeReply
+	(*Caller)(nil),                // 14: distrifs.Caller
 }
 var file_snapshotadmin_proto_depIdxs = []int32{
-	10, // 0: distrifs.CreateSnapshotRequest.caller:type_name -> distrifs.Caller
+	14, // 0: distrifs.CreateSnapshotRequest.caller:type_name -> distrifs.Caller
 	0,  // 1: distrifs.CreateSnapshotReply.snapshot:type_name -> distrifs.SnapshotEntry
-	10, // 2: distrifs.DeleteSnapshotRequest.caller:type_name -> distrifs.Caller
-	10, // 3: distrifs.ListSnapshotsRequest.caller:type_name -> distrifs.Caller
+	14, // 2: distrifs.DeleteSnapshotRequest.caller:type_name -> distrifs.Caller
+	14, // 3: distrifs.ListSnapshotsRequest.caller:type_name -> distrifs.Caller
 	0,  // 4: distrifs.ListSnapshotsReply.snapshots:type_name -> distrifs.SnapshotEntry
 	7,  // 5: distrifs.ListSnapshotsReply.schedules:type_name -> distrifs.SnapshotSchedule
-	10, // 6: distrifs.SetScheduleRequest.caller:type_name -> distrifs.Caller
-	1,  // 7: distrifs.SnapshotAdmin.CreateSnapshot:input_type -> distrifs.CreateSnapshotRequest
-	3,  // 8: distrifs.SnapshotAdmin.DeleteSnapshot:input_type -> distrifs.DeleteSnapshotRequest
-	5,  // 9: distrifs.SnapshotAdmin.ListSnapshots:input_type -> distrifs.ListSnapshotsRequest
-	8,  // 10: distrifs.SnapshotAdmin.SetSchedule:input_type -> distrifs.SetScheduleRequest
-	2,  // 11: distrifs.SnapshotAdmin.CreateSnapshot:output_type -> distrifs.CreateSnapshotReply
-	4,  // 12: distrifs.SnapshotAdmin.DeleteSnapshot:output_type -> distrifs.DeleteSnapshotReply
-	6,  // 13: distrifs.SnapshotAdmin.ListSnapshots:output_type -> distrifs.ListSnapshotsReply
-	9,  // 14: distrifs.SnapshotAdmin.SetSchedule:output_type -> distrifs.SetScheduleReply
-	11, // [11:15] is the sub-list for method output_type
-	7,  // [7:11] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	14, // 6: distrifs.SetScheduleRequest.caller:type_name -> distrifs.Caller
+	14, // 7: distrifs.LockVolumeRequest.caller:type_name -> distrifs.Caller
+	14, // 8: distrifs.UnlockVolumeRequest.caller:type_name -> distrifs.Caller
+	1,  // 9: distrifs.SnapshotAdmin.CreateSnapshot:input_type -> distrifs.CreateSnapshotRequest
+	3,  // 10: distrifs.SnapshotAdmin.DeleteSnapshot:input_type -> distrifs.DeleteSnapshotRequest
+	5,  // 11: distrifs.SnapshotAdmin.ListSnapshots:input_type -> distrifs.ListSnapshotsRequest
+	8,  // 12: distrifs.SnapshotAdmin.SetSchedule:input_type -> distrifs.SetScheduleRequest
+	10, // 13: distrifs.SnapshotAdmin.LockVolume:input_type -> distrifs.LockVolumeRequest
+	12, // 14: distrifs.SnapshotAdmin.UnlockVolume:input_type -> distrifs.UnlockVolumeRequest
+	2,  // 15: distrifs.SnapshotAdmin.CreateSnapshot:output_type -> distrifs.CreateSnapshotReply
+	4,  // 16: distrifs.SnapshotAdmin.DeleteSnapshot:output_type -> distrifs.DeleteSnapshotReply
+	6,  // 17: distrifs.SnapshotAdmin.ListSnapshots:output_type -> distrifs.ListSnapshotsReply
+	9,  // 18: distrifs.SnapshotAdmin.SetSchedule:output_type -> distrifs.SetScheduleReply
+	11, // 19: distrifs.SnapshotAdmin.LockVolume:output_type -> distrifs.LockVolumeReply
+	13, // 20: distrifs.SnapshotAdmin.UnlockVolume:output_type -> distrifs.UnlockVolumeReply
+	15, // [15:21] is the sub-list for method output_type
+	9,  // [9:15] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_snapshotadmin_proto_init() }
@@ -754,7 +960,7 @@ func file_snapshotadmin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshotadmin_proto_rawDesc), len(file_snapshotadmin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

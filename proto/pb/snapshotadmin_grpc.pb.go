@@ -25,6 +25,8 @@ const (
 	SnapshotAdmin_DeleteSnapshot_FullMethodName = "/distrifs.SnapshotAdmin/DeleteSnapshot"
 	SnapshotAdmin_ListSnapshots_FullMethodName  = "/distrifs.SnapshotAdmin/ListSnapshots"
 	SnapshotAdmin_SetSchedule_FullMethodName    = "/distrifs.SnapshotAdmin/SetSchedule"
+	SnapshotAdmin_LockVolume_FullMethodName     = "/distrifs.SnapshotAdmin/LockVolume"
+	SnapshotAdmin_UnlockVolume_FullMethodName   = "/distrifs.SnapshotAdmin/UnlockVolume"
 )
 
 // SnapshotAdminClient is the client API for SnapshotAdmin service.
@@ -44,6 +46,10 @@ type SnapshotAdminClient interface {
 	ListSnapshots(ctx context.Context, in *ListSnapshotsRequest, opts ...grpc.CallOption) (*ListSnapshotsReply, error)
 	// SetSchedule adds, replaces or removes the rule of a volume for one interval.
 	SetSchedule(ctx context.Context, in *SetScheduleRequest, opts ...grpc.CallOption) (*SetScheduleReply, error)
+	// LockVolume makes a volume read-only for all sessions but the caller's, until UnlockVolume or the
+	// end of that session. Both need a session. Busy: another session has a lock around or inside it.
+	LockVolume(ctx context.Context, in *LockVolumeRequest, opts ...grpc.CallOption) (*LockVolumeReply, error)
+	UnlockVolume(ctx context.Context, in *UnlockVolumeRequest, opts ...grpc.CallOption) (*UnlockVolumeReply, error)
 }
 
 type snapshotAdminClient struct {
@@ -94,6 +100,26 @@ func (c *snapshotAdminClient) SetSchedule(ctx context.Context, in *SetScheduleRe
 	return out, nil
 }
 
+func (c *snapshotAdminClient) LockVolume(ctx context.Context, in *LockVolumeRequest, opts ...grpc.CallOption) (*LockVolumeReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LockVolumeReply)
+	err := c.cc.Invoke(ctx, SnapshotAdmin_LockVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *snapshotAdminClient) UnlockVolume(ctx context.Context, in *UnlockVolumeRequest, opts ...grpc.CallOption) (*UnlockVolumeReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UnlockVolumeReply)
+	err := c.cc.Invoke(ctx, SnapshotAdmin_UnlockVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // SnapshotAdminServer is the server API for SnapshotAdmin service.
 // All implementations must embed UnimplementedSnapshotAdminServer
 // for forward compatibility.
@@ -111,6 +137,10 @@ type SnapshotAdminServer interface {
 	ListSnapshots(context.Context, *ListSnapshotsRequest) (*ListSnapshotsReply, error)
 	// SetSchedule adds, replaces or removes the rule of a volume for one interval.
 	SetSchedule(context.Context, *SetScheduleRequest) (*SetScheduleReply, error)
+	// LockVolume makes a volume read-only for all sessions but the caller's, until UnlockVolume or the
+	// end of that session. Both need a session. Busy: another session has a lock around or inside it.
+	LockVolume(context.Context, *LockVolumeRequest) (*LockVolumeReply, error)
+	UnlockVolume(context.Context, *UnlockVolumeRequest) (*UnlockVolumeReply, error)
 	mustEmbedUnimplementedSnapshotAdminServer()
 }
 
@@ -132,6 +162,12 @@ func (UnimplementedSnapshotAdminServer) ListSnapshots(context.Context, *ListSnap
 }
 func (UnimplementedSnapshotAdminServer) SetSchedule(context.Context, *SetScheduleRequest) (*SetScheduleReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetSchedule not implemented")
+}
+func (UnimplementedSnapshotAdminServer) LockVolume(context.Context, *LockVolumeRequest) (*LockVolumeReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method LockVolume not implemented")
+}
+func (UnimplementedSnapshotAdminServer) UnlockVolume(context.Context, *UnlockVolumeRequest) (*UnlockVolumeReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method UnlockVolume not implemented")
 }
 func (UnimplementedSnapshotAdminServer) mustEmbedUnimplementedSnapshotAdminServer() {}
 func (UnimplementedSnapshotAdminServer) testEmbeddedByValue()                       {}
@@ -226,6 +262,42 @@ func _SnapshotAdmin_SetSchedule_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _SnapshotAdmin_LockVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LockVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SnapshotAdminServer).LockVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SnapshotAdmin_LockVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SnapshotAdminServer).LockVolume(ctx, req.(*LockVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _SnapshotAdmin_UnlockVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UnlockVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SnapshotAdminServer).UnlockVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SnapshotAdmin_UnlockVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SnapshotAdminServer).UnlockVolume(ctx, req.(*UnlockVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // SnapshotAdmin_ServiceDesc is the grpc.ServiceDesc for SnapshotAdmin service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -248,6 +320,14 @@ var SnapshotAdmin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetSchedule",
 			Handler:    _SnapshotAdmin_SetSchedule_Handler,
+		},
+		{
+			MethodName: "LockVolume",
+			Handler:    _SnapshotAdmin_LockVolume_Handler,
+		},
+		{
+			MethodName: "UnlockVolume",
+			Handler:    _SnapshotAdmin_UnlockVolume_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -35,7 +35,8 @@ var rpcTable = map[string]string{
 		Master/Fallocate Master/ReportChainFailure Master/ReportCorrupt Master/CopyRange Recovery/Reclaim
 		Policies/SetPolicy Policies/GetPolicy SnapshotDiff/DiffSnapshots Calls/Carry
 		Trash/SetTrash Trash/ListTrash Trash/Untrash Trash/PurgeTrash Trees/RemoveTree Flags/SetFlags
-		SnapshotAdmin/CreateSnapshot SnapshotAdmin/DeleteSnapshot SnapshotAdmin/ListSnapshots SnapshotAdmin/SetSchedule`,
+		SnapshotAdmin/CreateSnapshot SnapshotAdmin/DeleteSnapshot SnapshotAdmin/ListSnapshots SnapshotAdmin/SetSchedule
+		SnapshotAdmin/LockVolume SnapshotAdmin/UnlockVolume`,
 	"admin viewer": `Master/Status Monitor/Activity Monitor/WebLogin`,
 	"admin": `Master/Operate Master/Fsck Masters/Remove Masters/Transfer
 		Backups/Backup Backups/WriteOff Backups/PurgeQuarantine Monitor/EndSession`,

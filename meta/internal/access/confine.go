@@ -193,7 +193,7 @@ func (s *scope) confineWrite(req any) (known bool) {
 		s.inode(&req.From)
 		s.inode(&req.To)
 	case *pb.ReserveRequest, *pb.SetPolicyRequest:
-	case *pb.CreateSnapshotRequest, *pb.DeleteSnapshotRequest, *pb.SetScheduleRequest:
+	case *pb.CreateSnapshotRequest, *pb.DeleteSnapshotRequest, *pb.SetScheduleRequest, *pb.LockVolumeRequest, *pb.UnlockVolumeRequest:
 	case *pb.ReportChainFailureRequest:
 		if s.inode(&req.Inode); !s.holds(proto.InodeID(req.Inode), proto.ChunkID(req.Chunk)) {
 			req.Chunk = nowhere

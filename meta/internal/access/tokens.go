@@ -24,29 +24,41 @@ func (c *Caller) AddTokens(store Reader, cluster proto.ClusterID, req, reply any
 		return
 	}
 	i := issuer{c, store, cluster}
-	switch reply := reply.(type) {
-	case *pb.AttrReply:
-		i.file(reply.GetAttr().GetInode(), reply.GetFirst())
-	case *pb.RenameReply:
-		i.file(reply.GetInode(), reply.GetMoved().GetFirst())
-	case *pb.SetLockReply:
-		i.file(reply.GetAttr().GetInode(), reply.GetFirst())
-	case *pb.CreateReply:
-		i.file(reply.GetAttr().GetInode(), reply.GetChunk())
-	case *pb.OpenReply:
-		i.file(reply.GetAttr().GetInode(), reply.GetChunks()...)
-	case *pb.ChunkLocations:
-		i.file(inodeOf(req), reply.GetChunks()...)
-	case *pb.ChunkLocation:
-		i.file(inodeOf(req), reply)
-	case *pb.ReserveReply:
-		for n, location := range reply.GetChunks() {
-			i.file(reply.Files[n], location)
-		}
-	case *pb.ReadDirReply:
+	EachFile(req, reply, i.file)
+	if reply, ok := reply.(*pb.ReadDirReply); ok {
 		i.listing(reply.GetEntries())
 		for _, also := range reply.GetAlso() {
 			i.listing(also.Entries)
+		}
+	}
+}
+
+// EachFile visits the chunk locations in the reply to req, by file. It leaves out those of listings,
+// which are only for reading.
+func EachFile(req, reply any, visit func(inode uint64, locations []*pb.ChunkLocation)) {
+	file := func(inode uint64, locations ...*pb.ChunkLocation) {
+		if len(locations) > 0 && locations[0] != nil {
+			visit(inode, locations)
+		}
+	}
+	switch reply := reply.(type) {
+	case *pb.AttrReply:
+		file(reply.GetAttr().GetInode(), reply.GetFirst())
+	case *pb.RenameReply:
+		file(reply.GetInode(), reply.GetMoved().GetFirst())
+	case *pb.SetLockReply:
+		file(reply.GetAttr().GetInode(), reply.GetFirst())
+	case *pb.CreateReply:
+		file(reply.GetAttr().GetInode(), reply.GetChunk())
+	case *pb.OpenReply:
+		file(reply.GetAttr().GetInode(), reply.GetChunks()...)
+	case *pb.ChunkLocations:
+		file(inodeOf(req), reply.GetChunks()...)
+	case *pb.ChunkLocation:
+		file(inodeOf(req), reply)
+	case *pb.ReserveReply:
+		for n, location := range reply.GetChunks() {
+			file(reply.Files[n], location)
 		}
 	}
 }
@@ -70,10 +82,7 @@ func (i issuer) access(chunk, version uint64) auth.ChunkAccess {
 	}
 }
 
-func (i issuer) file(inode uint64, locations ...*pb.ChunkLocation) {
-	if len(locations) == 0 || locations[0] == nil {
-		return
-	}
+func (i issuer) file(inode uint64, locations []*pb.ChunkLocation) {
 	read, write := i.rights(inode)
 	for _, l := range locations {
 		a := i.access(l.Chunk, l.Version)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/footprint"
@@ -62,6 +63,8 @@ type Claim struct {
 	absent        <-chan struct{} // the absence or pause that it waits for rather than for queued, or nil
 	restated      <-chan struct{} // also ends that wait
 	changing      []proto.InodeID // its keys in Leases.changers
+
+	mutating *atomic.Int64 // see countMutation
 
 	given    []uint64 // see Give
 	givenAs  footprint.Hold
@@ -178,6 +181,7 @@ func (c *Claim) Grant(read func(st *state.State)) {
 
 // Release leaves the queues. It may be called more than once.
 func (c *Claim) Release() {
+	c.endMutation()
 	if c.queued.Queued() || len(c.changing) > 0 {
 		c.leases.update(func(t *leases.Table) {
 			t.Release(&c.queued)
@@ -206,7 +210,7 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 	for {
 		var kind proto.Kind
 		var unrecovered proto.InodeID
-		ready := true
+		ready, locked := true, false
 		l.cfg.Store.Read(func(st *state.State) {
 			c.count, c.st, c.unannounced, c.tail.due = 0, st, false, false
 			if kind = check(st); want >= leases.Write {
@@ -217,6 +221,9 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 			}
 			c.noteGrowing(st)
 			switch {
+			case kind == proto.OK && !c.passesLocks(st, want):
+				locked = true
+				return
 			case c.count == 0 || l.disabled() || kind == proto.Stale:
 			case kind != proto.OK: // an exclusive holder may have a pending change that cures it
 				l.update(func(t *leases.Table) { ready = c.tryAdmit(t, leases.Read) })
@@ -226,11 +233,15 @@ func (c *Claim) admit(ctx context.Context, want leases.Want, check Check) error 
 				l.update(func(t *leases.Table) { ready = c.tryAdmit(t, want) })
 			}
 			if ready && kind == proto.OK {
-				unrecovered = c.unrecovered()
+				if unrecovered = c.unrecovered(); want == leases.Write {
+					c.countMutation()
+				}
 			}
 		})
 		var err error
 		switch {
+		case locked:
+			return c.call.Fail(proto.ReadOnly, lockedVolume)
 		case !ready:
 			err = c.wait(ctx)
 		case unrecovered != 0:
@@ -357,7 +368,7 @@ func (c *Claim) grant(t *leases.Table) {
 		return got
 	}
 	mode := func(ino proto.InodeID, exclusive bool) leases.Mode {
-		if exclusive && !c.paused(ino) && (c.OpensForWriting || sessions.IsOpenOnlyBy(c.call.Session, ino)) &&
+		if exclusive && !c.paused(ino) && !c.LockedOut(c.st, ino) && (c.OpensForWriting || sessions.IsOpenOnlyBy(c.call.Session, ino)) &&
 			c.call.Peer.MayWrite(c.st, ino) && !c.MustAsk(c.st, ino) && !c.leases.absentConflict(id, ino, leases.Own) &&
 			!c.PredatesQuotaOn(c.st, ino) && c.flagsAllowWriter(c.st, ino) {
 			return leases.Exclusive

@@ -50,6 +50,7 @@ type LeaseConfig struct {
 // Leases is the lease table of one term.
 type Leases struct {
 	*Journal
+	mutations mutations
 
 	cfg       LeaseConfig
 	graceOver chan struct{} // closed when all leases of earlier terms are known or void
@@ -82,6 +83,7 @@ func NewLeases(cfg LeaseConfig) *Leases {
 	if cfg.Store.FeatureLevel() >= proto.FeatureLevel9 {
 		l.restated, l.watched = map[proto.InodeID]bool{}, map[proto.InodeID]chan struct{}{}
 	}
+	l.mutations.current.Store(new(atomic.Int64))
 	l.CheckGrace()
 	return l
 }

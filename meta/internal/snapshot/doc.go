@@ -17,6 +17,8 @@
 //   - A deleted snapshot is freed only after no client caches it.
 //   - Schedules delete only the snapshots that bear their own interval.
 //
+// A volume's lock, which a restore holds, is logged by steps 1 to 3 too (lock.go).
+//
 // # Locks and blocking
 //
 // The token of steps 2 and 3 is held across recalls, commands and proposals. The mutexes are leaves,

@@ -144,7 +144,7 @@ func (s *Service) run(ctx context.Context, batch []state.SetSchedule) {
 		current := func(info *state.SnapshotInfo) bool {
 			return intervalOf(rule, timeOf(info)).Equal(intervalOf(rule, now))
 		}
-		if !slices.ContainsFunc(s.takenBy(rule), current) {
+		if !slices.ContainsFunc(s.takenBy(rule), current) && s.CheckUnlocked(rule.Volume, 0) == nil {
 			due = append(due, rule)
 			j.wanted = append(j.wanted, state.CreateSnapshot{
 				Volume: rule.Volume, UUID: uuid.New(), Rule: label(rule),
@@ -171,7 +171,7 @@ func (s *Service) prune(volume, seconds uint32) {
 		}
 		taken := s.takenBy(rule)
 		for _, info := range taken[:max(0, len(taken)-int(rule.Keep))] {
-			if err := s.delete(info); err != nil { // the next run tries again
+			if s.CheckUnlocked(volume, 0) != nil || s.delete(info) != nil { // the next run tries again
 				return
 			}
 		}

@@ -27,6 +27,7 @@ const (
 type Leases interface {
 	FlushWrites(context.Context, state.VolumeSet) error
 	PauseWrites(context.Context, state.VolumeSet) (resume func(), err error)
+	AwaitMutations(context.Context) error
 	RevokeSnapshot(context.Context, proto.SnapshotID) error
 }
 

@@ -75,20 +75,16 @@ func (s *Service) attempt(term, ctx context.Context, j *job) (taken []*state.Sna
 	for _, c := range j.wanted {
 		volumes[c.Volume] = true
 	}
-	j.await("the chunkservers to answer")
-	if err := s.cfg.Fence.Prepare(ctx); err != nil {
-		return nil, err
-	}
-	j.await("the clients to write back")
-	if err := s.cfg.Leases.FlushWrites(ctx, volumes); err != nil {
-		return nil, err
-	}
-	if err := s.checkFenced(volumes); err != nil {
+	if err := s.prepare(ctx, volumes, j.await); err != nil {
 		return nil, err
 	}
 	s.setRunning(j, true)
 	defer s.setRunning(j, false)
-	ids, written, err := s.logPending(ctx, j, volumes)
+	var ids []proto.SnapshotID
+	written, err := s.atInstant(ctx, volumes, func() (err error) {
+		ids, err = s.create(j.wanted)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -168,29 +164,41 @@ func (s *Service) checkFenced(volumes state.VolumeSet) (err error) {
 	return err
 }
 
-// logPending is steps 2 and 3.
-func (s *Service) logPending(ctx context.Context, j *job, volumes state.VolumeSet) (ids []proto.SnapshotID, written fence.Written, err error) {
+// prepare is step 1.
+func (s *Service) prepare(ctx context.Context, volumes state.VolumeSet, await func(what string)) error {
+	await("the chunkservers to answer")
+	if err := s.cfg.Fence.Prepare(ctx); err != nil {
+		return err
+	}
+	await("the clients to write back")
+	if err := s.cfg.Leases.FlushWrites(ctx, volumes); err != nil {
+		return err
+	}
+	return s.checkFenced(volumes)
+}
+
+// atInstant is steps 2 and 3: it calls change while nobody can write in the volumes.
+func (s *Service) atInstant(ctx context.Context, volumes state.VolumeSet, change func() error) (written fence.Written, err error) {
 	select {
 	case s.pausing <- struct{}{}:
 	case <-ctx.Done():
-		return nil, written, proto.E(proto.Busy, "", "", "too many other snapshots are being taken")
+		return written, proto.E(proto.Busy, "", "", "too many other snapshots are being taken")
 	}
 	defer func() { time.AfterFunc(minRest, func() { <-s.pausing }) }()
 	ctx, cancel := context.WithTimeout(ctx, maxPause)
 	defer cancel()
 	resume, err := s.cfg.Leases.PauseWrites(ctx, volumes)
 	if err != nil {
-		return nil, written, err
+		return written, err
 	}
 	defer resume()
 	matters := func(st *state.State, c state.Chunk) bool { return mayBeIn(st, c, volumes) }
-	written, err = s.cfg.Fence.Around(ctx, matters, func() (err error) {
-		if err = s.checkFenced(volumes); err == nil {
-			ids, err = s.create(j.wanted)
+	return s.cfg.Fence.Around(ctx, matters, func() error {
+		if err := s.checkFenced(volumes); err != nil {
+			return err
 		}
-		return err
+		return change()
 	})
-	return ids, written, err
 }
 
 // create logs snapshots together, so that they share a sync.

@@ -99,8 +99,8 @@ func (*machine) Essential(op uint8) bool {
 		return true // they complete writes that have already returned
 	case state.OpRecoverLength, state.OpAnnounceWrite, state.OpSetFootprint:
 		return true // reads and overwrites wait for them
-	case state.OpSetFence:
-		return true // writers wait for it
+	case state.OpSetFence, state.OpSetVolumeLock:
+		return true // writers wait for them
 	case state.OpSetChain, state.OpEndSession, state.OpExpireSession:
 		return true // they fence failed chunkservers and clients
 	case state.OpBeginEpoch, state.OpRegisterNode, state.OpSetSite, state.OpOpenSession, state.OpSetTimeouts, state.OpSetSilence:

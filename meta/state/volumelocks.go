@@ -1,0 +1,111 @@
+package state
+
+import (
+	"slices"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// A volume's lock makes it read-only for all sessions but one, until that session ends. The master
+// enforces it when it admits requests.
+//
+//	102 SetVolumeLock  u32 volume, u64 session, flag locked
+//
+// Section 42 of a checkpoint has the payloads of the present locks, oldest first.
+const (
+	OpSetVolumeLock Op = 102
+
+	sectionVolumeLocks uint8 = 42
+)
+
+// MaxVolumeLocks bounds the locks of a cluster.
+const MaxVolumeLocks = 256
+
+// SetVolumeLock takes or releases a lock, and may be repeated. Busy: see LockConflict. NotFound: the
+// volume is gone. NoSpace: there are too many.
+type SetVolumeLock struct {
+	Volume  uint32
+	Session proto.SessionID
+	Locked  bool
+}
+
+// Op returns the operation code.
+func (*SetVolumeLock) Op() Op { return OpSetVolumeLock }
+
+// Encode appends the payload to dst.
+func (c *SetVolumeLock) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.u32(c.Volume)
+	p.u64(uint64(c.Session))
+	p.flag(c.Locked)
+	return dst
+}
+
+func (t *take) setVolumeLock() *SetVolumeLock {
+	return &SetVolumeLock{t.u32(), proto.SessionID(t.u64()), t.flag()}
+}
+
+func (c *SetVolumeLock) apply(s *State) Result {
+	switch {
+	case !c.Locked:
+		s.dropVolumeLocks(func(l SetVolumeLock) bool { return l.Volume == c.Volume && l.Session == c.Session })
+	case slices.Contains(s.volumeLocks, *c):
+	case s.session(c.Session) == 0:
+		return Result{Kind: proto.SessionExpired}
+	case !s.isLiveVolume(c.Volume):
+		return Result{Kind: proto.NotFound}
+	case s.LockConflict(c.Volume, c.Session):
+		return Result{Kind: proto.Busy}
+	case len(s.volumeLocks) >= MaxVolumeLocks:
+		return Result{Kind: proto.NoSpace}
+	default:
+		s.volumeLocks = append(slices.Clip(s.volumeLocks), *c)
+	}
+	return Result{}
+}
+
+// dropVolumeLocks replaces the slice, because checkpoints share it.
+func (t *tables) dropVolumeLocks(drop func(SetVolumeLock) bool) {
+	if slices.ContainsFunc(t.volumeLocks, drop) {
+		t.volumeLocks = slices.DeleteFunc(slices.Clone(t.volumeLocks), drop)
+	}
+}
+
+// HoldsVolumeLock reports whether a session has the lock of exactly this volume.
+func (s *State) HoldsVolumeLock(volume uint32, session proto.SessionID) bool {
+	return slices.Contains(s.volumeLocks, SetVolumeLock{volume, session, true})
+}
+
+// LockConflict reports whether another session has locked the volume, or one around or inside it.
+func (s *State) LockConflict(volume uint32, session proto.SessionID) bool {
+	return slices.ContainsFunc(s.volumeLocks, func(l SetVolumeLock) bool {
+		return l.Session != session && (s.encloses(l.Volume, volume) || s.encloses(volume, l.Volume))
+	})
+}
+
+// VolumeLockedAgainst reports whether another session has locked the volume, or one around it.
+func (s *State) VolumeLockedAgainst(volume uint32, session proto.SessionID) bool {
+	return slices.ContainsFunc(s.volumeLocks, func(l SetVolumeLock) bool { return l.Session != session && s.encloses(l.Volume, volume) })
+}
+
+// LockedAgainst is VolumeLockedAgainst for the volume of an inode. A reserved inode is in none yet.
+func (s *State) LockedAgainst(ino proto.InodeID, session proto.SessionID) bool {
+	if len(s.volumeLocks) == 0 {
+		return false
+	}
+	slot, ok := s.inode(ino)
+	return ok && !s.isReserved(slot) && s.VolumeLockedAgainst(s.volume(slot), session)
+}
+
+func (w *checkpointWriter) volumeLocks(t *tables) {
+	w.begin(sectionVolumeLocks)
+	for _, c := range t.volumeLocks {
+		w.put = c.Encode(w.put)
+		w.next()
+	}
+}
+
+func (l *loader) loadVolumeLock() {
+	c := l.setVolumeLock()
+	l.check(c.Locked && !slices.Contains(l.volumeLocks, *c) && l.executeLevel10(c).Kind == proto.OK, "an impossible lock of a volume")
+}
