@@ -7,6 +7,7 @@ import (
 	"github.com/distrifs/distrifs/internal/metrics"
 	"github.com/distrifs/distrifs/internal/verdict"
 	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -44,6 +45,7 @@ func (t *term) collect(s metrics.Scrape, addOwn func(*pb.StatusReply) *pb.Status
 	s.Gauge("distrifs_cluster_snapshots_deleting", "Deleted snapshots whose space is still being freed.", float64(deleting))
 	s.Gauge("distrifs_cluster_snapshot_schedules_failing", "Snapshot schedules whose last attempt failed, up to 100.", float64(len(status.FailingSchedules)))
 	t.collectRepair(s)
+	collectQuotas(s, status.Quotas)
 	collectChunkservers(s, status.Nodes)
 }
 
@@ -83,6 +85,16 @@ func (t *term) collectRepair(s metrics.Scrape) {
 	s.Gauge("distrifs_cluster_repair_bytes_per_second", "Recent speed of repair.", float64(repair.BytesPerSecond))
 	s.Counter("distrifs_cluster_repaired_chunks_total", "Chunks that this leader has had copied.", repair.Repaired)
 	s.Gauge("distrifs_cluster_deletions_pending", "Replicas that wait to be deleted.", float64(t.collector.Pending()))
+}
+
+// collectQuotas names volumes by id, because metrics need no login.
+func collectQuotas(s metrics.Scrape, q *pb.QuotaStatus) {
+	s.Gauge("distrifs_cluster_quotas", "Volumes, users and groups that have a quota.", float64(q.Quotas))
+	s.Gauge("distrifs_cluster_quotas_near_limit", "Quotas that are at least 90% used.", float64(q.NearLimit))
+	for _, use := range q.Fullest {
+		s.With("volume", strconv.Itoa(int(use.Volume))).With("of", verdict.QuotaSubject(use.Account)).
+			Gauge("distrifs_cluster_quota_used_ratio", "The used share of the tighter limit, for the 100 fullest quotas.", proto.QuotaFill(use.Account))
+	}
 }
 
 func collectChunkservers(s metrics.Scrape, nodes []*pb.NodeStatus) {

@@ -248,6 +248,9 @@ func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequ
 	if kind := cmp.Or(wire.FillCommit(c, req.Chunks, req.Mtime), wire.FillWritten(c, req.Written, s.store.FeatureLevel)); kind != proto.OK {
 		return nil, r.Fail(kind, "")
 	}
+	if err := s.quotas.CheckPrepaid(c); err != nil {
+		return nil, r.Fail(proto.QuotaExceeded, proto.ToFailure(err).Detail)
+	}
 	if s.leases.HoldsRanges(r.Session.ID, c.Inode) { // another writer may have committed a later time
 		c.Mtime = c.Now
 	}

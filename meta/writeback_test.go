@@ -26,9 +26,11 @@ type behindClient struct {
 	heard  *pb.DurableBehind // last
 }
 
-func (c *cluster) behind() *behindClient {
+func (c *cluster) behind() *behindClient { return c.behindAs(c.holder()) }
+
+func (c *cluster) behindAs(holder *client) *behindClient {
 	c.t.Helper()
-	one := &behindClient{client: c.holder()}
+	one := &behindClient{client: holder}
 	one.folder = one.mkdir(1, "folder").Attr.Inode
 	acquired := must[*pb.AcquireReply](c.t)(one.api().Acquire(c.t.Context(), &pb.AcquireRequest{Caller: one.asks(), Inode: one.folder, Mode: pb.LeaseMode_LEASE_EXCLUSIVE, IfFree: true}))
 	if !slices.Contains(acquired.Grants.GetExclusive(), one.folder) {

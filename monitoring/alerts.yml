@@ -79,6 +79,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} can take only {{ $value }} more files."
           description: "Delete files or add disks. Each replica takes one inode of its disk."
+      - alert: DistriFSQuotaNearLimit
+        expr: distrifs_cluster_quotas_near_limit > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} quotas of {{ $labels.job }} are at least 90% used."
+          description: "'distrifs health' names them. Delete files there, or raise the limits."
 
   # Every problem that 'distrifs health' reports has an alert: its own, or one of these.
   - name: distrifs-health
@@ -94,7 +101,7 @@ groups:
         expr: >-
           distrifs_cluster_problem{
             code!~"under_replicated|repair_paused|misplaced|corrupt_replicas|failed_disks|sick_disks",
-            code!~"backup_failed|backup_overdue|schedule_failed"
+            code!~"quota_near_limit|backup_failed|backup_overdue|schedule_failed"
           } == 1
         for: 30m
         labels: {severity: warning}

@@ -67,6 +67,7 @@ func Of(s *pb.StatusReply, now time.Time) Verdict {
 	j.disks()
 	j.masters()
 	j.backups()
+	j.quotas()
 	j.schedules()
 	j.security(now)
 	j.moves()

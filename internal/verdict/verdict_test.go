@@ -56,6 +56,8 @@ func TestVerdicts(t *testing.T) {
 		{each(func(n *pb.NodeStatus) { n.Disks[0].Sick = true }, 1), Warning, "sick_disks", true},
 		{each(func(n *pb.NodeStatus) { n.Disks[0].TotalInodes = 100 }, 1), Warning, "low_inodes", true},
 		{each(func(n *pb.NodeStatus) { n.Disks[0].Quarantined = 1 }, 1), OK, "quarantine", true},
+		{func(s *status) { s.Quotas = &pb.QuotaStatus{Quotas: 2} }, OK, "", true},
+		{func(s *status) { s.Quotas = &pb.QuotaStatus{Quotas: 2, NearLimit: 1} }, Warning, "quota_near_limit", true},
 		{func(s *status) { s.FreeBytes = 99 }, Warning, "low_space", true},
 		{func(s *status) { s.Chunks.UnderReplicated = 1 }, Warning, "under_replicated", false},
 		{func(s *status) { s.Chunks.Missing, s.SafeMode = 1, true }, Critical, "missing_chunks safe_mode", false},

@@ -14,7 +14,7 @@ import (
 
 const maxClients, maxEvents = 25, 50
 
-const maxPolicies = 25
+const maxPolicies, maxQuotas = 25, 25
 
 // clusterView is what the page shows, formatted except for times, which need the viewer's zone.
 type clusterView struct {
@@ -25,6 +25,7 @@ type clusterView struct {
 	Repair     repairView  `json:"repair"`
 	Masters    table       `json:"masters"`
 	Policies   table       `json:"policies"`
+	Quotas     table       `json:"quotas"`
 	Storage    storageView `json:"storage"`
 	Clients    table       `json:"clients"`
 	Events     []eventView `json:"events"`
@@ -70,7 +71,7 @@ func newClusterView(s *pb.StatusReply, a *pb.ActivityReply, filter string) *clus
 	v := &clusterView{
 		Title: fmt.Sprintf("cluster %.8s · %s · %s", s.Cluster, cmp.Or(s.Security.GetMode(), "open"), s.Version),
 		Facts: facts(s), Repair: repair(s), Masters: masters(s), Storage: storage(s.Nodes, filter),
-		Policies: policies(s), Clients: clients(s, a), Events: []eventView{},
+		Policies: policies(s), Quotas: quotas(s.Quotas), Clients: clients(s, a), Events: []eventView{},
 	}
 	for _, e := range a.Events[:min(len(a.Events), maxEvents)] {
 		v.Events = append(v.Events, eventView{e.UnixMs, e.Level, e.Message, e.Detail, e.Count})
@@ -152,6 +153,27 @@ func policies(s *pb.StatusReply) table {
 	}
 	if len(inUse) > maxPolicies {
 		t.Note = count(len(inUse)-maxPolicies) + " more; see 'distrifs status'."
+	}
+	return t
+}
+
+func quotas(s *pb.QuotaStatus) table {
+	t := table{Columns: []string{"Volume", "Of", "Data", "Inodes", "Used"}, Rows: []row{}}
+	of := func(used, limit uint64, format func(uint64) string) string {
+		if limit == 0 {
+			return format(used)
+		}
+		return format(used) + " of " + format(limit)
+	}
+	for _, use := range s.GetFullest()[:min(len(s.GetFullest()), maxQuotas)] {
+		a := use.Account
+		percent, severity := verdict.QuotaFill(a)
+		t.Rows = append(t.Rows, row{Severity: severity, Cells: []string{
+			use.Path, verdict.QuotaSubject(a), of(a.Bytes, a.MaxBytes, humanize.IBytes), of(a.Inodes, a.MaxInodes, count), percent,
+		}})
+	}
+	if more := int(s.GetQuotas()) - len(t.Rows); more > 0 {
+		t.Note = count(more) + " more; see 'distrifs quota list'."
 	}
 	return t
 }

@@ -213,6 +213,17 @@ func (s *State) Costs(c Command) []Cost {
 	return nil
 }
 
+// AddsBlocks reports whether a commit would make blocks count that do not yet.
+func (s *State) AddsBlocks(c *Commit) bool {
+	if c.Exact {
+		return len(c.Written) > 0 && c.Written.CountMinus(s.BlocksWithin(c.Inode, c.Written.Hull())) > 0
+	}
+	return slices.ContainsFunc(c.Chunks, func(id proto.ChunkID) bool {
+		chunk, ok := s.Chunk(id)
+		return ok && !chunk.Committed
+	})
+}
+
 func (t *tables) costOfEntry(parent proto.InodeID, cred *Cred) []Cost {
 	dir, ok := t.inode(parent)
 	if !ok {

@@ -2,6 +2,8 @@ package state
 
 import (
 	"iter"
+	"slices"
+	"strings"
 
 	"github.com/distrifs/distrifs/proto"
 )
@@ -146,6 +148,26 @@ func (s *State) IsVolumeRoot(ino proto.InodeID) bool {
 	slot, ok := s.inode(ino)
 	return ok && s.inodes.get(slot).isDir() &&
 		(ino == proto.RootInode || s.volume(slot) != s.volume(s.directory(slot).parent))
+}
+
+// PathBelow returns the path from the directory top down to the directory dir, with a slash before
+// each name. ok is false unless dir is top or lies below it.
+func (s *State) PathBelow(top, dir proto.InodeID) (path string, ok bool) {
+	slot, kind := s.dirSlot(dir, &Cred{})
+	if kind != proto.OK {
+		return "", false
+	}
+	var names []string
+	for s.inodeID(slot) != top {
+		d := s.directory(slot)
+		if d.parent == slot || s.nlink(slot) == 0 {
+			return "", false
+		}
+		entry, _ := s.entryTrie().ceil(s.directory(d.parent).root, d.cookie)
+		slot, names = d.parent, append(names, "/"+string(entryName(s.arena.block(entry))))
+	}
+	slices.Reverse(names)
+	return strings.Join(names, ""), true
 }
 
 // walkVolume calls fn for the entries below a directory until it returns false. It does not enter

@@ -34,6 +34,7 @@ var rpcTable = map[string]string{
 		Master/Reserve Master/ChangeBehind Master/GetChunkLocation Master/AssignChunk Master/Commit
 		Master/Fallocate Master/ReportChainFailure Master/ReportCorrupt Master/CopyRange Recovery/Reclaim
 		Policies/SetPolicy Policies/GetPolicy SnapshotDiff/DiffSnapshots Calls/Carry
+		Volumes/MakeVolume Volumes/GetVolume Volumes/ListVolumes Volumes/SetQuota Credit/Borrow Credit/Return
 		Trash/SetTrash Trash/ListTrash Trash/Untrash Trash/PurgeTrash Trees/RemoveTree Flags/SetFlags
 		SnapshotAdmin/CreateSnapshot SnapshotAdmin/DeleteSnapshot SnapshotAdmin/ListSnapshots SnapshotAdmin/SetSchedule
 		SnapshotAdmin/LockVolume SnapshotAdmin/UnlockVolume`,

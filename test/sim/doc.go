@@ -14,6 +14,7 @@
 //   - A client that was away overwrites nothing newer, cannot write under a lost lock, and loses
 //     no write to a file that nobody else changed, whichever other client dies (pausescripts.go).
 //   - What fallocate has reserved can be written on full disks, after all faults (reservations.go).
+//   - Clients that race towards a quota reach it exactly, and keep what was accepted (quotas.go).
 //   - A removed tree comes back from the trash whole, and an immutable file stays as it is (trash.go).
 //   - A server started from a copied directory serves no old data and harms nothing (copies.go).
 //   - A restore from a backup mixes no files and keeps untouched ones whole (restore_test.go). It

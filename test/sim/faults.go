@@ -37,6 +37,7 @@ const (
 
 	reserves fault = "reserve" // a client calls fallocate; at the end, all disks are full and it writes
 	trashes  fault = "trash"   // a tree is removed and restored, and a file is made immutable
+	quotas   fault = "quota"   // two clients race towards a new quota
 
 	// Faults of a cluster with racks and storage policies.
 	policies fault = "policy" // the policy of the archive changes, and writes race with conversions
@@ -92,7 +93,7 @@ func (f fault) needsSecurity() bool { return f == conversions || slices.Contains
 var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, mtus, kills, powers, flips, sick, blackouts,
 	remounts, crowds, pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
-	reserves, trashes, slowDisks,
+	quotas, reserves, trashes, slowDisks,
 }, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
@@ -262,6 +263,8 @@ func (r *round) happen(f fault) {
 		r.episode(f, r.rollBackChunkserver)
 	case rebalances:
 		r.episode(f, r.moveReplicas)
+	case quotas:
+		r.episode(f, r.fillQuota)
 	case trashes:
 		r.episode(f, r.useTrash)
 	case reserves:

@@ -54,6 +54,11 @@ func simulate(c *cluster, calls int, faults []fault) error {
 			return fmt.Errorf("make an archive: %w", err)
 		}
 	}
+	if slices.Contains(faults, quotas) && c.random.IntN(3) == 0 {
+		if err := c.limitAll(); err != nil {
+			return fmt.Errorf("set a quota: %w", err)
+		}
+	}
 	faults = c.apart(faults)
 	blackout := slices.Contains(faults, blackouts) && c.random.IntN(2) == 0
 	faults = slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return f == blackouts })

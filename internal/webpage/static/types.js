@@ -23,6 +23,7 @@
  * @property {Repair} repair
  * @property {Table} masters
  * @property {Table} policies
+ * @property {Table} quotas
  * @property {{racks: Rack[], hosts: Host[], note: string}} storage
  * @property {Table} clients
  * @property {LogEvent[]} events

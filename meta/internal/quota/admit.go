@@ -302,7 +302,7 @@ func (l *Lender) addLoan(h *holder, accounts []state.Account, loan state.Usage) 
 }
 
 // CheckUnasked guards against a client that ignores credit. It refuses a session one more inode, or
-// chunk, in a volume that has no room. A session that may have paid with credit is let through, but
+// block, in a volume that has no room. A session that may have paid with credit is let through, but
 // loses that credit. Only quotas of whole volumes count, because such a client can name any owner.
 // It runs inside store.Read.
 func (l *Lender) CheckUnasked(st *state.State, id proto.SessionID, volume uint32, inode bool) error {
@@ -329,12 +329,18 @@ func (l *Lender) demandLoan(id proto.SessionID, a state.Account) bool {
 	return true
 }
 
-// CheckWriteBack is CheckUnasked for an operation of a session's write-back.
-func (l *Lender) CheckWriteBack(c state.Command) (err error) {
+// CheckPrepaid is CheckUnasked for a command that a correct client has paid for with credit: a
+// commit, or an operation of its write-back.
+func (l *Lender) CheckPrepaid(c state.Command) (err error) {
 	if !l.Enabled() {
 		return nil
 	}
 	l.cfg.Store.Read(func(st *state.State) {
+		if commit, ok := c.(*state.Commit); ok {
+			if v, _ := st.VolumeOf(commit.Inode); st.UnderQuota(v.ID) && st.AddsBlocks(commit) {
+				err = l.CheckUnasked(st, state.SessionOf(c), v.ID, false)
+			}
+		}
 		for _, cost := range st.Costs(c) {
 			if cost.Inodes > 0 && cost.From == nil {
 				err = l.CheckUnasked(st, state.SessionOf(c), cost.Volume, true)

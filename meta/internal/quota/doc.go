@@ -19,7 +19,7 @@
 //   - A session with an outstanding recall gets no credit, and its Borrow does not wait. Its client
 //     waits for that reply before it returns credit.
 //   - A session that others wait for expires like one that owes a lease.
-//   - Only a session that has no credit is refused inodes or chunks that it did not ask for first,
+//   - Only a session that has no credit is refused inodes or blocks that it did not ask for first,
 //     so a correct client never is.
 //
 // # Locks and blocking

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -14,23 +12,16 @@ import (
 )
 
 const (
-	pageSize    = 512     // volumes in one reply
-	maxAccounts = 1000    // without a quota, in the description of one volume
-	maxFullest  = 100     // quotas in the status
-	maxNames    = 1 << 16 // remembered names of directories
+	pageSize    = 512  // volumes in one reply
+	maxAccounts = 1000 // without a quota, in the description of one volume
+	maxFullest  = 100  // quotas in the status
 )
 
 // Reporter describes volumes and quotas. It is safe for concurrent use.
-type Reporter struct {
-	store *store.Store
-	names *lru.Cache[proto.InodeID, string] // of directories; hints, which are checked before use
-}
+type Reporter struct{ store *store.Store }
 
 // NewReporter returns a Reporter.
-func NewReporter(st *store.Store) *Reporter {
-	names, _ := lru.New[proto.InodeID, string](maxNames) // fails only for a size below 1
-	return &Reporter{st, names}
-}
+func NewReporter(st *store.Store) *Reporter { return &Reporter{st} }
 
 func account(st *state.State, a state.Account) *pb.Account {
 	used, limit := st.Usage(a), st.Limit(a)
@@ -40,11 +31,11 @@ func account(st *state.State, a state.Account) *pb.Account {
 	}
 }
 
-// info describes a volume with its quotas and some further accounts, but without its path.
-func info(st *state.State, v state.Volume, further []state.Account) *pb.VolumeInfo {
+// info describes a volume with its quotas and some further accounts.
+func info(st *state.State, v state.Volume, export *pb.Export, further []state.Account) *pb.VolumeInfo {
 	tree := st.Tree(v.ID)
 	out := &pb.VolumeInfo{
-		Id: v.ID, Parent: v.Parent,
+		Id: v.ID, Parent: v.Parent, Path: []byte(pathOf(st, v.ID, export)),
 		Files: tree.Files, Directories: tree.Directories, Bytes: tree.Bytes, ApparentBytes: tree.ApparentBytes,
 	}
 	accounts := slices.AppendSeq(append(further, state.Account{Volume: v.ID}), st.QuotasOf(v.ID))
@@ -78,26 +69,22 @@ func hasQuota(st *state.State, volume uint32) bool {
 // Describe reports on a volume for a caller with an export, which may be nil.
 func (r *Reporter) Describe(v state.Volume, export *pb.Export) *pb.VolumeReply {
 	reply := &pb.VolumeReply{}
-	var visible []*pb.VolumeInfo
 	r.store.Read(func(st *state.State) {
-		reply.Volume = info(st, v, largestAccounts(st, v.ID))
+		reply.Volume = info(st, v, export, largestAccounts(st, v.ID))
 		names, kept := st.TrashUsage(v.ID)
 		reply.Volume.TrashNames, reply.Volume.TrashBytes = names, kept.Bytes
-		visible = append(visible, reply.Volume)
 		for outer := v; outer.ID != 0; {
 			if outer, _ = st.Volume(outer.Parent); !hasQuota(st, outer.ID) {
 				continue
 			}
 			if st.Encloses(export.GetVolume(), outer.ID) {
-				visible = append(visible, info(st, outer, nil))
-				reply.Enclosing = append(reply.Enclosing, visible[len(visible)-1])
+				reply.Enclosing = append(reply.Enclosing, info(st, outer, export, nil))
 			} else {
 				whole := account(st, state.Account{Volume: outer.ID})
 				reply.Enclosing = append(reply.Enclosing, &pb.VolumeInfo{Id: outer.ID, Accounts: []*pb.Account{whole}})
 			}
 		}
 	})
-	r.addPaths(visible, export)
 	return reply
 }
 
@@ -111,12 +98,11 @@ func (r *Reporter) List(top proto.InodeID, req *pb.ListVolumesRequest, export *p
 				reply.Next = v.ID
 				return
 			}
-			if (!req.WithQuotas || hasQuota(st, v.ID)) && ancestry(st, v.Root, top) != nil {
-				reply.Volumes = append(reply.Volumes, info(st, v, nil))
+			if _, below := st.PathBelow(top, v.Root); below && (!req.WithQuotas || hasQuota(st, v.ID)) {
+				reply.Volumes = append(reply.Volumes, info(st, v, export, nil))
 			}
 		}
 	})
-	r.addPaths(reply.Volumes, export)
 	return reply
 }
 
@@ -146,78 +132,23 @@ func (r *Reporter) Status() *pb.QuotaStatus {
 	return status
 }
 
-func (r *Reporter) addPaths(volumes []*pb.VolumeInfo, export *pb.Export) {
-	for _, v := range volumes {
-		v.Path = []byte(r.Path(v.Id, export))
-	}
+// Path returns the path of a volume's root in the cluster, or "" if the volume has been removed.
+// With an export, it starts with the export's path. It must not run inside store.Read.
+func (r *Reporter) Path(volume uint32, export *pb.Export) (path string) {
+	r.store.Read(func(st *state.State) { path = pathOf(st, volume, export) })
+	return path
 }
 
-// Path returns the path of a volume's root in the cluster, or "" if the volume is moved or removed
-// meanwhile. With an export, it starts with the export's path. It must not run inside store.Read.
-func (r *Reporter) Path(volume uint32, export *pb.Export) string {
+func pathOf(st *state.State, volume uint32, export *pb.Export) string {
 	top, prefix := proto.RootInode, ""
 	if export.GetVolume() != 0 {
 		top, prefix = proto.InodeID(export.Root), export.Path
 	}
-	var dirs []proto.InodeID
-	r.store.Read(func(st *state.State) {
-		v, _ := st.Volume(volume)
-		dirs = ancestry(st, v.Root, top)
-	})
-	if dirs == nil {
-		return ""
+	v, _ := st.Volume(volume)
+	if below, ok := st.PathBelow(top, v.Root); ok {
+		return cmp.Or(prefix+below, "/")
 	}
-	names := []string{prefix}
-	for i := len(dirs) - 2; i >= 0; i-- {
-		name := r.name(dirs[i+1], dirs[i])
-		if name == "" {
-			return ""
-		}
-		names = append(names, name)
-	}
-	return cmp.Or(strings.Join(names, "/"), "/")
-}
-
-// ancestry returns the directories from dir up to top, or nil if dir is not at or below top.
-func ancestry(st *state.State, dir, top proto.InodeID) []proto.InodeID {
-	dirs := []proto.InodeID{dir}
-	for dir != top {
-		parent, kind := st.Parent(dir)
-		if kind != proto.OK || parent == dir {
-			return nil
-		}
-		dir, dirs = parent, append(dirs, parent)
-	}
-	return dirs
-}
-
-// name finds a directory's entry in its parent. That takes a scan, which also notes the names of the
-// volumes that it passes, so that a list of siblings scans their parent once.
-func (r *Reporter) name(parent, dir proto.InodeID) (name string) {
-	if hint, ok := r.names.Get(dir); ok {
-		var attr state.Attr
-		if r.store.Read(func(st *state.State) { attr, _ = st.Lookup(parent, []byte(hint), state.Cred{}) }); attr.Inode == dir {
-			return hint
-		}
-	}
-	for cookie, more := uint64(0), true; more; {
-		count := 0
-		r.store.Read(func(st *state.State) {
-			st.ReadDir(parent, cookie, func(e state.DirEntry) bool {
-				if e.Inode == dir {
-					name = string(e.Name)
-				}
-				if e.Inode == dir || st.IsVolumeRoot(e.Inode) {
-					r.names.Add(e.Inode, string(e.Name))
-				}
-				cookie = e.Cookie
-				count++
-				return count < store.ScanBatch
-			})
-		})
-		more = name == "" && count == store.ScanBatch
-	}
-	return name
+	return ""
 }
 
 // LimitStatFS makes the figures for an inode those of the innermost quota on a whole volume, if there

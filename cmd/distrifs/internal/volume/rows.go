@@ -97,7 +97,6 @@ func printAccounts(out io.Writer, rows []accountRow) error {
 // volumesBelow returns the volumes at or below the invocation's path, in order of their paths.
 func (v *invocation) volumesBelow(ctx context.Context, withQuotas bool) ([]*pb.VolumeInfo, error) {
 	volumes, err := v.client.Volumes(ctx, v.at.Path, withQuotas)
-	volumes = slices.DeleteFunc(volumes, func(volume *pb.VolumeInfo) bool { return len(volume.Path) == 0 }) // removed meanwhile
 	slices.SortFunc(volumes, func(a, b *pb.VolumeInfo) int { return slices.Compare(a.Path, b.Path) })
 	return volumes, err
 }

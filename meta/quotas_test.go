@@ -1,0 +1,184 @@
+package meta
+
+import (
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+func inQuotaCluster(t *testing.T, test func(c *cluster)) {
+	inCluster(t, 3, Config{LeaseTime: 10 * time.Second, ChunkSize: proto.MinChunkSize}, test)
+}
+
+// borrower connects a client that knows quotas. Its events are the test's to answer.
+func (c *cluster) borrower() *client {
+	return c.connect(&pb.Hello{Leases: true, Levels: proto.SupportedLevels().Wire()})
+}
+
+func (c *cluster) setQuota(path string, inodes, bytes uint64) error {
+	_, err := pb.NewVolumesClient(c.conn).SetQuota(c.t.Context(), &pb.SetQuotaRequest{Caller: &pb.Caller{}, Path: []byte(path), MaxInodes: &inodes, MaxBytes: &bytes})
+	return proto.FromStatus(err)
+}
+
+func (one *client) borrow(ino, need, want uint64) (*pb.BorrowReply, error) {
+	return pb.NewCreditClient(one.c.conn).Borrow(one.c.t.Context(), &pb.BorrowRequest{
+		Caller: one.asks(), Inode: ino, FirstBlock: 1 << 20, EndBlock: 1<<20 + need/proto.BlockSize, NeedBytes: need, WantBytes: want,
+	})
+}
+
+// returnCredit waits for a recall and answers it.
+func (one *client) returnCredit() {
+	one.c.t.Helper()
+	for event := range one.events {
+		if recall := event.GetCreditRecall(); recall != nil {
+			must[*pb.ReturnCreditReply](one.c.t)(pb.NewCreditClient(one.c.conn).Return(one.c.t.Context(), &pb.ReturnCreditRequest{Caller: one.asks(), Recall: recall}))
+			return
+		}
+	}
+	one.c.t.Fatal("the session has ended without a recall of credit")
+}
+
+func TestCreditIsRecalledBeforeARefusal(t *testing.T) {
+	inQuotaCluster(t, func(c *cluster) {
+		const limit = 1 << 20
+		wantKind(c.t, c.setQuota("/", 0, limit), proto.OK)
+		a, b := c.borrower(), c.borrower()
+		defer a.vanish()
+		defer b.vanish()
+		lent := must[*pb.BorrowReply](c.t)(a.borrow(1, 0, limit)).Bytes
+		if lent == 0 || lent >= limit {
+			c.t.Fatalf("lent %d bytes of %d", lent, limit)
+		}
+		_, err := b.borrow(1, limit+proto.BlockSize, 0)
+		wantKind(c.t, err, proto.QuotaExceeded)
+
+		began := time.Now()
+		done := later(func() { _, err = b.borrow(1, limit, 0) })
+		time.Sleep(time.Second)
+		a.returnCredit()
+		if <-done; err != nil || time.Since(began) != time.Second {
+			c.t.Errorf("after %v: %v, want the whole quota once the loan is back", time.Since(began), err)
+		}
+	})
+}
+
+func TestAClientThatKeepsItsCreditExpires(t *testing.T) {
+	for _, silent := range []bool{false, true} {
+		inQuotaCluster(t, func(c *cluster) {
+			wantKind(c.t, c.setQuota("/", 0, 1<<20), proto.OK)
+			a, b := c.borrower(), c.borrower()
+			defer a.vanish()
+			defer b.vanish()
+			must[*pb.BorrowReply](c.t)(a.borrow(1, 1<<20, 0))
+			a.mute.Store(silent)
+			began, most := time.Now(), map[bool]time.Duration{true: 15 * time.Second, false: 80 * time.Second}[silent]
+			must[*pb.BorrowReply](c.t)(b.borrow(1, 1<<20, 0))
+			if took := time.Since(began); took < 8*time.Second || took > most || len(c.status().Sessions) != 1 {
+				c.t.Errorf("silent %v: granted after %v, with sessions %v", silent, took, c.status().Sessions)
+			}
+		})
+	}
+}
+
+func TestANewLeaderAssumesThatSessionsHoldCredit(t *testing.T) {
+	inQuotaCluster(t, func(c *cluster) {
+		wantKind(c.t, c.setQuota("/", 0, 1<<20), proto.OK)
+		a := c.borrower()
+		must[*pb.BorrowReply](c.t)(a.borrow(1, 1<<20, 0))
+		a.vanish()
+		c.crash(0)
+		a = c.connect(&pb.Hello{Leases: true, Levels: proto.SupportedLevels().Wire(), Resume: a.welcome.Session})
+		b := c.borrower()
+		defer a.vanish()
+		defer b.vanish()
+		began := time.Now()
+		done := later(func() { must[*pb.BorrowReply](c.t)(b.borrow(1, proto.BlockSize, 0)) })
+		time.Sleep(3 * time.Second)
+		a.returnCredit()
+		if <-done; time.Since(began) != 3*time.Second {
+			c.t.Errorf("granted after %v, but the credit came back after 3s", time.Since(began))
+		}
+	})
+}
+
+func TestAClientThatSkipsCreditGetsNoInodeBeyondAQuota(t *testing.T) {
+	inQuotaCluster(t, func(c *cluster) {
+		wantKind(c.t, c.setQuota("/", 3, 0), proto.OK)
+		one := c.behindAs(c.borrower())
+		defer one.vanish()
+		one.sends(&pb.ChangesBehind{First: 1, Changes: []*pb.ChangeBehind{one.makes(one.folder, "last")}})
+		one.durable(1)
+		one.sends(&pb.ChangesBehind{First: 2, Changes: []*pb.ChangeBehind{one.makes(one.folder, "beyond")}})
+		one.fails(2, proto.QuotaExceeded)
+		_, err := one.api().Mkdir(c.t.Context(), &pb.MkdirRequest{Caller: one.changes(), Parent: 1, Name: []byte("new")})
+		wantKind(c.t, err, proto.QuotaExceeded)
+		_, err = one.api().Mkdir(c.t.Context(), &pb.MkdirRequest{Caller: one.changes(), Parent: 1, Name: []byte("folder")})
+		wantKind(c.t, err, proto.Exists)
+	})
+}
+
+func TestAClientThatSkipsCreditGetsNoBlockBeyondAQuota(t *testing.T) {
+	inQuotaCluster(t, func(c *cluster) {
+		wantKind(c.t, c.setQuota("/", 0, proto.MinChunkSize), proto.OK)
+		one := c.borrower()
+		defer one.vanish()
+		f := one.file("f")
+		one.size = proto.MinChunkSize
+		one.write(f)
+		for index, want := range []proto.Kind{proto.OK, proto.QuotaExceeded} {
+			reply, err := one.api().AssignChunk(c.t.Context(), &pb.AssignChunkRequest{Caller: one.changes(), Inode: f.Attr.Inode, First: uint64(index), Count: 4})
+			if wantKind(c.t, err, want); len(reply.GetChunks()) > 1 {
+				c.t.Errorf("assigned %v", reply.Chunks)
+			}
+		}
+		g := one.file("g")
+		_, err := one.api().Commit(c.t.Context(), &pb.CommitRequest{Caller: one.changes(), Inode: g.Attr.Inode, Size: 1, Chunks: []uint64{g.Chunk.Chunk}})
+		wantKind(c.t, err, proto.QuotaExceeded)
+		one.write(f) // an overwrite
+		v := verdict.Of(c.status(), time.Now())
+		if text := fmt.Sprint(v); v.Severity != verdict.Warning || !strings.Contains(text, `"/" (all files) at 100%`) {
+			c.t.Errorf("health says %s", text)
+		}
+	})
+}
+
+func TestOldClientsCannotWriteUnderAQuota(t *testing.T) {
+	inQuotaCluster(t, func(c *cluster) {
+		old := c.connect(&pb.Hello{Client: "old mount"})
+		dir, outside := old.mkdir(1, "dir").Attr.Inode, old.file("outside")
+		inside := must[*pb.CreateReply](c.t)(old.api().Create(c.t.Context(), &pb.CreateRequest{Caller: old.changes(), Parent: dir, Name: []byte("f")})).Attr.Inode
+		if err := c.setQuota("/dir", 10, 0); !strings.Contains(fmt.Sprint(err), "old mount") {
+			c.t.Errorf("a quota beside an old client: %v", err)
+		}
+		old.vanish()
+		time.Sleep(2 * time.Minute)
+		synctest.Wait()
+		wantKind(c.t, c.setQuota("/dir", 10, 0), proto.OK)
+
+		old = c.holder()
+		defer old.vanish()
+		wantKind(c.t, c.setQuota("/dir", 20, 0), proto.OK)
+		for _, call := range []struct {
+			ino   uint64
+			flags uint32
+			want  proto.Kind
+		}{{inside, syscall.O_RDONLY, proto.OK}, {inside, syscall.O_RDWR, proto.ReadOnly}, {outside.Attr.Inode, syscall.O_RDWR, proto.OK}} {
+			_, err := old.api().Open(c.t.Context(), &pb.OpenRequest{Caller: old.changes(), Inode: call.ino, Flags: call.flags})
+			wantKind(c.t, err, call.want)
+		}
+		_, err := old.api().Create(c.t.Context(), &pb.CreateRequest{Caller: old.changes(), Parent: dir, Name: []byte("g")})
+		wantKind(c.t, err, proto.ReadOnly)
+		if made := old.mkdir(dir, "sub"); len(made.Grants.GetExclusive()) > 0 {
+			c.t.Errorf("granted %v", made.Grants)
+		}
+		_, err = old.api().Unlink(c.t.Context(), &pb.UnlinkRequest{Caller: old.changes(), Parent: dir, Name: []byte("f")})
+		wantKind(c.t, err, proto.OK)
+	})
+}
