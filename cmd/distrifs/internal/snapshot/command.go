@@ -30,6 +30,9 @@ var actions = []action{
 	{name: "create", operands: []string{"NAME"}, use: remote.Modify, run: create},
 	{name: "delete", operands: []string{"NAME"}, use: remote.Modify, run: remove},
 	{name: "list", use: remote.Inspect, run: list},
+	{name: "diff", operands: []string{"OLD", "NEW"}, use: remote.Inspect, run: diff},
+	{name: "clone", operands: []string{"NAME", "DEST"}, use: remote.Inspect, run: clone},
+	{name: "restore", operands: []string{"NAME"}, use: remote.Modify, run: restore},
 	{name: "schedule", use: remote.Modify, flags: []string{"every", "keep", "remove"}, check: checkSchedule, run: schedule},
 }
 
@@ -54,23 +57,27 @@ func Command(master *string) *cobra.Command {
 	}
 	c := &cobra.Command{
 		Use:   "snapshot " + strings.Join(names, "|") + " PATH [NAME...]",
-		Short: "Take, list, delete and schedule snapshots of a directory",
+		Short: "Take, restore, compare and schedule snapshots of a directory",
 		Long: `A snapshot is a read-only copy of a volume at one instant, under PATH/.snapshots/NAME. It
 has every write that returned before it was requested, on any mount, and takes space only as
 the volume changes. A plain directory becomes a volume with its first snapshot or schedule.
 
-  create PATH NAME   takes a snapshot, and returns when it is durable
-  delete PATH NAME   deletes one; its space is freed in the background
-  list PATH          shows them, and the data that deleting each would free
-  schedule PATH      shows the rules for automatic snapshots; --every and --keep set the rule
-                     for one interval, and --every with --remove removes it
+  create PATH NAME       takes a snapshot, and returns when it is durable
+  delete PATH NAME       deletes one; its space is freed in the background
+  list PATH              shows them, and the data that deleting each would free
+  diff PATH OLD NEW      shows what was added (+), removed (-), modified (M) or renamed (R)
+  clone PATH NAME DEST   makes a writable copy, which shares its data, in the new volume DEST
+  restore PATH NAME      returns PATH to a snapshot, after taking one of its present state;
+                         meanwhile PATH is read-only
+  schedule PATH          shows the rules for automatic snapshots; --every and --keep set the
+                         rule for one interval, and --every with --remove removes it
 
 A rule deletes only its own snapshots, and skips the runs that it has missed. After the first
 snapshot of a cluster, clients of releases without snapshots can only read.`,
 		Example: `distrifs snapshot create :/projects before-upgrade
 distrifs snapshot list /mnt/distrifs/projects
 distrifs snapshot schedule :/projects --every 1h --keep 24
-distrifs snapshot delete :/projects before-upgrade`,
+distrifs snapshot restore :/projects before-upgrade`,
 	}
 	v := &invocation{flags: c.Flags()}
 	asJSON := output.JSONFlag(c)

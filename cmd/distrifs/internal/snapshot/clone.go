@@ -1,0 +1,175 @@
+package snapshot
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"path"
+	"time"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/treesync"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
+	"github.com/distrifs/distrifs/internal/hostflags"
+	"github.com/distrifs/distrifs/proto"
+)
+
+const cleanupTime = 10 * time.Second // after a failure; the next attempt removes the rest
+
+// draft is a locked volume beside DEST, which gets that name when the clone is complete.
+type draft struct {
+	c          *client.Client
+	parent     proto.InodeID
+	name, path string
+	inode      proto.InodeID
+	unlock     func(context.Context) error
+}
+
+func clone(ctx context.Context, v *invocation) error {
+	c := v.client
+	if c.Export().RootSquash {
+		return errSquashed
+	}
+	s, err := find(ctx, v, v.args[0])
+	if err != nil {
+		return err
+	}
+	live, err := c.Stat(ctx, v.at.Path)
+	if err != nil {
+		return err
+	}
+	top, err := c.GetAttr(ctx, proto.SnapshotInode(live.Inode, proto.SnapshotID(s.Id)))
+	if err != nil {
+		return err
+	}
+	dest, err := destination(ctx, v)
+	if err != nil {
+		return err
+	}
+	d, err := newDraft(ctx, c, dest.Path)
+	if err != nil {
+		return fmt.Errorf("cannot create %s: %w", volumepath.Name(dest), err)
+	}
+	bar := newProgress("cloning")
+	if err = copyPolicy(ctx, c, v.at.Path, d.path); err == nil {
+		err = treesync.Clone(ctx, c, top, c.DiffSnapshots(ctx, v.at.Path, "", s.Name), d.inode, bar)
+	}
+	names := bar.finish()
+	if err == nil { // under the lock, or another clone could take the draft for a leftover
+		_, err = c.Rename(ctx, client.Cred{}, d.parent, d.name, d.parent, path.Base(dest.Path), hostflags.RenameNoReplace)
+	}
+	if err != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
+		defer cancel()
+		if d.remove(ctx) != nil {
+			return fmt.Errorf("%w; %s remains until you clone again or remove it", err, output.Printable(remote.DisplayPath(d.path)))
+		}
+		return err
+	}
+	if err := d.unlock(ctx); err != nil {
+		return err
+	}
+	if v.asJSON {
+		return output.WriteJSON(v.out, map[string]any{"name": s.Name, "path": remote.DisplayPath(dest.Path), "entries": names})
+	}
+	_, err = fmt.Fprintf(v.out, "cloned %s to the new volume %s\n", output.Printable(pathOf(v.at, s.Name)), volumepath.Name(dest))
+	return err
+}
+
+// destination resolves DEST, which must be a new name in the cluster of PATH.
+func destination(ctx context.Context, v *invocation) (dest remote.Location, err error) {
+	err = remote.Each(ctx, "snapshot", v.args[1:], v.master, remote.Modify, func(c *client.Client, at remote.Location) error {
+		if dest = at; c.Cluster() != v.client.Cluster() {
+			return fmt.Errorf("%s is in another cluster; a clone shares its data with the snapshot", output.Printable(at.Text))
+		}
+		return nil
+	})
+	if err != nil {
+		return dest, err
+	}
+	switch _, err = v.client.Lstat(ctx, dest.Path); {
+	case err == nil:
+		return dest, fmt.Errorf("%s exists already", volumepath.Name(dest))
+	case proto.KindOf(err) != proto.NotFound:
+		return dest, err
+	}
+	return dest, nil
+}
+
+// copyPolicy keeps a clone from converting the chunks that it shares to the policy of its parent.
+func copyPolicy(ctx context.Context, c *client.Client, from, to string) error {
+	reply, err := c.Policy(ctx, from)
+	if err != nil {
+		return err
+	}
+	var policy *proto.Policy
+	if !reply.IsDefault {
+		policy = new(proto.PolicyOf(reply.Policy))
+	}
+	_, err = c.SetPolicy(ctx, to, policy, false)
+	return err
+}
+
+// newDraft derives the draft's name from dest, so that it finds what an interrupted clone has left.
+func newDraft(ctx context.Context, c *client.Client, dest string) (*draft, error) {
+	parent, err := c.Stat(ctx, remote.Parent(dest))
+	if err != nil {
+		return nil, err
+	}
+	sum := sha256.Sum256([]byte(path.Base(dest)))
+	d := &draft{c: c, parent: parent.Inode, name: fmt.Sprintf(".distrifs-clone-%x", sum[:8])}
+	d.path = remote.Join(remote.Parent(dest), d.name)
+	_, err = c.Mkdir(ctx, remote.OwnCred(), d.parent, d.name, 0o700)
+	if proto.KindOf(err) == proto.Exists {
+		if err = d.lock(ctx); err == nil {
+			err = d.remove(ctx)
+		}
+		if err == nil {
+			_, err = c.Mkdir(ctx, remote.OwnCred(), d.parent, d.name, 0o700)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := d.lock(ctx); err != nil {
+		if proto.KindOf(err) != proto.Busy {
+			_ = c.Rmdir(ctx, remote.OwnCred(), d.parent, d.name)
+		}
+		return nil, err
+	}
+	return d, nil
+}
+
+func (d *draft) lock(ctx context.Context) error {
+	found, err := d.c.Lstat(ctx, d.path)
+	if err != nil {
+		return err
+	}
+	if !found.IsDir() { // the calls below would follow a symlink
+		return fmt.Errorf("%s is in the way", d.name)
+	}
+	if _, err := d.c.MakeVolume(ctx, d.path); err != nil {
+		return err
+	}
+	if d.unlock, err = d.c.LockVolume(ctx, d.path); err != nil {
+		return err
+	}
+	locked, err := d.c.Lstat(ctx, d.path)
+	if d.inode = locked.Inode; err == nil && locked.Inode != found.Inode {
+		return errors.New("another clone to it has begun")
+	}
+	return err
+}
+
+func (d *draft) remove(ctx context.Context) error {
+	if err := treesync.Empty(ctx, d.c, d.inode); err != nil {
+		return err
+	}
+	if err := d.unlock(ctx); err != nil {
+		return err
+	}
+	return d.c.Rmdir(ctx, client.Cred{}, d.parent, d.name)
+}

@@ -1,0 +1,125 @@
+package treesync
+
+import (
+	"context"
+	"path"
+
+	"github.com/google/uuid"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/hostflags"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// add gives the live tree one name of the snapshot. The parent must be in its final place.
+func (s *syncer) add(ctx context.Context, change *client.SnapshotChange) error {
+	want, number := change.New, change.New.Inode.FileNumber()
+	to := entry{s.inodes[change.Parent.FileNumber()], path.Base(change.Path)}
+	if err := s.touch(ctx, to.dir, path.Dir(change.Path)); err != nil {
+		return err
+	}
+	if occupant := s.stale.at[to]; occupant != nil {
+		if err := s.park(ctx, occupant); err != nil {
+			return about(change.Path, err)
+		}
+	}
+	existing := s.inodes[number]
+	if existing != 0 {
+		if err := s.moveOrLink(ctx, existing, to); proto.KindOf(err) != proto.CrossDevice {
+			return s.done(change.Path, err)
+		}
+	}
+	if !want.IsDir() && want.Nlink == 1 { // no later step needs its inode
+		return s.start(ctx, change.Path, func() error {
+			_, err := create(ctx, s.c, to, want)
+			return err
+		})
+	}
+	made, err := create(ctx, s.c, to, want)
+	if err != nil {
+		return about(change.Path, err)
+	}
+	s.progress.Done()
+	if s.inodes[number] = made; !want.IsDir() {
+		return nil
+	}
+	if s.dirs[made] = (directory{change.Path, want}); existing != 0 {
+		return s.carryOver(ctx, existing, change)
+	}
+	return nil
+}
+
+// park frees a name whose inode may be needed later, or cannot be removed yet.
+func (s *syncer) park(ctx context.Context, n *staleName) error {
+	aside := entry{n.dir, ".distrifs-restore-" + uuid.NewString()}
+	if err := s.rename(ctx, n.entry, aside); err != nil {
+		return err
+	}
+	s.stale.move(n, aside)
+	return nil
+}
+
+func (s *syncer) moveOrLink(ctx context.Context, ino proto.InodeID, to entry) error {
+	from := s.stale.of(ino)
+	if from == nil {
+		_, err := s.c.Link(ctx, root, ino, to.dir, to.name)
+		return err
+	}
+	if err := s.touch(ctx, from.dir, path.Dir(from.path)); err != nil {
+		return err
+	}
+	if err := s.rename(ctx, from.entry, to); err != nil {
+		return err
+	}
+	s.stale.drop(from)
+	s.progress.Done()
+	return nil
+}
+
+func (s *syncer) rename(ctx context.Context, from, to entry) error {
+	_, err := s.c.Rename(ctx, root, from.dir, from.name, to.dir, to.name, hostflags.RenameNoReplace)
+	return err
+}
+
+// carryOver moves the entries that the diff does not mention from a directory to its replacement.
+// A directory is replaced if a volume has been made between its old place and its new one.
+func (s *syncer) carryOver(ctx context.Context, old proto.InodeID, dir *client.SnapshotChange) error {
+	oldPath := s.stale.of(old).path
+	return eachEntry(ctx, s.c, dir.New.Inode, func(e client.DirEntry) error {
+		if s.added[entry{dir.New.Inode, e.Name}] {
+			return nil
+		}
+		name := path.Join(dir.Path, e.Name)
+		want, err := s.c.GetAttr(ctx, e.Inode)
+		if err != nil {
+			return about(name, err)
+		}
+		live, err := s.c.Lookup(ctx, root, old, e.Name)
+		if err != nil {
+			return about(name, err)
+		}
+		s.stale.add(&staleName{entry: entry{old, e.Name}, path: path.Join(oldPath, e.Name), inode: live.Inode, isDir: live.IsDir()})
+		if s.inodes[e.Inode.FileNumber()] == 0 { // else another of its names has been handled
+			s.locate(e.Inode, live.Inode)
+		}
+		return s.add(ctx, &client.SnapshotChange{Path: name, Parent: dir.New.Inode, New: &want})
+	})
+}
+
+func eachEntry(ctx context.Context, c *client.Client, dir proto.InodeID, visit func(client.DirEntry) error) error {
+	for cookie := uint64(0); ; {
+		page, err := c.ReadDir(ctx, root, dir, cookie, client.NoAttrs)
+		if err != nil {
+			return err
+		}
+		for _, e := range page.Entries {
+			if err := visit(e); err != nil {
+				return err
+			}
+			cookie = e.Cookie
+		}
+		if page.End || len(page.Entries) == 0 {
+			return nil
+		}
+	}
+}

@@ -1,0 +1,113 @@
+package treesync
+
+import (
+	"cmp"
+	"context"
+	"path"
+	"slices"
+	"syscall"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// staleName is a live name that the snapshot does not have.
+type staleName struct {
+	entry           // where it is now
+	path     string // where it was at first
+	inode    proto.InodeID
+	isDir    bool
+	vanishes bool // the snapshot does not have the inode at all
+	gone     bool
+}
+
+type staleNames struct {
+	all     []*staleName
+	at      map[entry]*staleName
+	byInode map[proto.InodeID][]*staleName
+}
+
+func newStaleNames() staleNames {
+	return staleNames{at: map[entry]*staleName{}, byInode: map[proto.InodeID][]*staleName{}}
+}
+
+func (s *staleNames) add(n *staleName) {
+	s.all, s.at[n.entry] = append(s.all, n), n
+	if !n.vanishes {
+		s.byInode[n.inode] = append(s.byInode[n.inode], n)
+	}
+}
+
+// of returns a remaining stale name of an inode, or nil.
+func (s *staleNames) of(ino proto.InodeID) *staleName {
+	names := s.byInode[ino]
+	for ; len(names) > 0; names = names[1:] {
+		if !names[0].gone {
+			s.byInode[ino] = names
+			return names[0]
+		}
+	}
+	return nil
+}
+
+func (s *staleNames) move(n *staleName, to entry) {
+	delete(s.at, n.entry)
+	n.entry, s.at[to] = to, n
+}
+
+func (s *staleNames) drop(n *staleName) {
+	delete(s.at, n.entry)
+	n.gone = true
+}
+
+func (s *syncer) removeVanishedFiles(ctx context.Context) error {
+	for _, n := range s.stale.all {
+		if !n.vanishes || n.isDir {
+			continue
+		}
+		if err := s.touch(ctx, n.dir, path.Dir(n.path)); err != nil {
+			return err
+		}
+		s.stale.drop(n)
+		if err := s.start(ctx, n.path, func() error { return s.c.Unlink(ctx, root, n.dir, n.name) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// removeRest removes the names that were not moved, children before their parents.
+func (s *syncer) removeRest(ctx context.Context) error {
+	rest := slices.DeleteFunc(s.stale.all, func(n *staleName) bool { return n.gone })
+	slices.SortFunc(rest, func(a, b *staleName) int { return cmp.Compare(depth(b.path), depth(a.path)) })
+	for _, n := range rest {
+		if err := s.touch(ctx, n.dir, path.Dir(n.path)); err != nil {
+			return err
+		}
+		if err := s.done(n.path, remove(ctx, s.c, n.entry, n.isDir)); err != nil {
+			return err
+		}
+		delete(s.dirs, n.inode)
+	}
+	return nil
+}
+
+func remove(ctx context.Context, c *client.Client, e entry, isDir bool) error {
+	if isDir {
+		return c.Rmdir(ctx, root, e.dir, e.name)
+	}
+	return c.Unlink(ctx, root, e.dir, e.name)
+}
+
+// Empty removes everything in a directory, such as an unfinished clone.
+func Empty(ctx context.Context, c *client.Client, dir proto.InodeID) error {
+	return eachEntry(ctx, c, dir, func(e client.DirEntry) error {
+		isDir := e.Type == syscall.S_IFDIR
+		if isDir {
+			if err := Empty(ctx, c, e.Inode); err != nil {
+				return err
+			}
+		}
+		return remove(ctx, c, entry{dir, e.Name}, isDir)
+	})
+}
