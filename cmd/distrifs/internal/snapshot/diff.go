@@ -36,8 +36,10 @@ func (d difference) String() string {
 }
 
 func diff(ctx context.Context, v *invocation) error {
-	if _, err := find(ctx, v, v.args[0]); err != nil { // an empty name would mean the empty tree
-		return err
+	for _, name := range v.args { // to the master, an empty name would mean the empty tree
+		if _, err := find(ctx, v, name); err != nil {
+			return err
+		}
 	}
 	list, err := differences(v.client.DiffSnapshots(ctx, v.at.Path, v.args[0], v.args[1]))
 	if err != nil {
