@@ -53,11 +53,11 @@ func clone(ctx context.Context, v *invocation) error {
 	if err != nil {
 		return fmt.Errorf("cannot create %s: %w", volumepath.Name(dest), err)
 	}
-	bar := newProgress("cloning")
+	progress := newProgress("cloned")
 	if err = copyPolicy(ctx, c, v.at.Path, d.path); err == nil {
-		err = treesync.Clone(ctx, c, top, c.DiffSnapshots(ctx, v.at.Path, "", s.Name), d.inode, bar)
+		err = treesync.Clone(ctx, c, top, c.DiffSnapshots(ctx, v.at.Path, "", s.Name), d.inode, progress.advance)
 	}
-	names := bar.finish()
+	progress.line.End()
 	if err == nil { // under the lock, or another clone could take the draft for a leftover
 		_, err = c.Rename(ctx, client.Cred{}, d.parent, d.name, d.parent, path.Base(dest.Path), hostflags.RenameNoReplace)
 	}
@@ -73,7 +73,7 @@ func clone(ctx context.Context, v *invocation) error {
 		return err
 	}
 	if v.asJSON {
-		return output.WriteJSON(v.out, map[string]any{"name": s.Name, "path": remote.DisplayPath(dest.Path), "entries": names})
+		return output.WriteJSON(v.out, map[string]any{"name": s.Name, "path": remote.DisplayPath(dest.Path), "names": progress.done})
 	}
 	_, err = fmt.Fprintf(v.out, "cloned %s to the new volume %s\n", output.Printable(pathOf(v.at, s.Name)), volumepath.Name(dest))
 	return err

@@ -1,40 +1,30 @@
 package snapshot
 
 import (
-	"os"
-	"sync/atomic"
-	"time"
+	"fmt"
+	"sync"
 
-	"github.com/schollz/progressbar/v3"
-	"golang.org/x/term"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 )
 
-// progress counts the names of a clone or restore, and shows a bar on a terminal.
+// progress counts and shows the changes of a clone or restore.
 type progress struct {
-	names atomic.Uint64
-	bar   *progressbar.ProgressBar
+	mu          sync.Mutex
+	line        *output.Progress
+	verb        string
+	done, total uint64 // total is an estimate, or 0
 }
 
-func newProgress(what string) *progress {
-	return &progress{bar: progressbar.NewOptions(-1,
-		progressbar.OptionSetWriter(os.Stderr),
-		progressbar.OptionSetVisibility(term.IsTerminal(int(os.Stderr.Fd()))),
-		progressbar.OptionSetDescription(what),
-		progressbar.OptionShowCount(),
-		progressbar.OptionThrottle(100*time.Millisecond),
-		progressbar.OptionClearOnFinish(),
-	)}
+func newProgress(verb string) *progress {
+	return &progress{line: output.NewProgress(false), verb: verb}
 }
 
-func (p *progress) Expect(total int) { p.bar.ChangeMax(max(total, 1)) }
-
-func (p *progress) Done() {
-	p.names.Add(1)
-	_ = p.bar.Add(1) // fails beyond the expected total, which is an estimate
-}
-
-// finish erases the bar and returns the count.
-func (p *progress) finish() uint64 {
-	_ = p.bar.Finish()
-	return p.names.Load()
+func (p *progress) advance() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.done++; p.done > p.total {
+		p.line.Show(p.verb + " " + output.Counted(p.done, "name"))
+	} else {
+		p.line.Show(fmt.Sprintf("%s %s of %s", p.verb, output.Count(p.done), output.Counted(p.total, "name")))
+	}
 }

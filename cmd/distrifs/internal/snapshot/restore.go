@@ -48,20 +48,25 @@ func restore(ctx context.Context, v *invocation) error {
 	if err != nil {
 		return err
 	}
-	bar := newProgress("restoring")
-	err = treesync.Restore(ctx, v.client, v.client.DiffSnapshots(ctx, v.at.Path, safety, name), bar)
-	names := bar.finish()
+	progress := newProgress("restored")
+	plan, err := treesync.Plan(ctx, v.client, v.client.DiffSnapshots(ctx, v.at.Path, safety, name), progress.advance)
 	if err != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
+		defer cancel()
+		return errors.Join(fmt.Errorf("nothing was restored: %w", err), v.client.DeleteSnapshot(ctx, v.at.Path, safety))
+	}
+	progress.total = uint64(plan.Names())
+	err = plan.Run(ctx)
+	if progress.line.End(); err != nil {
 		return fmt.Errorf("%w; the restore is incomplete: run it again, or restore the snapshot %s to undo it", err, safety)
 	}
 	if err := unlock(ctx); err != nil {
 		return err
 	}
 	if v.asJSON {
-		return output.WriteJSON(v.out, map[string]any{"name": name, "path": pathOf(v.at, name), "previous": safety, "changes": names})
+		return output.WriteJSON(v.out, map[string]any{"name": name, "path": pathOf(v.at, name), "previous": safety, "names": progress.done})
 	}
-	_, err = fmt.Fprintf(v.out, "restored %s to %s with %s; the snapshot %s has its previous state\n",
-		volumepath.Name(v.at), output.Printable(name), output.Counted(names, "change"), safety)
+	_, err = fmt.Fprintf(v.out, "restored %s to %s; the snapshot %s has its previous state\n", volumepath.Name(v.at), output.Printable(name), safety)
 	return err
 }
 

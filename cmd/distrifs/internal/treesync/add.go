@@ -39,7 +39,7 @@ func (s *syncer) add(ctx context.Context, change *client.SnapshotChange) error {
 	if err != nil {
 		return about(change.Path, err)
 	}
-	s.progress.Done()
+	s.progress()
 	if s.inodes[number] = made; !want.IsDir() {
 		return nil
 	}
@@ -72,7 +72,7 @@ func (s *syncer) moveOrLink(ctx context.Context, ino proto.InodeID, to entry) er
 		return err
 	}
 	s.stale.drop(from)
-	s.progress.Done()
+	s.progress()
 	return nil
 }
 

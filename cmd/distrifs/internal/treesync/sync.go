@@ -1,12 +1,9 @@
 package treesync
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"iter"
-	"path"
-	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -23,15 +20,9 @@ var root client.Cred
 // Changes is a diff, as client.DiffSnapshots yields it.
 type Changes = iter.Seq2[client.SnapshotChange, error]
 
-// Progress receives the count of names. Done is called from several goroutines.
-type Progress interface {
-	Expect(total int) // only if the total is known
-	Done()
-}
-
 type syncer struct {
 	c        *client.Client
-	progress Progress
+	progress func() // called for each name, from any goroutine
 	workers  *errgroup.Group
 
 	inodes map[uint32]proto.InodeID    // in the live tree, by the file's number in the snapshot
@@ -51,7 +42,7 @@ type directory struct {
 	want *client.Attr
 }
 
-func newSyncer(c *client.Client, progress Progress) *syncer {
+func newSyncer(c *client.Client, progress func()) *syncer {
 	return &syncer{
 		c: c, progress: progress, stale: newStaleNames(),
 		inodes: map[uint32]proto.InodeID{}, dirs: map[proto.InodeID]directory{}, added: map[entry]bool{},
@@ -60,7 +51,7 @@ func newSyncer(c *client.Client, progress Progress) *syncer {
 
 // Clone fills the empty directory dest with the snapshot whose root is top. changes is the diff from
 // the empty tree. Memory grows only with the directories and the files that have several names.
-func Clone(ctx context.Context, c *client.Client, top client.Attr, changes Changes, dest proto.InodeID, progress Progress) error {
+func Clone(ctx context.Context, c *client.Client, top client.Attr, changes Changes, dest proto.InodeID, progress func()) error {
 	s := newSyncer(c, progress)
 	s.inodes[top.Inode.FileNumber()], s.dirs[dest] = dest, directory{".", &top}
 	err := s.phase(ctx, func(ctx context.Context) error {
@@ -78,62 +69,6 @@ func Clone(ctx context.Context, c *client.Client, top client.Attr, changes Chang
 		return err
 	}
 	return s.finish(ctx)
-}
-
-// Restore changes the live tree, which must equal the first snapshot of the diff, into the second.
-// It reads the whole diff before it changes anything.
-func Restore(ctx context.Context, c *client.Client, changes Changes, progress Progress) error {
-	s := newSyncer(c, progress)
-	added, modified, err := s.read(changes)
-	if err != nil {
-		return err
-	}
-	progress.Expect(len(added) + len(modified) + len(s.stale.all))
-	for _, step := range []func(context.Context) error{
-		s.removeVanishedFiles, // first, to make room under a quota
-		func(ctx context.Context) error { return s.rewrite(ctx, modified) },
-		func(ctx context.Context) error {
-			for _, change := range added {
-				if err := s.add(ctx, change); err != nil {
-					return err
-				}
-			}
-			return nil
-		},
-		s.removeRest,
-	} {
-		if err := s.phase(ctx, step); err != nil {
-			return err
-		}
-	}
-	return s.finish(ctx)
-}
-
-// read sorts a diff into additions by depth, one change for each modified file, and stale names.
-func (s *syncer) read(changes Changes) (added, modified []*client.SnapshotChange, err error) {
-	seen := map[proto.InodeID]bool{}
-	for change, err := range changes {
-		switch {
-		case err != nil:
-			return nil, nil, err
-		case change.Kind == client.SnapshotRemoved:
-			s.stale.add(&staleName{
-				entry: entry{change.LiveParent, path.Base(change.Path)}, path: change.Path,
-				inode: change.Live, isDir: change.Old.IsDir(), vanishes: change.New == nil,
-			})
-		case change.Kind == client.SnapshotAdded:
-			added = append(added, &change)
-			s.added[entry{change.Parent, path.Base(change.Path)}] = true
-			s.locate(change.New.Inode, change.Live)
-			s.locate(change.Parent, change.LiveParent)
-		case change.New.IsDir():
-			s.dirs[change.Live] = directory{change.Path, change.New}
-		case !seen[change.Live]:
-			seen[change.Live], modified = true, append(modified, &change)
-		}
-	}
-	slices.SortStableFunc(added, func(a, b *client.SnapshotChange) int { return cmp.Compare(depth(a.Path), depth(b.Path)) })
-	return added, modified, nil
 }
 
 func depth(name string) int { return strings.Count(name, "/") }
@@ -164,7 +99,7 @@ func (s *syncer) start(ctx context.Context, name string, work func() error) erro
 // done counts a name, or adds it to the error.
 func (s *syncer) done(name string, err error) error {
 	if err == nil {
-		s.progress.Done()
+		s.progress()
 	}
 	return about(name, err)
 }
@@ -174,16 +109,6 @@ func about(name string, err error) error {
 		return nil
 	}
 	return fmt.Errorf("%s: %w", output.Printable(name), err)
-}
-
-func (s *syncer) rewrite(ctx context.Context, modified []*client.SnapshotChange) error {
-	for _, change := range modified {
-		err := s.start(ctx, change.Path, func() error { return update(ctx, s.c, change.Live, change.New, change.Data) })
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // touch must precede a change of a live directory's entries, whose time may be right already.
