@@ -18,6 +18,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/monitor"
 	"github.com/distrifs/distrifs/cmd/internal/service"
+	"github.com/distrifs/distrifs/cmd/internal/sysmon"
 	"github.com/distrifs/distrifs/cmd/internal/version"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/samehost"
@@ -159,6 +160,9 @@ func (o *options) run(ctx context.Context) error {
 		return errors.Join(err, listener.Close())
 	}
 	log := o.logging.DaemonLogger(os.Stderr)
+	if err := sysmon.Relax(ctx); err != nil {
+		log.Debug("cannot set timer slack", "error", err)
+	}
 	endpoints, err := o.web.start(o.http, log)
 	if err != nil {
 		return errors.Join(err, listener.Close())

@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/monitor"
+	"github.com/distrifs/distrifs/cmd/internal/sysmon"
 	"github.com/distrifs/distrifs/cmd/internal/version"
 	"github.com/distrifs/distrifs/fusefs"
 )
@@ -114,6 +115,9 @@ func (s *settings) serve(ctx context.Context, p plan) (err error) {
 	defer endpoints.Close()
 	p.options.Logger, p.options.Metrics = log, endpoints.Registry()
 	defer runtime.KeepAlive(tuneMemory())
+	if err := sysmon.Relax(ctx); err != nil {
+		log.Debug("cannot set timer slack", "error", err)
+	}
 	go func() {
 		if err := populateProgram(); err != nil {
 			log.Debug("cannot preload the executable", "error", err) // before Linux 5.14
