@@ -4,13 +4,13 @@ import (
 	"context"
 	"sync"
 
-	"github.com/distrifs/distrifs/client/internal/window"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/pipeline"
 )
 
 const (
-	pieceSize = pipeline.MaxPayload // the aligned unit of read-ahead
+	pieceSize = pipeline.MaxPayload // a piece lies within one aligned range of this size
+	minWindow = 64 << 10
 
 	// slack is how far a read may be from the previous one and still count as sequential. The
 	// kernel sends its own read-ahead concurrently and out of order.
@@ -24,19 +24,22 @@ type Source interface {
 }
 
 // Stream is the read-ahead of one open file. From the second sequential read on, it fetches the
-// pieces in a growing window after the reader, concurrently and so from several chunkservers. A
-// seek drops them, and random reads pass straight through.
+// pieces in a window after the reader, concurrently and so from several chunkservers. A seek or a
+// change of the file drops them, and random reads pass straight through.
+//
+// The window is as large as what has been read since then. So what is dropped stays in proportion
+// to what is used, however often the file changes.
 type Stream struct {
 	table  *Table
 	source Source
-	growth window.Doubling[int64]
+	limit  int64 // of the window
 
 	mu         sync.Mutex
 	content    uint64 // version of the file that the pieces belong to
-	next       int64  // end of the furthest sequential read
+	began      int64  // start of the sequential reads
+	next       int64  // end of the furthest one
 	sequential bool
-	window     int64            // bytes
-	pieces     map[int64]*piece // by offset; holds a reference to each
+	pieces     map[int64]*piece // by aligned offset; holds a reference to each
 	ctx        context.Context  // of the fetches; canceled when they are dropped
 	cancel     context.CancelFunc
 }
@@ -47,19 +50,23 @@ type piece struct {
 	served int // bytes read from it; Stream.mu
 }
 
+func (pc *piece) end() int64 { return pc.start + int64(len(pc.data)) }
+
+func align(off int64) int64 { return off - off%pieceSize }
+
 // NewStream returns a Stream that reads at most limit bytes ahead, or none if that is less than a
 // piece. It is a value so that an open file can embed it; do not copy it after use.
 func (t *Table) NewStream(source Source, limit int64) Stream {
-	return Stream{table: t, source: source, growth: window.Doubling[int64]{Min: 2 * pieceSize, Max: limit}}
+	return Stream{table: t, source: source, limit: limit}
 }
 
 // Read fills p from off. The file has this size and content version, and p ends within it.
 func (s *Stream) Read(ctx context.Context, p []byte, off, size int64, content uint64) (err error) {
-	if s.growth.Max < pieceSize {
+	if s.limit < pieceSize {
 		return s.source.Load(ctx, p, off)
 	}
 	s.mu.Lock()
-	if s.observe(off, int64(len(p)), content); s.sequential {
+	if s.observe(off, int64(len(p)), content); s.sequential && off+int64(len(p)) == s.next {
 		s.fetch(off, size)
 	}
 	parts := s.split(p, off)
@@ -85,40 +92,37 @@ func (s *Stream) Close() {
 // observe detects sequential reads. s.mu is held.
 func (s *Stream) observe(off, n int64, content uint64) {
 	near := off >= s.next-slack && off <= s.next+slack
-	if content != s.content || !near {
-		s.drop()
-		s.content = content
-	}
 	switch {
-	case !near:
-		s.sequential, s.window, s.next = false, 0, off+n
+	case content != s.content || !near || s.next == 0:
+		s.drop()
+		s.content, s.sequential, s.began, s.next = content, false, off, off+n
 	case off+n > s.next:
-		s.sequential, s.next = s.sequential || s.next > 0, off+n
+		s.sequential, s.next = true, off+n
 	}
 }
 
-// fetch starts to load the missing pieces of the window. s.mu is held.
+// fetch starts to load what the window lacks, for the furthest read, which is at off. s.mu is held.
 func (s *Stream) fetch(off, size int64) {
 	if s.ctx == nil {
 		s.ctx, s.cancel = context.WithCancel(context.Background())
 		s.pieces = map[int64]*piece{}
 	}
-	if s.window == 0 {
-		s.window = s.growth.Next(0)
-	}
-	started := false
-	for start := off / pieceSize * pieceSize; start < min(s.next+s.window, size); start += pieceSize {
-		entered := start < off && start < s.next // the reader is within it already
-		if entered || s.pieces[start] != nil || start+pieceSize <= s.next-slack {
-			continue
+	window := min(max(s.next-s.began, minWindow), s.limit)
+	for at := align(off); at < min(s.next+window, size); at += pieceSize {
+		start, end := at, min(at+pieceSize, size)
+		if at < off { // the reader is within it, and would wait for all of it
+			start, end = off, min(end, s.next+window)
 		}
-		if !s.start(start, min(pieceSize, size-start)) {
+		pc := s.pieces[at]
+		switch {
+		case pc != nil && pc.end() >= min(s.next, end), start > at && end <= s.next: // nothing to gain
+			continue
+		case pc != nil:
+			s.remove(pc)
+		}
+		if !s.start(start, end-start) {
 			return
 		}
-		started = true
-	}
-	if started {
-		s.window = s.growth.Next(s.window)
 	}
 }
 
@@ -130,7 +134,7 @@ func (s *Stream) start(off, n int64) bool {
 	}
 	pc.mem = pipeline.GetBuffer(int(n))
 	pc.data = pc.mem.Bytes[:n]
-	s.pieces[off] = pc
+	s.pieces[align(off)] = pc
 	ctx := s.ctx
 	s.table.spawn(func() {
 		err := s.source.Load(ctx, pc.data, off)
@@ -158,7 +162,7 @@ func (s *Stream) split(p []byte, off int64) (parts []part) {
 		n := min(int64(len(p)), pieceSize-within)
 		pc, last := s.pieces[off-within], len(parts)-1
 		switch {
-		case pc != nil && within+n <= int64(len(pc.data)): // otherwise the file has grown
+		case pc != nil && pc.start <= off && off+n <= pc.end():
 			pc.refs.Add(1)
 			parts = append(parts, part{p[:n], off, pc})
 		case last >= 0 && parts[last].piece == nil:
@@ -186,7 +190,7 @@ func (s *Stream) readPart(ctx context.Context, part part) error {
 	copy(part.p, pc.data[part.off-pc.start:])
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if pc.served += len(part.p); pc.served >= len(pc.data) || pc.start+int64(len(pc.data)) <= s.next-slack {
+	if pc.served += len(part.p); pc.served >= len(pc.data) || pc.end() <= s.next-slack {
 		s.remove(pc)
 	}
 	return nil
@@ -194,8 +198,8 @@ func (s *Stream) readPart(ctx context.Context, part part) error {
 
 // remove takes a piece out of the reach of new reads. s.mu is held.
 func (s *Stream) remove(pc *piece) {
-	if s.pieces[pc.start] == pc {
-		delete(s.pieces, pc.start)
+	if s.pieces[align(pc.start)] == pc {
+		delete(s.pieces, align(pc.start))
 		pc.Release()
 	}
 }

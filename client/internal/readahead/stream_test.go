@@ -34,6 +34,7 @@ type fixture struct {
 	mu     sync.Mutex
 	loads  int   // of whole pieces
 	direct int   // other loads
+	bytes  int   // of all loads
 	most   int64 // pieces held at a time
 	fail   error
 }
@@ -54,6 +55,7 @@ func (a *fixture) Load(ctx context.Context, p []byte, off int64) error {
 	} else {
 		a.direct++
 	}
+	a.bytes += len(p)
 	fail := a.fail
 	a.mu.Unlock()
 	select {
@@ -171,6 +173,25 @@ func TestSeekAndChangeDropPieces(t *testing.T) {
 			t.Errorf("%d pieces leaked", held)
 		}
 	})
+}
+
+// A change drops at most a window, and the rest of the piece that the window has reached.
+func TestFrequentChangesWasteLittle(t *testing.T) {
+	for _, between := range []int64{1, 32, 100, 1000} { // reads from one change to the next
+		synctest.Test(t, func(t *testing.T) {
+			a := newFixture(64<<20, 16<<20)
+			const reads, size = 4000, 4096
+			for k := range int64(reads) {
+				a.readAt(t, k*size, size, uint64(k/between))
+			}
+			synctest.Wait()
+			a.Close()
+			loads, direct, _ := a.counts()
+			if a.bytes > 4*reads*size || between > 1 && loads+direct > reads/8 {
+				t.Errorf("a change every %d reads: %d loads of %d bytes, for %d bytes", between, loads+direct, a.bytes, reads*size)
+			}
+		})
+	}
 }
 
 func TestReadAheadWithoutMemory(t *testing.T) {
