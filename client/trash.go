@@ -26,8 +26,8 @@ func (c *Client) SetTrash(ctx context.Context, name string, keep time.Duration, 
 	})
 }
 
-// ListTrash calls fn for the removed names at or below a path, which need not exist, oldest first. It
-// returns the setting that applies there.
+// ListTrash calls fn for the removed names at or below a path, which need not exist, oldest first. Their
+// paths are absolute. It returns the setting that applies there.
 func (c *Client) ListTrash(ctx context.Context, name string, fn func(*pb.TrashEntry) error) (*pb.TrashSetting, error) {
 	place, err := c.trashPlace(ctx, name)
 	if err != nil {
@@ -47,12 +47,20 @@ func (c *Client) listTrash(ctx context.Context, name string, place *pb.TrashPlac
 			return pb.NewTrashClient(c.conn).ListTrash(ctx, &pb.ListTrashRequest{Caller: who, Place: place, After: after})
 		})
 		for i := 0; err == nil && i < len(page.Entries); i++ {
-			err = fn(page.Entries[i])
+			e := page.Entries[i]
+			e.Path = []byte(c.pathFromTop(e.Path))
+			err = fn(e)
 		}
 		if after = page.GetNext(); err != nil || after == 0 {
 			return page.GetSetting(), err
 		}
 	}
+}
+
+// pathFromTop turns a path below the client's root, which may be that of an export, into one that the
+// client's methods take.
+func (c *Client) pathFromTop(below []byte) string {
+	return "/" + strings.Join(append(slices.Clone(c.above), string(below)), "/")
 }
 
 // PurgeTrash deletes the removed names at or below a path for good. It calls progress, unless that is
@@ -163,7 +171,7 @@ func (r *restorer) run(ctx context.Context) error {
 	r.expect(plan, 1)
 	target := r.opts.To
 	if target == "" {
-		target = string(place.Path)
+		target = r.c.pathFromTop(place.Path)
 		err = r.makeWay(ctx, target, trash.Above(root))
 	}
 	if err == nil {
@@ -238,7 +246,7 @@ func (r *restorer) fillBatch(ctx context.Context, batch []*pb.TrashEntry) error 
 	}
 	failures, err := r.send(ctx, items)
 	for i, failure := range failures {
-		refusal := restoreError("/"+string(batch[i].Path), failure)
+		refusal := restoreError(string(batch[i].Path), failure)
 		if r.refusal = cmp.Or(r.refusal, refusal); refusal != nil && undelete.IsDir(batch[i]) {
 			r.failed[batch[i].Inode] = true
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 	"github.com/distrifs/distrifs/test/cluster"
@@ -183,6 +184,27 @@ func TestTrashGivesWayWhenTheClusterIsFull(t *testing.T) {
 		fill new 5; [[ $(kept) != old1* && $(kept) = *"old5 old6 old7" ]]
 		before=$(kept); fallocate -l $((2 * size))K reserved; [[ $(kept) != "$before" && $(kept) = *old7 ]]
 		distrifs trash restore old7; cmp -n ${size}K old7 /dev/zero`)
+}
+
+func TestTrashOfAnExport(t *testing.T) {
+	t.Parallel()
+	c := cluster.Start(t, cluster.Options{Secure: true, Memory: true})
+	c.Tool("mkdir", "-p", ":/home/team/a/b/c", ":/home/other").Must()
+	c.Tool("trash", "set", ":/", "--keep", "1h").Must()
+	credentials := c.Join("tenant", auth.RoleClient, &pb.Export{Path: "/home/team"})
+	tenant := func(args ...string) *cluster.Job { return c.Tool(append(args, "--credentials", credentials)...) }
+	c.Tool("rm", "-r", ":/home/other").Must()
+	tenant("rm", "-r", ":/home/team/a").Must()
+	if out := tenant("trash", "list", ":/home/team").Must(); !strings.Contains(out, " /home/team/a/b/c/\n") || strings.Contains(out, "other") {
+		t.Errorf("the export lists:\n%s", out)
+	}
+	for _, args := range [][]string{{"trash", "purge", ":/home/team"}, {"trash", "restore", ":/home/other", "--to", ":/home/team/x"}} {
+		if out, err := tenant(args...).Wait(cluster.JobLimit); err == nil {
+			t.Errorf("%v succeeded: %s", args, out)
+		}
+	}
+	tenant("trash", "restore", ":/home/team/a/b").Must()
+	c.Tool("stat", ":/home/team/a/b/c").Must()
 }
 
 // The leader dies when each job has begun.

@@ -73,7 +73,7 @@ var types = map[uint32]string{posix.TypeRegular: "file", posix.TypeDir: "directo
 
 func rowOf(e *pb.TrashEntry) row {
 	return row{
-		Path: "/" + string(e.Path), Type: cmp.Or(types[e.Mode&posix.TypeMask], "special"), Size: e.Size,
+		Path: string(e.Path), Type: cmp.Or(types[e.Mode&posix.TypeMask], "special"), Size: e.Size,
 		Mode: fmt.Sprintf("%04o", e.Mode&posix.PermMask), UID: e.Uid, GID: e.Gid,
 		Removed: time.Unix(0, e.RemovedNs), RemovedBy: e.RemovedBy, Replaced: e.Replaced,
 	}
