@@ -43,15 +43,16 @@ func (t *term) removeTree(ctx context.Context, r *request, req *pb.RemoveTreeReq
 	if root.Inode.InSnapshot() {
 		return nil, r.Fail(proto.ReadOnly, "")
 	}
-	gone := func() (gone bool) {
+	gone := func() (gone, denied bool) {
 		t.store.Read(func(st *state.State) {
-			attr, _ := st.Lookup(parent, req.Name, r.Cred)
-			gone = attr.Inode != root.Inode
+			attr, kind := st.Lookup(parent, req.Name, r.Cred)
+			denied = kind == proto.Access
+			gone = !denied && attr.Inode != root.Inode
 		})
-		return gone
+		return gone, denied
 	}
-	if gone() {
-		return &pb.RemoveTreeReply{Gone: true}, nil
+	if gone, denied := gone(); gone || denied {
+		return &pb.RemoveTreeReply{Gone: gone}, nil
 	}
 	if req.Volume {
 		if err := t.mayRemoveVolume(r, root.Inode); err != nil {
@@ -63,7 +64,9 @@ func (t *term) removeTree(ctx context.Context, r *request, req *pb.RemoveTreeReq
 	if err := w.failure.Load(); err != nil {
 		return nil, *err
 	}
-	return &pb.RemoveTreeReply{Removed: w.removed.Load(), Gone: gone()}, nil
+	reply := &pb.RemoveTreeReply{Removed: w.removed.Load()}
+	reply.Gone, _ = gone()
+	return reply, nil
 }
 
 func (t *term) mayRemoveVolume(r *request, root proto.InodeID) error {

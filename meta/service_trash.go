@@ -73,6 +73,7 @@ func (t *term) trashAt(r *request, place *pb.TrashPlace, after uint64) (_ iter.S
 	if slices.Contains(q.Path, "..") || slices.Contains(q.Path, ".") {
 		return nil, setting, r.Fail(proto.Invalid, `the path must not contain "." or ".."`)
 	}
+	t.writeback.Flush() // removals in directories that the caller has not looked up
 	var kind proto.Kind
 	t.store.Read(func(st *state.State) {
 		var at state.Attr

@@ -260,8 +260,22 @@ func (t *tables) setKept(slot uint32, kept bool) {
 	t.trash.putQueue(volume, q)
 }
 
+// exceedsTrash reports whether a file alone is over a Max. It would push out all older ones, and then
+// have to go too.
+func (t *tables) exceedsTrash(slot uint32) bool {
+	for id := range t.volumeAndOuter(t.volume(slot)) {
+		if limit := t.trash.settings[id].Max; limit > 0 && t.chargedBytes(slot) > limit {
+			return true
+		}
+	}
+	return false
+}
+
 // reapOrphan frees an orphan, or keeps its committed data for the trash.
 func (s *State) reapOrphan(slot uint32, freed []Chunk) []Chunk {
+	for entry := s.anyTrashEntry(slot); entry != 0 && s.exceedsTrash(slot); entry = s.anyTrashEntry(slot) {
+		s.removeTrashEntry(entry)
+	}
 	if s.anyTrashEntry(slot) == 0 {
 		return s.freeInode(slot, freed)
 	}

@@ -229,15 +229,13 @@ func (t *tables) checkUntrash(c *Untrash) (entry ref, l location, kind proto.Kin
 // mayReturnTo makes the checks that depend on the inode.
 func (t *tables) mayReturnTo(r *trashRecord, dir uint32, cred *Cred) proto.Kind {
 	own, target, isDir := t.volume(r.slot), t.volume(dir), t.inodes.get(r.slot).isDir()
-	fits := own == target
-	switch old, _ := t.inodeOrKept(r.parent); {
-	case r.marks&markVolumeRoot != 0:
-		fits = t.volumeInfo(own).Parent == target
-	case !fits && t.nlink(r.slot) == 0: // it follows its directory into a volume that was made since
-		fits = t.volume(old) == target && t.encloses(own, target)
+	if r.marks&markVolumeRoot != 0 {
+		own = t.volumeInfo(own).Parent
 	}
+	old, _ := t.inodeOrKept(r.parent)
+	follows := t.nlink(r.slot) == 0 && t.volume(old) == target && t.encloses(own, target) // its directory, into a newer volume
 	switch {
-	case !fits:
+	case own != target && !follows:
 		return proto.CrossDevice
 	case t.flags(r.slot) != 0:
 		return proto.NotPermitted
@@ -260,7 +258,7 @@ func (t *tables) untrash(entry ref, l *location, now Time) {
 		t.setKept(slot, false)
 	}
 	if r.marks&markVolumeRoot != 0 {
-		t.volumes.mut(t.volume(slot)).root = t.inodeID(slot)
+		t.reviveVolume(slot, t.volume(l.dir))
 	} else {
 		t.putVolume(slot, t.volume(l.dir))
 	}
@@ -283,6 +281,15 @@ func (t *tables) untrash(entry ref, l *location, now Time) {
 	t.changed(slot, now)
 	t.addEntry(l.dir, l.name, l.cookie, slot)
 	t.modified(l.dir, now)
+}
+
+// reviveVolume gives a removed volume its root back, in its old parent or one that is nested in that.
+func (t *tables) reviveVolume(root, parent uint32) {
+	id := t.volume(root)
+	for outer := parent; outer != t.volumeInfo(id).Parent; outer = t.volumeInfo(outer).Parent {
+		t.nestUsage(outer, id) // of its orphans
+	}
+	*t.volumes.mut(id) = volumeRecord{root: t.inodeID(root), parent: parent}
 }
 
 // costOfUntrash is the whole charge of a kept inode. Any other is charged already, but may move.

@@ -13,6 +13,8 @@ import (
 const (
 	// maxPause separates two removals. It outlasts a failover and the recall of a dead client's lease.
 	maxPause = int64(time.Minute)
+	// brief separates the pace of programs from that of people.
+	brief = int64(time.Second)
 	// maxLeftovers is how many temporary files a program is taken to remove as it ends.
 	maxLeftovers = 8
 )
@@ -169,7 +171,8 @@ func lastRemoval(all []Entry, root Entry) func(Entry) bool {
 
 // sweepStart returns where a run stops being the work of programs that also create files. That is
 // after the last creation, and after a few files that lived for less than the pause that follows
-// them, such as the journal of a database's last transaction.
+// them, such as the journal of a database's last transaction. A short pause may be a stall of rm, so
+// it counts only after a name that has been removed before.
 func sweepStart(run []Entry) (start int) {
 	var youngest int64
 	for _, e := range run {
@@ -178,10 +181,13 @@ func sweepStart(run []Entry) (start int) {
 	for start < len(run)-1 && run[start].RemovedNs < youngest {
 		start++
 	}
-	oldest := youngest
+	oldest, earlier := youngest, run[:start]
 	for i, end := start, min(start+maxLeftovers, len(run)-1); i < end && !IsDir(run[i]); i++ {
-		oldest = min(oldest, run[i].BtimeNs)
-		if lived := run[i].RemovedNs - oldest; lived < min(run[i+1].RemovedNs-run[i].RemovedNs, int64(time.Second)) {
+		e := run[i]
+		oldest = min(oldest, e.BtimeNs)
+		lived, pause := e.RemovedNs-oldest, run[i+1].RemovedNs-e.RemovedNs
+		recurs := slices.ContainsFunc(earlier, func(old Entry) bool { return bytes.Equal(old.Path, e.Path) })
+		if lived < min(pause, brief) && (pause >= brief || recurs && i == start) {
 			start = i + 1
 		}
 	}

@@ -49,6 +49,7 @@ func TestChoice(t *testing.T) {
 	}{
 		{"a tree", "a 0 9; sub/b 0 9; sub/ 0 9; . 0 9", 0, []uint64{1, 3, 2}},
 		{"a tree that was just made", "b 0.002 0.01; a 0.001 0.0101; . 0 0.0102", 0, []uint64{1, 2}},
+		{"a stall of rm", "b 0.002 0.01; a 0.001 0.5; . 0 0.5", 0, []uint64{1, 2}},
 		{"an earlier removal", "old 0 100; a 0 200; . 0 200", 0, []uint64{2}},
 		{"a failover during the removal", "a 0 100; b 0 130; . 0 130", 0, []uint64{1, 2}},
 		{"journals", "j 1 1.01; j 2 2.01; db 0 2.5; . 0 2.5", 0, []uint64{3}},
