@@ -186,8 +186,8 @@ func (s *State) link(c *Link) Result {
 		return Result{Kind: proto.TooManyLinks}
 	}
 	now := c.Now
-	s.meter(slot)
 	s.preserve(slot)
+	s.meter(slot)
 	s.inodes.mut(slot).nlink++
 	s.changed(slot, now)
 	s.addEntry(l.dir, c.Name, l.cookie, slot)
@@ -239,9 +239,9 @@ func unlinkDots(name []byte, rmdir bool) proto.Kind {
 // dropName takes account of a name that an inode lost in a directory. The last one
 // makes it an orphan.
 func (t *tables) dropName(dir, slot uint32, now Time) {
-	t.meter(slot)
 	t.preserve(dir)
 	t.preserve(slot)
+	t.meter(slot)
 	n := t.inodes.mut(slot)
 	if n.isDir() {
 		if id := t.volume(slot); id != t.volume(dir) {
