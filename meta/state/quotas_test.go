@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -198,7 +199,7 @@ func (h *usageHistory) statAll() (map[Account]Usage, Tree) {
 			used.Inodes = 1
 		}
 		if attr.Mode&typeMask == typeFile {
-			used.Bytes = attr.Blocks * 512
+			used.Bytes = cmp.Or(attr.UsedBlocks, attr.Blocks) * 512
 		}
 		for _, a := range h.accounts(Payer{attr.Volume, attr.UID, attr.GID}) {
 			if used != (Usage{}) {
@@ -230,6 +231,8 @@ func TestUsageOfRandomHistories(t *testing.T) {
 					}
 				}
 			}
+			commit, _ := c.(*Commit)
+			unbounded := c.Op() == OpMakeVolume || commit != nil && h.AddsBlocks(commit)
 			result := h.Apply(0, c)
 			if op := c.Op(); result.Kind == proto.OK && (op == OpMake || op == OpMakeUnnamed) {
 				if h.attr(result.Inode).Mode&typeMask == typeDir {
@@ -243,7 +246,7 @@ func TestUsageOfRandomHistories(t *testing.T) {
 				t.Fatalf("seed %d, after %T %+v: counters %v and %+v, want %v and %+v", seed, c, c, got, h.Tree(0), want, tree)
 			}
 			for a, used := range got {
-				if c.Op() != OpCommit && c.Op() != OpMakeVolume && (used.Inodes > most[a].Inodes || used.Bytes > most[a].Bytes) {
+				if !unbounded && (used.Inodes > most[a].Inodes || used.Bytes > most[a].Bytes) {
 					t.Fatalf("seed %d: %T %+v has raised %v to %v, but only %v was announced", seed, c, c, a, used, most[a])
 				}
 			}
