@@ -40,7 +40,7 @@ func (t *term) createVolume(ctx context.Context, r *request, req *pb.VolumeReque
 	if err != nil {
 		return nil, err
 	}
-	return t.describeVolume(r, v, true, made)
+	return t.describeVolume(ctx, r, v, true, made)
 }
 
 func (t *term) getVolume(ctx context.Context, r *request, req *pb.VolumeRequest) (*pb.VolumeReply, error) {
@@ -48,11 +48,17 @@ func (t *term) getVolume(ctx context.Context, r *request, req *pb.VolumeRequest)
 	if err != nil {
 		return nil, err
 	}
-	return t.describeVolume(r, v, isRoot, false)
+	return t.describeVolume(ctx, r, v, isRoot, false)
 }
 
-func (t *term) describeVolume(r *request, v state.Volume, isRoot, made bool) (*pb.VolumeReply, error) {
-	t.writeback.Flush() // so that every closed file counts
+// settleUsage waits briefly until the counters of a volume have every closed file, and no removed one.
+func (t *term) settleUsage(ctx context.Context, volume uint32) {
+	t.writeback.Flush()
+	t.collector.AwaitDeletions(ctx, volume)
+}
+
+func (t *term) describeVolume(ctx context.Context, r *request, v state.Volume, isRoot, made bool) (*pb.VolumeReply, error) {
+	t.settleUsage(ctx, v.ID)
 	reply := t.volumes.Describe(v, r.Peer.Export)
 	reply.IsRoot, reply.Made = isRoot, made
 	return reply, nil
@@ -63,7 +69,7 @@ func (t *term) listVolumes(ctx context.Context, r *request, req *pb.ListVolumesR
 	if err != nil {
 		return nil, err
 	}
-	t.writeback.Flush()
+	t.settleUsage(ctx, top.Volume)
 	return t.volumes.List(top.Inode, req, r.Peer.Export), nil
 }
 
@@ -81,7 +87,7 @@ func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest
 	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
 	switch removes := c.Limit == (state.Usage{}); {
 	case err == nil && removes && !isRoot: // that makes no volume
-		return t.describeVolume(r, v, false, false)
+		return t.describeVolume(ctx, r, v, false, false)
 	case err == nil && !removes:
 		err = t.checkClientsKnowQuotas(r, v.ID)
 	}
@@ -107,7 +113,7 @@ func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest
 	if err := t.quotas.AwaitSettled(ctx, &r.Call); err != nil {
 		return nil, err
 	}
-	return t.describeVolume(r, v, true, made)
+	return t.describeVolume(ctx, r, v, true, made)
 }
 
 // checkClientsKnowQuotas refuses a limit in a volume where a client could have buffered writes

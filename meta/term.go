@@ -286,13 +286,7 @@ func (t *term) buildCoherence(cfg *Config) {
 	})
 	t.locks = coherence.NewLocks(t.leases)
 	t.footprints = coherence.NewFootprints(t.leases, t.locks)
-	t.quotas = quota.New(quota.Config{
-		Store: t.store, Sessions: t.sessions, Stopping: t.tasks.Done(),
-		AwaitDeletions: func(ctx context.Context, volume uint32) {
-			t.writeback.Flush()
-			t.collector.AwaitDeletions(ctx, volume)
-		},
-	})
+	t.quotas = quota.New(quota.Config{Store: t.store, Sessions: t.sessions, AwaitDeletions: t.settleUsage, Stopping: t.tasks.Done()})
 	t.volumes = quota.NewReporter(t.store)
 	t.writeback = writeback.New(t.store, t.sessions, t.leases, t.quotas.CheckPrepaid, t.tasks.Done())
 }

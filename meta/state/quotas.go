@@ -207,7 +207,11 @@ func (s *State) Costs(c Command) []Cost {
 	case *CopyChunks:
 		from, fromKind := s.regularFile(c.From)
 		if to, kind := s.regularFile(c.To); kind == proto.OK && fromKind == proto.OK && s.checkCopy(from, to, c) == proto.OK {
-			return s.costOfBlocks(to, s.reflinkedBlocks(from, c), s.copiedBlocks(c))
+			costs := s.costOfBlocks(to, s.reflinkedBlocks(from, c), s.copiedBlocks(c))
+			if now := s.chargeOf(to); costs == nil && now.Bytes == 0 { // any chunk makes a file count a block
+				costs = []Cost{{Payer: now.Payer, Usage: Usage{Bytes: proto.BlockSize}}}
+			}
+			return costs
 		}
 	}
 	return nil

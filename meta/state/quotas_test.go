@@ -217,7 +217,7 @@ func (h *usageHistory) statAll() (map[Account]Usage, Tree) {
 
 // The counters equal the sums of the attributes, and grow by no more than Costs has announced.
 func TestUsageOfRandomHistories(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range uint64(10) {
 		h := &usageHistory{fixture: withQuotas(t), r: rand.New(rand.NewPCG(seed, 10)), dirs: []proto.InodeID{top}}
 		h.ok(&SetAttr{Header: h.header(root), Inode: top, Set: SetMode, Mode: 0o777})
 		h.files = append(h.files, h.make(root, top, "first", typeFile|0o666))

@@ -178,8 +178,8 @@ func TestBadInputMakesNoVolume(t *testing.T) {
 		"quota set :/d --bytes 0":                      "plain directory",
 		"quota get :/d --bytes 1G":                     "only to 'quota set'",
 		"quota set :/file --bytes 1G":                  "not a directory",
-		"quota set :/missing --bytes 1G":               "no such file",
-		"volume create :/missing/v":                    "no such file",
+		"quota set :/missing --bytes 1G":               "not found",
+		"volume create :/missing/v":                    "not found",
 		"volume create :/":                             "already a volume",
 		"volume grow :/d":                              "unknown action",
 	} {
@@ -191,7 +191,7 @@ func TestBadInputMakesNoVolume(t *testing.T) {
 	user, manager := as("user", false), as("manager", true)
 	s.refuses("volume create :/tenant/v"+user, "--manage")
 	s.refuses("quota set :/tenant --bytes 1G"+user, "--manage")
-	s.refuses("quota set :/d --bytes 1G"+manager, "export")
+	s.refuses("quota set :/d --bytes 1G"+manager, `limited to "/tenant"`)
 	s.says("quota set :/tenant --bytes 1G" + manager)
 	s.says("volume create :/tenant/v" + manager)
 	s.says("quota set :/tenant/v --inodes 1.5k"+manager, "1,500 /tenant/v")

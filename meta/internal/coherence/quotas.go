@@ -5,8 +5,8 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// PredatesQuotaOn reports whether a quota may apply to an inode, and the caller's client cannot
-// borrow credit. It gets no exclusive lease there, so the master sees each change before it counts.
+// PredatesQuotaOn reports whether a quota may apply to an inode, and the caller's client is not
+// known to borrow credit. It gets no exclusive lease there, so the master sees each change.
 func (c *Claim) PredatesQuotaOn(st *state.State, ino proto.InodeID) bool {
 	if st.QuotaCount() == 0 || c.leases.cfg.Sessions.Supports(c.call.Session, proto.FeatureLevel10) {
 		return false
