@@ -110,6 +110,15 @@ func (t *tables) isSmall(c *chunk) bool {
 	return t.size(t.inodes.get(c.inode)) < c.index()*t.config.ChunkSize+proto.MinCodedBytes
 }
 
+// SharedLength bounds the data in a shared chunk, whose files are not looked up. Snapshots share
+// many small ones.
+func (s *State) SharedLength(id proto.ChunkID) uint64 {
+	if slot, live := s.chunk(id); live && s.chunks.get(slot).shared() && s.isSmall(s.chunks.get(slot)) {
+		return min(proto.MinCodedBytes, s.config.ChunkSize)
+	}
+	return s.config.ChunkSize
+}
+
 func (c *chunk) shard() bool { return c.live() && c.inode == chunkShard }
 
 func (c *chunk) sealed() bool { return c.shared() && c.word&chunkSealed != 0 }

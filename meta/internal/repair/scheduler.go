@@ -314,7 +314,7 @@ func (s *Scheduler) Length(st *state.State, c state.Chunk) uint64 {
 		return c.Coding.Length
 	}
 	if c.References > 0 {
-		return s.chunkSize // its files are not looked up
+		return st.SharedLength(c.ID)
 	}
 	if c.Reserving { // which may reach beyond the end of the file
 		return st.BlocksWithin(c.Inode, st.Config().ChunkBlocks(c.Index)).Count() * proto.BlockSize
