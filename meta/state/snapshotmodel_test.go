@@ -106,6 +106,9 @@ func (h *history) apply(c Command) Result {
 		h.t.Fatalf("%T: %v", c, err)
 	}
 	r, again := h.Apply(0, decoded), h.twin.Apply(0, c)
+	if err := compareUsage(h.usage.volumes, h.countUsage()); err != nil {
+		h.t.Fatalf("%T %+v: %v", c, c, err)
+	}
 	if r.Kind != again.Kind || r.Inode != again.Inode || len(r.Freed) != len(again.Freed) {
 		h.t.Fatalf("%T %+v: %+v, but %+v after other checkpoints", c, c, r, again)
 	}
@@ -234,7 +237,10 @@ func (h *history) changeData() {
 }
 
 func (h *history) takeSnapshot() {
-	v, _ := h.VolumeOf(h.pick(typeDir))
+	v, ok := h.VolumeOf(h.pick(typeDir))
+	if !ok {
+		return
+	}
 	for _, file := range h.GrowingIn(v.ID) {
 		h.apply(&Commit{Header: h.header(root), Inode: file})
 	}

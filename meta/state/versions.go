@@ -181,6 +181,9 @@ func (t *tables) addFrozenVersion(slot uint32, id proto.SnapshotID, nlink uint32
 
 // newFrozenCopy copies an inode without its entries.
 func (t *tables) newFrozenCopy(of uint32) uint32 {
+	if metered := t.usage.metered; metered != 0 { // the caller may be about to change it
+		defer t.meter(metered)
+	}
 	source, slot := *t.inodes.get(of), t.inodes.alloc()
 	t.meter(slot)
 	n := t.inodes.mut(slot)
