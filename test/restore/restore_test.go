@@ -178,7 +178,7 @@ func TestBadInputChangesNothing(t *testing.T) {
 	s.refuses("snapshot", "restore", ":/plain", "s")
 	s.refuses("exists already", "clone", ":/v", "s", ":/plain")
 	s.refuses("exists already", "clone", ":/v", "s", ":/")
-	s.refuses("no such file", "clone", ":/v", "s", ":/missing/copy")
+	s.refuses("not found", "clone", ":/v", "s", ":/missing/copy")
 	s.refuses("not a directory", "clone", ":/v", "s", ":/file/copy")
 	s.refuses("too long", "clone", ":/v", "s", ":/"+strings.Repeat("n", 256))
 	s.refuses("read-only", "clone", ":/v", "s", ":/v/.snapshots/s/copy")
@@ -219,7 +219,7 @@ func TestInterruptions(t *testing.T) {
 	for _, args := range [][]string{{"snapshot", "restore", ":/v", "s"}, {"snapshot", "clone", ":/v", "s", ":/copy"}} {
 		cluster.Until(t, cluster.JobLimit, "the killed command's lock has ended", func() error {
 			out, err := s.Tool(args...).Wait(cluster.JobLimit)
-			if err != nil && !strings.Contains(out, "locked") {
+			if err != nil && !strings.Contains(out, "another client is restoring or cloning") {
 				t.Fatalf("%q: %v: %s", args, err, out)
 			}
 			return err

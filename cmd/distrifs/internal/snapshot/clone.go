@@ -115,7 +115,7 @@ func copyPolicy(ctx context.Context, c *client.Client, from, to string) error {
 
 // newDraft derives the draft's name from dest, so that it finds what an interrupted clone has left.
 func newDraft(ctx context.Context, c *client.Client, dest string) (*draft, error) {
-	parent, err := c.Stat(ctx, remote.Parent(dest))
+	parent, err := c.Stat(ctx, remote.DisplayPath(remote.Parent(dest)))
 	if err != nil {
 		return nil, err
 	}
