@@ -44,7 +44,7 @@ func TestPostgreSQLRecoversInClones(t *testing.T) {
 		c.Tool("snapshot", "clone", p.dir, fmt.Sprint(i), clone.dir).Must()
 		clone.launch(t)
 		clone.check(t, known[i])
-		clone.run(t, `pg_ctl -D . -m fast -w stop; pg_checksums --check -D .; cd /; rm -r "$0"`)
+		clone.run(t, `pg_ctl -D . -m fast -w stop; pg_checksums --check -D .; rm -r ./*`)
 	}
 	c.Tool("fsck").Must()
 }
