@@ -2,8 +2,8 @@ package meta
 
 import (
 	"context"
-	"syscall"
 
+	"github.com/distrifs/distrifs/internal/hostflags"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
@@ -42,7 +42,7 @@ func (t *term) setFlags(ctx context.Context, caller *request, req *pb.SetFlagsRe
 // checkOpenFlags decides whether an inode's flags allow an open.
 func checkOpenFlags(attr *state.Attr, flags uint32, truncate bool) proto.Kind {
 	switch {
-	case truncate || flags&syscall.O_TRUNC != 0, forWriting(flags) && flags&syscall.O_APPEND == 0:
+	case truncate || flags&hostflags.WireTrunc != 0, forWriting(flags) && flags&hostflags.WireAppend == 0:
 		return posix.CheckFlags(attr.Flags, posix.Alter)
 	case forWriting(flags):
 		return posix.CheckFlags(attr.Flags, posix.Extend)

@@ -7,6 +7,7 @@ const (
 	WireAccessMode = 0x3 // O_RDONLY, O_WRONLY and O_RDWR are 0, 1 and 2 on every host
 	WireExec       = 0x20
 	WireTrunc      = 0x200
+	WireAppend     = 0x400 // only to open an append-only file
 )
 
 // ToWire converts open flags to their wire form, and drops those that only the client interprets.
@@ -17,6 +18,9 @@ func ToWire(flags uint32) uint32 {
 	}
 	if flags&unix.O_TRUNC != 0 {
 		wire |= WireTrunc
+	}
+	if flags&unix.O_APPEND != 0 {
+		wire |= WireAppend
 	}
 	return wire
 }

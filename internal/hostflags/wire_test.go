@@ -9,7 +9,7 @@ func TestToWire(t *testing.T) {
 	for flags, want := range map[int]uint32{
 		os.O_RDONLY:                            0,
 		os.O_WRONLY | os.O_CREATE | os.O_EXCL:  1,
-		os.O_RDWR | os.O_APPEND | os.O_SYNC:    2,
+		os.O_RDWR | os.O_APPEND | os.O_SYNC:    0x402,
 		os.O_WRONLY | os.O_CREATE | os.O_TRUNC: 0x201,
 	} {
 		if got := ToWire(uint32(flags)); got != want {

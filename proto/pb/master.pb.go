@@ -5328,7 +5328,7 @@ type OpenRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
 	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
-	Flags         uint32                 `protobuf:"varint,3,opt,name=flags,proto3" json:"flags,omitempty"`         // open(2): access mode, O_TRUNC
+	Flags         uint32                 `protobuf:"varint,3,opt,name=flags,proto3" json:"flags,omitempty"`         // open(2): access mode, O_TRUNC, O_APPEND
 	Locations     uint32                 `protobuf:"varint,4,opt,name=locations,proto3" json:"locations,omitempty"` // send those of the first chunks, at most so many
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -98,7 +98,7 @@ func TestRestoreAfterRemoval(t *testing.T) {
 	s.sh(`
 		says /tree/a/b/big distrifs trash list tree
 		says '"path": "/tree/a/b/symlink"' distrifs trash list :/tree/a/b --json
-		says "restored 43 names" distrifs trash restore tree
+		says "restored 44 names" distrifs trash restore tree
 		same tree $LOCAL/copy; same $OTHER/tree $LOCAL/copy`)
 }
 
