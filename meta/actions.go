@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/verdict"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -47,6 +48,10 @@ func (m *Master) describe(method string, req, reply any) action {
 			return action{}
 		}
 		return action{"start", "started", "fsck --repair"}
+	case *pb.VolumeRequest:
+		return action{"create", "created", fmt.Sprintf("the volume %.300s", req.Path)}
+	case *pb.SetQuotaRequest:
+		return action{"change", "changed", fmt.Sprintf("the quota of %.300s (%s)", req.Path, verdict.QuotaSubject(&pb.Account{Scope: req.Scope, Id: req.Id}))}
 	case *pb.SetPolicyRequest:
 		return describePolicy(req, reply)
 	case *pb.CreateSnapshotRequest:
