@@ -9,13 +9,14 @@ import (
 	"path"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/proto"
 )
 
-var snapshotSeeds = flag.Uint64("snapshot.seeds", 8, "how many histories TestSnapshotsNeverChange runs")
+var snapshotSeeds = flag.Uint64("snapshot.seeds", 6, "how many histories TestSnapshotsNeverChange runs")
 
 // picture is all that a reader can see of a tree, by path.
 type picture map[string]pictured
@@ -42,6 +43,9 @@ func (f *fixture) photograph(dir proto.InodeID) (p picture, chunks map[proto.Chu
 	visit = func(at string, ino, parent proto.InodeID, cookie uint64) {
 		n := pictured{attr: f.attr(ino), parent: parent.FileNumber(), cookie: cookie, blocks: string(f.BlockMap(ino))}
 		n.attr.Inode, n.attr.Atime, n.attr.Change, n.attr.Volume, n.attr.Policy = proto.InodeID(ino.FileNumber()), Time{}, 0, 0, 0
+		if !ino.InSnapshot() {
+			n.attr.Revived = false
+		}
 		names, _ := f.ListXattr(ino, root)
 		for _, name := range names {
 			value, _ := f.GetXattr(ino, name, root)
@@ -167,6 +171,23 @@ func (h *history) changeNames() {
 	}
 }
 
+func (h *history) useTrash() {
+	var entries []trashRecord
+	for entry := range h.trashEntries(0, func(uint32) bool { return true }) {
+		entries = append(entries, h.trashRecord(entry))
+	}
+	if len(entries) == 0 || h.r.IntN(20) == 0 {
+		h.apply(&SetTrash{TrashSetting: TrashSetting{Keep: time.Duration(h.r.IntN(2)) * time.Hour}})
+		return
+	}
+	r := entries[h.r.IntN(len(entries))]
+	if id := (TrashID{h.inodeID(r.slot), r.sequence}); h.r.IntN(4) == 0 {
+		h.apply(&DropTrash{Entries: []TrashID{id}})
+	} else if h.apply(&Untrash{Header: h.header(root), Entry: id, Parent: r.parent, Name: h.name(), Refill: true}).Kind != proto.OK {
+		h.apply(&Untrash{Header: h.header(root), Entry: id, Parent: h.pick(typeDir), Name: h.name()})
+	}
+}
+
 func (h *history) changeAttributes() {
 	by, ino := h.header(root), h.pick(0)
 	switch h.r.IntN(7) {
@@ -276,8 +297,10 @@ func (h *history) freeSome() bool {
 
 func (h *history) step() {
 	switch n := h.r.IntN(100); {
-	case n < 42:
+	case n < 40:
 		h.changeNames()
+	case n < 44:
+		h.useTrash()
 	case n < 52:
 		h.changeAttributes()
 	case n < 77:

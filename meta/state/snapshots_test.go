@@ -106,6 +106,14 @@ func TestSnapshotCommandsRefuseBadInput(t *testing.T) {
 	f.want(proto.Busy, &Unlink{Parent: top, Name: []byte("v"), Dir: true})
 	f.want(proto.Busy, &Rename{Parent: top, Name: []byte("other"), NewParent: top, NewName: []byte("v")})
 	f.want(proto.Stale, &Make{Parent: f.SnapshotRoot(f.snapshots.get(id)), Name: []byte("x")})
+	for d, want := range map[Diff]proto.Kind{
+		{To: id + 1}: proto.NotFound, {From: id + 1, To: id}: proto.NotFound,
+		{To: id, Slot: 1 << 31}: proto.Invalid, {To: id, Walking: true, Slot: top.Slot()}: proto.Invalid, // outside the volume
+	} {
+		if _, kind := d.Step(f.State, volume, nil); kind != want {
+			t.Errorf("%+v: %v, want %v", d, kind, want)
+		}
+	}
 	for i := 1; i < MaxVolumeSnapshots; i++ {
 		f.ok(&CreateSnapshot{Name: fmt.Sprint(i)})
 	}
@@ -158,6 +166,29 @@ func TestAFrozenCopyDoesNotDecideThePolicyOfALiveChunk(t *testing.T) {
 	}
 	if f.remove(top, "file"); replicas() != 3 {
 		t.Errorf("%d replicas when only the snapshot has it", replicas())
+	}
+}
+
+func TestASnapshotNeedsTheLengthsOfItsFiles(t *testing.T) {
+	f := newSnapshotFixture(t)
+	file, _ := f.written("file", 1)
+	f.ok(&Commit{Inode: file, Growing: true})
+	f.want(proto.Busy, &CreateSnapshot{Name: "s"})
+	f.ok(&Commit{Inode: file, Size: 2})
+	if a := f.attr(proto.SnapshotInode(file, f.snapshot(0, "s"))); a.Size != 2 {
+		t.Errorf("size %d", a.Size)
+	}
+}
+
+func TestASnapshotKeepsItsPermissions(t *testing.T) {
+	f := newSnapshotFixture(t)
+	dir := f.make(root, top, "dir", typeDir|0o700)
+	f.make(root, dir, "file", typeFile|0o644)
+	old := proto.SnapshotInode(dir, f.snapshot(0, "s"))
+	f.ok(&SetAttr{Inode: dir, Set: SetMode, Mode: 0o777})
+	_, lookup := f.Lookup(old, []byte("file"), alice)
+	if list, write := f.Access(old, alice, 4), f.Access(old, root, 2); lookup != proto.Access || list != proto.Access || write != proto.ReadOnly {
+		t.Errorf("lookup: %v, list: %v, write: %v", lookup, list, write)
 	}
 }
 
