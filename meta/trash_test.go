@@ -58,11 +58,12 @@ func TestTrashIsConfinedToTheExport(t *testing.T) {
 func TestFlagsKeepWritersOut(t *testing.T) {
 	withExport(t, func(t *testing.T, e *exported) {
 		ctx, ino := t.Context(), e.user.Attr.Inode
+		var older *client // a new one after each change, because it answers no recall
 		set := func(flags proto.InodeFlags) *pb.ChunkLocation {
 			must[*pb.SetFlagsReply](t)(pb.NewFlagsClient(e.conn).SetFlags(ctx, &pb.SetFlagsRequest{Inode: ino, Flags: uint32(flags)}))
+			older = e.open(e.as(2, nil), &pb.Hello{Leases: true})
 			return must[*pb.ChunkLocations](t)(e.admin.api().GetChunkLocation(ctx, &pb.GetChunkLocationRequest{Inode: ino, Count: 1})).Chunks[0]
 		}
-		older := e.open(e.as(2, nil), &pb.Hello{Leases: true})
 		acquire := &pb.AcquireRequest{Inode: ino, Mode: pb.LeaseMode_LEASE_EXCLUSIVE}
 		if at := set(proto.Immutable); !at.Shared || at.Version <= e.user.Chunk.Version {
 			t.Errorf("an immutable file's chunk is not fenced: %v", at)
