@@ -59,12 +59,14 @@ func (r *round) useTrash(random *rand.Rand) (err error) {
 	return s.purge()
 }
 
+func (s *trashScene) operator() *client.Client { return s.mounts[0].client }
+
 func (s *trashScene) build() error {
 	ctx, c := context.Background(), s.remover.client
 	if err := s.withSpace(func() error { return c.MkdirAll(ctx, s.volume, 0o777) }); err != nil {
 		return err
 	}
-	if err := s.withSpace(func() error { _, err := c.SetTrash(ctx, s.volume, 24*time.Hour, 0); return err }); err != nil {
+	if err := s.withSpace(func() error { _, err := s.operator().SetTrash(ctx, s.volume, 24*time.Hour, 0); return err }); err != nil {
 		return err
 	}
 	for _, name := range []string{s.tree + "/a", s.tree + "/sub/b", s.tree + "/sub/c"} {
@@ -161,7 +163,7 @@ func (s *trashScene) purge() error {
 	if err := s.remove(true); err != nil {
 		return err
 	}
-	if _, err := c.PurgeTrash(ctx, s.volume, nil); err != nil {
+	if _, err := s.operator().PurgeTrash(ctx, s.volume, nil); err != nil {
 		return err
 	}
 	if _, err := c.RestoreTrash(ctx, s.tree, client.RestoreOptions{}); proto.KindOf(err) != proto.NotFound {
