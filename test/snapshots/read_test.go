@@ -173,6 +173,40 @@ func TestFsckNamesLostFilesOfSnapshots(t *testing.T) {
 	})
 }
 
+func TestASnapshotSurvivesARestartAndARestore(t *testing.T) {
+	c := start(t, cluster.Options{Chunkservers: 1})
+	m, backup := c.Mount(), c.Dir+"/backup"
+	c.Shell(m.Path, "mkdir v; cd v; for f in changed removed; do head -c 1500000 /dev/urandom >$f; done")
+	sums := c.Shell(m.Path+"/v", "md5sum changed removed")
+	c.Tool("snapshot", "create", ":/v", "s").Must()
+	c.Tool("backup", backup).Must()
+	check := func(when string) {
+		if got := c.Shell(m.Path+"/v/.snapshots/s", "md5sum changed removed"); got != sums {
+			t.Errorf("after a %s: %s, want %s", when, got, sums)
+		}
+	}
+	c.Shell(m.Path+"/v", "rm removed; echo new | dd of=changed conv=notrunc,fsync status=none; sync .")
+	c.Master.Kill()
+	c.Master.Launch()
+	check("restart")
+
+	m.Stop()
+	c.Master.Kill()
+	must(t, os.RemoveAll(c.Master.Dir))
+	if out := c.Tool("restore", backup, "--dir", c.Master.Dir).Must(); !strings.Contains(out, "warning: it has snapshots (1)") {
+		t.Errorf("restore says: %s", out)
+	}
+	c.Master.Launch()
+	cluster.Until(t, limit, "nothing is lost", func() error {
+		_, err := c.Tool("fsck").Wait(limit)
+		return err
+	})
+	m.Launch()
+	m.WaitReady()
+	c.Shell(m.Path+"/v", "echo newer | dd of=removed conv=notrunc,fsync status=none")
+	check("restore")
+}
+
 func TestExportsAndReflinks(t *testing.T) {
 	c := start(t, cluster.Options{Chunkservers: 1, Secure: true})
 	all := c.Mount()
