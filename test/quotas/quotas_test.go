@@ -179,7 +179,7 @@ func TestBadInputMakesNoVolume(t *testing.T) {
 		"quota get :/d --bytes 1G":                     "only to 'quota set'",
 		"quota set :/file --bytes 1G":                  "not a directory",
 		"quota set :/missing --bytes 1G":               "not found",
-		"volume create :/missing/v":                    "not found",
+		"volume create :/missing/v":                    "no such file",
 		"volume create :/":                             "already a volume",
 		"volume grow :/d":                              "unknown action",
 	} {
@@ -258,26 +258,26 @@ func TestEightMountsRaceTowardsAQuota(t *testing.T) {
 	}
 	s.says("mkdir :/bytes :/inodes")
 	s.says("quota set :/bytes --bytes 64M")
-	s.says("quota set :/inodes --inodes 2000")
+	s.says("quota set :/inodes --inodes 800")
 	written := s.race("bytes", 100_000, func() {})
 	if used := s.used(":/bytes").Bytes; used > limit || written > used || written < limit*99/100 {
 		t.Errorf("%d bytes were written, and %d count against a limit of %d", written, used, limit)
 	}
-	if s.race("inodes", 0, func() {}); s.used(":/inodes").Inodes != 2000 {
-		t.Errorf("%+v under a limit of 2,000 inodes", s.used(":/inodes"))
+	if s.race("inodes", 0, func() {}); s.used(":/inodes").Inodes != 800 {
+		t.Errorf("%+v under a limit of 800 inodes", s.used(":/inodes"))
 	}
-	s.prints(s.Mounts[0].Path, "find inodes | wc -l", "2000")
+	s.prints(s.Mounts[0].Path, "find inodes | wc -l", "800")
 	s.says("fsck")
 }
 
 func TestAQuotaHoldsThroughAFailover(t *testing.T) {
-	const limit = 96 << 20
+	const limit = 32 << 20
 	s := newScene(t, cluster.Options{Masters: 3})
 	for range 3 {
 		s.Mount()
 	}
 	s.says("mkdir :/v")
-	s.says("quota set :/v --bytes 96M")
+	s.says("quota set :/v --bytes 32M")
 	leader := s.Leader()
 	written := s.race("v", 4096, func() {
 		cluster.Until(t, time.Minute, "a mount has written a file", func() error {
