@@ -18,7 +18,7 @@ HELPERS  = mount.distrifs mount.fuse.distrifs umount.distrifs umount.fuse.distri
 # Only the race detector needs cgo. Without it, all targets share one build cache.
 export CGO_ENABLED = 0
 
-.PHONY: build up down test test-full test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-restart bench-peers lint lint-source proto install install-helpers uninstall dist clean
+.PHONY: build up down test test-full test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-snapshots bench-restart bench-peers lint lint-source proto install install-helpers uninstall dist clean
 
 build:
 	$(GO) build -o bin/ ./cmd/...
@@ -104,6 +104,11 @@ bench-secure:
 bench-erasure:
 	test/deps test
 	$(GO) test -run '^$$' -bench Erasure -benchtime 1x -timeout 30m ./test/bench -erasure.rounds $(or $(ROUNDS),3) -erasure.mib $(or $(MIB),768)
+
+# Taking and deleting snapshots of up to FILES=1000000 files, and the first write after one; needs root.
+bench-snapshots:
+	test/deps test
+	$(GO) test -run '^$$' -bench Snapshot -benchtime 1x -timeout 30m ./test/bench -snapshot.files $(or $(FILES),1000000)
 
 # DistriFS beside MooseFS, GlusterFS and CephFS, across network namespaces; needs root. Rewrites the
 # figures in README.md and docs/, unless options such as PEERS="-only seq" narrow it.

@@ -471,6 +471,8 @@ func (n *fakeNode) obey(ctx context.Context, command *pb.NodeCommand) {
 	case *pb.NodeCommand_Query:
 		id, what = proto.ChunkID(c.Query.Chunk), "query"
 		run = func() proto.Kind { return proto.OK }
+	case *pb.NodeCommand_ConfirmFence:
+		what, run = "confirm fence", func() proto.Kind { return proto.OK }
 	case *pb.NodeCommand_Mend:
 		id, what = proto.ChunkID(c.Mend.Chunk), fmt.Sprintf("mend version %d", c.Mend.Version)
 		run = func() proto.Kind { return n.mend(c.Mend) }

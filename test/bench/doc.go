@@ -18,6 +18,10 @@
 // BenchmarkErasure (`make bench-erasure`) compares 4+2 with three replicas. Its flags are
 // -erasure.mib and -erasure.rounds.
 //
+// BenchmarkSnapshot and BenchmarkSnapshotFirstWrite (`make bench-snapshots`) measure how taking and
+// deleting a snapshot delays clients, and the copy of a chunk on ext4 and XFS. Their flags are
+// -snapshot.files and -snapshot.rounds.
+//
 // BenchmarkCeiling measures the operations a second that the master serves to 64 SDK clients. Its
 // flags are -ceiling.clients, -ceiling.time and -ceiling.disk.
 //

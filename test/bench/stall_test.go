@@ -191,10 +191,12 @@ func BenchmarkStalls(b *testing.B) {
 }
 
 // makeFiles makes empty files, in directories of ten thousand. Metadata write-back batches them.
-func makeFiles(b *testing.B, c *cluster.Cluster, n int) {
+func makeFiles(b *testing.B, c *cluster.Cluster, n int) { makeFilesIn(b, c, "/", n) }
+
+func makeFilesIn(b *testing.B, c *cluster.Cluster, dir string, n int) {
 	b.Helper()
 	const each = 10_000
-	cl, err := client.Dial(b.Context(), c.MasterList(), client.Options{Credentials: c.Credentials(), NamesBehind: true})
+	cl, err := client.Dial(b.Context(), c.MasterList(), client.Options{Credentials: c.Credentials(), NamesBehind: true, Subfolder: dir})
 	if err != nil {
 		b.Fatal(err)
 	}

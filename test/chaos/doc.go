@@ -16,6 +16,9 @@
 // as soon as they are closed, so that writes race with encoding, and one's keep changing their
 // policy (policies_test.go).
 //
+// Throughout, snapshots are taken of a directory in which two mounts make a chain of dependent
+// writes. Each must show one point of that chain, and never change (snapshots_test.go).
+//
 // # Words
 //
 //   - fault: one thing that goes wrong, from its beginning until it is undone. Of each kind

@@ -68,6 +68,7 @@ var kinds = []*kind{
 	{"lose the leader's host", 4 * time.Second, 20 * time.Second, groupOnHosts, loseHost},
 	{"lose a rack", 2 * time.Second, 15 * time.Second, policies, loseRack},
 	{"convert a tree and kill the master", 0, 2 * time.Second, policies, convertTree},
+	{"take a snapshot and kill the master", 0, 2 * time.Second, nothing, snapshotInFailover},
 	{"rotate the CA", 0, 2 * time.Second, identities, rotateCA},
 	{"revoke a client", 0, 2 * time.Second, identities, revokeClient},
 }

@@ -40,7 +40,8 @@ type stage struct {
 	jobs    []*cluster.Job
 	doomed  *cluster.Mount // dies with a host; nil before the first
 	load    *cluster.Load  // on doomed, and on mounts that are revoked
-	said    time.Time      // when a line was printed last
+	shots   *snapshots
+	said    time.Time // when a line was printed last
 
 	halts       []time.Time // at which the test itself had the workers stopped, which is no stall
 	conversions int         // of the last worker's files so far
@@ -76,6 +77,7 @@ func newStage(t *testing.T, seed uint64) *stage {
 	for i := range workers {
 		s.work(i, seed)
 	}
+	s.startSnapshots()
 	s.say("masters: %d; %d chunkservers in %d racks, %d mounts, %d programs working on them", *masters, servers, racks, len(s.c.Mounts), workers)
 	return s
 }
@@ -165,6 +167,7 @@ func (s *stage) launch(processes ...*cluster.Process) {
 // watch ends the test when a worker has ended.
 func (s *stage) watch() {
 	s.t.Helper()
+	s.watchSnapshots()
 	for i, job := range s.jobs {
 		if job.Done() {
 			s.say("FAILED: %s has ended", workerName(i))
@@ -284,6 +287,7 @@ func (s *stage) progressOf(worker int) (p progress) {
 func (s *stage) finish() {
 	s.t.Helper()
 	s.watch()
+	relay := s.stopSnapshots()
 	if err := os.WriteFile(filepath.Join(s.dir, "stop"), nil, 0o644); err != nil {
 		s.t.Fatal(err)
 	}
@@ -292,6 +296,7 @@ func (s *stage) finish() {
 			s.t.Fatalf("%s: %v: %s", workerName(i), err, out)
 		}
 	}
+	relay.Must()
 	jobs := s.jobs
 	s.jobs = nil
 	s.until("all is whole", s.whole)
@@ -307,6 +312,7 @@ func (s *stage) finish() {
 		s.c.Shell(s.dir, fmt.Sprintf("diff -r %s %s", workerName(i), filepath.Join(fresh.Path, workerName(i))))
 	}
 	s.checkArchive()
+	s.checkSnapshots(fresh)
 	if s.load != nil {
 		s.load.Finish()
 	}

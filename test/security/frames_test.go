@@ -64,6 +64,7 @@ type framePeer struct {
 	version     uint64
 	chain       []*pb.Replica
 	read, write []byte // tokens
+	fence       uint32
 }
 
 func TestEveryFrameKindHasARow(t *testing.T) {
@@ -284,6 +285,7 @@ func (p framePeer) frame(row frameRow, offset, length uint64) []byte {
 		le.PutUint64(h[40:], offset)
 		le.PutUint64(h[48:], length)
 		le.PutUint32(h[56:], p.chain[0].Node)
+		le.PutUint32(h[72:], p.fence)
 	}
 	le.PutUint32(h[64:], uint32(len(meta)))
 	le.PutUint32(h[68:], frameSum(meta))

@@ -39,7 +39,7 @@ func (c *cluster) blackout(load *workload, closed closedFiles, id int) error {
 		return fmt.Errorf("open files after the blackout: %w", err)
 	}
 	load.worker(id, operator).lookAfterwards()
-	return errors.Join(closed.verify(operator), c.archive.verify(operator))
+	return errors.Join(closed.verify(operator), c.archive.verify(operator), c.verifySnapshots())
 }
 
 // losePower is a power loss of machines, which have it back one after the other within so long each.

@@ -48,6 +48,9 @@ type cluster struct {
 
 	reserved reservations
 
+	snapshots       []*snapshot // one episode at a time changes it
+	snapshotsOfRoot bool        // rather than of a directory that no other fault uses
+
 	names       atomic.Int32 // see uniqueName
 	logFull     atomic.Bool  // the master may refuse changes with ENOSPC
 	mayRefuse   atomic.Int32 // other faults during which it may
@@ -192,19 +195,24 @@ func (c *cluster) visitor(role string) (*mount, error) {
 // dial starts a client with the options of distrifs-mount.
 func (c *cluster) dial(ctx context.Context, host string, timeout time.Duration) (*mount, error) {
 	p := &process{host: host, network: c.network}
-	connection, err := client.Dial(ctx, c.group.addresses(nil), client.Options{
+	connection, err := client.Dial(ctx, c.group.addresses(nil), c.clientOptions(p, timeout))
+	if err != nil {
+		p.kill()
+		return nil, err
+	}
+	return &mount{process: p, client: connection, files: map[string]*client.File{}}, nil
+}
+
+func (c *cluster) clientOptions(p *process, timeout time.Duration) client.Options {
+	host := p.host
+	return client.Options{
 		Name: host, Cred: root, Logger: c.log.With("on", host), DialTimeout: timeout, IOTimeout: timeout,
 		PermissionsChecked: true, KeepSetIDs: true, Atime: client.RelAtime, NamesBehind: c.namesBehind,
 		Credentials: c.clientCredentials(host), Dial: p.dial,
 		DialOptions: []grpc.DialOption{
 			grpc.WithContextDialer(p.dial), grpc.WithChainUnaryInterceptor(c.history.countSharing), grpc.WithChainStreamInterceptor(c.watchCalls(host)),
 		},
-	})
-	if err != nil {
-		p.kill()
-		return nil, err
 	}
-	return &mount{process: p, client: connection, files: map[string]*client.File{}}, nil
 }
 
 func (m *mount) close() error {

@@ -39,6 +39,8 @@ const (
 	trashes  fault = "trash"   // a tree is removed and restored, and a file is made immutable
 	quotas   fault = "quota"   // two clients race towards a new quota
 
+	snapshots fault = "snapshot" // the operator takes and deletes snapshots while two clients take turns to write
+
 	// Faults of a cluster with racks and storage policies.
 	policies fault = "policy" // the policy of the archive changes, and writes race with conversions
 	racks    fault = "rack"   // a whole rack loses power
@@ -93,7 +95,7 @@ func (f fault) needsSecurity() bool { return f == conversions || slices.Contains
 var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, mtus, kills, powers, flips, sick, blackouts,
 	remounts, crowds, pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
-	quotas, reserves, trashes, slowDisks,
+	quotas, reserves, trashes, slowDisks, snapshots,
 }, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
@@ -140,10 +142,13 @@ func (c *cluster) newRound(load *workload, of []fault) *round {
 	members := c.group.members()
 	r.other = oneOf(c.random, members...)
 	r.faults = someOf(c.random, 1+c.random.IntN(4), slices.DeleteFunc(slices.Clone(of), func(f fault) bool {
-		return f.hitsMasters() || f.needsSecurity() || f == policies || f == racks && !c.racks
+		return f.hitsMasters() || f.needsSecurity() || f == policies || f == snapshots || f == racks && !c.racks
 	}))
 	if c.archive != nil && slices.Contains(of, policies) && c.random.IntN(4) > 0 {
 		r.faults = append(r.faults, policies)
+	}
+	if slices.Contains(of, snapshots) && (len(r.faults) == 0 || coin(c.random)) {
+		r.faults = append(r.faults, snapshots)
 	}
 	stale := slices.Contains(r.faults, staleMasters)
 	count, kinds := oneOf(c.random, 1, 1, 2, 3), slices.Concat(masterFaults, groupFaults)
@@ -269,6 +274,8 @@ func (r *round) happen(f fault) {
 		r.episode(f, r.useTrash)
 	case reserves:
 		r.episode(f, r.reserveSpace)
+	case snapshots:
+		r.episode(f, r.takeSnapshots)
 	case slowDisks:
 		r.episode(f, r.slowChunkserverDisks)
 	case policies:

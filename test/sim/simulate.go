@@ -59,7 +59,7 @@ func simulate(c *cluster, calls int, faults []fault) error {
 			return fmt.Errorf("set a quota: %w", err)
 		}
 	}
-	faults = c.apart(faults)
+	faults = c.chooseSnapshots(c.apart(faults))
 	blackout := slices.Contains(faults, blackouts) && c.random.IntN(2) == 0
 	faults = slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return f == blackouts })
 	var ended atomic.Bool
@@ -92,7 +92,7 @@ func simulate(c *cluster, calls int, faults []fault) error {
 		}
 	}
 	workers[c.random.IntN(mountCount)].lookAtAll()
-	if err := c.useReservations(operator); err != nil {
+	if err := errors.Join(c.useReservations(operator), c.verifySnapshots()); err != nil {
 		return err
 	}
 	if err := c.archive.finish(c.random, slices.Contains(faults, flips)); err != nil {
@@ -121,11 +121,22 @@ func (c *cluster) trouble(operator *mount, load *workload, faults []fault, ended
 		if err := c.healed(operator, false); err != nil {
 			return err
 		}
-		if err := errors.Join(c.checkVerdict(), c.holder.verify(operator), c.archive.verify(operator)); err != nil {
+		if err := errors.Join(c.checkVerdict(), c.holder.verify(operator), c.archive.verify(operator), c.verifySnapshots()); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// chooseSnapshots leaves a third of the runs without snapshots, and so without a write fence. In
+// another third they are of the root, which ends the promises of fallocate.
+func (c *cluster) chooseSnapshots(faults []fault) []fault {
+	if !slices.Contains(faults, snapshots) {
+		return faults
+	}
+	without := oneOf(c.random, "", reserves, snapshots)
+	c.snapshotsOfRoot = without == reserves
+	return slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return f == without })
 }
 
 // apart keeps power losses and flipped bits apart: of a replica that was being written when its

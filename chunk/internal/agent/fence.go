@@ -32,7 +32,7 @@ func (a *agent) raiseFence(to *pb.WriteFence) {
 	a.setFence(max(a.fence.clients, proto.Fence(to.GetClients())), max(a.fence.forwarded, proto.Fence(to.GetForwarded())))
 }
 
-// confirmFence needs no command slot, so a hung disk does not delay it.
+// confirmFence runs after the limits have been raised, which needs no command slot.
 func (s *session) confirmFence(ctx context.Context, cmd *pb.ConfirmFence, result *pb.CommandResult) error {
 	if cmd.Sync {
 		return s.store.SyncWritten()
