@@ -13,8 +13,8 @@ import (
 // EROFS. Only this client can then take or delete snapshots there. It fails with [proto.Busy] if
 // another client has locked this volume, or one around or inside it.
 //
-// The lock survives a failover and a rename of dir, and ends with the client's session. If the
-// session has expired by then, unlock fails with [proto.SessionExpired].
+// The lock survives a failover and a rename of dir, and ends with the client's session, which
+// expires after one lease time of silence. unlock then fails with [proto.SessionExpired].
 func (c *Client) LockVolume(ctx context.Context, dir string) (unlock func(context.Context) error, err error) {
 	api := pb.NewSnapshotAdminClient(c.conn)
 	var holder uint64

@@ -47,6 +47,9 @@ func (s *sessionService) expireSessions(ctx context.Context) {
 		for _, client := range s.quotas.Overdue(overdue) {
 			s.endSession(client, endReason{text: "others wait for its share of a quota", unrenewed: overdue})
 		}
+		for _, client := range s.overdueLockHolders(overdue) {
+			s.endSession(client, endReason{text: "it has locked a volume", unrenewed: overdue})
+		}
 		for _, client := range s.leases.Awaited() {
 			s.endSession(client, endReason{text: "absent since the master started", unrenewed: limit.Lease})
 		}

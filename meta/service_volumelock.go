@@ -3,8 +3,10 @@ package meta
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/distrifs/distrifs/meta/internal/access"
+	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -36,6 +38,19 @@ func (t *term) lockVolume(ctx context.Context, r *request, req *pb.LockVolumeReq
 
 func (t *term) unlockVolume(_ context.Context, r *request, req *pb.UnlockVolumeRequest) (*pb.UnlockVolumeReply, error) {
 	return &pb.UnlockVolumeReply{}, r.Wrap(t.snapshots.Unlock(req.Volume, r.Session.ID))
+}
+
+// overdueLockHolders lists the sessions that keep a volume read-only although their leases have run
+// out. One without leases sends keepalives too rarely to be judged so.
+func (s *sessionService) overdueLockHolders(lease time.Duration) (overdue []*session.Session) {
+	var locks []state.SetVolumeLock
+	s.store.Read(func(st *state.State) { locks = st.VolumeLocks() })
+	for _, l := range locks {
+		if holder := s.sessions.Unrenewed(l.Session, lease); holder != nil && holder.UsesLeases() {
+			overdue = append(overdue, holder)
+		}
+	}
+	return overdue
 }
 
 // protectLocked tells a caller that the chunks of a volume that it is locked out of are shared. It

@@ -71,6 +71,9 @@ func (t *tables) dropVolumeLocks(drop func(SetVolumeLock) bool) {
 	}
 }
 
+// VolumeLocks returns all locks. The caller may keep the slice, but must not change it.
+func (s *State) VolumeLocks() []SetVolumeLock { return s.volumeLocks }
+
 // HoldsVolumeLock reports whether a session has the lock of exactly this volume.
 func (s *State) HoldsVolumeLock(volume uint32, session proto.SessionID) bool {
 	return slices.Contains(s.volumeLocks, SetVolumeLock{volume, session, true})

@@ -98,7 +98,7 @@ func TestVolumeLockEndsWithItsSession(t *testing.T) {
 		unlock, err := holder.client.LockVolume(s.Context(), "/v")
 		s.must(err)
 		s.part(holder, true)
-		time.Sleep(away)
+		time.Sleep(leaseTime + 2*time.Second)
 		s.write(f, 'b', 100, 0)
 		s.must(f.Close())
 		s.part(holder, false)

@@ -123,6 +123,9 @@ func (i *Inode) reflink(ctx context.Context, dst *Handle, off, dstOff, n int64) 
 			continue
 		}
 		release, _, err := ino.pin(ctx, false)
+		if ino != to && proto.KindOf(err) == proto.ReadOnly { // its volume is locked, but it can be read
+			return 0, nil
+		}
 		if err != nil {
 			return 0, err
 		}
