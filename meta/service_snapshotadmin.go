@@ -61,9 +61,6 @@ func (r *request) named(err error) error {
 
 // snapshotVolume is manageVolume, but makes no volume if no snapshot could be taken of it.
 func (t *term) snapshotVolume(ctx context.Context, r *request, path []byte) (v state.Volume, made bool, err error) {
-	if err := t.mayManage(r); err != nil {
-		return v, false, err
-	}
 	if err := t.fence.CheckPeers(); err != nil {
 		return v, false, r.named(err)
 	}
@@ -71,6 +68,9 @@ func (t *term) snapshotVolume(ctx context.Context, r *request, path []byte) (v s
 }
 
 func (t *term) createSnapshot(ctx context.Context, r *request, req *pb.CreateSnapshotRequest) (*pb.CreateSnapshotReply, error) {
+	if err := t.mayManage(r); err != nil {
+		return nil, err
+	}
 	id, err := uuid.Parse(req.Uuid)
 	if err != nil || id == uuid.Nil {
 		return nil, r.Fail(proto.Invalid, "the request needs a UUID")
@@ -117,6 +117,9 @@ func (t *term) listSnapshots(ctx context.Context, r *request, req *pb.ListSnapsh
 }
 
 func (t *term) setSchedule(ctx context.Context, r *request, req *pb.SetScheduleRequest) (*pb.SetScheduleReply, error) {
+	if err := t.mayManage(r); err != nil {
+		return nil, err
+	}
 	if req.EverySeconds == 0 || req.Keep >= state.MaxVolumeSnapshots {
 		return nil, r.Fail(proto.Invalid, fmt.Sprintf("a schedule needs an interval, and can keep at most %d snapshots", state.MaxVolumeSnapshots-1))
 	}
@@ -125,7 +128,7 @@ func (t *term) setSchedule(ctx context.Context, r *request, req *pb.SetScheduleR
 	reply, isRoot := &pb.SetScheduleReply{}, true
 	if req.Keep > 0 {
 		v, reply.Made, err = t.snapshotVolume(ctx, r, req.Path)
-	} else if err = t.mayManage(r); err == nil {
+	} else {
 		v, isRoot, err = t.findVolume(ctx, r, string(req.Path))
 	}
 	if err != nil || !isRoot {

@@ -25,7 +25,7 @@ import (
 
 // rpcTable says who may make each call. It restates meta/roles.go on purpose. Besides the roles, the
 // callers are: plaintext, TLS without a certificate (anonymous), revoked, and another cluster's
-// administrator (foreign).
+// administrator (foreign). The client has no --manage token.
 var rpcTable = map[string]string{
 	"client admin": `Master/Session Master/Lookup Master/GetAttr Master/SetAttr Master/ReadDir Master/ReadLink
 		Master/Create Master/CreateUnnamed Master/Mkdir Master/Mknod Master/Symlink Master/Link Master/Unlink
@@ -33,14 +33,16 @@ var rpcTable = map[string]string{
 		Master/StatFS Master/Open Master/Release Master/SetLock Master/TestLock Master/HandLocks Master/Acquire
 		Master/Reserve Master/ChangeBehind Master/GetChunkLocation Master/AssignChunk Master/Commit
 		Master/Fallocate Master/ReportChainFailure Master/ReportCorrupt Master/CopyRange Recovery/Reclaim
-		Policies/SetPolicy Policies/GetPolicy SnapshotDiff/DiffSnapshots Calls/Carry
-		Volumes/MakeVolume Volumes/GetVolume Volumes/ListVolumes Volumes/SetQuota Credit/Borrow Credit/Return
-		Trash/SetTrash Trash/ListTrash Trash/Untrash Trash/PurgeTrash Trees/RemoveTree Flags/SetFlags
-		SnapshotAdmin/CreateSnapshot SnapshotAdmin/DeleteSnapshot SnapshotAdmin/ListSnapshots SnapshotAdmin/SetSchedule
+		Policies/SetPolicy Policies/GetPolicy Calls/Carry
+		Volumes/GetVolume Volumes/ListVolumes Volumes/SetQuota Credit/Borrow Credit/Return
+		Trash/ListTrash Trash/Untrash Trees/RemoveTree Flags/SetFlags
+		SnapshotAdmin/ListSnapshots
 		SnapshotAdmin/LockVolume SnapshotAdmin/UnlockVolume`,
 	"admin viewer": `Master/Status Monitor/Activity Monitor/WebLogin`,
 	"admin": `Master/Operate Master/Fsck Masters/Remove Masters/Transfer
-		Backups/Backup Backups/WriteOff Backups/PurgeQuarantine Monitor/EndSession`,
+		Backups/Backup Backups/WriteOff Backups/PurgeQuarantine Monitor/EndSession
+		Volumes/MakeVolume Trash/SetTrash Trash/PurgeTrash SnapshotDiff/DiffSnapshots
+		SnapshotAdmin/CreateSnapshot SnapshotAdmin/DeleteSnapshot SnapshotAdmin/SetSchedule`,
 	"admin master": `Security/CreateToken Security/ListTokens Security/RevokeToken Security/ListIdentities
 		Security/RevokeIdentity Security/RotateCA Security/ContinueSecuring`,
 	"master":                                 `Masters/Join Peers/Exchange Peers/Install Handover/Follow`,
