@@ -124,10 +124,12 @@ func (m *Manager) cloneShards(ctx context.Context, shared state.Chunk, p proto.P
 }
 
 // placeClone places a clone on the holders of the original, which can copy locally. Other
-// chunkservers stand in for holders that are full, leaving or without the policy's label.
+// chunkservers stand in for holders that are missing, full, leaving or without the policy's label.
+// Otherwise a chunk that is cloned after each snapshot would pass its shortage on faster than repair
+// could end it.
 func (m *Manager) placeClone(p proto.Policy, sources []proto.NodeID) ([]proto.NodeID, error) {
 	rule, least, topology := registry.ReplicaRule(p), int(p.MinReplicas), m.cfg.Nodes.Topology()
-	want := max(least, min(rule.Copies, len(sources)))
+	want := max(least, rule.Copies)
 	holders := m.labeled(sources, rule)
 	best := func(nodes []proto.NodeID) []proto.NodeID { // in chain order
 		return health.Without(nodes, health.Without(nodes, topology.Choose(nil, nodes, want, rule)...)...)

@@ -228,7 +228,7 @@ func (h Chain) Refillable(unwritten bool, suspects []proto.NodeID) (nodes []prot
 // because all others wait for the source. It returns the zero Member if none of nodes is connected.
 func (h Chain) ResyncSource(nodes []proto.NodeID) registry.Member {
 	c := h.Chunk
-	if c.Shared() { // a head that missed the fence may have a write that the snapshot lacks
+	if c.Shared() && c.Fence != 0 { // a head that missed the fence may have a write that the snapshot lacks
 		h.Members = slices.Clone(h.Members)
 		slices.Reverse(h.Members)
 	}
