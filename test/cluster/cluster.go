@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+	"google.golang.org/grpc"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/auth"
@@ -208,7 +209,12 @@ func (c *Cluster) Client() *client.Client {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), StartLimit)
 	defer cancel()
-	cl, err := client.Dial(ctx, c.MasterList(), client.Options{Name: c.t.Name(), DialTimeout: StartLimit, Credentials: c.Credentials()})
+	options := client.Options{Name: c.t.Name(), DialTimeout: StartLimit, Credentials: c.Credentials()}
+	if c.o.Network != nil { // its addresses mean something else outside it
+		options.Dial = c.operator().dial
+		options.DialOptions = []grpc.DialOption{grpc.WithContextDialer(options.Dial)}
+	}
+	cl, err := client.Dial(ctx, c.MasterList(), options)
 	if err != nil {
 		c.t.Fatal(err)
 	}
