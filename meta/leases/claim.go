@@ -218,9 +218,14 @@ func (t *Table) enter(it *item) {
 // upgrade is before the other claims of one inode that wait, unless its session has been
 // asked for what it has: else it would have its turn again and again. Neither ever comes to wait
 // for a claim of several inodes that came later, so no circle of waits is made.
+//
+// A change of several inodes is first too if its session holds them all exclusively. The others are
+// waiting for those leases, which a reflink keeps until it is answered.
 func (t *Table) place(p *point, it *item) *item {
 	l := t.find(it.claim.Session, it.inode)
 	switch {
+	case it.claim.count > 1 && t.changesOwn(it.claim):
+		return nil
 	case it.want == Read || it.claim.count > 1 || l == nil || l.has(bitPartial):
 		return p.last
 	case it.want == Write:
@@ -233,6 +238,16 @@ func (t *Table) place(p *point, it *item) *item {
 		behind = behind.prev
 	}
 	return behind
+}
+
+// changesOwn reports whether a claim only changes inodes that its session holds exclusively.
+func (t *Table) changesOwn(c *Claim) bool {
+	for i := range c.items[:c.count] {
+		if it := &c.items[i]; it.want != Write || t.Holds(c.Session, it.inode) != Exclusive {
+			return false
+		}
+	}
+	return true
 }
 
 func (p *point) insert(it, behind *item) {

@@ -27,7 +27,7 @@ func (s *scene) changeAtRandom(m *mount, random *rand.Rand) (what string, err er
 	}
 	off, n := oneOf[int64](random, 0, chunkSize)+random.Int64N(40*proto.BlockSize), 1+random.Int64N(10*proto.BlockSize)
 	write := func() error { _, err := f.WriteAt(make([]byte, n), off); return err }
-	switch what = oneOf(random, "write", "write", "write", "append", "truncate", "allocate", "punch", "chown", "remove"); what {
+	switch what = oneOf(random, "write", "write", "write", "append", "truncate", "allocate", "punch", "chown", "copy", "remove"); what {
 	case "write":
 		err = write()
 	case "append":
@@ -45,6 +45,13 @@ func (s *scene) changeAtRandom(m *mount, random *rand.Rand) (what string, err er
 	case "chown":
 		if err = write(); err == nil {
 			_, err = f.SetAttr(ctx, root, client.SetAttr{UID: new(random.Uint32N(3)), GID: new(random.Uint32N(2))})
+		}
+	case "copy":
+		if from, missing := m.client.Open(ctx, name()); missing == nil {
+			if from.Inode() != f.Inode() {
+				_, err = from.CopyRange(ctx, f, 0, 0, 2*chunkSize)
+			}
+			s.must(from.Close())
 		}
 	case "remove":
 		err = m.client.Remove(ctx, name())
