@@ -205,7 +205,7 @@ func (s *State) Costs(c Command) []Cost {
 			return s.costOfBlocks(slot, blockset.Of(c.Allocated), c.Allocated)
 		}
 	case *CopyChunks:
-		from, fromKind := s.regularFile(c.From)
+		from, fromKind := s.readableFile(c.From)
 		if to, kind := s.regularFile(c.To); kind == proto.OK && fromKind == proto.OK && s.checkCopy(from, to, c) == proto.OK {
 			costs := s.costOfBlocks(to, s.reflinkedBlocks(from, c), s.copiedBlocks(c))
 			if now := s.chargeOf(to); costs == nil && now.Bytes == 0 { // any chunk makes a file count a block
