@@ -132,6 +132,41 @@ func TestRestoreAcrossANewVolume(t *testing.T) {
 	s.Tool("fsck").Must()
 }
 
+func TestRestoreRespectsVolumesAndQuotas(t *testing.T) {
+	s := start(t, 1)
+	s.Shell(s.mount, `mkdir v; head -c 1M /dev/urandom >v/big`)
+	want := s.describe("v")
+	s.snapshot("create", ":/v", "s")
+	s.Shell(s.mount, `rm v/big; mkdir v/inner; touch v/inner/f`)
+	s.Tool("volume", "create", ":/v/inner").Must()
+	before := s.describe("v")
+	s.refuses("inner: this volume would be removed", "restore", ":/v", "s")
+	s.expect("v", before, "after the refusal")
+
+	s.Tool("volume", "remove", ":/v/inner").Must()
+	s.Tool("quota", "set", ":/v", "--bytes", "100K").Must()
+	s.refuses("quota", "restore", ":/v", "s")
+	s.refuses("quota", "clone", ":/v", "s", ":/v/copy")
+	if out := s.Shell(s.mount, `! cp v/.snapshots/s/big v/cp 2>&1`); !strings.Contains(out, "quota exceeded") {
+		t.Errorf("cp out of a snapshot, beyond the quota: %q", out)
+	}
+	s.Tool("quota", "set", ":/v", "--bytes", "2M").Must()
+	s.snapshot("restore", ":/v", "s")
+	s.expect("v", want, "restored with a higher quota")
+}
+
+func TestRestoreTrashesNamesAsTheyWere(t *testing.T) {
+	s := start(t, 1)
+	s.Shell(s.mount, `mkdir -p v/d/e; touch v/d/e/f`)
+	s.snapshot("create", ":/v", "s")
+	s.Shell(s.mount, `rm -r v/d; mkdir -p v/d/e; touch v/d/e/newer`)
+	s.Tool("trash", "set", ":/v", "--keep", "1h").Must()
+	s.snapshot("restore", ":/v", "s")
+	if out := s.Tool("trash", "list", ":/v").Must(); !strings.Contains(out, "d/e/newer") || strings.Contains(out, ".distrifs") {
+		t.Errorf("the trash has\n%s", out)
+	}
+}
+
 func TestDiff(t *testing.T) {
 	s := start(t, 1)
 	s.Shell(s.mount, `mkdir -p v/{dir,gone,quiet}; cd v; touch dir/inside gone/f quiet/{same,written} replaced linked`)

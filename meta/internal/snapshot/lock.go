@@ -17,7 +17,7 @@ func (s *Service) Lock(ctx context.Context, volume uint32, holder proto.SessionI
 		held, conflict = st.HoldsVolumeLock(volume, holder), st.LockConflict(volume, holder)
 	})
 	if conflict {
-		return proto.E(proto.Busy, "", "", "another client is restoring or cloning it, or a volume around or inside it")
+		return proto.E(proto.Busy, "", "", "another client is restoring or cloning it, or a volume around or inside it; the lock of a killed one ends with its lease")
 	}
 	if volumes := (state.VolumeSet{volume: true}); !held {
 		if err = s.prepare(ctx, volumes, func(string) {}); err == nil {

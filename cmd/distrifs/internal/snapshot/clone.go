@@ -131,6 +131,9 @@ func newDraft(ctx context.Context, c *client.Client, dest string) (*draft, error
 			_, err = c.Mkdir(ctx, remote.OwnCred(), d.parent, d.name, 0o700)
 		}
 	}
+	if kind := proto.KindOf(err); kind == proto.ReadOnly || kind == proto.Access || kind == proto.NotDir {
+		return nil, kind // without the draft's name
+	}
 	if err != nil {
 		return nil, err
 	}

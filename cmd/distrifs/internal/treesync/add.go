@@ -28,6 +28,11 @@ func (s *syncer) add(ctx context.Context, change *client.SnapshotChange) error {
 		if err := s.moveOrLink(ctx, existing, to); proto.KindOf(err) != proto.CrossDevice {
 			return s.done(change.Path, err)
 		}
+		if want.IsDir() {
+			if err := checkNoVolume(ctx, s.c, s.stale.of(existing)); err != nil {
+				return about(change.Path, err)
+			}
+		}
 	}
 	if !want.IsDir() && want.Nlink == 1 { // no later step needs its inode
 		return s.start(ctx, change.Path, func() error {

@@ -50,6 +50,13 @@ func (s *staleNames) of(ino proto.InodeID) *staleName {
 	return nil
 }
 
+// remaining returns children before their parents.
+func (s *staleNames) remaining() []*staleName {
+	s.all = slices.DeleteFunc(s.all, func(n *staleName) bool { return n.gone })
+	slices.SortFunc(s.all, func(a, b *staleName) int { return cmp.Compare(depth(b.path), depth(a.path)) })
+	return s.all
+}
+
 func (s *staleNames) move(n *staleName, to entry) {
 	delete(s.at, n.entry)
 	n.entry, s.at[to] = to, n
@@ -76,19 +83,38 @@ func (s *syncer) removeVanishedFiles(ctx context.Context) error {
 	return nil
 }
 
-// removeRest removes the names that were not moved, children before their parents.
-func (s *syncer) removeRest(ctx context.Context) error {
-	rest := slices.DeleteFunc(s.stale.all, func(n *staleName) bool { return n.gone })
-	slices.SortFunc(rest, func(a, b *staleName) int { return cmp.Compare(depth(b.path), depth(a.path)) })
-	for _, n := range rest {
-		if err := s.touch(ctx, n.dir, path.Dir(n.path)); err != nil {
+// removeVanishedDirs leaves those that still hold something to be moved.
+func (s *syncer) removeVanishedDirs(ctx context.Context) error {
+	for _, n := range s.stale.remaining() {
+		if !n.vanishes {
+			continue
+		}
+		if err := s.removeStale(ctx, n); err != nil && proto.KindOf(err) != proto.NotEmpty {
 			return err
 		}
-		if err := s.done(n.path, remove(ctx, s.c, n.entry, n.isDir)); err != nil {
-			return err
-		}
-		delete(s.dirs, n.inode)
 	}
+	return nil
+}
+
+// removeRest removes the names that were not moved.
+func (s *syncer) removeRest(ctx context.Context) error {
+	for _, n := range s.stale.remaining() {
+		if err := s.removeStale(ctx, n); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *syncer) removeStale(ctx context.Context, n *staleName) error {
+	if err := s.touch(ctx, n.dir, path.Dir(n.path)); err != nil {
+		return err
+	}
+	if err := s.done(n.path, remove(ctx, s.c, n.entry, n.isDir)); err != nil {
+		return err
+	}
+	s.stale.drop(n)
+	delete(s.dirs, n.inode)
 	return nil
 }
 

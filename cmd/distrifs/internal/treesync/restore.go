@@ -55,6 +55,11 @@ func Plan(ctx context.Context, c *client.Client, changes Changes, progress func(
 				r.workers.Go(func() error { return about(name, checkChangeable(ctx, c, ino)) })
 			}
 		}
+		for _, n := range r.stale.all {
+			if n.isDir && n.vanishes && ctx.Err() == nil {
+				r.workers.Go(func() error { return about(n.path, checkNoVolume(ctx, c, n)) })
+			}
+		}
 		return context.Cause(ctx)
 	})
 }
@@ -67,12 +72,29 @@ func checkChangeable(ctx context.Context, c *client.Client, ino proto.InodeID) e
 	return err
 }
 
+// checkNoVolume refuses to remove the root of a nested volume, because no snapshot has its settings
+// or its own snapshots.
+func checkNoVolume(ctx context.Context, c *client.Client, n *staleName) error {
+	parent, err := c.GetAttr(ctx, n.dir)
+	if err != nil {
+		return err
+	}
+	dir, err := c.GetAttr(ctx, n.inode)
+	if err == nil && dir.Volume != parent.Volume {
+		return errors.New("this volume would be removed; move it away, or remove it with 'distrifs volume remove'")
+	}
+	return err
+}
+
 // Names estimates how often Run will report progress.
 func (r *Restore) Names() int { return len(r.additions) + len(r.rewrites) + len(r.stale.all) }
 
-// Run changes the tree. Files that vanish go first, to make room under a quota.
+// Run changes the tree. What vanishes goes first, to make room under a quota, and so that the trash
+// gets it under its own name.
 func (r *Restore) Run(ctx context.Context) error {
-	for _, step := range []func(context.Context) error{r.removeVanishedFiles, r.rewriteFiles, r.addNames, r.removeRest} {
+	for _, step := range []func(context.Context) error{
+		r.removeVanishedFiles, r.removeVanishedDirs, r.rewriteFiles, r.addNames, r.removeRest,
+	} {
 		if err := r.phase(ctx, step); err != nil {
 			return err
 		}

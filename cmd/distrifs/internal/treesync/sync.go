@@ -1,6 +1,7 @@
 package treesync
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -81,10 +82,12 @@ func (s *syncer) locate(inSnapshot, live proto.InodeID) {
 
 // phase runs step and the work that it starts, and returns the first error.
 func (s *syncer) phase(ctx context.Context, step func(context.Context) error) error {
-	s.workers, ctx = errgroup.WithContext(ctx)
-	s.workers.SetLimit(workers + 1)
-	s.workers.Go(func() error { return step(ctx) })
-	return s.workers.Wait()
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.SetLimit(workers + 1)
+	s.workers = group
+	group.Go(func() error { return step(groupCtx) })
+	err := group.Wait()
+	return cmp.Or(context.Cause(ctx), err) // after an interruption, the failed call is of no interest
 }
 
 // start hands the work on one name to a worker.
