@@ -21,6 +21,7 @@ var ownAlerts = map[string]string{
 	"backup_failed":    "BackupFailing",
 	"backup_overdue":   "BackupOverdue",
 	"schedule_failed":  "SnapshotScheduleFailing",
+	"quota_near_limit": "QuotaNearLimit",
 }
 
 // documentedProblems returns the manual's codes by exit status.
