@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 
 	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/proto"
@@ -10,7 +11,7 @@ import (
 
 // RemoveTree is RemoveAll done by the master, which saves the round trips for each name. It calls
 // progress, unless that is nil, with the number of names removed so far. It needs a master that is
-// newer than release 0.2.0.
+// newer than release 0.2.0. It removes nothing of a tree in which a volume has snapshots (Busy).
 func (c *Client) RemoveTree(ctx context.Context, name string, progress func(removed uint64)) error {
 	at, err := c.find(ctx, name, noFollow)
 	if err != nil || at.parent == 0 || !at.attr.IsDir() {
@@ -19,8 +20,7 @@ func (c *Client) RemoveTree(ctx context.Context, name string, progress func(remo
 	return c.removeAtMaster(ctx, name, at, false, progress)
 }
 
-// RemoveVolume is RemoveTree for the root of a volume. It removes nothing of a plain directory
-// (Invalid), or of a volume with snapshots (Busy).
+// RemoveVolume is RemoveTree for the root of a volume. It refuses a plain directory (Invalid).
 func (c *Client) RemoveVolume(ctx context.Context, name string, progress func(removed uint64)) error {
 	at, err := c.find(ctx, name, noFollow)
 	switch {
@@ -43,6 +43,9 @@ func (c *Client) removeAtMaster(ctx context.Context, name string, at resolved, v
 				Caller: who, Parent: uint64(at.parent), Name: []byte(at.name), Inode: uint64(at.attr.Inode), Volume: volume,
 			})
 		})
+		if e, ok := errors.AsType[*proto.Error](err); ok {
+			e.Subject = name // the master knows only the directory's inode
+		}
 		if err != nil {
 			return err
 		}

@@ -60,7 +60,7 @@ func (c *Client) listTrash(ctx context.Context, name string, place *pb.TrashPlac
 // pathFromTop turns a path below the client's root, which may be that of an export, into one that the
 // client's methods take.
 func (c *Client) pathFromTop(below []byte) string {
-	return "/" + strings.Join(append(slices.Clone(c.above), string(below)), "/")
+	return path.Join("/", path.Join(c.above...), string(below))
 }
 
 // PurgeTrash deletes the removed names at or below a path for good. It calls progress, unless that is
@@ -109,15 +109,21 @@ type Restored struct {
 }
 
 // RestoreTrash brings back a removed file or tree, with the directories on the way to it. For a
-// directory that exists, it brings back what has been removed from it. It never replaces a name.
+// directory that exists, it brings back what has been removed from it, or from an earlier directory
+// of that name. It never replaces a name, and fails with Exists if it finds only names that exist.
 // It continues after an entry that it cannot restore, unless a quota is exceeded, and returns the
 // first error. Calling it again restores the rest.
 func (c *Client) RestoreTrash(ctx context.Context, name string, opts RestoreOptions) (Restored, error) {
-	r := &restorer{c: c, name: name, opts: opts, failed: map[uint64]bool{}}
+	r := &restorer{c: c, name: name, opts: opts, failed: map[uint64]bool{}, successors: map[uint64]proto.InodeID{}}
 	err := r.run(ctx)
 	r.Left += r.total - r.Names
+	if err == nil && r.refusal == nil && r.Names == 0 {
+		err = r.fail(proto.Exists, neverOverwrites)
+	}
 	return r.Restored, cmp.Or(err, r.refusal)
 }
+
+const neverOverwrites = "a restore never overwrites; give it a new name with --to"
 
 // restorer is one run of RestoreTrash.
 type restorer struct {
@@ -126,9 +132,10 @@ type restorer struct {
 	name string
 	opts RestoreOptions
 
-	total   uint64
-	failed  map[uint64]bool // directories that have not come back
-	refusal error           // the first
+	total      uint64
+	failed     map[uint64]bool          // directories that have not come back
+	successors map[uint64]proto.InodeID // of directories whose names exist again
+	refusal    error                    // the first
 }
 
 func (r *restorer) fail(kind proto.Kind, detail string) error {
@@ -163,7 +170,7 @@ func (r *restorer) run(ctx context.Context) error {
 		}
 		return r.fail(proto.NotFound, "it is not in the trash")
 	case r.opts.At.IsZero():
-		return r.fail(proto.Exists, "the trash has only earlier versions of names that exist; restore one to a new name")
+		return r.fail(proto.Exists, "the trash has only earlier versions of names that exist; restore one of them with --to")
 	default:
 		return r.fail(proto.NotFound, "nothing in the trash was there at that time and is missing now")
 	}
@@ -177,6 +184,11 @@ func (r *restorer) run(ctx context.Context) error {
 	if err == nil {
 		err = r.restoreAs(ctx, root, target)
 	}
+	if proto.KindOf(err) == proto.Exists && r.opts.To == "" {
+		if now, gone := r.c.Lstat(ctx, target); gone == nil && r.succeeds(root, now) {
+			err = nil
+		}
+	}
 	if err != nil {
 		return err
 	}
@@ -188,6 +200,16 @@ func (r *restorer) expect(plan undelete.Plan, more uint64) {
 	for _, level := range plan.Levels {
 		r.total += uint64(len(level))
 	}
+}
+
+// succeeds reports whether what has an entry's name is a directory that can take its contents.
+func (r *restorer) succeeds(e *pb.TrashEntry, now Attr) bool {
+	if !undelete.IsDir(e) || !now.IsDir() {
+		return false
+	}
+	r.successors[e.Inode] = now.Inode
+	r.total--
+	return true
 }
 
 // makeWay restores the directories above a path, except where their names exist again.
@@ -211,7 +233,7 @@ func (r *restorer) restoreAs(ctx context.Context, e *pb.TrashEntry, name string)
 	case err != nil:
 		return pathError("restore", name, err)
 	case at.exists:
-		return proto.E(proto.Exists, "restore", name, "a restore never overwrites; choose a new name")
+		return proto.E(proto.Exists, "restore", name, neverOverwrites)
 	}
 	item := &pb.UntrashItem{Inode: e.Inode, Sequence: e.Sequence, Parent: uint64(at.parent), Name: []byte(at.name)}
 	failures, err := r.send(ctx, []*pb.UntrashItem{item})
@@ -243,10 +265,20 @@ func (r *restorer) fillBatch(ctx context.Context, batch []*pb.TrashEntry) error 
 	items := make([]*pb.UntrashItem, len(batch))
 	for i, e := range batch {
 		items[i] = &pb.UntrashItem{Inode: e.Inode, Sequence: e.Sequence, Parent: e.Parent, Name: undelete.Name(e), Refill: e.ParentRemoved}
+		if successor, ok := r.successors[e.Parent]; ok {
+			items[i].Parent, items[i].Refill = uint64(successor), false
+		}
 	}
 	failures, err := r.send(ctx, items)
 	for i, failure := range failures {
 		refusal := restoreError(string(batch[i].Path), failure)
+		if proto.KindOf(refusal) == proto.Exists { // the newer one stays
+			if undelete.IsDir(batch[i]) {
+				now, gone := r.c.Lookup(ctx, r.c.cred, proto.InodeID(items[i].Parent), string(items[i].Name))
+				r.failed[batch[i].Inode] = gone != nil || !r.succeeds(batch[i], now)
+			}
+			continue
+		}
 		if r.refusal = cmp.Or(r.refusal, refusal); refusal != nil && undelete.IsDir(batch[i]) {
 			r.failed[batch[i].Inode] = true
 		}
@@ -283,7 +315,7 @@ func restoreError(name string, failure *pb.Failure) error {
 	case proto.OK:
 		return nil
 	case proto.CrossDevice:
-		return proto.E(kind, "restore", name, "it can only return to its own volume")
+		return proto.E(kind, "restore", name, "it can only return to its own volume; if that was removed, restore it under a free name")
 	default:
 		return proto.E(kind, "restore", name, failure.Detail)
 	}

@@ -41,7 +41,7 @@ func (t *term) removeTree(ctx context.Context, r *request, req *pb.RemoveTreeReq
 		return nil, r.Fail(proto.Invalid, `refusing a path that ends in "." or ".."`)
 	}
 	if root.Inode.InSnapshot() {
-		return nil, r.Fail(proto.ReadOnly, "")
+		return nil, r.Fail(proto.ReadOnly, "snapshots cannot change; 'distrifs snapshot delete' removes one")
 	}
 	gone := func() (gone, denied bool) {
 		t.store.Read(func(st *state.State) {
@@ -54,10 +54,8 @@ func (t *term) removeTree(ctx context.Context, r *request, req *pb.RemoveTreeReq
 	if gone, denied := gone(); gone || denied {
 		return &pb.RemoveTreeReply{Gone: gone}, nil
 	}
-	if req.Volume {
-		if err := t.mayRemoveVolume(r, root.Inode); err != nil {
-			return nil, err
-		}
+	if err := t.mayRemoveTree(r, root.Inode, req.Volume); err != nil {
+		return nil, err
 	}
 	w := &removal{term: t, caller: r, until: time.Now().Add(removeStepTime), workers: make(chan struct{}, parallelNames)}
 	w.remove(ctx, parent, root)
@@ -69,27 +67,43 @@ func (t *term) removeTree(ctx context.Context, r *request, req *pb.RemoveTreeReq
 	return reply, nil
 }
 
-func (t *term) mayRemoveVolume(r *request, root proto.InodeID) error {
-	err := r.Peer.MayManage(r.Op, r.Subject)
-	if err != nil {
-		return err
+// mayRemoveTree refuses a tree with snapshots, which could only be emptied.
+func (t *term) mayRemoveTree(r *request, root proto.InodeID, volume bool) (err error) {
+	if volume {
+		if err := r.Peer.MayManage(r.Op, r.Subject); err != nil {
+			return err
+		}
 	}
 	t.store.Read(func(st *state.State) {
-		v, _ := st.VolumeOf(root)
-		snapshots := 0
+		snapshots, inside := 0, map[uint32]bool{}
 		for _, s := range st.Snapshots() {
-			if s.Phase <= state.SnapshotReady && st.Encloses(v.ID, s.Volume) {
+			if _, known := inside[s.Volume]; !known {
+				v, _ := st.Volume(s.Volume)
+				inside[s.Volume] = isAtOrBelow(st, v.Root, root)
+			}
+			if s.Phase <= state.SnapshotReady && inside[s.Volume] {
 				snapshots++
 			}
 		}
 		switch {
-		case v.Root != root:
+		case volume && !st.IsVolumeRoot(root):
 			err = r.Fail(proto.Invalid, "it is not a volume; 'distrifs rm -r' removes a plain directory")
 		case snapshots > 0:
 			err = r.Fail(proto.Busy, fmt.Sprintf("delete its snapshots first, and those of the volumes in it (%d in all)", snapshots))
 		}
 	})
 	return err
+}
+
+func isAtOrBelow(st *state.State, dir, top proto.InodeID) bool {
+	for dir != top {
+		parent, kind := st.Parent(dir)
+		if kind != proto.OK || parent == dir {
+			return false
+		}
+		dir = parent
+	}
+	return true
 }
 
 // removal is one step. Each name is an ordinary unlink, with its checks and recalls.

@@ -120,8 +120,11 @@ func (t *term) setSchedule(ctx context.Context, r *request, req *pb.SetScheduleR
 	if err := t.mayManage(r); err != nil {
 		return nil, err
 	}
-	if req.EverySeconds == 0 || req.Keep >= state.MaxVolumeSnapshots {
-		return nil, r.Fail(proto.Invalid, fmt.Sprintf("a schedule needs an interval, and can keep at most %d snapshots", state.MaxVolumeSnapshots-1))
+	if req.EverySeconds == 0 {
+		return nil, r.Fail(proto.Invalid, "a schedule needs an interval")
+	}
+	if req.Keep >= state.MaxVolumeSnapshots {
+		return nil, r.Fail(proto.Invalid, fmt.Sprintf("a schedule can keep at most %d snapshots", state.MaxVolumeSnapshots-1))
 	}
 	var v state.Volume
 	var err error

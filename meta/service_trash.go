@@ -56,6 +56,15 @@ func (t *term) setTrash(ctx context.Context, r *request, req *pb.SetTrashRequest
 	if setting.Keep < 0 || setting.Keep > state.MaxTrashKeep {
 		return nil, r.Fail(proto.Invalid, "the time to keep files must be between 0 and 3650 days")
 	}
+	if err := t.mayManage(r); err != nil {
+		return nil, err
+	}
+	if v, isRoot, err := t.findVolume(ctx, r, string(req.Path)); err == nil && !isRoot && setting.Keep == 0 {
+		var inherited state.TrashSetting
+		if t.store.Read(func(st *state.State) { inherited, _ = st.TrashSetting(v.ID) }); inherited.Keep == 0 {
+			return &pb.SetTrashReply{}, nil // it is off already, so the directory stays plain
+		}
+	}
 	v, made, err := t.manageVolume(ctx, r, string(req.Path))
 	if err != nil {
 		return nil, err

@@ -796,13 +796,12 @@ func (x *PurgeTrashReply) GetNext() uint64 {
 }
 
 type RemoveTreeRequest struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Caller *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Parent uint64                 `protobuf:"varint,2,opt,name=parent,proto3" json:"parent,omitempty"`
-	Name   []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	Inode  uint64                 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"` // the directory; if the name leads elsewhere, nothing is removed
-	// It must be the root of a volume that the caller manages. Busy: that, or one in it, has snapshots.
-	Volume        bool `protobuf:"varint,5,opt,name=volume,proto3" json:"volume,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Parent        uint64                 `protobuf:"varint,2,opt,name=parent,proto3" json:"parent,omitempty"`
+	Name          []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Inode         uint64                 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"`   // the directory; if the name leads elsewhere, nothing is removed
+	Volume        bool                   `protobuf:"varint,5,opt,name=volume,proto3" json:"volume,omitempty"` // it must be the root of a volume that the caller manages
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -261,7 +261,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type TreesClient interface {
 	// RemoveTree removes a part of a tree with the caller's rights, and passes over what it may not
-	// remove. It needs no session and may be repeated.
+	// remove. It needs no session and may be repeated. Busy: a volume in the tree has snapshots.
 	RemoveTree(ctx context.Context, in *RemoveTreeRequest, opts ...grpc.CallOption) (*RemoveTreeReply, error)
 }
 
@@ -288,7 +288,7 @@ func (c *treesClient) RemoveTree(ctx context.Context, in *RemoveTreeRequest, opt
 // for forward compatibility.
 type TreesServer interface {
 	// RemoveTree removes a part of a tree with the caller's rights, and passes over what it may not
-	// remove. It needs no session and may be repeated.
+	// remove. It needs no session and may be repeated. Busy: a volume in the tree has snapshots.
 	RemoveTree(context.Context, *RemoveTreeRequest) (*RemoveTreeReply, error)
 	mustEmbedUnimplementedTreesServer()
 }

@@ -111,7 +111,7 @@ func TestRestoreOfParts(t *testing.T) {
 		test "$(find tree)" = "$(printf 'tree\ntree/a\ntree/a/b\ntree/a/b/big')"
 		distrifs trash restore tree; diff -r --no-dereference -x fifo tree $LOCAL/copy
 
-		rm -r tree/a; mkdir tree/a; fails "never overwrites" distrifs trash restore tree/a
+		rm -r tree/a; touch tree/a; fails "restore /v/tree/a: " distrifs trash restore tree/a
 		fails "own volume" distrifs trash restore tree/a --to ../outside
 		distrifs trash restore tree/a --to a.old; diff -r --no-dereference a.old $LOCAL/copy/a
 
@@ -131,6 +131,36 @@ func TestRestoreOfParts(t *testing.T) {
 		fails "future" distrifs trash restore doc --at 2200-01-01; fails "applies only" distrifs trash list . --to x
 		distrifs trash set . --keep 0; until [ "$(distrifs trash list . --json)" = "[]" ]; do sleep 0.2; done
 		distrifs fsck`)
+}
+
+func TestRestoreIntoADirectoryThatWasMadeAgain(t *testing.T) {
+	s := newScene(t, cluster.Options{})
+	s.sh(`
+		distrifs trash set :/ --keep 1h` + makeTree + `
+		whole() { diff -r --no-dereference -x fifo tree $LOCAL/copy; }
+		rm -rf tree; mkdir tree; distrifs trash restore tree; whole
+		fails "--to" distrifs trash restore tree
+		then=$(date --iso-8601=ns | tr , .)
+		rm -rf tree/a; mkdir -p tree/a/b; distrifs trash restore tree --at $then; whole
+		rm -rf tree/a; mkdir tree/a; echo newer >tree/a/f9; distrifs trash restore tree/a
+		test $(cat tree/a/f9) = newer; echo 9 >tree/a/f9; whole`)
+}
+
+func TestMessagesNameTheCause(t *testing.T) {
+	s := newScene(t, cluster.Options{})
+	s.sh(`
+		mkdir -p plain w p/v/sub; touch file w/f p/v/f; ln -s plain link
+		distrifs trash set plain --keep 0; ln file plain/still-no-volume
+		distrifs trash set w --keep 1h; rm -r w; test "$(distrifs trash list w 2>&1 >/dev/null)" = "2 names"
+		fails "nothing of it is in the trash" distrifs trash list nope
+		distrifs snapshot create p/v one
+		fails "remove /p: " distrifs rm -r p; fails "snapshots first" distrifs rm -r p/v; test -e p/v/f
+		fails "snapshot delete" distrifs rm -r p/v/.snapshots/one
+		fails "remove /p/v/sub: " distrifs volume remove p/v/sub
+		says "those of /p/v" distrifs snapshot list p/v/sub
+		fails ": a schedule can keep at most" distrifs snapshot schedule p/v --every 1h --keep 99999
+		fails "/file: not a directory" distrifs volume create file; says /p/v distrifs quota get p/v/f
+		fails "the path is empty" distrifs rm -r ''; fails "symbolic link" distrifs rm -r link/`)
 }
 
 func TestUsersRestoreOnlyTheirOwn(t *testing.T) {

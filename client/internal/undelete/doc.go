@@ -8,6 +8,6 @@
 //
 // # Invariants
 //
-//   - At most one entry is chosen for a name, and none for a name that exists.
+//   - At most one entry is chosen for a name, and for one that exists only a directory with entries.
 //   - An entry is chosen only if its directory exists or is chosen too.
 package undelete

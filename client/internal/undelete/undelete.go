@@ -107,7 +107,7 @@ func (t *Trash) plan(top []Entry, root Entry) Plan {
 	}
 	wanted := t.existed
 	if t.at.IsZero() {
-		wanted = lastRemoval(all, root)
+		wanted = t.lastRemoval(all, root)
 	}
 	p := Plan{Passed: len(all)}
 	for level := t.choose(top, wanted); len(level) > 0; {
@@ -127,6 +127,10 @@ func (t *Trash) below(dir Entry) []Entry {
 	return slices.DeleteFunc(slices.Clone(t.children[dir.Inode]), func(e Entry) bool { return e.Depth != dir.Depth+1 })
 }
 
+// blocked reports whether an entry's name exists again. The entries of a directory can still go into
+// its successor.
+func (t *Trash) blocked(e Entry) bool { return e.Taken && len(t.children[e.Inode]) == 0 }
+
 // choose picks one entry for each name: the first after the time, or else the last.
 func (t *Trash) choose(entries []Entry, wanted func(Entry) bool) (chosen []Entry) {
 	type key struct {
@@ -135,7 +139,7 @@ func (t *Trash) choose(entries []Entry, wanted func(Entry) bool) (chosen []Entry
 	}
 	index := map[key]int{}
 	for _, e := range entries {
-		if e.Taken || !wanted(e) {
+		if t.blocked(e) || !wanted(e) {
 			continue
 		}
 		k := key{e.Parent, string(Name(e))}
@@ -150,8 +154,8 @@ func (t *Trash) choose(entries []Entry, wanted func(Entry) bool) (chosen []Entry
 
 // lastRemoval returns a test for the entries of the last removal, which ended with root if that is
 // not nil. It is the last run of entries without a long pause, less the temporary files.
-func lastRemoval(all []Entry, root Entry) func(Entry) bool {
-	run := slices.DeleteFunc(slices.Clone(all), func(e Entry) bool { return e.Replaced || e.Taken })
+func (t *Trash) lastRemoval(all []Entry, root Entry) func(Entry) bool {
+	run := slices.DeleteFunc(slices.Clone(all), func(e Entry) bool { return e.Replaced || t.blocked(e) })
 	slices.SortFunc(run, func(a, b Entry) int { return cmp.Compare(a.Sequence, b.Sequence) })
 	if root != nil {
 		run = append(run, root)

@@ -60,7 +60,8 @@ func TestChoice(t *testing.T) {
 		{"a time", "a 0 5 replaced; a 5 8 replaced; new 8 9; a 8 9; old 0 9; . 0 9", 6, []uint64{2, 5}},
 		{"a time in a listing", "a 5.2 5.7; . 5.1 5.8", 5, []uint64{1}},
 		{"a directory that exists", "a 0 9; sub/b 0 9; sub/ 0 9; c 0 9 taken; e 500 600 replaced", 0, []uint64{1, 3, 2}},
-		{"a name that is taken", "sub/b 0 9; sub/ 0 9 taken", 0, nil},
+		{"a directory that was made again", "sub/b 0 9; sub/ 0 9 taken", 0, []uint64{2, 1}},
+		{"one that has been refilled", "a 0 9; sub/ 0 900 taken", 0, []uint64{1}},
 	} {
 		var at time.Time
 		if c.at != 0 {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -54,6 +56,8 @@ func removePath(ctx context.Context, c *client.Client, at remote.Location, recur
 		return fmt.Errorf("%s: the root directory cannot be removed", at)
 	case !attr.IsDir():
 		return c.Remove(ctx, at.Path)
+	case path.Base(at.Path) == "." && !strings.HasPrefix(path.Base(at.Text), ".") && !strings.Contains(at.Text, ":"):
+		return fmt.Errorf("%s: is a symbolic link or a mount point; to remove a link, leave out the slash", at)
 	case !recursive:
 		return fmt.Errorf("%s: is a directory; use -r to remove it and its contents", at)
 	}

@@ -88,6 +88,9 @@ func withDefaultPorts(list string) string {
 func ParseAll(texts []string, defaultMaster string, use Use) ([]Location, error) {
 	list := make([]Location, len(texts))
 	for i, text := range texts {
+		if text == "" { // an unset variable, for which the root is no good suggestion
+			return nil, cli.Usagef("the path is empty")
+		}
 		l, ok := Parse(text, defaultMaster), true
 		if !l.IsRemote() {
 			l, ok = InMount(l, use)

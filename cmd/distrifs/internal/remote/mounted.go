@@ -128,7 +128,9 @@ func (a *anchor) resolve(ctx context.Context, c *client.Client) (string, error) 
 	dir := a.guess
 	if !a.isAt(ctx, c, dir) {
 		var err error
-		if dir, err = directoryPath(ctx, c, a.inode); err != nil {
+		if dir, err = directoryPath(ctx, c, a.inode); proto.KindOf(err) == proto.Stale {
+			return "", proto.E(proto.NotFound, "", "", "the directory has been removed; give its full path")
+		} else if err != nil {
 			return "", err
 		}
 		if !a.isAt(ctx, c, dir) {

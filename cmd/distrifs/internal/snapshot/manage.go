@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path"
 	"text/tabwriter"
 	"time"
 
@@ -77,7 +78,7 @@ func list(ctx context.Context, v *invocation) error {
 		return output.WriteJSON(v.out, rows)
 	}
 	if len(reply.Snapshots) == 0 {
-		_, err := fmt.Fprintf(v.out, "%s has no snapshots\n", volumepath.Name(v.at))
+		_, err := fmt.Fprintf(v.out, "%s has no snapshots%s\n", volumepath.Name(v.at), v.coveringHint(ctx))
 		return err
 	}
 	table := tabwriter.NewWriter(v.out, 0, 0, 2, ' ', 0)
@@ -90,4 +91,15 @@ func list(ctx context.Context, v *invocation) error {
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", output.Printable(s.Name), time.Unix(0, s.UnixNs).Format(time.DateTime), humanize.IBytes(s.ExclusiveBytes), by)
 	}
 	return table.Flush()
+}
+
+// coveringHint names the nearest directory above the path that has snapshots, if there is one.
+func (v *invocation) coveringHint(ctx context.Context) string {
+	for dir := path.Clean("/" + v.at.Path); dir != "/"; {
+		dir = path.Dir(dir)
+		if reply, err := v.client.Snapshots(ctx, dir, false); err == nil && len(reply.Snapshots) > 0 {
+			return " of its own; see those of " + output.Printable(dir)
+		}
+	}
+	return ""
 }

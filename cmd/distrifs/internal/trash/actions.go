@@ -104,10 +104,17 @@ func list(ctx context.Context, v *invocation) error {
 	if err = cmp.Or(err, out.Flush()); err != nil {
 		return err
 	}
-	if v.asJSON {
+	_, missing := v.client.Lstat(ctx, v.path.Path)
+	switch summary := output.Counted(count, "name"); {
+	case missing != nil && count == 0 && len(rows) == 0:
+		return fmt.Errorf("%w, and nothing of it is in the trash", missing)
+	case v.asJSON:
 		return output.WriteJSON(v.out, rows)
+	case missing != nil: // the setting is that of a directory above
+		fmt.Fprintln(os.Stderr, summary)
+	default:
+		fmt.Fprintf(os.Stderr, "%s; %s\n", summary, v.describe(time.Duration(setting.GetKeepNs()), setting.GetMaxBytes()))
 	}
-	fmt.Fprintf(os.Stderr, "%s; %s\n", output.Counted(count, "name"), v.describe(time.Duration(setting.GetKeepNs()), setting.GetMaxBytes()))
 	return nil
 }
 
@@ -124,7 +131,7 @@ func restore(ctx context.Context, v *invocation) error {
 	case err != nil:
 		text += fmt.Sprintf("; the trash still has %s, which another restore continues with", output.Count(done.Left))
 	case done.Left > 0:
-		text += fmt.Sprintf("; the trash still has %s from other times: see 'distrifs trash list'", output.Count(done.Left))
+		text += fmt.Sprintf("; the trash still has %s that are from other times or exist again: see 'distrifs trash list'", output.Count(done.Left))
 	}
 	return errors.Join(err, v.report(text, map[string]any{"restored": done.Names, "left": done.Left}))
 }

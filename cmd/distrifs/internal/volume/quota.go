@@ -29,6 +29,7 @@ before replication. A plain directory becomes a volume with its first quota.
   list [PATH]   shows the quotas at or below PATH, or all
 
 A limit below the present use is allowed: nothing can be added until enough is deleted.
+Sizes are binary, so 10G and 10GB are both 10 GiB. Counts are decimal.
 Clients of releases without quotas cannot write where a quota applies.`,
 		Example: `distrifs quota set :/projects --bytes 1T --inodes 1M
 distrifs quota set :/home --user alice --bytes 50G
@@ -91,7 +92,7 @@ func (f *quotaFlags) limited(volumes []*pb.VolumeInfo) []accountRow {
 
 // get starts with the selected account of the path's volume, even if that has no limit.
 func (f *quotaFlags) get(ctx context.Context, v *invocation) error {
-	reply, err := v.client.Volume(ctx, v.at.Path)
+	reply, err := v.enclosing(ctx)
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,8 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // action is a subcommand. Its only operand is PATH, which 'list' may omit.
@@ -97,6 +99,8 @@ func create(ctx context.Context, v *invocation) error {
 	switch {
 	case missing:
 		err = v.client.OS(ctx).Mkdir(v.at.Path, 0o777)
+	case errors.Is(err, proto.NotDir):
+		err = fmt.Errorf("%s: not a directory", volumepath.Name(v.at))
 	case before.GetIsRoot():
 		err = fmt.Errorf("%s is already a volume", volumepath.Name(v.at))
 	}
@@ -114,6 +118,14 @@ func create(ctx context.Context, v *invocation) error {
 		return output.WriteJSON(v.out, volumeRowOf(reply.Volume))
 	}
 	return nil
+}
+
+// enclosing describes the volume that a directory or file is in.
+func (v *invocation) enclosing(ctx context.Context) (*pb.VolumeReply, error) {
+	if attr, err := v.client.Stat(ctx, v.at.Path); err == nil && !attr.IsDir() {
+		return v.client.Volume(ctx, remote.Parent(v.at.Path))
+	}
+	return v.client.Volume(ctx, v.at.Path)
 }
 
 func remove(ctx context.Context, v *invocation) error {
@@ -149,7 +161,7 @@ func list(ctx context.Context, v *invocation) error {
 }
 
 func info(ctx context.Context, v *invocation) error {
-	reply, err := v.client.Volume(ctx, v.at.Path)
+	reply, err := v.enclosing(ctx)
 	if err != nil {
 		return err
 	}
