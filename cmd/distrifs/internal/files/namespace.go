@@ -57,7 +57,7 @@ func removePath(ctx context.Context, c *client.Client, at remote.Location, recur
 	case !attr.IsDir():
 		return c.Remove(ctx, at.Path)
 	case path.Base(at.Path) == "." && !strings.HasPrefix(path.Base(at.Text), ".") && !strings.Contains(at.Text, ":"):
-		return fmt.Errorf("%s: is a symbolic link or a mount point; to remove a link, leave out the slash", at)
+		return fmt.Errorf("%s: refusing a mount point, or the directory of a symbolic link; to remove a link, leave out the slash", at)
 	case !recursive:
 		return fmt.Errorf("%s: is a directory; use -r to remove it and its contents", at)
 	}
