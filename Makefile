@@ -107,7 +107,7 @@ bench-erasure:
 
 # Taking and deleting snapshots of up to FILES=1000000 files, and the first write after one; needs root.
 bench-snapshots:
-	test/deps test
+	test/deps full
 	$(GO) test -run '^$$' -bench Snapshot -benchtime 1x -timeout 30m ./test/bench -snapshot.files $(or $(FILES),1000000)
 
 # DistriFS beside MooseFS, GlusterFS and CephFS, across network namespaces; needs root. Rewrites the

@@ -326,13 +326,14 @@ func TestASharedChunkIsRepairedOnce(t *testing.T) {
 func TestOpenReflinkAndAcquireDoNotDeadlock(t *testing.T) {
 	inCluster(t, 3, withLeases, func(c *cluster) {
 		t := c.t
-		copier := c.holder()
-		defer copier.vanish()
-		from, to := copier.file("from"), copier.file("to")
-		copier.write(from)
-		opener, acquirer := c.connect(&pb.Hello{}), c.holder()
+		opener := c.connect(&pb.Hello{})
 		defer opener.vanish()
+		to := opener.file("to") // if the copier had both leases, its reflink would go first
+		copier, acquirer := c.holder(), c.holder()
+		defer copier.vanish()
 		defer acquirer.vanish()
+		from := copier.file("from")
+		copier.write(from)
 		var openErr, acquireErr, copyErr error
 		opened := later(func() {
 			_, openErr = opener.api().Open(t.Context(), &pb.OpenRequest{Caller: opener.changes(), Inode: from.Attr.Inode})
