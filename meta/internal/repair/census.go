@@ -30,7 +30,11 @@ func (s *Scheduler) Judge(t *registry.Topology, st *state.State, c state.Chunk, 
 		return s.judgeCoded(t, c)
 	}
 	if wanted := replicas(c); good < wanted {
-		switch reporting, expected := s.cfg.Nodes.Unreported(c); {
+		reporting, expected := s.cfg.Nodes.Unreported(c)
+		if reporting+expected == 0 { // the last reports may have come since good was counted
+			good = max(good, s.cfg.Nodes.Good(c))
+		}
+		switch {
 		case good+reporting+expected == 0:
 			return Missing
 		case good+reporting >= wanted:
