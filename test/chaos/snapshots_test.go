@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/treesync"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
 )
@@ -24,6 +25,9 @@ const (
 	relayPause    = 5 * time.Millisecond
 	snapshotPause = time.Second
 	keptSnapshots = 3
+
+	undoDir      = "undo" // a volume that is restored again and again
+	restoreEvery = 3      // snapshots of the relay
 )
 
 func init() { cluster.Register("relay", relayJob) }
@@ -80,7 +84,7 @@ type shot struct {
 }
 
 func (s *stage) startSnapshots() {
-	s.c.Tool("mkdir", ":/"+relayDir).Must()
+	s.c.Tool("mkdir", ":/"+relayDir, ":/"+undoDir).Must()
 	s.c.Tool("snapshot", "create", ":/"+relayDir, "empty").Must()
 	args := []string{s.dir}
 	for _, m := range s.c.Mounts {
@@ -92,7 +96,9 @@ func (s *stage) startSnapshots() {
 		defer close(s.shots.ended)
 		for n := 0; ctx.Err() == nil && s.shots.err == nil; n++ {
 			time.Sleep(snapshotPause)
-			s.shots.err = s.shots.take(s.t.Context(), strconv.Itoa(n))
+			if s.shots.err = s.shots.take(s.t.Context(), strconv.Itoa(n)); s.shots.err == nil && n%restoreEvery == 0 {
+				s.shots.err = s.shots.undo(s.t.Context(), strconv.Itoa(n))
+			}
 		}
 	}()
 }
@@ -125,6 +131,29 @@ func (s *snapshots) take(ctx context.Context, name string) error {
 	doomed := s.kept[1] // the first goes through every fault
 	s.kept = slices.Delete(s.kept, 1, 2)
 	return errors.Join(doomed.verify(s.client.OS(ctx).ReadFile), s.client.DeleteSnapshot(ctx, relayDir, doomed.name))
+}
+
+// undo takes a snapshot, overwrites and renames its file, and restores it.
+func (s *snapshots) undo(ctx context.Context, name string) error {
+	files, file := s.client.OS(ctx), undoDir+"/file"
+	if err := files.WriteFile(file, []byte(name), 0o666); err != nil {
+		return err
+	}
+	if _, err := s.client.CreateSnapshot(ctx, undoDir, name, nil); err != nil {
+		return err
+	}
+	if err := errors.Join(files.WriteFile(file, []byte("later"), 0o666), files.Rename(file, file+".moved")); err != nil {
+		return err
+	}
+	safety, err := treesync.Restore(ctx, s.client, undoDir, name, nil)
+	if err != nil {
+		return fmt.Errorf("restore snapshot %s: %w", name, err)
+	}
+	entries, listErr := files.ReadDir(undoDir)
+	if data, err := files.ReadFile(file); err != nil || listErr != nil || string(data) != name || len(entries) != 1 {
+		return fmt.Errorf("snapshot %s was restored as %v with %q: %v, %v", name, entries, data, listErr, err)
+	}
+	return errors.Join(s.client.DeleteSnapshot(ctx, undoDir, safety), s.client.DeleteSnapshot(ctx, undoDir, name))
 }
 
 func readRelay(readFile func(string) ([]byte, error), snapshot string) (steps []uint64, err error) {

@@ -31,7 +31,7 @@ var layers = map[string][][]string{
 		{"output", "login", "proc", "logfile", "mountpoint"},
 		{"control", "render", "clusterdir"},
 		{"remote"},
-		{"endpoint", "localauth", "volumepath", "treesync"},
+		{"endpoint", "localauth", "volumepath"},
 		{"supervisor"},
 		{"volume", "local", "files", "transfer", "inspect", "admin", "security", "backup", "policy", "fsck", "bench", "snapshot", "trash"},
 	},

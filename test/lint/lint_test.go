@@ -36,6 +36,7 @@ var rules = []struct {
 	{"pipeline", []string{"pipeline/...", "proto/..."}},
 	{"meta", []string{"meta/...", "proto/..."}},
 	{"internal", []string{"proto/..."}},
+	{"internal/treesync", []string{"client", "proto/..."}}, // for the command line and the simulation
 	{"proto", []string{"proto/..."}},
 	{"test", []string{"..."}},
 }

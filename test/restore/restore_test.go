@@ -140,7 +140,7 @@ func TestRestoreRespectsVolumesAndQuotas(t *testing.T) {
 	s.Shell(s.mount, `rm v/big; mkdir v/inner; touch v/inner/f`)
 	s.Tool("volume", "create", ":/v/inner").Must()
 	before := s.describe("v")
-	s.refuses("inner: this volume would be removed", "restore", ":/v", "s")
+	s.refuses(`"inner": this volume would be removed`, "restore", ":/v", "s")
 	s.expect("v", before, "after the refusal")
 
 	s.Tool("volume", "remove", ":/v/inner").Must()
@@ -209,7 +209,7 @@ func TestBadInputChangesNothing(t *testing.T) {
 	s.refuses(`no snapshot named "t"`, "clone", ":/v", "t", ":/copy")
 	s.refuses(`no snapshot named ""`, "diff", ":/v", "", "s")
 	s.refuses(`no snapshot named "t"`, "diff", ":/v", "s", "t")
-	s.refuses("f: it is immutable", "restore", ":/v", "s")
+	s.refuses(`"f": it is immutable`, "restore", ":/v", "s")
 	s.refuses("snapshot", "restore", ":/plain", "s")
 	s.refuses("exists already", "clone", ":/v", "s", ":/plain")
 	s.refuses("exists already", "clone", ":/v", "s", ":/")

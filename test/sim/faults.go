@@ -39,7 +39,7 @@ const (
 	trashes  fault = "trash"   // a tree is removed and restored, and a file is made immutable
 	quotas   fault = "quota"   // two clients race towards a new quota
 
-	snapshots fault = "snapshot" // the operator takes and deletes snapshots while two clients take turns to write
+	snapshots fault = "snapshot" // the operator takes, deletes and restores snapshots while two clients take turns to write
 
 	// Faults of a cluster with racks and storage policies.
 	policies fault = "policy" // the policy of the archive changes, and writes race with conversions

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/treesync"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -38,7 +39,11 @@ func (r *round) takeSnapshots(random *rand.Rand) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, relay.stop()) }()
+	defer func() {
+		if err = errors.Join(err, relay.stop()); err == nil {
+			err = r.restoreSnapshot(relay.path)
+		}
+	}()
 	volume, inside := relay.path, ""
 	if r.snapshotsOfRoot {
 		volume, inside = "/", relay.path
@@ -68,6 +73,38 @@ func (r *round) takeSnapshots(random *rand.Rand) (err error) {
 		}
 	}
 	return nil
+}
+
+// restoreSnapshot returns a volume to its oldest kept snapshot, if it has one. A client that has
+// cached the later state must then see the snapshot's.
+func (c *cluster) restoreSnapshot(volume string) error {
+	i := slices.IndexFunc(c.snapshots, func(s *snapshot) bool { return s.volume == volume })
+	if i < 0 {
+		return nil
+	}
+	s := c.snapshots[i]
+	return c.asReader(func(m *mount) error {
+		if _, err := m.checksums(volume); err != nil {
+			return err
+		}
+		c.history.note("the operator restores %s", s.path())
+		if err := c.asOperator(func(operator *client.Client) error {
+			_, err := treesync.Restore(context.Background(), operator, volume, s.name, nil)
+			return err
+		}); err != nil {
+			return fmt.Errorf("restore %s: %w", s.path(), err)
+		}
+		c.history.count("restores of snapshots")
+		live, err := m.checksums(volume)
+		got := map[string]uint32{}
+		for name, sum := range live {
+			got[path.Join(s.path(), path.Base(name))] = sum
+		}
+		if err == nil && !maps.Equal(got, s.sums) {
+			err = fmt.Errorf("%s was restored as %v, but has %v", s.path(), live, s.sums)
+		}
+		return err
+	})
 }
 
 // asOperator repeats a command while faults refuse it.

@@ -6,18 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"time"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/treesync"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
 	"github.com/distrifs/distrifs/internal/hostflags"
+	"github.com/distrifs/distrifs/internal/treesync"
 	"github.com/distrifs/distrifs/proto"
 )
-
-const cleanupTime = 10 * time.Second // after a failure; the next attempt removes the rest
 
 // draft is a locked volume beside DEST, which gets that name when the clone is complete.
 type draft struct {
@@ -55,14 +52,14 @@ func clone(ctx context.Context, v *invocation) error {
 	}
 	progress := newProgress("cloned")
 	if err = copyPolicy(ctx, c, v.at.Path, d.path); err == nil {
-		err = treesync.Clone(ctx, c, top, c.DiffSnapshots(ctx, v.at.Path, "", s.Name), d.inode, progress.advance)
+		err = treesync.Clone(ctx, c, top, c.DiffSnapshots(ctx, v.at.Path, "", s.Name), d.inode, progress.Advance)
 	}
 	progress.line.End()
 	if err == nil { // under the lock, or another clone could take the draft for a leftover
 		_, err = c.Rename(ctx, client.Cred{}, d.parent, d.name, d.parent, path.Base(dest.Path), hostflags.RenameNoReplace)
 	}
 	if err != nil {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), treesync.CleanupTime)
 		defer cancel()
 		if d.remove(ctx) != nil {
 			return fmt.Errorf("%w; %s remains until you clone again or remove it", err, output.Printable(remote.DisplayPath(d.path)))

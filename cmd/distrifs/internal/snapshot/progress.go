@@ -19,7 +19,11 @@ func newProgress(verb string) *progress {
 	return &progress{line: output.NewProgress(false), verb: verb}
 }
 
-func (p *progress) advance() {
+func (p *progress) Waiting(what string) { p.line.Show("waiting for " + output.Printable(what)) }
+
+func (p *progress) Expect(names int) { p.total = uint64(names) }
+
+func (p *progress) Advance() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.done++; p.done > p.total {

@@ -1,5 +1,5 @@
 // Package treesync makes a live directory tree equal to a snapshot, by applying a diff. It acts as
-// root and reflinks all data. The caller must keep other writers out of the tree.
+// root and reflinks all data. A volume lock keeps other writers out of the tree.
 //
 // Invariants:
 //   - Names are added in order of depth. A directory's new parent is then already in its final place,

@@ -11,17 +11,17 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// Restore is the plan to change a live tree from the first snapshot of a diff into the second.
-type Restore struct {
+// plan changes a live tree from the first snapshot of a diff into the second.
+type plan struct {
 	*syncer
 	additions []*client.SnapshotChange // by depth
 	rewrites  []*client.SnapshotChange // one for each modified file
 }
 
-// Plan reads a diff whose first snapshot equals the live tree, and checks that it can be applied. It
+// newPlan reads a diff whose first snapshot equals the live tree, and checks that it can be applied. It
 // changes nothing. Memory grows with the number of changes.
-func Plan(ctx context.Context, c *client.Client, changes Changes, progress func()) (*Restore, error) {
-	r := &Restore{syncer: newSyncer(c, progress)}
+func newPlan(ctx context.Context, c *client.Client, changes Changes, progress func()) (*plan, error) {
+	p := &plan{syncer: newSyncer(c, progress)}
 	affected, rewritten := map[proto.InodeID]string{}, map[proto.InodeID]bool{}
 	for change, err := range changes {
 		if err != nil {
@@ -32,32 +32,32 @@ func Plan(ctx context.Context, c *client.Client, changes Changes, progress func(
 		}
 		switch {
 		case change.Kind == client.SnapshotRemoved:
-			r.stale.add(&staleName{
+			p.stale.add(&staleName{
 				entry: entry{change.LiveParent, path.Base(change.Path)}, path: change.Path,
 				inode: change.Live, isDir: change.Old.IsDir(), vanishes: change.New == nil,
 			})
 		case change.Kind == client.SnapshotAdded:
-			r.additions = append(r.additions, &change)
-			r.added[entry{change.Parent, path.Base(change.Path)}] = true
-			r.locate(change.New.Inode, change.Live)
-			r.locate(change.Parent, change.LiveParent)
+			p.additions = append(p.additions, &change)
+			p.added[entry{change.Parent, path.Base(change.Path)}] = true
+			p.locate(change.New.Inode, change.Live)
+			p.locate(change.Parent, change.LiveParent)
 		case change.New.IsDir():
-			r.dirs[change.Live] = directory{change.Path, change.New}
+			p.dirs[change.Live] = directory{change.Path, change.New}
 		case !rewritten[change.Live]:
-			rewritten[change.Live], r.rewrites = true, append(r.rewrites, &change)
+			rewritten[change.Live], p.rewrites = true, append(p.rewrites, &change)
 		}
 	}
-	slices.SortStableFunc(r.additions, func(a, b *client.SnapshotChange) int { return cmp.Compare(depth(a.Path), depth(b.Path)) })
+	slices.SortStableFunc(p.additions, func(a, b *client.SnapshotChange) int { return cmp.Compare(depth(a.Path), depth(b.Path)) })
 	delete(affected, 0)
-	return r, r.phase(ctx, func(ctx context.Context) error {
+	return p, p.phase(ctx, func(ctx context.Context) error {
 		for ino, name := range affected {
 			if ctx.Err() == nil {
-				r.workers.Go(func() error { return about(name, checkChangeable(ctx, c, ino)) })
+				p.workers.Go(func() error { return about(name, checkChangeable(ctx, c, ino)) })
 			}
 		}
-		for _, n := range r.stale.all {
+		for _, n := range p.stale.all {
 			if n.isDir && n.vanishes && ctx.Err() == nil {
-				r.workers.Go(func() error { return about(n.path, checkNoVolume(ctx, c, n)) })
+				p.workers.Go(func() error { return about(n.path, checkNoVolume(ctx, c, n)) })
 			}
 		}
 		return context.Cause(ctx)
@@ -86,25 +86,25 @@ func checkNoVolume(ctx context.Context, c *client.Client, n *staleName) error {
 	return err
 }
 
-// Names estimates how often Run will report progress.
-func (r *Restore) Names() int { return len(r.additions) + len(r.rewrites) + len(r.stale.all) }
+// names estimates how often run will report progress.
+func (p *plan) names() int { return len(p.additions) + len(p.rewrites) + len(p.stale.all) }
 
-// Run changes the tree. What vanishes goes first, to make room under a quota, and so that the trash
+// run changes the tree. What vanishes goes first, to make room under a quota, and so that the trash
 // gets it under its own name.
-func (r *Restore) Run(ctx context.Context) error {
+func (p *plan) run(ctx context.Context) error {
 	for _, step := range []func(context.Context) error{
-		r.removeVanishedFiles, r.removeVanishedDirs, r.rewriteFiles, r.addNames, r.removeRest,
+		p.removeVanishedFiles, p.removeVanishedDirs, p.rewriteFiles, p.addNames, p.removeRest,
 	} {
-		if err := r.phase(ctx, step); err != nil {
+		if err := p.phase(ctx, step); err != nil {
 			return err
 		}
 	}
-	return r.finish(ctx)
+	return p.finish(ctx)
 }
 
-func (r *Restore) rewriteFiles(ctx context.Context) error {
-	for _, change := range r.rewrites {
-		err := r.start(ctx, change.Path, func() error { return update(ctx, r.c, change.Live, change.New, change.Data) })
+func (p *plan) rewriteFiles(ctx context.Context) error {
+	for _, change := range p.rewrites {
+		err := p.start(ctx, change.Path, func() error { return update(ctx, p.c, change.Live, change.New, change.Data) })
 		if err != nil {
 			return err
 		}
@@ -112,9 +112,9 @@ func (r *Restore) rewriteFiles(ctx context.Context) error {
 	return nil
 }
 
-func (r *Restore) addNames(ctx context.Context) error {
-	for _, change := range r.additions {
-		if err := r.add(ctx, change); err != nil {
+func (p *plan) addNames(ctx context.Context) error {
+	for _, change := range p.additions {
+		if err := p.add(ctx, change); err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -111,7 +110,7 @@ func about(name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%s: %w", output.Printable(name), err)
+	return fmt.Errorf("%q: %w", name, err)
 }
 
 // touch must precede a change of a live directory's entries, whose time may be right already.

@@ -1,0 +1,76 @@
+package treesync
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// CleanupTime bounds the removal of what a failed or interrupted command has made.
+const CleanupTime = 10 * time.Second
+
+// Progress follows a restore. Its methods are called from several goroutines.
+type Progress interface {
+	Waiting(what string) // for the safety snapshot
+	Expect(names int)    // an estimate
+	Advance()
+}
+
+// Restore returns the volume at dir to a snapshot, and the name of a new snapshot that undoes that.
+// It locks the volume meanwhile. progress may be nil.
+func Restore(ctx context.Context, c *client.Client, dir, name string, progress Progress) (safety string, err error) {
+	if progress == nil {
+		progress = silent{}
+	}
+	unlock, err := c.LockVolume(ctx, dir)
+	if err != nil {
+		return "", err
+	}
+	safety, err = takeSafety(ctx, c, dir, progress)
+	var p *plan
+	if err == nil {
+		p, err = newPlan(ctx, c, c.DiffSnapshots(ctx, dir, safety, name), progress.Advance)
+	}
+	var runErr error
+	if err == nil {
+		progress.Expect(p.names())
+		runErr = p.run(ctx)
+	}
+	if err == nil && runErr == nil {
+		return safety, unlock(ctx)
+	}
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), CleanupTime)
+	defer cancel()
+	defer unlock(ctx) // else the lock ends with the session
+	if runErr != nil {
+		return safety, fmt.Errorf("%w; the restore is incomplete: run it again, or restore the snapshot %s to undo it", runErr, safety)
+	}
+	if err = fmt.Errorf("nothing was restored: %w", err); safety != "" {
+		err = errors.Join(err, c.DeleteSnapshot(ctx, dir, safety))
+	}
+	return "", err
+}
+
+func takeSafety(ctx context.Context, c *client.Client, dir string, progress Progress) (string, error) {
+	base := "before-restore-" + time.Now().UTC().Format("2006-01-02T150405Z")
+	for name, n := base, 2; ; name, n = base+"-"+strconv.Itoa(n), n+1 {
+		switch _, err := c.CreateSnapshot(ctx, dir, name, progress.Waiting); {
+		case err == nil:
+			return name, nil
+		case proto.KindOf(err) != proto.Exists:
+			return "", err
+		}
+	}
+}
+
+type silent struct{}
+
+func (silent) Waiting(string) {}
+func (silent) Expect(int)     {}
+func (silent) Advance()       {}
