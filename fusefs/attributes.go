@@ -37,7 +37,7 @@ func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fu
 		s.fillAttr(&out.Attr, &attr)
 		return fuse.OK
 	}
-	attr, err := s.backend.GetAttr(ctx, s.inode(in.NodeId))
+	attr, err := s.getAttr(ctx, in.NodeId)
 	if err != nil {
 		return s.status(err)
 	}
@@ -171,6 +171,9 @@ const statfsBlock = 4096
 func (s *fileSystem) StatFs(cancel <-chan struct{}, in *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
+	if s.threads.IsUmount(in.Pid) {
+		return fuse.EAGAIN // see umount.go
+	}
 	stat, err := s.backend.StatFSAt(ctx, s.inode(in.NodeId))
 	if err != nil {
 		return s.status(err)

@@ -61,6 +61,7 @@ type settings struct {
 // threads inspects calling threads; see package procfs.
 type threads interface {
 	coherence.Threads
+	IsUmount(thread uint32) bool
 	Status(thread uint32) (procfs.Status, error)
 	Dying(thread uint32) bool
 	InPathCall(thread uint32) bool

@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/acl"
+	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -30,6 +31,9 @@ func (s *fileSystem) GetXAttr(cancel <-chan struct{}, in *fuse.InHeader, name st
 	}
 	if name == processXattr && in.NodeId == fuse.FUSE_ROOT_ID {
 		return fill(dest, describeProcess())
+	}
+	if name == mounts.SyncXattr && in.NodeId == fuse.FUSE_ROOT_ID {
+		return 0, s.syncAll(cancel, in)
 	}
 	ctx := s.begin(cancel, in)
 	defer ctx.end()

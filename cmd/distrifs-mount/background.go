@@ -17,9 +17,11 @@ import (
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
-// A mount in the background is this program once more, with the same arguments
-// and in a session of its own. Through a pipe it tells how the start went: one
-// line that is either readyLine or the reason of its failure.
+// A mount in the background is this program once more, with the same arguments. Through a pipe it
+// tells how the start went: one line that is either readyLine or the reason of its failure.
+//
+// It starts a session of its own only once it has mounted. An automounter (autofs, systemd) lets only
+// its own process group reach the mount point; anybody else would wait for the very mount it makes.
 
 // readyVariable holds the number of the pipe's descriptor, in the child alone.
 const readyVariable = "_DISTRIFS_MOUNT_READY"
@@ -46,7 +48,6 @@ func background(ctx context.Context, args []string, mountpoint string) error {
 	cmd := exec.Command(self, args...)
 	cmd.Env = append(os.Environ(), readyVariable+"=3")
 	cmd.ExtraFiles = []*os.File{write}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	err = cmd.Start()
 	write.Close()
 	if err != nil {
@@ -113,8 +114,13 @@ func (r *readyPipe) leaveFolder() error {
 	return os.Chdir("/")
 }
 
-// ok says that the mount answers.
-func (r *readyPipe) ok() { r.say(readyLine) }
+// ok leaves the caller's session and says that the mount answers.
+func (r *readyPipe) ok() {
+	if r.pipe != nil {
+		_, _ = unix.Setsid() // fails only for a group's leader, which background does not start
+	}
+	r.say(readyLine)
+}
 
 // failed says why there is no mount; it does nothing after ok.
 func (r *readyPipe) failed(err error) {

@@ -35,6 +35,8 @@ func helperOf(program string) *cobra.Command {
 		return newMountHelper(name)
 	case "umount.distrifs", "umount.fuse.distrifs":
 		return newUmountHelper(name)
+	case unmounterName:
+		return newUnmounter()
 	}
 	return nil
 }

@@ -57,6 +57,7 @@ Mount options (-o):
   hard, soft           wait forever for unreachable servers, or fail after io-timeout
   sync                 make writes and directory changes durable before the call returns
   dirsync              make directory changes durable before the call returns
+  auto_unmount         remove the mount if its process is killed
   inode32              32-bit inode numbers and directory offsets, for old 32-bit programs
   local_locks          keep file locks local to this mount
   no-leases            cache metadata for 1s instead of holding leases
@@ -108,6 +109,11 @@ func (s *settings) serve(ctx context.Context, p plan) (err error) {
 	if err := ready.leaveFolder(); err != nil {
 		return err
 	}
+	dismissUnmounter, err := s.startUnmounter(p.mountpoint)
+	if err != nil {
+		return err
+	}
+	defer dismissUnmounter()
 	endpoints, err := s.http.Start(log)
 	if err != nil {
 		return err

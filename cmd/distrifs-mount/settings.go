@@ -32,6 +32,8 @@ type settings struct {
 	logFile     *string
 	http        *monitor.Flags
 	logging     *cli.Logging
+
+	autoUnmount bool // a mount option without a flag
 }
 
 func newSettings(flags *pflag.FlagSet) *settings {
@@ -98,6 +100,12 @@ func (s *settings) setOption(name, value string) (known bool, err error) {
 		return value != "", nil
 	case "pprof":
 		return true, s.flags.Set(name, cmp.Or(value, "true"))
+	case "auto_unmount":
+		if value != "" {
+			return true, errors.New(name + " takes no value")
+		}
+		s.autoUnmount = true
+		return true, nil
 	case "hard", "soft":
 		if value != "" {
 			return true, errors.New(name + " takes no value")
@@ -118,6 +126,9 @@ func (s *settings) setOption(name, value string) (known bool, err error) {
 func (s *settings) describe(source string, opts *fusefs.Options) string {
 	escape := strings.NewReplacer(`\`, `\\`, `,`, `\,`, `"`, `\"`).Replace
 	list := []string{"source=" + escape(source)}
+	if s.autoUnmount {
+		list = append(list, "auto_unmount")
+	}
 	if opts.Debug {
 		list = append(list, "debug")
 	}

@@ -34,8 +34,10 @@ func newUmountHelper(name string) *cobra.Command {
 		Use:  name + " MOUNTPOINT",
 		Args: cli.Args(1, 1),
 		Long: `The umount(8) helper for DistriFS. It flushes all written data to the chunkservers' disks
-and then unmounts. With -l or -f it does not wait: the mount process flushes the remaining
-data after the last program has stopped using the mount.`,
+and then unmounts. If that takes long, it says so; an interrupt leaves the mount in place.
+With -l or -f it does not wait: the mount process flushes the remaining data after the last
+program has stopped using the mount. Users other than root can unmount their own mounts,
+but cannot use -f or -r.`,
 		Example: `umount /mnt/distrifs
 umount -l /mnt/distrifs`,
 	}
@@ -53,7 +55,7 @@ umount -l /mnt/distrifs`,
 	return cmd
 }
 
-func (u *umountCall) run(_ context.Context, names []string) error {
+func (u *umountCall) run(ctx context.Context, names []string) error {
 	if *u.namespace != "" {
 		return inNamespace(*u.namespace, os.Args)
 	}
@@ -61,13 +63,19 @@ func (u *umountCall) run(_ context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
+	if (*u.force || *u.readOnly) && os.Geteuid() != 0 {
+		return fmt.Errorf("unmount %s with -f or -r: %w; only root may, but umount -l detaches the mount", mountpoint, unix.EPERM)
+	}
 	var unsaved error
 	awaitExit := func() {}
 	if !*u.force && !*u.lazy {
-		unsaved = saveAll(mountpoint)
+		unsaved = awaitSaved(ctx, mountpoint)
+		if ctx.Err() != nil {
+			return fmt.Errorf("interrupted; %s is still mounted", mountpoint)
+		}
 		awaitExit = watchServer(mountpoint)
 	}
-	err = unix.Unmount(mountpoint, u.flags())
+	err = mounts.Unmount(mountpoint, u.flags())
 	if errors.Is(err, unix.EBUSY) && *u.readOnly {
 		return makeReadOnly(mountpoint)
 	}
@@ -88,7 +96,7 @@ func (u *umountCall) run(_ context.Context, names []string) error {
 }
 
 func (u *umountCall) flags() int {
-	flags := unix.UMOUNT_NOFOLLOW
+	flags := 0
 	if *u.force {
 		flags |= unix.MNT_FORCE
 	}
@@ -98,15 +106,45 @@ func (u *umountCall) flags() int {
 	return flags
 }
 
-// saveAll has the mount save what is unwritten in any file: the fsync of its root does.
-// A mount that is dead has nothing left to save.
-func saveAll(mountpoint string) error {
-	root, err := os.Open(mountpoint)
-	if err != nil {
-		return nil
+// silentWait is how long umount waits before it says why.
+const silentWait = 2 * time.Second
+
+// awaitSaved runs saveAll until ctx ends.
+func awaitSaved(ctx context.Context, mountpoint string) error {
+	saved := make(chan error, 1)
+	go func() { saved <- saveAll(mountpoint) }()
+	for explain := time.After(silentWait); ; {
+		select {
+		case err := <-saved:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-explain:
+			fmt.Fprintf(os.Stderr, "%s: waiting until the cluster has stored the changes to %s; "+
+				"'distrifs health' shows whether servers are down, and 'umount -l' saves in the background\n",
+				filepath.Base(os.Args[0]), cli.OneLine(mountpoint))
+		}
 	}
-	defer root.Close()
-	return root.Sync()
+}
+
+// saveAll has the mount save what is unwritten in any file. A dead mount has nothing left to save.
+func saveAll(mountpoint string) error {
+	_, err := unix.Getxattr(mountpoint, mounts.SyncXattr, nil)
+	for err == unix.EINTR {
+		_, err = unix.Getxattr(mountpoint, mounts.SyncXattr, nil)
+	}
+	switch err {
+	case unix.ENOTCONN:
+		return nil
+	case unix.ENODATA, unix.EOPNOTSUPP, unix.EACCES: // a mount of an older release, or none of ours
+		root, err := os.Open(mountpoint)
+		if err != nil {
+			return nil
+		}
+		defer root.Close()
+		return root.Sync()
+	}
+	return err
 }
 
 // exitWait is limited, because a copy of the mount in another namespace keeps the process running.

@@ -1,5 +1,6 @@
 // Package mounts reads the kernel's table of mounts. It tells what is mounted where without touching
-// the mounts, so one that hangs or is dead holds nobody up. It has no state, no locks, and nothing in it blocks.
+// the mounts, so one that hangs or is dead holds nobody up. It also unmounts, as root or through
+// fusermount3. It has no state and no locks.
 //
 // # Words
 //

@@ -10,6 +10,10 @@ import (
 // DescriptionXattr, on the root of a DistriFS mount, holds its source and options.
 const DescriptionXattr = "system.distrifs.mount"
 
+// SyncXattr is an empty attribute of that root. Reading it saves all that was written, like an fsync
+// of the root, but does not open the root, and so needs no master if nothing is unsaved.
+const SyncXattr = "system.distrifs.sync"
+
 // Mount is one line of the table.
 type Mount struct {
 	Device string   // "0:57"

@@ -1,15 +1,12 @@
 package mountpoint
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
 	"os"
-	"os/exec"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -56,36 +53,10 @@ func attachByHelper(mountpoint string, opts *Options) (int, error) {
 	ours, theirs := os.NewFile(uintptr(pair[0]), "fusermount3"), os.NewFile(uintptr(pair[1]), "fusermount3")
 	defer ours.Close()
 	defer theirs.Close()
-	cmd, err := helper("-o", opts.Helper, "--", mountpoint)
-	if err != nil {
-		return -1, err
-	}
-	cmd.Env = append(os.Environ(), "_FUSE_COMMFD=3")
-	cmd.ExtraFiles = []*os.File{theirs}
-	if err := runHelper(cmd); err != nil {
+	if err := mounts.Fusermount(theirs, "-o", opts.Helper, "--", mountpoint); err != nil {
 		return -1, fmt.Errorf("mount %s: %w", mountpoint, err)
 	}
 	return receiveDescriptor(pair[0])
-}
-
-// helper returns a fusermount3 command.
-func helper(args ...string) (*exec.Cmd, error) {
-	path, err := exec.LookPath("fusermount3")
-	if err != nil {
-		return nil, errors.New("fusermount3 is not installed; install the fuse3 package (apt-get install fuse3) or mount as root")
-	}
-	return exec.Command(path, args...), nil
-}
-
-// runHelper returns fusermount3's message as the error.
-func runHelper(cmd *exec.Cmd) error {
-	var message bytes.Buffer
-	cmd.Stderr = &message
-	err := cmd.Run()
-	if text := strings.TrimSpace(message.String()); err != nil && text != "" {
-		return errors.New(text)
-	}
-	return err
 }
 
 // receiveDescriptor takes one descriptor from a socket.
@@ -105,28 +76,7 @@ func receiveDescriptor(socket int) (int, error) {
 }
 
 // Unmount removes a mount. It fails with Busy if the mount is in use.
-func Unmount(mountpoint string) error {
-	if os.Geteuid() == 0 {
-		return unix.Unmount(mountpoint, unix.UMOUNT_NOFOLLOW)
-	}
-	cmd, err := helper("-u", "--", mountpoint)
-	if err != nil {
-		return err
-	}
-	if err := runHelper(cmd); err != nil {
-		return fmt.Errorf("%w: %w", proto.Busy, err)
-	}
-	return nil
-}
+func Unmount(mountpoint string) error { return mounts.Unmount(mountpoint, 0) }
 
 // Detach unmounts lazily, even if the mount is in use or dead.
-func Detach(mountpoint string) error {
-	if os.Geteuid() == 0 {
-		return unix.Unmount(mountpoint, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH)
-	}
-	cmd, err := helper("-u", "-z", "--", mountpoint)
-	if err != nil {
-		return err
-	}
-	return runHelper(cmd)
-}
+func Detach(mountpoint string) error { return mounts.Unmount(mountpoint, unix.MNT_DETACH) }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -18,7 +19,8 @@ import (
 const answerTimeout = 5 * time.Second
 
 // Prepare checks that a directory can be mounted on, and returns its absolute path without
-// symlinks. It detaches a dead mount left by a crash, and fails with Busy for a live one.
+// symlinks. It detaches a dead mount left by a crash, and fails with Busy for a live DistriFS
+// mount. Any other filesystem there, such as an automounter's trigger, will be covered.
 func Prepare(path string) (string, error) {
 	path, err := Resolve(path)
 	if err != nil {
@@ -35,7 +37,7 @@ func Prepare(path string) (string, error) {
 			if err := Detach(path); err != nil {
 				return "", fmt.Errorf("mountpoint %s: cannot unmount the dead mount left by a crash: %w; try umount -l %[1]s", path, err)
 			}
-		case mounted:
+		case mounted && err == nil && isDistriFS(path, entry):
 			return "", proto.E(proto.Busy, "mountpoint", path, fmt.Sprintf("%s (%s) is mounted there; unmount it (umount %s) or choose another directory", entry.Source, entry.Type, path))
 		case err != nil:
 			return "", err
@@ -44,6 +46,14 @@ func Prepare(path string) (string, error) {
 		}
 	}
 	return "", proto.E(proto.Busy, "mountpoint", path, "dead mounts remain there; unmount them (umount -l "+path+")")
+}
+
+func isDistriFS(path string, entry mounts.Mount) bool {
+	if !strings.HasPrefix(entry.Type, "fuse.") {
+		return false
+	}
+	_, err := unix.Getxattr(path, mounts.DescriptionXattr, nil) // the subtype may be any name
+	return err == nil
 }
 
 // Resolve makes a path absolute and free of symlinks. It does not fail on a dead
@@ -83,7 +93,7 @@ func statMountpoint(path string) error {
 	answer := make(chan error, 1)
 	go func() {
 		var stat unix.Statx_t
-		err := unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_FORCE_SYNC, unix.STATX_TYPE, &stat)
+		err := unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_FORCE_SYNC|unix.AT_NO_AUTOMOUNT, unix.STATX_TYPE, &stat)
 		if err == nil && stat.Mode&unix.S_IFMT != unix.S_IFDIR {
 			err = proto.E(proto.NotDir, "mountpoint", path, "choose a directory")
 		} else if err != nil {

@@ -1,6 +1,9 @@
 package procfs
 
-import "os"
+import (
+	"os"
+	"strconv"
+)
 
 // Threads inspects calling threads.
 type Threads struct {
@@ -29,3 +32,12 @@ func (Threads) Dying(thread uint32) bool { return dying(thread) }
 // InPathCall reports whether a thread is known to be in a system call that walks a path and returns
 // no attributes, or in the permission check of any call.
 func (t Threads) InPathCall(thread uint32) bool { return t.calls.inPathCall(thread) }
+
+// IsUmount reports whether the thread runs umount(8).
+func (t Threads) IsUmount(thread uint32) bool {
+	if !t.Visible(thread) {
+		return false
+	}
+	name, _ := os.ReadFile("/proc/" + strconv.FormatUint(uint64(thread), 10) + "/comm")
+	return string(name) == "umount\n"
+}

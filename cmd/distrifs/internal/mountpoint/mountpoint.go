@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 
@@ -33,12 +32,7 @@ func DetachStale(mountpoint string) error {
 	if err != nil || fstype != Type {
 		return err
 	}
-	if os.Geteuid() == 0 {
-		err = unix.Unmount(mountpoint, unix.MNT_FORCE|unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
-	} else {
-		err = exec.Command("fusermount3", "-u", "-z", mountpoint).Run()
-	}
-	if err != nil {
+	if err := mounts.Unmount(mountpoint, unix.MNT_FORCE|unix.MNT_DETACH); err != nil {
 		return fmt.Errorf("unmount %s: %w; try 'umount -l %s'", mountpoint, err, mountpoint)
 	}
 	return nil

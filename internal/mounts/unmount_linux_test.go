@@ -1,4 +1,4 @@
-package mountpoint
+package mounts
 
 import (
 	"strings"
@@ -7,7 +7,7 @@ import (
 
 func TestTheMissingHelperIsNamed(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
-	if _, err := helper("-u"); err == nil || !strings.Contains(err.Error(), "install the fuse3 package") {
+	if err := Fusermount(nil, "-u"); err == nil || !strings.Contains(err.Error(), "install the fuse3 package") {
 		t.Errorf("without fusermount3: %v", err)
 	}
 }

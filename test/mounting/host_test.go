@@ -1,0 +1,129 @@
+package mounting
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/distrifs/distrifs/test/cluster"
+)
+
+func smallCluster(t *testing.T) *cluster.Cluster {
+	return cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true})
+}
+
+// A container's volume and an automounter's trigger are mount points already.
+func TestMountOnAMountPoint(t *testing.T) {
+	s := enter(t, smallCluster(t))
+	s.run(`mount -t tmpfs tmpfs $dir; touch $dir/below
+		mount -t distrifs $master $dir -o subtype=other
+		test "$(findmnt -no FSTYPE $dir | xargs)" = "tmpfs fuse.other"
+		test -z "$(ls $dir)"`)
+	s.fails(32, `mount -t distrifs $master $dir`, "busy", "is mounted there")
+	s.run(`/sbin/umount.distrifs $dir; test "$(ls $dir)" = below; umount $dir`)
+}
+
+// Only the automounter's process group can reach a mount point that is being mounted. TestAutofs
+// runs the real ones, where the kernel has autofs.
+func TestTheMountLeavesTheCallersSessionLast(t *testing.T) {
+	s := enter(t, smallCluster(t))
+	s.Master.Pause()
+	job := s.start(`/sbin/mount.distrifs $master $dir -o dial-timeout=100s,log-file=$work/background.log & helper=$!
+		until [ -e $work/background.log ]; do sleep 0.02; done
+		pid=$(cat /proc/$helper/task/*/children | xargs)
+		group() { cut -d' ' -f5,6 /proc/$1/stat; }
+		test "$(group $pid)" = "$(group $$)"
+		echo dialing
+		wait $helper
+		test "$(group $pid)" = "$pid $pid"
+		umount $dir`)
+	awaitOutput(t, job, "dialing")
+	s.Master.Resume()
+	job.Must()
+}
+
+func awaitOutput(t *testing.T, job *cluster.Job, want string) {
+	t.Helper()
+	cluster.Until(t, cluster.JobLimit, "the job says "+want, func() error {
+		done := job.Done()
+		if strings.Contains(job.Output(), want) {
+			return nil
+		}
+		if done {
+			t.Fatalf("the job ended without saying %q: %s", want, job.Output())
+		}
+		return syscall.EAGAIN
+	})
+}
+
+func TestUmountNeedsNoServerIfAllIsSaved(t *testing.T) {
+	s := enter(t, smallCluster(t))
+	s.run(`mount -t distrifs $master $dir -o hard,no-leases; echo saved >$dir/file; sync $dir/file $dir`)
+	s.Master.Pause()
+	defer s.Master.Resume()
+	if out := s.run(`sleep 1.1 # the root's attributes expire
+		umount $dir; if findmnt $dir; then exit 1; fi`); out != "" {
+		t.Errorf("umount said %q", out)
+	}
+}
+
+func TestUmountSaysWhyItWaits(t *testing.T) {
+	s := enter(t, smallCluster(t))
+	s.run(`mount -t distrifs $master $dir -o hard; echo unsynced >$dir/file`)
+	s.Chunkservers[0].Pause()
+	const reason = "waiting until the cluster has stored the changes"
+
+	interrupted := s.start(`exec /sbin/umount.distrifs $dir`)
+	awaitOutput(t, interrupted, reason)
+	interrupted.Signal(syscall.SIGTERM)
+	if out, err := interrupted.Wait(cluster.JobLimit); err == nil || !strings.Contains(out, "is still mounted") {
+		t.Errorf("an interrupted umount: %v: %s", err, out)
+	}
+
+	patient := s.start(`umount $dir`)
+	awaitOutput(t, patient, reason)
+	s.Chunkservers[0].Resume()
+	patient.Must()
+	if err := holds(s.Cluster, s.Mount(), "file", "unsynced\n"); err != nil {
+		t.Error(err)
+	}
+}
+
+// asUser begins a script in which the function user runs a command as nobody, who owns $dir and can
+// reach the program and the FUSE device.
+const asUser = `mount -t tmpfs -o mode=755 tmpfs /mnt; mkdir /mnt/sbin; dir=/mnt/mine
+	install -d -o 65534 $dir
+	mknod -m 666 /mnt/fuse c 10 229; mount --bind /mnt/fuse /dev/fuse
+	cp /sbin/mount.distrifs /mnt/distrifs-mount
+	ln -s /mnt/distrifs-mount /mnt/sbin/umount.fuse.distrifs
+	mount -t overlay overlay -o lowerdir=/mnt/sbin:$(realpath /sbin) $(realpath /sbin)
+	user() { setpriv --reuid 65534 --regid 65534 --clear-groups "$@"; }
+	trap 'umount -i -l $dir 2>/dev/null || true' EXIT
+	`
+
+func TestAUserUnmountsTheirOwnMount(t *testing.T) {
+	s := enter(t, smallCluster(t))
+	s.run(`mount -t distrifs $master $dir; chmod 777 $dir; umount $dir`)
+	s.run(asUser + `user /mnt/distrifs-mount $master $dir
+		user sh -c "echo mine >$dir/file"
+		if said=$(user sh -c "cd $dir; umount $dir" 2>&1); then exit 1; fi
+		grep 'fuser -vm' <<<$said
+		user umount $dir
+		if findmnt $dir; then exit 1; fi
+
+		user /mnt/distrifs-mount $master $dir
+		user grep mine $dir/file
+		user umount -l $dir
+		if findmnt $dir; then exit 1; fi`)
+}
+
+func TestAutoUnmount(t *testing.T) {
+	s := enter(t, smallCluster(t))
+	s.run(asUser + `for as in env user; do
+			$as /mnt/distrifs-mount -o auto_unmount $master $dir
+			if [ $as = env ]; then mount -t distrifs none $dir -o remount,auto_unmount,noexec; fi
+			process=$($as getfattr --absolute-names --only-values -n system.distrifs.process $dir)
+			kill -KILL ${process%% *}
+			while findmnt $dir >/dev/null; do sleep 0.02; done
+		done`)
+}
