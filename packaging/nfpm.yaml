@@ -12,11 +12,14 @@ description: |-
   Contains the master, the chunkserver, the FUSE client and the distrifs
   administration tool, with systemd units, alert rules and a dashboard.
 recommends: [fuse3]
+provides: [distrifs-client]
 deb: {compression: "gzip:6"}
 rpm: {compression: "gzip:6"}
 overrides:
   deb:
     depends: [passwd]
+    conflicts: [distrifs-client]
+    replaces: [distrifs-client] # in an rpm, this would turn every client into a server
   rpm:
     depends: [/usr/sbin/useradd]
 scripts:
@@ -26,6 +29,7 @@ scripts:
 contents:
   - {src: tree/bin/*, dst: /usr/bin/}
   - {src: tree/lib/systemd/system/*, dst: /usr/lib/systemd/system/}
+  - {src: tree/lib/systemd/system-generators/*, dst: /usr/lib/systemd/system-generators/}
   - {src: tree/share/man/man1/*, dst: /usr/share/man/man1/}
   - {src: tree/share/man/man8/*, dst: /usr/share/man/man8/}
   - {src: tree/share/bash-completion/completions/*, dst: /usr/share/bash-completion/completions/}

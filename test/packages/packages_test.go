@@ -45,7 +45,8 @@ func TestPackagedCluster(t *testing.T) {
 	if out, err := makeDist("DIST="+dist, "ARCHS=amd64", "BUILDFLAGS=", "GZIP_LEVEL=1", "VERSION="+version); err != nil {
 		t.Fatalf("make dist: %v\n%s", err, out)
 	}
-	hosts := newHosts(t, dist, "server1", "server2", "server3")
+	hosts := newHosts(t, dist, "server1", "server2", "server3", "client")
+	hosts, client := hosts[:3], hosts[3]
 	t.Logf("built and booted in %v", time.Since(start))
 	for _, step := range []struct {
 		name string
@@ -55,9 +56,12 @@ func TestPackagedCluster(t *testing.T) {
 		{"contents", checkContents},
 		{"secure and monitored", checkCluster},
 		{"upgrade restarts nothing", checkUpgrade},
+		{"client package", func(t *testing.T, hosts []*host) { checkClientPackage(t, hosts[0], client) }},
+		{"leftover programs", checkLeftovers},
 		{"format", checkFormat},
 		{"unmounted disk", checkUnmountedDisk},
 		{"reboot", checkReboot},
+		{"boot and shutdown order", checkOrder},
 		{"removal keeps data", checkRemoval},
 		{"tarball", checkTarball},
 	} {
@@ -93,9 +97,9 @@ func checkContents(t *testing.T, hosts []*host) {
 
 	// The two formats hold the same files, apart from each distribution's place for zsh.
 	h.expect(t, `diff <(dpkg-deb -c distrifs_*.deb | awk '!/^d/ { print substr($6, 2) }' | sed s/vendor-completions/site-functions/ | sort) \
-		<(rpm -qp --qf '[%{FILEMODES:perms} %{FILENAMES}\n]' distrifs-*.rpm | awk '!/^d/ { print $2 }' | sort)`, "")
-	h.expect(t, "rpm -qp --qf '%{VERSION} %{ARCH}' distrifs-*.rpm", "7.8.9~rc1 x86_64")
-	h.expect(t, "rpm -qpc distrifs-*.rpm", "/etc/distrifs/chunkd.conf\n/etc/distrifs/master.conf")
+		<(rpm -qp --qf '[%{FILEMODES:perms} %{FILENAMES}\n]' distrifs-[0-9]*.rpm | awk '!/^d/ { print $2 }' | sort)`, "")
+	h.expect(t, "rpm -qp --qf '%{VERSION} %{ARCH}' distrifs-[0-9]*.rpm", "7.8.9~rc1 x86_64")
+	h.expect(t, "rpm -qpc distrifs-[0-9]*.rpm", "/etc/distrifs/chunkd.conf\n/etc/distrifs/master.conf")
 }
 
 func checkCluster(t *testing.T, hosts []*host) {
@@ -184,7 +188,7 @@ func checkRemoval(t *testing.T, hosts []*host) {
 	}
 	h.run(t, "cp /etc/distrifs/*.conf .; dpkg --purge distrifs")
 	h.expect(t, data, before)
-	h.expect(t, "pgrep -u distrifs || true; find /usr/bin /usr/sbin /etc/systemd/system -name '*distrifs*'", "")
+	h.expect(t, "pgrep -u distrifs || true; find /usr/bin /usr/sbin /etc/systemd/system /usr/lib/systemd/system-generators -name '*distrifs*'", "")
 }
 
 // checkTarball brings the purged host back into the cluster.
