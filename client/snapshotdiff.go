@@ -48,6 +48,10 @@ type SnapshotChange struct {
 // The cost follows the number of changes, except that the master walks the directories until it has
 // found the names of the files that were modified in place.
 func (c *Client) DiffSnapshots(ctx context.Context, dir, from, to string) iter.Seq2[SnapshotChange, error] {
+	return c.diffSnapshots(ctx, dir, from, to, false)
+}
+
+func (c *Client) diffSnapshots(ctx context.Context, dir, from, to string, exact bool) iter.Seq2[SnapshotChange, error] {
 	const op = "compare snapshots of"
 	return func(yield func(SnapshotChange, error) bool) {
 		if !utf8.ValidString(from) || !utf8.ValidString(to) {
@@ -58,7 +62,7 @@ func (c *Client) DiffSnapshots(ctx context.Context, dir, from, to string) iter.S
 			cursor := page.Cursor
 			var err error
 			page, err = callWithPath(ctx, c, op, dir, func(ctx context.Context, who *pb.Caller, path []byte) (*pb.DiffSnapshotsReply, error) {
-				return pb.NewSnapshotDiffClient(c.conn).DiffSnapshots(ctx, &pb.DiffSnapshotsRequest{Caller: who, Path: path, From: from, To: to, Cursor: cursor})
+				return pb.NewSnapshotDiffClient(c.conn).DiffSnapshots(ctx, &pb.DiffSnapshotsRequest{Caller: who, Path: path, From: from, To: to, Cursor: cursor, Exact: exact})
 			})
 			if err != nil {
 				yield(SnapshotChange{}, err)

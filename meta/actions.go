@@ -65,6 +65,9 @@ func (m *Master) describe(method string, req, reply any) action {
 		return action{"lock", "locked", fmt.Sprintf("the volume %.300s", req.Path)}
 	case *pb.UnlockVolumeRequest:
 		return action{"unlock", "unlocked", fmt.Sprint("volume ", req.Volume)}
+	case *pb.SetMirrorRequest:
+		role := strings.ToLower(req.Mirror.GetRole().String())
+		return action{"set", "set", fmt.Sprintf("the role of %.300s in the mirror with %.300q to %s", req.Path, req.Mirror.GetPeer(), role)}
 	case *pb.SetScheduleRequest:
 		return action{"change", "changed", fmt.Sprintf("the snapshot schedule of %.300s", req.Path)}
 	case *pb.OperateRequest:

@@ -2,6 +2,7 @@ package meta
 
 import (
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/distrifs/distrifs/internal/metrics"
@@ -46,6 +47,7 @@ func (t *term) collect(s metrics.Scrape, addOwn func(*pb.StatusReply) *pb.Status
 	s.Gauge("distrifs_cluster_snapshot_schedules_failing", "Snapshot schedules whose last attempt failed, up to 100.", float64(len(status.FailingSchedules)))
 	t.collectRepair(s)
 	collectQuotas(s, status.Quotas)
+	collectMirrors(s, status.Mirrors)
 	collectChunkservers(s, status.Nodes)
 }
 
@@ -95,6 +97,26 @@ func collectQuotas(s metrics.Scrape, q *pb.QuotaStatus) {
 		s.With("volume", strconv.Itoa(int(use.Volume))).With("of", verdict.QuotaSubject(use.Account)).
 			Gauge("distrifs_cluster_quota_used_ratio", "The used share of the tighter limit, for the 100 fullest quotas.", proto.QuotaFill(use.Account))
 	}
+}
+
+func collectMirrors(s metrics.Scrape, mirrors []*pb.Mirror) {
+	failing, late := 0.0, 0.0
+	for _, m := range mirrors {
+		if !verdict.MirrorIsActive(m) {
+			continue
+		}
+		if m.Fault != "" {
+			failing++
+		}
+		if verdict.MirrorIsLate(m) {
+			late++
+		}
+		s.With("volume", strconv.Itoa(int(m.Volume))).With("role", strings.ToLower(m.Role.String())).
+			With("peer", m.PeerCluster+"/"+strconv.Itoa(int(m.PeerVolume))).
+			Gauge("distrifs_cluster_mirror_lag_seconds", "The age of a mirror's last complete copy, or of the mirror if it has none.", float64(m.LagMs)/1000)
+	}
+	s.Gauge("distrifs_cluster_mirrors_failing", "Mirrors from or to this cluster whose last round failed.", failing)
+	s.Gauge("distrifs_cluster_mirrors_late", "Mirrors whose lag exceeds three intervals, or two days if they have none.", late)
 }
 
 func collectChunkservers(s metrics.Scrape, nodes []*pb.NodeStatus) {

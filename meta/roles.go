@@ -102,6 +102,13 @@ var rules = map[string]rule{
 	pb.SnapshotAdmin_ListSnapshots_FullMethodName:  forFiles,
 	pb.SnapshotDiff_DiffSnapshots_FullMethodName:   forFiles,
 
+	pb.Mirrors_SetMirror_FullMethodName:    forManagers,
+	pb.Mirrors_UpdateMirror_FullMethodName: forFiles,
+	pb.Mirrors_GetMirrors_FullMethodName:   forFiles,
+	pb.Mirrors_PinSnapshot_FullMethodName:  forFiles,
+	pb.Mirrors_LocatePaths_FullMethodName:  forFiles,
+	pb.Mirrors_DiffChunks_FullMethodName:   forFiles,
+
 	pb.Trash_SetTrash_FullMethodName:   forManagers,
 	pb.Trash_PurgeTrash_FullMethodName: forManagers,
 	pb.Trash_ListTrash_FullMethodName:  forFiles,

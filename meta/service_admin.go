@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"time"
 
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/admin"
@@ -33,6 +34,7 @@ type adminService struct {
 	policies   *policy.Service
 	snapshots  *snapshot.Service
 	volumes    *quota.Reporter
+	now        func() time.Time
 }
 
 func (s *adminService) Status() (*pb.StatusReply, error) {
@@ -50,6 +52,7 @@ func (s *adminService) completeStatus(reply *pb.StatusReply) *pb.StatusReply {
 	reply.Refused, reply.StaleDirectory = s.datanodes.Rejected(), s.freshness.StaleReason()
 	reply.Policies.Jobs, reply.Quotas = s.policies.Jobs(), s.volumes.Status()
 	reply.FailingSchedules = s.snapshots.Failing()
+	reply.Mirrors = s.describeMirrors(func(*state.Mirror) bool { return true })
 	s.reconciler.AddStatus(reply.Nodes)
 	reply.Backup, reply.Restore = s.schedule.Status(), s.reconciler.Status()
 	stats := s.leases.Stats()

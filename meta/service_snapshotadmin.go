@@ -41,6 +41,7 @@ func (s snapshotAdminServer) SetSchedule(ctx context.Context, req *pb.SetSchedul
 func (t *term) buildSnapshots(cfg *Config) {
 	t.snapshots = snapshot.New(snapshot.Config{
 		Store: t.store, Tasks: t.tasks, Leases: t.leases, Fence: t.fence, Unfenced: t.chains.Unfenced, Log: cfg.Logger, Now: cfg.Now,
+		IsLive: t.sessions.IsLive,
 		PathOf: func(volume uint32) string { return t.volumes.Path(volume, nil) },
 		MayChange: func(ctx context.Context) error {
 			if err := t.freshness.Await(ctx); err != nil {
@@ -85,7 +86,7 @@ func (t *term) createSnapshot(ctx context.Context, r *request, req *pb.CreateSna
 	if err != nil {
 		return nil, err
 	}
-	reply, err := t.snapshots.Create(ctx, v.ID, req.Name, id)
+	reply, err := t.snapshots.Create(ctx, v.ID, req.Name, id, r.SessionID())
 	if err != nil {
 		return nil, r.named(err)
 	}

@@ -43,6 +43,7 @@ func (t *term) diffSnapshots(ctx context.Context, r *request, req *pb.DiffSnapsh
 	if err != nil {
 		return nil, err
 	}
+	d.Exact = req.Exact
 	reply, size := &pb.DiffSnapshotsReply{}, 0
 	add := func(c state.Change) {
 		reply.Changes, size = append(reply.Changes, wireChange(&c)), size+diffChangeBytes+len(c.Path)

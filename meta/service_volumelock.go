@@ -33,6 +33,16 @@ func (t *term) lockVolume(ctx context.Context, r *request, req *pb.LockVolumeReq
 	if !isRoot {
 		return nil, r.Fail(proto.Invalid, "it is not a volume")
 	}
+	var target *state.Mirror
+	var locks []state.SetVolumeLock
+	if t.store.Read(func(st *state.State) { target, locks = st.TargetAround(v.ID), st.VolumeLocks() }); target != nil && !(req.Mirror && target.Volume == v.ID) {
+		return nil, r.Fail(proto.ReadOnly, "it belongs to the target of a mirror; promote that first")
+	}
+	for _, l := range locks {
+		if l.Volume == v.ID { // a holder that died with the last leader then expires after one lease time
+			t.sessions.AwaitSession(l.Session)
+		}
+	}
 	return &pb.LockVolumeReply{Volume: v.ID}, r.named(t.snapshots.Lock(ctx, v.ID, r.Session.ID))
 }
 

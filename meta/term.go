@@ -333,7 +333,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 	}
 	t.backupService = newBackupService(t.store, t.freshness, t.reconciler, t.commands, t.tasks.Done(), cfg)
 	t.adminService = adminService{
-		snapshots:  t.snapshots,
+		snapshots: t.snapshots, now: cfg.Now,
 		reconciler: t.reconciler, schedule: p.schedule, timeouts: t.timeouts, policies: t.policies, volumes: t.volumes,
 		requests: clients, tasks: t.tasks, freshness: t.freshness, levels: t.levels, datanodes: t.datanodes,
 		admin: admin.New(admin.Config{

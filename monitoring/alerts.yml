@@ -101,7 +101,7 @@ groups:
         expr: >-
           distrifs_cluster_problem{
             code!~"under_replicated|repair_paused|misplaced|corrupt_replicas|failed_disks|sick_disks",
-            code!~"quota_near_limit|backup_failed|backup_overdue|schedule_failed"
+            code!~"quota_near_limit|backup_failed|backup_overdue|schedule_failed|mirror_failed|mirror_late"
           } == 1
         for: 30m
         labels: {severity: warning}
@@ -177,6 +177,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} cannot take some of its scheduled snapshots."
+          description: "'distrifs health' names the volume and the reason."
+      - alert: DistriFSMirrorLate
+        expr: distrifs_cluster_mirrors_late > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} mirrors from or to {{ $labels.job }} lag by more than three intervals."
+          description: "'distrifs health' names the volume and its lag. Check that 'distrifs mirror' runs."
+      - alert: DistriFSMirrorFailing
+        expr: distrifs_cluster_mirrors_failing > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The rounds of {{ $value }} mirrors from or to {{ $labels.job }} fail."
           description: "'distrifs health' names the volume and the reason."
 
   - name: distrifs-chunkservers

@@ -21,14 +21,15 @@ const (
 	FeatureLevel7                          // search leases and chunk leases
 	FeatureLevel8                          // tombstones: log op codes 64 to 67, and checkpoint format 12
 	FeatureLevel9                          // log op codes 68 to 79, and checkpoint format 13
-	FeatureLevel10                         // snapshots, quotas and trash: log op codes from 80, and checkpoint format 14
+	FeatureLevel10                         // snapshots, quotas and trash: log op codes 80 to 127, and checkpoint format 14
+	FeatureLevel11                         // mirrors, and flags in snapshots: log op code 128, and checkpoint format 15
 )
 
 // LevelRange is the range of feature levels that a program supports, both ends included.
 type LevelRange struct{ Min, Max FeatureLevel }
 
 // SupportedLevels returns the range of this software.
-func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel10} }
+func SupportedLevels() LevelRange { return LevelRange{FeatureLevel1, FeatureLevel11} }
 
 // LevelRangeOf decodes a peer's range. A peer that states none supports level 1 only.
 func LevelRangeOf(wire *pb.LevelRange) LevelRange {

@@ -7,6 +7,9 @@ type SnapshotID uint32
 // entry of that name. Listings leave it out.
 const SnapshotDir = ".snapshots"
 
+// MirrorSchedule stands for the schedule of the snapshots that a mirror takes of its target.
+const MirrorSchedule = "mirror"
+
 // snapshotBit is set in the slot of no live inode.
 const snapshotBit = 1 << 31
 

@@ -69,6 +69,7 @@ func Of(s *pb.StatusReply, now time.Time) Verdict {
 	j.backups()
 	j.quotas()
 	j.schedules()
+	j.mirrors()
 	j.security(now)
 	j.moves()
 	j.conversions()

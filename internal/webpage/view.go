@@ -3,6 +3,7 @@ package webpage
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -14,7 +15,7 @@ import (
 
 const maxClients, maxEvents = 25, 50
 
-const maxPolicies, maxQuotas = 25, 25
+const maxPolicies, maxQuotas, maxMirrors = 25, 25, 25
 
 // clusterView is what the page shows, formatted except for times, which need the viewer's zone.
 type clusterView struct {
@@ -26,6 +27,7 @@ type clusterView struct {
 	Masters    table       `json:"masters"`
 	Policies   table       `json:"policies"`
 	Quotas     table       `json:"quotas"`
+	Mirrors    table       `json:"mirrors"`
 	Storage    storageView `json:"storage"`
 	Clients    table       `json:"clients"`
 	Events     []eventView `json:"events"`
@@ -71,7 +73,7 @@ func newClusterView(s *pb.StatusReply, a *pb.ActivityReply, filter string) *clus
 	v := &clusterView{
 		Title: fmt.Sprintf("cluster %.8s · %s · %s", s.Cluster, cmp.Or(s.Security.GetMode(), "open"), s.Version),
 		Facts: facts(s), Repair: repair(s), Masters: masters(s), Storage: storage(s.Nodes, filter),
-		Policies: policies(s), Quotas: quotas(s.Quotas), Clients: clients(s, a), Events: []eventView{},
+		Policies: policies(s), Quotas: quotas(s.Quotas), Mirrors: mirrors(s.Mirrors), Clients: clients(s, a), Events: []eventView{},
 	}
 	for _, e := range a.Events[:min(len(a.Events), maxEvents)] {
 		v.Events = append(v.Events, eventView{e.UnixMs, e.Level, e.Message, e.Detail, e.Count})
@@ -174,6 +176,27 @@ func quotas(s *pb.QuotaStatus) table {
 	}
 	if more := int(s.GetQuotas()) - len(t.Rows); more > 0 {
 		t.Note = count(more) + " more; see 'distrifs quota list'."
+	}
+	return t
+}
+
+// mirrors lists those that need attention first.
+func mirrors(list []*pb.Mirror) table {
+	t := table{Columns: []string{"Volume", "Role", "Other end", "Lag", "State"}, Rows: []row{}}
+	for _, m := range list {
+		state, severity := verdict.MirrorState(m)
+		role, lag := "target", "-"
+		if m.Role == pb.Mirror_SOURCE {
+			role = "source"
+		}
+		if verdict.MirrorIsActive(m) {
+			lag = verdict.MirrorLag(m)
+		}
+		t.Rows = append(t.Rows, row{Severity: severity, Cells: []string{m.Path, role, m.Peer, lag, state}})
+	}
+	slices.SortStableFunc(t.Rows, func(a, b row) int { return cmp.Compare(b.Severity, a.Severity) })
+	if more := len(t.Rows) - maxMirrors; more > 0 {
+		t.Rows, t.Note = t.Rows[:maxMirrors], count(more)+" more; see 'distrifs status --json'."
 	}
 	return t
 }

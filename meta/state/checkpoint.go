@@ -14,7 +14,7 @@ import (
 // A checkpoint is the whole state in a stream of bytes. Parts are written as in
 // codec.go (little-endian, nothing padded); name is u8 length and so many bytes.
 //
-//	header  8 bytes "DFSCHECK", u32 format (14), u64 log index applied last,
+//	header  8 bytes "DFSCHECK", u32 format (15), u64 log index applied last,
 //	        u32 CRC-32C of the 20 bytes before
 //	block   u8 section, u32 length (1 to 2^20), u32 CRC-32C of the 5 bytes before and
 //	        the payload, payload
@@ -68,6 +68,7 @@ import (
 //	27 footprints  see footprints.go
 //	28 reserving   see reservations.go
 //	29 to 55       see level10.go
+//	56 mirrors     see mirrors.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -75,7 +76,8 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
-// Format 13, of level 9, is the same without the sections from 29 on.
+// Format 14, of level 10, is the same without section 56.
+// Format 13, of level 9, also lacks the sections from 29 on.
 // Format 12, of level 8, also lacks sections 27 and 28.
 // Format 11, of levels 6 and 7, also lacks sections 25 and 26.
 // Format 10 is the same without the sections from 20 on and the inodes' policies, 9 also without
@@ -85,7 +87,7 @@ import (
 // without forms 3 and 4 of chunks.
 const (
 	checkpointMagic  = "DFSCHECK"
-	checkpointFormat = 14
+	checkpointFormat = 15
 	checkpointHead   = 8 + 4 + 8 + 4
 	blockHeader      = 1 + 4 + 4
 	maxBlockPayload  = 1 << 20
@@ -93,14 +95,15 @@ const (
 	// chains, still fits behind it.
 	blockTarget = 1 << 18
 
-	checkpointFormatLevel1 = 6
-	checkpointFormatLevel2 = 7
-	checkpointFormatLevel3 = 8
-	checkpointFormatLevel4 = 9
-	checkpointFormatLevel5 = 10
-	checkpointFormatLevel6 = 11
-	checkpointFormatLevel8 = 12
-	checkpointFormatLevel9 = 13
+	checkpointFormatLevel1  = 6
+	checkpointFormatLevel2  = 7
+	checkpointFormatLevel3  = 8
+	checkpointFormatLevel4  = 9
+	checkpointFormatLevel5  = 10
+	checkpointFormatLevel6  = 11
+	checkpointFormatLevel8  = 12
+	checkpointFormatLevel9  = 13
+	checkpointFormatLevel10 = 14
 )
 
 const (
@@ -316,6 +319,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	if t.level >= proto.FeatureLevel10 {
 		w.level10(t)
 	}
+	w.mirrors(t)
 }
 
 func (w *checkpointWriter) inodeSet(section uint8, t *tables, root uint32) {

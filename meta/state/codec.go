@@ -69,6 +69,7 @@ import (
 //	64 to 67         see tombstones.go
 //	72               see footprints.go
 //	80 to 127        see level10.go
+//	128              see mirrors.go
 //
 // An answer that a session's slot keeps:
 //
@@ -649,6 +650,9 @@ func decodeOfClient(op Op, t *take) Command {
 		}
 	case OpMakeUnnamed:
 		return &MakeUnnamed{Header: t.header(), Parent: t.inode(), Mode: t.u32(), Umask: t.u32(), Chain: take32s[proto.NodeID](t)}
+	}
+	if op == OpSetMirror {
+		return &SetMirror{proto.SessionID(t.u64()), t.mirror()}
 	}
 	return decodeLevel10(op, t)
 }

@@ -130,7 +130,7 @@ func golden(t *testing.T, name string, got []byte) {
 }
 
 func FuzzDecode(f *testing.F) {
-	for _, c := range slices.Concat(samples(), quotaSamples(), privilegedSamples(), blockMapSamples(), snapshotSamples(), trashSamples(), fenceSamples()) {
+	for _, c := range slices.Concat(samples(), quotaSamples(), privilegedSamples(), blockMapSamples(), snapshotSamples(), trashSamples(), fenceSamples(), mirrorSamples()) {
 		op, payload := Record(c)
 		f.Add(uint8(op), payload)
 	}

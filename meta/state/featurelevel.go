@@ -58,6 +58,8 @@ func checkpointFormatAt(level proto.FeatureLevel) uint32 {
 		return checkpointFormatLevel8
 	case proto.FeatureLevel9:
 		return checkpointFormatLevel9
+	case proto.FeatureLevel10:
+		return checkpointFormatLevel10
 	}
 	return checkpointFormat
 }

@@ -95,7 +95,8 @@ func (t *tables) forgetVolume(id uint32) {
 	// Quotas.
 	t.quotas.forget(id)
 
-	// Snapshots.
+	// Mirrors, of level 11.
+	t.forgetMirrors(id)
 
 	// Fences and schedules.
 	t.forgetSchedules(id)

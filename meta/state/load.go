@@ -66,6 +66,9 @@ func Load(r io.Reader) (*State, error) {
 	if l.level >= proto.FeatureLevel10 {
 		l.level10()
 	}
+	if l.level >= proto.FeatureLevel11 {
+		l.each(sectionMirrors, l.loadMirror)
+	}
 	l.end()
 	if l.err != nil {
 		return nil, l.err

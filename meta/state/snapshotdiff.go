@@ -38,6 +38,7 @@ type Change struct {
 // Diff is the position of a comparison of two snapshots of one volume. It may come from a client.
 type Diff struct {
 	From, To proto.SnapshotID // From 0 is an empty directory
+	Exact    bool             // other flags and more names count as modifications
 
 	Walking bool   // the versions have been visited
 	Slot    uint32 // of the next inode with versions, or of the directory being walked
@@ -249,14 +250,14 @@ func (f *differ) emitAt(c Change, dir view, e []byte) {
 	f.emit(c)
 }
 
-func (f *differ) liveID(slot uint32) proto.InodeID {
-	if f.inodes.get(slot).mode == 0 || f.nlink(slot) == 0 {
+func (t *tables) liveID(slot uint32) proto.InodeID {
+	if t.inodes.get(slot).mode == 0 || t.nlink(slot) == 0 {
 		return 0
 	}
-	return f.inodeID(slot)
+	return t.inodeID(slot)
 }
 
-// compare describes an inode that both snapshots have. A change of only its names does not count.
+// compare describes an inode that both snapshots have. A rename does not count.
 func (f *differ) compare(was, is view) (c Change, differs bool) {
 	if was.snapshot == nil || is.snapshot == nil || was.data == is.data {
 		return c, false
@@ -264,7 +265,7 @@ func (f *differ) compare(was, is view) (c Change, differs bool) {
 	c = f.describe(Modified, is.slot, was, is)
 	c.Data = c.New.Mode&typeMask == typeFile && (c.Old.Size != c.New.Size || !f.sameChunks(was.data, is.data))
 	c.Xattrs = !f.sameXattrs(was.data, is.data)
-	return c, c.Data || c.Xattrs ||
+	return c, c.Data || c.Xattrs || f.Exact && (c.Old.Flags != c.New.Flags || c.Old.Nlink < c.New.Nlink) ||
 		c.Old.Mode != c.New.Mode || c.Old.UID != c.New.UID || c.Old.GID != c.New.GID || c.Old.Mtime != c.New.Mtime
 }
 

@@ -72,7 +72,7 @@ type snapshotTable struct {
 
 // CreateSnapshot logs a pending snapshot of a volume as it is now, and answers with
 // Result.Snapshot. Exists: the name belongs to Result.Snapshot. NotFound: the volume is gone.
-// NoSpace: a limit is reached. Busy: see GrowingIn.
+// NoSpace: a limit is reached. Busy: see GrowingIn, and MidRound unless Rule is MirrorRule.
 type CreateSnapshot struct {
 	Volume uint32
 	Name   string
@@ -84,7 +84,7 @@ type CreateSnapshot struct {
 // ReadySnapshot shows a pending snapshot. NotFound: it has been deleted.
 type ReadySnapshot struct{ ID proto.SnapshotID }
 
-// DeleteSnapshot hides a snapshot and frees its name. NotFound: it has been freed.
+// DeleteSnapshot hides a snapshot and frees its name. NotFound: it has been freed. Busy: see HolderOf.
 type DeleteSnapshot struct{ ID proto.SnapshotID }
 
 // FreeSnapshot frees a bounded part of a deleted snapshot, and at last its record. The data may
@@ -178,7 +178,7 @@ func (c *CreateSnapshot) apply(s *State) Result {
 	case len(table.list) >= MaxSnapshots, len(table.preserving[c.Volume]) >= MaxVolumeSnapshots,
 		last == math.MaxUint32, !s.roomFor(2, 0):
 		return Result{Kind: proto.NoSpace}
-	case len(s.GrowingIn(c.Volume)) > 0:
+	case len(s.GrowingIn(c.Volume)) > 0, c.Rule != MirrorRule && s.MidRound(c.Volume):
 		return Result{Kind: proto.Busy}
 	}
 	table.last, table.list = last+1, slices.Clip(table.list)
@@ -201,6 +201,9 @@ func (c *ReadySnapshot) apply(s *State) Result {
 func (c *DeleteSnapshot) apply(s *State) Result {
 	if s.snapshots.get(c.ID) == nil {
 		return Result{Kind: proto.NotFound}
+	}
+	if s.HolderOf(c.ID) != nil {
+		return Result{Kind: proto.Busy}
 	}
 	s.snapshots.advance(c.ID, SnapshotDeleted)
 	return Result{Snapshot: c.ID}

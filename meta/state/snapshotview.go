@@ -69,7 +69,9 @@ func (v view) id(slot uint32) proto.InodeID {
 // viewAttr replaces the attributes that may change without a version by constant ones.
 func (t *tables) viewAttr(v view) Attr {
 	a := t.attr(v.data)
-	a.Flags, a.Revived = 0, false // a frozen copy has neither
+	if a.Revived = false; t.level < proto.FeatureLevel11 { // a frozen copy has no flags until then
+		a.Flags = 0
+	}
 	a.Inode, a.Atime, a.Change, a.Volume, a.Policy = v.id(v.slot), a.Mtime, 1, v.snapshot.Volume, 0
 	if v.version != nil {
 		if a.Nlink = v.version.nlink; t.inodes.get(v.data).isDir() {

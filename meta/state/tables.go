@@ -22,6 +22,8 @@ type tables struct {
 	fence       SetFence
 	schedules   []SetSchedule   // replaced by a change
 	volumeLocks []SetVolumeLock // likewise
+	mirrors     []Mirror        // likewise
+	targets     []Mirror        // those of them that are read-only
 	records     *Records
 	usage       usageTable
 	quotas      quotaTable

@@ -194,6 +194,9 @@ func (t *tables) newFrozenCopy(of uint32) uint32 {
 	t.putTimes(slot, w)
 	t.putOwner(slot, t.owner(&source))
 	t.putSize(slot, t.size(&source))
+	if t.level >= proto.FeatureLevel11 {
+		t.putFlags(slot, t.flags(of))
+	}
 	for r, last := t.xattrs(of), ref(0); r != 0; r = xattrNext(t.arena.block(r)) {
 		x := t.arena.block(r)
 		last = t.addXattr(slot, last, xattrName(x), t.arena.blob(nil, xattrValue(x)))

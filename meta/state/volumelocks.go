@@ -91,13 +91,20 @@ func (s *State) VolumeLockedAgainst(volume uint32, session proto.SessionID) bool
 	return slices.ContainsFunc(s.volumeLocks, func(l SetVolumeLock) bool { return l.Session != session && s.encloses(l.Volume, volume) })
 }
 
-// LockedAgainst is VolumeLockedAgainst for the volume of an inode. A reserved inode is in none yet.
+// LockedAgainst reports whether a session is locked out of an inode: by another's lock, or because the
+// inode is in a mirror's target whose lock it lacks. A reserved inode is in no volume yet.
 func (s *State) LockedAgainst(ino proto.InodeID, session proto.SessionID) bool {
-	if len(s.volumeLocks) == 0 {
+	if len(s.volumeLocks) == 0 && len(s.targets) == 0 {
 		return false
 	}
 	slot, ok := s.inode(ino)
-	return ok && !s.isReserved(slot) && s.VolumeLockedAgainst(s.volume(slot), session)
+	if !ok || s.isReserved(slot) {
+		return false
+	}
+	if target := s.TargetAround(s.volume(slot)); target != nil {
+		return !s.HoldsVolumeLock(target.Volume, session)
+	}
+	return s.VolumeLockedAgainst(s.volume(slot), session)
 }
 
 func (w *checkpointWriter) volumeLocks(t *tables) {

@@ -6820,6 +6820,7 @@ type StatusReply struct {
 	Policies         *PolicyStatus          `protobuf:"bytes,35,opt,name=policies,proto3" json:"policies,omitempty"`
 	Quotas           *QuotaStatus           `protobuf:"bytes,45,opt,name=quotas,proto3" json:"quotas,omitempty"`
 	FailingSchedules []*SnapshotSchedule    `protobuf:"bytes,50,rep,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"` // at most 100
+	Mirrors          []*Mirror              `protobuf:"bytes,55,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -7116,6 +7117,13 @@ func (x *StatusReply) GetQuotas() *QuotaStatus {
 func (x *StatusReply) GetFailingSchedules() []*SnapshotSchedule {
 	if x != nil {
 		return x.FailingSchedules
+	}
+	return nil
+}
+
+func (x *StatusReply) GetMirrors() []*Mirror {
+	if x != nil {
+		return x.Mirrors
 	}
 	return nil
 }
@@ -9005,7 +9013,7 @@ var File_master_proto protoreflect.FileDescriptor
 
 const file_master_proto_rawDesc = "" +
 	"\n" +
-	"\fmaster.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fpolicy.proto\x1a\x13snapshotadmin.proto\x1a\fvolume.proto\"\xac\x01\n" +
+	"\fmaster.proto\x12\bdistrifs\x1a\fcommon.proto\x1a\fmirror.proto\x1a\fpolicy.proto\x1a\x13snapshotadmin.proto\x1a\fvolume.proto\"\xac\x01\n" +
 	"\x0eSessionRequest\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.distrifs.HelloH\x00R\x05hello\x124\n" +
 	"\n" +
@@ -9569,7 +9577,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x14\n" +
 	"\x12ReportCorruptReply\"\x0f\n" +
-	"\rStatusRequest\"\xb5\v\n" +
+	"\rStatusRequest\"\xe1\v\n" +
 	"\vStatusReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -9612,7 +9620,8 @@ const file_master_proto_rawDesc = "" +
 	"\bsecurity\x18\" \x01(\v2\x18.distrifs.SecurityStatusR\bsecurity\x122\n" +
 	"\bpolicies\x18# \x01(\v2\x16.distrifs.PolicyStatusR\bpolicies\x12-\n" +
 	"\x06quotas\x18- \x01(\v2\x15.distrifs.QuotaStatusR\x06quotas\x12G\n" +
-	"\x11failing_schedules\x182 \x03(\v2\x1a.distrifs.SnapshotScheduleR\x10failingSchedules\"\x91\x01\n" +
+	"\x11failing_schedules\x182 \x03(\v2\x1a.distrifs.SnapshotScheduleR\x10failingSchedules\x12*\n" +
+	"\amirrors\x187 \x03(\v2\x10.distrifs.MirrorR\amirrors\"\x91\x01\n" +
 	"\x0eSecurityStatus\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x1e\n" +
 	"\n" +
@@ -10005,6 +10014,7 @@ var file_master_proto_goTypes = []any{
 	(*PolicyStatus)(nil),              // 115: distrifs.PolicyStatus
 	(*QuotaStatus)(nil),               // 116: distrifs.QuotaStatus
 	(*SnapshotSchedule)(nil),          // 117: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 118: distrifs.Mirror
 }
 var file_master_proto_depIdxs = []int32{
 	7,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -10131,103 +10141,104 @@ var file_master_proto_depIdxs = []int32{
 	115, // 121: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
 	116, // 122: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
 	117, // 123: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	89,  // 124: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	9,   // 125: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	102, // 126: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	9,   // 127: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	3,   // 128: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	96,  // 129: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	4,   // 130: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	100, // 131: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	9,   // 132: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	110, // 133: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	111, // 134: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	111, // 135: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	18,  // 136: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	110, // 137: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	6,   // 138: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	34,  // 139: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	35,  // 140: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	38,  // 141: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	40,  // 142: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	44,  // 143: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	46,  // 144: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	47,  // 145: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	49,  // 146: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	50,  // 147: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	51,  // 148: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	52,  // 149: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	53,  // 150: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	53,  // 151: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	55,  // 152: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	58,  // 153: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	35,  // 154: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	61,  // 155: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	62,  // 156: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	63,  // 157: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	65,  // 158: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	67,  // 159: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	71,  // 160: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	75,  // 161: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	73,  // 162: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	27,  // 163: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	29,  // 164: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	31,  // 165: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	77,  // 166: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	79,  // 167: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	80,  // 168: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	81,  // 169: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	82,  // 170: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	83,  // 171: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	85,  // 172: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	97,  // 173: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	94,  // 174: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	103, // 175: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	105, // 176: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	13,  // 177: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	36,  // 178: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	36,  // 179: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	36,  // 180: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	41,  // 181: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	45,  // 182: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	48,  // 183: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	48,  // 184: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	36,  // 185: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	36,  // 186: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	36,  // 187: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	36,  // 188: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	54,  // 189: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	54,  // 190: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	57,  // 191: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	59,  // 192: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	60,  // 193: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	36,  // 194: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	36,  // 195: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	64,  // 196: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	66,  // 197: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	69,  // 198: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	72,  // 199: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	76,  // 200: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	74,  // 201: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	28,  // 202: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	30,  // 203: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	33,  // 204: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	78,  // 205: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	78,  // 206: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	36,  // 207: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	36,  // 208: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	112, // 209: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	84,  // 210: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	86,  // 211: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	98,  // 212: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	95,  // 213: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	104, // 214: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	106, // 215: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	177, // [177:216] is the sub-list for method output_type
-	138, // [138:177] is the sub-list for method input_type
-	138, // [138:138] is the sub-list for extension type_name
-	138, // [138:138] is the sub-list for extension extendee
-	0,   // [0:138] is the sub-list for field type_name
+	118, // 124: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	89,  // 125: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	9,   // 126: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	102, // 127: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	9,   // 128: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	3,   // 129: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	96,  // 130: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	4,   // 131: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	100, // 132: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	9,   // 133: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	110, // 134: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	111, // 135: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	111, // 136: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	18,  // 137: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	110, // 138: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	6,   // 139: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	34,  // 140: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	35,  // 141: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	38,  // 142: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	40,  // 143: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	44,  // 144: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	46,  // 145: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	47,  // 146: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	49,  // 147: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	50,  // 148: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	51,  // 149: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	52,  // 150: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	53,  // 151: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	53,  // 152: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	55,  // 153: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	58,  // 154: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	35,  // 155: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	61,  // 156: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	62,  // 157: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	63,  // 158: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	65,  // 159: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	67,  // 160: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	71,  // 161: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	75,  // 162: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	73,  // 163: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	27,  // 164: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	29,  // 165: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	31,  // 166: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	77,  // 167: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	79,  // 168: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	80,  // 169: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	81,  // 170: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	82,  // 171: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	83,  // 172: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	85,  // 173: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	97,  // 174: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	94,  // 175: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	103, // 176: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	105, // 177: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	13,  // 178: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	36,  // 179: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	36,  // 180: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	36,  // 181: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	41,  // 182: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	45,  // 183: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	48,  // 184: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	48,  // 185: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	36,  // 186: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	36,  // 187: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	36,  // 188: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	36,  // 189: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	54,  // 190: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	54,  // 191: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	57,  // 192: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	59,  // 193: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	60,  // 194: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	36,  // 195: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	36,  // 196: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	64,  // 197: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	66,  // 198: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	69,  // 199: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	72,  // 200: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	76,  // 201: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	74,  // 202: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	28,  // 203: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	30,  // 204: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	33,  // 205: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	78,  // 206: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	78,  // 207: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	36,  // 208: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	36,  // 209: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	112, // 210: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	84,  // 211: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	86,  // 212: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	98,  // 213: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	95,  // 214: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	104, // 215: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	106, // 216: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	178, // [178:217] is the sub-list for method output_type
+	139, // [139:178] is the sub-list for method input_type
+	139, // [139:139] is the sub-list for extension type_name
+	139, // [139:139] is the sub-list for extension extendee
+	0,   // [0:139] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -10236,6 +10247,7 @@ func file_master_proto_init() {
 		return
 	}
 	file_common_proto_init()
+	file_mirror_proto_init()
 	file_policy_proto_init()
 	file_snapshotadmin_proto_init()
 	file_volume_proto_init()

@@ -29,7 +29,7 @@ type SnapshotEntry struct {
 	Name           string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	UnixNs         int64                  `protobuf:"varint,3,opt,name=unix_ns,json=unixNs,proto3" json:"unix_ns,omitempty"` // the instant that it shows
 	Uuid           string                 `protobuf:"bytes,4,opt,name=uuid,proto3" json:"uuid,omitempty"`
-	Schedule       string                 `protobuf:"bytes,5,opt,name=schedule,proto3" json:"schedule,omitempty"`                                    // the interval of the rule that took it; empty: a user did
+	Schedule       string                 `protobuf:"bytes,5,opt,name=schedule,proto3" json:"schedule,omitempty"`                                    // the interval of the rule that took it, or "mirror"; empty: a user did
 	ExclusiveBytes uint64                 `protobuf:"varint,6,opt,name=exclusive_bytes,json=exclusiveBytes,proto3" json:"exclusive_bytes,omitempty"` // file data that deleting it would free; only if asked for
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -643,7 +643,8 @@ func (x *SetScheduleReply) GetMade() bool {
 type LockVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"` // a volume's root
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`      // a volume's root
+	Mirror        bool                   `protobuf:"varint,3,opt,name=mirror,proto3" json:"mirror,omitempty"` // it may be the target of a mirror
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -690,6 +691,13 @@ func (x *LockVolumeRequest) GetPath() []byte {
 		return x.Path
 	}
 	return nil
+}
+
+func (x *LockVolumeRequest) GetMirror() bool {
+	if x != nil {
+		return x.Mirror
+	}
+	return false
 }
 
 type LockVolumeReply struct {
@@ -870,10 +878,11 @@ const file_snapshotadmin_proto_rawDesc = "" +
 	"\revery_seconds\x18\x03 \x01(\rR\feverySeconds\x12\x12\n" +
 	"\x04keep\x18\x04 \x01(\rR\x04keep\"&\n" +
 	"\x10SetScheduleReply\x12\x12\n" +
-	"\x04made\x18\x01 \x01(\bR\x04made\"Q\n" +
+	"\x04made\x18\x01 \x01(\bR\x04made\"i\n" +
 	"\x11LockVolumeRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path\")\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\x12\x16\n" +
+	"\x06mirror\x18\x03 \x01(\bR\x06mirror\")\n" +
 	"\x0fLockVolumeReply\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\rR\x06volume\"W\n" +
 	"\x13UnlockVolumeRequest\x12(\n" +

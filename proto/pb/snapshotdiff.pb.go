@@ -82,6 +82,7 @@ type DiffSnapshotsRequest struct {
 	From          string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"` // empty: an empty directory. It may be newer than to
 	To            string                 `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
 	Cursor        *DiffCursor            `protobuf:"bytes,5,opt,name=cursor,proto3" json:"cursor,omitempty"` // from the previous reply; absent for the first page
+	Exact         bool                   `protobuf:"varint,6,opt,name=exact,proto3" json:"exact,omitempty"`  // an inode is also modified if its flags differ or it has gained names
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -149,6 +150,13 @@ func (x *DiffSnapshotsRequest) GetCursor() *DiffCursor {
 		return x.Cursor
 	}
 	return nil
+}
+
+func (x *DiffSnapshotsRequest) GetExact() bool {
+	if x != nil {
+		return x.Exact
+	}
+	return false
 }
 
 type DiffSnapshotsReply struct {
@@ -401,13 +409,14 @@ var File_snapshotdiff_proto protoreflect.FileDescriptor
 
 const file_snapshotdiff_proto_rawDesc = "" +
 	"\n" +
-	"\x12snapshotdiff.proto\x12\bdistrifs\x1a\fcommon.proto\"\xa6\x01\n" +
+	"\x12snapshotdiff.proto\x12\bdistrifs\x1a\fcommon.proto\"\xbc\x01\n" +
 	"\x14DiffSnapshotsRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x04 \x01(\tR\x02to\x12,\n" +
-	"\x06cursor\x18\x05 \x01(\v2\x14.distrifs.DiffCursorR\x06cursor\"r\n" +
+	"\x06cursor\x18\x05 \x01(\v2\x14.distrifs.DiffCursorR\x06cursor\x12\x14\n" +
+	"\x05exact\x18\x06 \x01(\bR\x05exact\"r\n" +
 	"\x12DiffSnapshotsReply\x12.\n" +
 	"\achanges\x18\x01 \x03(\v2\x14.distrifs.DiffChangeR\achanges\x12,\n" +
 	"\x06cursor\x18\x02 \x01(\v2\x14.distrifs.DiffCursorR\x06cursor\"\x90\x01\n" +

@@ -21,6 +21,8 @@ var ownAlerts = map[string]string{
 	"backup_failed":    "BackupFailing",
 	"backup_overdue":   "BackupOverdue",
 	"schedule_failed":  "SnapshotScheduleFailing",
+	"mirror_failed":    "MirrorFailing",
+	"mirror_late":      "MirrorLate",
 	"quota_near_limit": "QuotaNearLimit",
 }
 

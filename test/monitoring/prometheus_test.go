@@ -107,6 +107,8 @@ func TestPrometheusSeesAChunkserverDie(t *testing.T) {
 	}
 	p := startPrometheus(t, c, targets)
 	c.Tool("quota", "set", ":/", "--bytes", "1T").Must()
+	c.Tool("mkdir", ":/mirrored").Must()
+	c.Tool("mirror", ":/mirrored", ":/copy", "--once").Must()
 
 	c.Shell(c.Dir, fmt.Sprintf(`dd if=/dev/urandom of=%[1]s/%[3]s bs=64K count=16 conv=fsync && cat %[2]s/%[3]s >/dev/null &&
 		ls -l %[2]s && ! rmdir %[2]s/%[3]s && ! mkdir %[2]s/absent/below`, writer.Path, reader.Path, secret))
@@ -119,6 +121,7 @@ func TestPrometheusSeesAChunkserverDie(t *testing.T) {
 	p.await(`sum(distrifs_mount_replica_reads_total{source="remote"}) > 0 and sum(distrifs_mount_cache_misses_total) > 0`)
 	p.await(`distrifs_master_backup_age_seconds`)
 	p.await(`distrifs_cluster_quota_used_ratio > 0`)
+	p.await(`count(distrifs_cluster_mirror_lag_seconds) == 2`)
 	p.await(`distrifs_chunkserver_scrub_finished_timestamp_seconds`)
 	if !cluster.WithoutLeases() {
 		p.await(`sum(distrifs_mount_lease_recalls_total) > 0 and sum(distrifs_cluster_lease_recalls_total) > 0`)

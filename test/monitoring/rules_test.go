@@ -23,6 +23,8 @@ var healthy = map[string]string{
 
 	"distrifs_cluster_snapshot_schedules_failing": "0x50 1x10 0x60",
 
+	"distrifs_cluster_mirrors_failing": "0x50 1x10 0x60", "distrifs_cluster_mirrors_late": "0x50 1x3 0x66",
+
 	"distrifs_cluster_size_bytes": "100x120", "distrifs_cluster_free_bytes": "16x120",
 	"distrifs_cluster_inodes{type='file'}": "100x120", "distrifs_cluster_free_inodes": "11x120",
 
@@ -56,6 +58,9 @@ var faults = map[string]struct {
 	"ChunkserverUnreachable": {"distrifs_cluster_chunkserver_unreachable", "1x120", 1},
 
 	"SnapshotScheduleFailing": {"distrifs_cluster_snapshot_schedules_failing", "1x120", 1},
+
+	"MirrorFailing": {"distrifs_cluster_mirrors_failing", "1x120", 1},
+	"MirrorLate":    {"distrifs_cluster_mirrors_late", "1x120", 1},
 
 	"NoLeader":            {"distrifs_master_leader", "0x120", 1},
 	"ChunksMissing":       {"distrifs_cluster_chunks_missing", "1x120", 1},

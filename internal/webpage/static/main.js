@@ -54,6 +54,8 @@ function showCluster(c) {
   update('policies', c.policies, views.table);
   update('quotas', c.quotas, views.table);
   byId('quotas-card').hidden = c.quotas.rows.length === 0;
+  update('mirrors', c.mirrors, views.table);
+  byId('mirrors-card').hidden = c.mirrors.rows.length === 0;
   update('repair', { ...c.repair, most: mostToRepair }, views.repair);
   update('racks', c.storage.racks, views.racks);
   update('hosts', { hosts: c.storage.hosts, note: c.storage.note }, views.hosts);

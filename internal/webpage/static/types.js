@@ -24,6 +24,7 @@
  * @property {Table} masters
  * @property {Table} policies
  * @property {Table} quotas
+ * @property {Table} mirrors
  * @property {{racks: Rack[], hosts: Host[], note: string}} storage
  * @property {Table} clients
  * @property {LogEvent[]} events

@@ -94,6 +94,7 @@ func (s *scope) confineRead(req any) (writes, known bool) {
 	case *pb.GetPolicyRequest: // its path starts at the export's root
 	case *pb.ListSnapshotsRequest: // likewise
 	case *pb.DiffSnapshotsRequest: // likewise
+	case *pb.GetMirrorsRequest, *pb.LocatePathsRequest, *pb.DiffChunksRequest: // likewise
 	case *pb.LookupRequest:
 		s.entry(&req.Parent, &req.Name)
 	case *pb.VolumeRequest, *pb.ListVolumesRequest, *pb.ReturnCreditRequest: // MakeVolume needs --manage
@@ -194,6 +195,7 @@ func (s *scope) confineWrite(req any) (known bool) {
 		s.inode(&req.To)
 	case *pb.ReserveRequest, *pb.SetPolicyRequest:
 	case *pb.CreateSnapshotRequest, *pb.DeleteSnapshotRequest, *pb.SetScheduleRequest, *pb.LockVolumeRequest, *pb.UnlockVolumeRequest:
+	case *pb.SetMirrorRequest, *pb.PinSnapshotRequest:
 	case *pb.ReportChainFailureRequest:
 		if s.inode(&req.Inode); !s.holds(proto.InodeID(req.Inode), proto.ChunkID(req.Chunk)) {
 			req.Chunk = nowhere

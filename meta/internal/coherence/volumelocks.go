@@ -1,6 +1,7 @@
 package coherence
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -16,11 +17,11 @@ import (
 // In a volume that one session has locked, other clients are admitted to no mutation and get no
 // write lease. The master's own work, such as reaping, goes on.
 
-const lockedVolume = "the volume is locked while it is being restored or cloned"
+const lockedVolume = "the volume is being restored or cloned, or is the target of a mirror"
 
-// LockedOut reports whether another session has locked the volume of an inode.
+// LockedOut reports whether the caller is locked out of the volume of an inode.
 func (c *Claim) LockedOut(st *state.State, ino proto.InodeID) bool {
-	return c.call.Peer != nil && st.LockedAgainst(ino, c.call.SessionID())
+	return c.call.Peer != nil && st.LockedAgainst(ino, cmp.Or(c.call.SessionID(), c.call.PartOf))
 }
 
 // passesLocks reports whether no volume lock refuses the request.

@@ -41,8 +41,9 @@ func (s *Session) slot(number uint32) *slot {
 type Call struct {
 	Op, Subject string // for errors: "create", `"x" in inode 7`
 	Cred        state.Cred
-	Peer        *access.Caller // nil for the master's own work
-	Session     *Session       // nil for a call without a session, which may only read
+	Peer        *access.Caller  // nil for the master's own work
+	Session     *Session        // nil for a call without a session, which may only read
+	PartOf      proto.SessionID // without a session: the one whose request this serves, for volume locks
 
 	origin state.Origin
 	slot   *slot // held; nil without a sequence

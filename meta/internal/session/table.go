@@ -187,6 +187,16 @@ func (t *Table) Idle(timeout time.Duration) []*Session {
 	return t.matching(func(s *Session) bool { return now.Sub(s.heard) >= timeout })
 }
 
+// Renewed returns when a session's leases were last renewed. ok is false if it is absent or has ended.
+func (t *Table) Renewed(id proto.SessionID) (at time.Time, ok bool) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if s := t.byID[id]; s != nil && !s.absent {
+		return s.renewed, true
+	}
+	return at, false
+}
+
 // Unrenewed returns the session if no keepalive was answered for the given time, otherwise nil.
 func (t *Table) Unrenewed(id proto.SessionID, period time.Duration) *Session {
 	t.mu.RLock()

@@ -16,6 +16,8 @@
 //   - A pending snapshot that no running attempt has logged is deleted, and never becomes ready.
 //   - A deleted snapshot is freed only after no client caches it.
 //   - Schedules delete only the snapshots that bear their own interval.
+//   - A snapshot that a mirror needs is not deleted. While a round changes a target, only the holder
+//     of its lock takes snapshots there (holds.go).
 //
 // A volume's lock, which a restore holds, is logged by steps 1 to 3 too (lock.go).
 //

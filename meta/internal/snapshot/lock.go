@@ -17,7 +17,7 @@ func (s *Service) Lock(ctx context.Context, volume uint32, holder proto.SessionI
 		held, conflict = st.HoldsVolumeLock(volume, holder), st.LockConflict(volume, holder)
 	})
 	if conflict {
-		return proto.E(proto.Busy, "", "", "another client is restoring or cloning it, or a volume around or inside it; the lock of a killed one ends with its lease")
+		return proto.E(proto.Busy, "", "", "another client is restoring, cloning or mirroring to it, or a volume around or inside it; the lock of a killed one ends with its lease")
 	}
 	if volumes := (state.VolumeSet{volume: true}); !held {
 		if err = s.prepare(ctx, volumes, func(string) {}); err == nil {
@@ -53,10 +53,11 @@ func (s *Service) Unlock(volume uint32, holder proto.SessionID) (err error) {
 	return err
 }
 
-// CheckUnlocked refuses a session that is locked out of a volume. Schedules have the session 0.
+// CheckUnlocked refuses a session that is locked out of a volume's snapshots. Schedules have the
+// session 0. A mirror locks its target for good, so that does not count.
 func (s *Service) CheckUnlocked(volume uint32, session proto.SessionID) (err error) {
 	s.cfg.Store.Read(func(st *state.State) {
-		if st.VolumeLockedAgainst(volume, session) {
+		if st.VolumeLockedAgainst(volume, session) && st.TargetAround(volume) == nil {
 			err = proto.E(proto.Busy, "", "", "another client is restoring or cloning the volume")
 		}
 	})

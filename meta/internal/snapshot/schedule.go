@@ -101,8 +101,9 @@ func (r *rules) begin(logged []state.SetSchedule, now time.Time) (batches [][]st
 	return batches
 }
 
-// end records the outcome of a batch, of which the rules in tried were due.
-func (r *rules) end(batch, tried []state.SetSchedule, began, now time.Time, err error) {
+// end records the outcome of a batch, of which the rules in tried were due. Those that were
+// postponed stay due.
+func (r *rules) end(batch, tried, postponed []state.SetSchedule, began, now time.Time, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.batches--
@@ -110,6 +111,8 @@ func (r *rules) end(batch, tried []state.SetSchedule, began, now time.Time, err 
 		p := r.of[rule]
 		switch {
 		case p == nil: // it was removed
+		case slices.Contains(postponed, rule):
+			*p = progress{}
 		case err == nil || !slices.Contains(tried, rule):
 			*p = progress{notBefore: intervalOf(rule, began).Add(rule.Every())}
 		case len(tried) > 1:
@@ -138,13 +141,17 @@ func (s *Service) takenBy(rule state.SetSchedule) []*state.SnapshotInfo {
 
 func (s *Service) run(ctx context.Context, batch []state.SetSchedule) {
 	now := s.cfg.Now()
-	var due []state.SetSchedule
+	var due, postponed []state.SetSchedule
 	j := newJob()
 	for _, rule := range batch {
 		current := func(info *state.SnapshotInfo) bool {
 			return intervalOf(rule, timeOf(info)).Equal(intervalOf(rule, now))
 		}
-		if !slices.ContainsFunc(s.takenBy(rule), current) && s.CheckUnlocked(rule.Volume, 0) == nil {
+		switch {
+		case slices.ContainsFunc(s.takenBy(rule), current) || s.CheckUnlocked(rule.Volume, 0) != nil:
+		case s.midRound(rule.Volume):
+			postponed = append(postponed, rule)
+		default:
 			due = append(due, rule)
 			j.wanted = append(j.wanted, state.CreateSnapshot{
 				Volume: rule.Volume, UUID: uuid.New(), Rule: label(rule),
@@ -160,7 +167,7 @@ func (s *Service) run(ctx context.Context, batch []state.SetSchedule) {
 	for _, rule := range batch {
 		s.prune(rule.Volume, rule.Seconds)
 	}
-	s.rules.end(batch, due, now, s.cfg.Now(), j.err)
+	s.rules.end(batch, due, postponed, now, s.cfg.Now(), j.err)
 }
 
 // prune reads the rule again, because it may have been changed or removed while it ran.

@@ -41,6 +41,8 @@ type Config struct {
 	Unfenced func() []proto.ChunkID
 	// PathOf names a volume for reports. It must not run inside Store.Read.
 	PathOf func(volume uint32) string
+	// IsLive reports whether a session exists.
+	IsLive func(proto.SessionID) bool
 	// MayChange waits until the term may log changes of its own accord.
 	MayChange func(context.Context) error
 	Log       *slog.Logger
@@ -58,6 +60,7 @@ type Service struct {
 	requests map[uuid.UUID]*job // in progress
 	failed   *lru.Cache[uuid.UUID, error]
 	running  map[uuid.UUID]bool // the snapshots of the attempts in progress
+	pins     map[proto.SessionID]proto.SnapshotID
 }
 
 // New returns a Service. Free and Schedule must be started.
@@ -66,12 +69,17 @@ func New(cfg Config) *Service {
 	return &Service{
 		cfg: cfg, pausing: make(chan struct{}, 1), deleted: make(chan struct{}, 1),
 		requests: map[uuid.UUID]*job{}, failed: failed, running: map[uuid.UUID]bool{},
+		pins: map[proto.SessionID]proto.SnapshotID{},
 	}
 }
 
 // Create starts a snapshot unless this UUID has, and waits a while for it. The work outlasts the call.
-func (s *Service) Create(ctx context.Context, volume uint32, name string, id uuid.UUID) (*pb.CreateSnapshotReply, error) {
-	j, err := s.start(state.CreateSnapshot{Volume: volume, Name: name, UUID: id})
+func (s *Service) Create(ctx context.Context, volume uint32, name string, id uuid.UUID, session proto.SessionID) (*pb.CreateSnapshotReply, error) {
+	c, holder := state.CreateSnapshot{Volume: volume, Name: name, UUID: id}, s.ofTarget(volume, session)
+	if holder != 0 {
+		c.Rule = state.MirrorRule
+	}
+	j, err := s.start(c, holder)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +95,7 @@ func (s *Service) Create(ctx context.Context, volume uint32, name string, id uui
 	return &pb.CreateSnapshotReply{Waiting: *j.waiting.Load()}, nil
 }
 
-func (s *Service) start(c state.CreateSnapshot) (*job, error) {
+func (s *Service) start(c state.CreateSnapshot, holder proto.SessionID) (*job, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err, failed := s.failed.Get(c.UUID); failed {
@@ -103,7 +111,7 @@ func (s *Service) start(c state.CreateSnapshot) (*job, error) {
 		return nil, proto.E(proto.Busy, "", "", "too many snapshots are being taken; try again")
 	}
 	j := newJob(c)
-	s.requests[c.UUID] = j
+	j.holder, s.requests[c.UUID] = holder, j
 	s.cfg.Tasks.Go(func(ctx context.Context) {
 		s.take(ctx, j)
 		s.mu.Lock()
@@ -130,6 +138,9 @@ func (s *Service) Delete(ctx context.Context, volume uint32, id proto.SnapshotID
 func (s *Service) delete(info *state.SnapshotInfo) error {
 	if info.Phase >= state.SnapshotDeleted {
 		return nil
+	}
+	if err := s.checkUnheld(info.ID); err != nil {
+		return err
 	}
 	if _, err := s.cfg.Store.Propose(&state.DeleteSnapshot{ID: info.ID}); err != nil && proto.KindOf(err) != proto.NotFound {
 		return err

@@ -29,6 +29,7 @@ var retryDelay = backoff.Policy{Min: 250 * time.Millisecond, Max: 10 * time.Seco
 // job takes some snapshots at one instant.
 type job struct {
 	wanted  []state.CreateSnapshot
+	holder  proto.SessionID        // of the lock of a target, if that has asked
 	waiting atomic.Pointer[string] // what for
 
 	done  chan struct{} // closed when the fields below are set
@@ -82,6 +83,10 @@ func (s *Service) attempt(term, ctx context.Context, j *job) (taken []*state.Sna
 	defer s.setRunning(j, false)
 	var ids []proto.SnapshotID
 	written, err := s.atInstant(ctx, volumes, func() (err error) {
+		// The next holder may change the tree. It gets its lock at an instant too, so not in between.
+		if j.holder != 0 && s.ofTarget(j.wanted[0].Volume, j.holder) == 0 {
+			return proto.E(proto.ReadOnly, "", "", "the mirror has lost the lock of its target")
+		}
 		ids, err = s.create(j.wanted)
 		return err
 	})
@@ -118,6 +123,8 @@ func (s *Service) checkNames(wanted []state.CreateSnapshot) (taken []*state.Snap
 				taken = append(taken, info)
 			case exists:
 				err = explain(proto.Exists, c)
+			case c.Rule != state.MirrorRule && st.MidRound(c.Volume):
+				err = proto.E(proto.Busy, "", "", "a round of its mirror is unfinished")
 			case len(st.SnapshotsOf(c.Volume)) >= state.MaxVolumeSnapshots || len(st.Snapshots()) >= state.MaxSnapshots:
 				err = explain(proto.NoSpace, c)
 			}
@@ -138,7 +145,7 @@ func explain(kind proto.Kind, c state.CreateSnapshot) error {
 	case proto.NotFound:
 		why = "the volume has been removed"
 	case proto.Busy:
-		why = "the length of a file is still being recovered"
+		why = "the length of a file is still being recovered, or a round of a mirror has begun"
 	}
 	return proto.E(kind, "", "", why)
 }

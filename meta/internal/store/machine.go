@@ -101,6 +101,8 @@ func (*machine) Essential(op uint8) bool {
 		return true // reads and overwrites wait for them
 	case state.OpSetFence, state.OpSetVolumeLock:
 		return true // writers wait for them
+	case state.OpSetMirror:
+		return true // it releases snapshots, and reports that the disk is full
 	case state.OpSetChain, state.OpEndSession, state.OpExpireSession:
 		return true // they fence failed chunkservers and clients
 	case state.OpBeginEpoch, state.OpRegisterNode, state.OpSetSite, state.OpOpenSession, state.OpSetTimeouts, state.OpSetSilence:

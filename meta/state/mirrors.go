@@ -1,0 +1,248 @@
+package state
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Feature level 11 adds the records of mirrors, and gives frozen copies the flags of their inodes,
+// so sections 52 and 53 may list those. A record is one end of a mirror:
+//
+//	mirror  u32 volume, uuid peer cluster, u32 peer volume, u64 version, u8 role, bytes peer,
+//	        u32 base, u32 next, uuid of the source's base, time, u32 seconds between rounds,
+//	        u32 snapshots to keep, bytes fault, bytes round (MirrorRound of proto/mirror.proto)
+//
+//	128 SetMirror  u64 session, mirror
+//
+// Section 56 of a checkpoint has the records, in order of their first three fields.
+const (
+	OpSetMirror Op = 128
+
+	sectionMirrors uint8 = 56
+)
+
+// Limits of mirrors.
+const (
+	MaxMirrors     = 1024
+	MaxMirrorText  = 1024 // bytes of the peer's name, and of the fault
+	MaxMirrorRound = 4096 // bytes
+)
+
+// MirrorRule marks the snapshots that the holder of a target's lock has taken.
+const MirrorRule = proto.MirrorSchedule
+
+// MirrorRole is what a volume is in a mirror. The numbers are those of pb.Mirror_Role.
+type MirrorRole uint8
+
+// The roles.
+const (
+	MirrorNone MirrorRole = iota
+	MirrorSource
+	MirrorTarget
+	MirrorPromoting
+	MirrorPromoted
+)
+
+// ReadOnly reports whether only the holder of the volume's lock may change the volume.
+func (r MirrorRole) ReadOnly() bool { return r == MirrorTarget || r == MirrorPromoting }
+
+// Mirror is a record; pb.Mirror describes the fields.
+type Mirror struct {
+	Volume      uint32
+	PeerCluster uuid.UUID
+	PeerVolume  uint32
+
+	Version      uint64
+	Role         MirrorRole
+	Peer         string
+	Base, Next   proto.SnapshotID
+	SourceUUID   uuid.UUID
+	Time         Time
+	Seconds      uint32
+	Keep         uint32
+	Fault, Round string
+}
+
+// SetMirror adds, replaces or removes a record, and may be repeated. Stale: Version is not one above
+// the present one. NotPermitted: the session lacks the volume's lock, or the present role cannot
+// become this one. Busy: another target is around or inside the volume. NotFound: the volume or a
+// snapshot is gone. NoSpace: there are too many records.
+type SetMirror struct {
+	Session proto.SessionID
+	Mirror
+}
+
+// Op returns the operation code.
+func (*SetMirror) Op() Op { return OpSetMirror }
+
+// Encode appends the payload to dst.
+func (c *SetMirror) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.u64(uint64(c.Session))
+	p.mirror(&c.Mirror)
+	return dst
+}
+
+func (p *put) mirror(m *Mirror) {
+	p.u32(m.Volume)
+	p.uuid(m.PeerCluster)
+	p.u32(m.PeerVolume)
+	p.u64(m.Version)
+	p.u8(uint8(m.Role))
+	p.bytes([]byte(m.Peer))
+	p.u32(uint32(m.Base))
+	p.u32(uint32(m.Next))
+	p.uuid(m.SourceUUID)
+	p.time(m.Time)
+	p.u32(m.Seconds)
+	p.u32(m.Keep)
+	p.bytes([]byte(m.Fault))
+	p.bytes([]byte(m.Round))
+}
+
+func (t *take) mirror() Mirror {
+	return Mirror{
+		Volume: t.u32(), PeerCluster: t.uuid(), PeerVolume: t.u32(), Version: t.u64(), Role: MirrorRole(t.u8()),
+		Peer: string(t.bytes()), Base: t.snapshotID(), Next: t.snapshotID(), SourceUUID: t.uuid(), Time: t.time(),
+		Seconds: t.u32(), Keep: t.u32(), Fault: string(t.bytes()), Round: string(t.bytes()),
+	}
+}
+
+func compareMirrors(a, b Mirror) int {
+	return cmp.Or(cmp.Compare(a.Volume, b.Volume), bytes.Compare(a.PeerCluster[:], b.PeerCluster[:]), cmp.Compare(a.PeerVolume, b.PeerVolume))
+}
+
+// Valid reports whether the fields are in range.
+func (m *Mirror) Valid() bool {
+	return m.Role <= MirrorPromoted && max(len(m.Peer), len(m.Fault)) <= MaxMirrorText && len(m.Round) <= MaxMirrorRound
+}
+
+// checkMirror decides whether a record can exist beside the others.
+func (t *tables) checkMirror(m *Mirror) proto.Kind {
+	if !t.isLiveVolume(m.Volume) {
+		return proto.NotFound
+	}
+	for _, id := range []proto.SnapshotID{m.Base, m.Next} {
+		if info := t.readySnapshot(id); id != 0 && (info == nil || info.Volume != m.Volume) {
+			return proto.NotFound
+		}
+	}
+	if m.Role.ReadOnly() && slices.ContainsFunc(t.targets, func(other Mirror) bool {
+		return compareMirrors(other, *m) != 0 && (t.encloses(other.Volume, m.Volume) || t.encloses(m.Volume, other.Volume))
+	}) {
+		return proto.Busy
+	}
+	return proto.OK
+}
+
+// mayFollow keeps a target read-only until its live tree equals a complete snapshot, if it has one.
+func (c *SetMirror) mayFollow(old *Mirror, locked bool) bool {
+	switch c.Role {
+	case MirrorTarget:
+		return locked && old.Role != MirrorPromoting
+	case MirrorPromoting:
+		return old.Role.ReadOnly()
+	case MirrorPromoted:
+		return locked && old.Role == MirrorPromoting
+	case MirrorSource:
+		return !old.Role.ReadOnly()
+	}
+	return !old.Role.ReadOnly() || old.Base == 0
+}
+
+func (c *SetMirror) apply(s *State) Result {
+	if s.level < proto.FeatureLevel11 || !c.Valid() {
+		return Result{Kind: proto.Invalid}
+	}
+	var old Mirror
+	i, found := slices.BinarySearchFunc(s.mirrors, c.Mirror, compareMirrors)
+	before, after := s.mirrors[:i], s.mirrors[i:]
+	if found {
+		old, after = after[0], after[1:]
+	}
+	switch {
+	case old == c.Mirror, !found && c.Role == MirrorNone:
+		return Result{}
+	case c.Version != old.Version+1:
+		return Result{Kind: proto.Stale}
+	case !c.mayFollow(&old, s.HoldsVolumeLock(c.Volume, c.Session)):
+		return Result{Kind: proto.NotPermitted}
+	case !found && len(s.mirrors) >= MaxMirrors:
+		return Result{Kind: proto.NoSpace}
+	case c.Role == MirrorNone:
+		s.setMirrors(slices.Concat(before, after))
+	default:
+		if kind := s.checkMirror(&c.Mirror); kind != proto.OK {
+			return Result{Kind: kind}
+		}
+		s.setMirrors(slices.Concat(before, []Mirror{c.Mirror}, after))
+	}
+	if old.Role == MirrorTarget && c.Role != MirrorTarget { // a mirror that still runs must not delay this
+		s.dropVolumeLocks(func(l SetVolumeLock) bool { return l.Volume == c.Volume })
+	}
+	return Result{}
+}
+
+// setMirrors takes a new slice, because checkpoints and readers share the old one.
+func (t *tables) setMirrors(list []Mirror) {
+	t.mirrors, t.targets = list, nil
+	for _, m := range list {
+		if m.Role.ReadOnly() {
+			t.targets = append(t.targets, m)
+		}
+	}
+}
+
+func (t *tables) forgetMirrors(volume uint32) {
+	t.setMirrors(slices.DeleteFunc(slices.Clone(t.mirrors), func(m Mirror) bool { return m.Volume == volume }))
+}
+
+// Mirrors returns all records. The caller may keep the slice, but must not change it.
+func (s *State) Mirrors() []Mirror { return s.mirrors }
+
+// TargetAround returns the record of the target that is a volume or encloses it, or nil. The caller
+// must not change it.
+func (s *State) TargetAround(volume uint32) *Mirror {
+	for i := range s.targets {
+		if s.encloses(s.targets[i].Volume, volume) {
+			return &s.targets[i]
+		}
+	}
+	return nil
+}
+
+// MidRound reports whether a volume is in a target whose live tree may equal no snapshot.
+func (s *State) MidRound(volume uint32) bool {
+	target := s.TargetAround(volume)
+	return target != nil && target.Round != ""
+}
+
+// HolderOf returns a record that keeps a snapshot from being deleted, or nil.
+func (s *State) HolderOf(id proto.SnapshotID) *Mirror {
+	if i := slices.IndexFunc(s.mirrors, func(m Mirror) bool { return id != 0 && (m.Base == id || m.Next == id) }); i >= 0 {
+		return &s.mirrors[i]
+	}
+	return nil
+}
+
+func (w *checkpointWriter) mirrors(t *tables) {
+	w.begin(sectionMirrors)
+	for i := range t.mirrors {
+		w.mirror(&t.mirrors[i])
+		w.next()
+	}
+}
+
+func (l *loader) loadMirror() {
+	m, n := l.mirror(), len(l.mirrors)
+	inOrder := n == 0 || compareMirrors(l.mirrors[n-1], m) < 0
+	l.check(inOrder && n < MaxMirrors && m.Valid() && m.Role != MirrorNone && l.checkMirror(&m) == proto.OK, "a mirror out of order or range")
+	if l.err == nil {
+		l.setMirrors(append(l.mirrors, m))
+	}
+}
