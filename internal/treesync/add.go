@@ -23,24 +23,39 @@ func (s *syncer) add(ctx context.Context, change *client.SnapshotChange) error {
 			return about(change.Path, err)
 		}
 	}
-	existing := s.inodes[number]
-	if existing != 0 {
+	existing, st := s.inodes[number], s.steps.begin()
+	single := !want.IsDir() && want.Nlink == 1 // no later step needs its inode
+	if st.done && single && want.Flags == 0 {
+		s.remote.Meter.skip(existing == 0, want)
+		return s.done(change.Path, nil)
+	}
+	left, err := s.leftover(ctx, to)
+	switch {
+	case err != nil:
+		return about(change.Path, err)
+	case existing != 0 && left == existing:
+		return s.done(change.Path, st.end(nil))
+	case existing != 0:
 		if err := s.moveOrLink(ctx, existing, to); proto.KindOf(err) != proto.CrossDevice {
-			return s.done(change.Path, err)
+			return s.done(change.Path, st.end(err))
 		}
 		if want.IsDir() {
-			if err := checkNoVolume(ctx, s.c, s.stale.of(existing)); err != nil {
-				return about(change.Path, err)
-			}
+			err = checkNoVolume(ctx, s.c, s.stale.of(existing))
+		}
+		if err == nil { // another attempt could not tell the copies from the originals
+			err = s.steps.abandon(ctx)
+		}
+		if err != nil {
+			return about(change.Path, err)
 		}
 	}
-	if !want.IsDir() && want.Nlink == 1 { // no later step needs its inode
+	if single {
 		return s.start(ctx, change.Path, func() error {
-			_, err := create(ctx, s.c, to, want)
+			_, err := s.place(ctx, to, left, want, st)
 			return err
 		})
 	}
-	made, err := create(ctx, s.c, to, want)
+	made, err := s.place(ctx, to, left, want, st)
 	if err != nil {
 		return about(change.Path, err)
 	}
@@ -48,20 +63,41 @@ func (s *syncer) add(ctx context.Context, change *client.SnapshotChange) error {
 	if s.inodes[number] = made; !want.IsDir() {
 		return nil
 	}
-	if s.dirs[made] = (directory{change.Path, want}); existing != 0 {
+	if s.dirs[made], s.fresh[made] = (directory{change.Path, want}), left == 0; existing != 0 {
 		return s.carryOver(ctx, existing, change)
 	}
 	return nil
 }
 
+// place creates a copy of want, or completes the one that an earlier attempt has left.
+func (s *syncer) place(ctx context.Context, to entry, left proto.InodeID, want *client.Attr, st *step) (made proto.InodeID, err error) {
+	switch made = left; {
+	case left == 0:
+		made, err = s.create(ctx, to, want, st)
+	case want.IsDir():
+		err = clearFlags(ctx, s.c, left)
+	case st.done:
+		s.remote.Meter.skip(true, want)
+	default:
+		err = s.update(ctx, left, nil, want, want.IsRegular(), st)
+	}
+	s.flags.want(made, want.Flags)
+	return made, st.end(err)
+}
+
 // park frees a name whose inode may be needed later, or cannot be removed yet.
 func (s *syncer) park(ctx context.Context, n *staleName) error {
-	aside := entry{n.dir, ".distrifs-restore-" + uuid.NewString()}
+	aside := s.aside(n.entry)
 	if err := s.rename(ctx, n.entry, aside); err != nil {
 		return err
 	}
 	s.stale.move(n, aside)
 	return nil
+}
+
+// aside returns where a name is parked.
+func (s *syncer) aside(e entry) entry {
+	return entry{e.dir, ".distrifs-restore-" + uuid.NewSHA1(s.salt, []byte(e.name)).String()}
 }
 
 func (s *syncer) moveOrLink(ctx context.Context, ino proto.InodeID, to entry) error {
@@ -77,7 +113,6 @@ func (s *syncer) moveOrLink(ctx context.Context, ino proto.InodeID, to entry) er
 		return err
 	}
 	s.stale.drop(from)
-	s.progress()
 	return nil
 }
 
@@ -90,12 +125,12 @@ func (s *syncer) rename(ctx context.Context, from, to entry) error {
 // A directory is replaced if a volume has been made between its old place and its new one.
 func (s *syncer) carryOver(ctx context.Context, old proto.InodeID, dir *client.SnapshotChange) error {
 	oldPath := s.stale.of(old).path
-	return eachEntry(ctx, s.c, dir.New.Inode, func(e client.DirEntry) error {
+	return eachEntry(ctx, s.from, dir.New.Inode, func(e client.DirEntry) error {
 		if s.added[entry{dir.New.Inode, e.Name}] {
 			return nil
 		}
 		name := path.Join(dir.Path, e.Name)
-		want, err := s.c.GetAttr(ctx, e.Inode)
+		want, err := s.from.GetAttr(ctx, e.Inode)
 		if err != nil {
 			return about(name, err)
 		}

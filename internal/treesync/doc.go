@@ -1,13 +1,17 @@
 // Package treesync makes a live directory tree equal to a snapshot, by applying a diff. It acts as
-// root and reflinks all data. A volume lock keeps other writers out of the tree.
+// root. A volume lock keeps other writers out of the tree. Within a cluster it reflinks all data,
+// and a Transfer sends the blocks that differ from another.
 //
 // Invariants:
 //   - Names are added in order of depth. A directory's new parent is then already in its final place,
 //     so no order of renames can form a cycle, and no staging directory is needed.
 //   - A file that both trees have keeps its inode, unless it must cross the boundary of a volume.
-//   - Nothing records a position. After an interruption the tree is valid but mixed, and the diff
-//     from a new snapshot of it completes the work.
+//   - After an interruption the tree is valid but mixed. Within a cluster, the diff from a new
+//     snapshot of it completes the work.
+//   - A Transfer is planned from snapshots alone, so every attempt has the same steps. The live tree
+//     shows which names have been changed. Only a saved Position says which data is durable; sizes and
+//     times are never taken for that.
 //
 // One goroutine owns all maps and changes existing names. Workers only create or rewrite single
-// files, so the package has no locks.
+// files. The mutexes of the ledger and the flags are leaves.
 package treesync

@@ -1,10 +1,11 @@
 package treesync
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"syscall"
@@ -14,7 +15,8 @@ import (
 )
 
 // create makes a copy of a snapshot's inode. A directory stays empty and private.
-func create(ctx context.Context, c *client.Client, at entry, want *client.Attr) (proto.InodeID, error) {
+func (s *syncer) create(ctx context.Context, at entry, want *client.Attr, st *step) (proto.InodeID, error) {
+	c := s.c
 	var have client.Attr
 	var err error
 	switch {
@@ -23,13 +25,13 @@ func create(ctx context.Context, c *client.Client, at entry, want *client.Attr) 
 		return have.Inode, err
 	case want.IsSymlink():
 		var target string
-		if target, err = c.ReadLink(ctx, want.Inode); err == nil {
+		if target, err = s.from.ReadLink(ctx, want.Inode); err == nil {
 			have, err = c.Symlink(ctx, root, at.dir, at.name, target)
 		}
 	case want.IsRegular() && want.Size > 0:
 		var f *client.File
 		if f, err = c.CreateInode(ctx, root, at.dir, at.name, 0o600, uint32(os.O_WRONLY|os.O_EXCL)); err == nil {
-			have, err = f.Attr(), errors.Join(copyData(ctx, c, f, want), f.Close())
+			have, err = f.Attr(), cmp.Or(s.copyData(ctx, f, nil, want, st), f.Close())
 		}
 	default:
 		have, err = c.Mknod(ctx, root, at.dir, at.name, want.Mode&syscall.S_IFMT, want.Rdev)
@@ -37,32 +39,46 @@ func create(ctx context.Context, c *client.Client, at entry, want *client.Attr) 
 	if err != nil {
 		return 0, err
 	}
-	return have.Inode, copyMetadata(ctx, c, &have, want)
+	return have.Inode, s.copyMetadata(ctx, &have, want)
 }
 
-// update makes a live inode equal to want.
-func update(ctx context.Context, c *client.Client, ino proto.InodeID, want *client.Attr, withData bool) error {
+// update makes a live inode equal to want. old, if not nil, is the snapshot's inode that it equals.
+func (s *syncer) update(ctx context.Context, ino proto.InodeID, old, want *client.Attr, withData bool, st *step) error {
 	if withData {
-		f, err := c.OpenInode(ctx, root, ino, uint32(os.O_WRONLY))
+		f, err := s.c.OpenInode(ctx, root, ino, uint32(os.O_WRONLY))
 		if err != nil {
 			return err
 		}
-		if err = f.Truncate(ctx, 0); err == nil {
-			err = copyData(ctx, c, f, want)
+		if s.remote == nil {
+			err = f.Truncate(ctx, 0)
 		}
-		if err := errors.Join(err, f.Close()); err != nil {
+		if err == nil {
+			err = s.copyData(ctx, f, old, want, st)
+		}
+		if err := cmp.Or(err, f.Close()); err != nil {
 			return err
 		}
 	}
-	have, err := c.GetAttr(ctx, ino)
+	return s.setMetadata(ctx, ino, want)
+}
+
+func (s *syncer) setMetadata(ctx context.Context, ino proto.InodeID, want *client.Attr) error {
+	have, err := s.c.GetAttr(ctx, ino)
 	if err != nil {
 		return err
 	}
-	return copyMetadata(ctx, c, &have, want)
+	return s.copyMetadata(ctx, &have, want)
 }
 
-// copyData fills an empty file.
-func copyData(ctx context.Context, c *client.Client, to *client.File, want *client.Attr) (err error) {
+func (s *syncer) copyData(ctx context.Context, to *client.File, old, want *client.Attr, st *step) error {
+	if s.remote != nil {
+		return s.remote.sendFile(ctx, to, old, want, st)
+	}
+	return reflink(ctx, s.c, to, want)
+}
+
+// reflink fills an empty file.
+func reflink(ctx context.Context, c *client.Client, to *client.File, want *client.Attr) (err error) {
 	from, err := c.OpenInode(ctx, root, want.Inode, uint32(os.O_RDONLY))
 	if err != nil {
 		return err
@@ -94,14 +110,15 @@ func copyData(ctx context.Context, c *client.Client, to *client.File, want *clie
 
 // copyMetadata sets the owner first, because that clears set-ID bits and capabilities, and the mode
 // last, because an ACL changes it.
-func copyMetadata(ctx context.Context, c *client.Client, have, want *client.Attr) error {
+func (s *syncer) copyMetadata(ctx context.Context, have, want *client.Attr) error {
+	c := s.c
 	if have.UID != want.UID || have.GID != want.GID {
 		if _, err := c.SetAttr(ctx, root, have.Inode, client.SetAttr{UID: &want.UID, GID: &want.GID}); err != nil {
 			return err
 		}
 	}
 	if have.Inode != want.Inode && !(have.Plain && want.Plain) {
-		if err := copyXattrs(ctx, c, have.Inode, want.Inode); err != nil {
+		if err := s.copyXattrs(ctx, have.Inode, want); err != nil {
 			return err
 		}
 	}
@@ -113,37 +130,46 @@ func copyMetadata(ctx context.Context, c *client.Client, have, want *client.Attr
 	return err
 }
 
-func copyXattrs(ctx context.Context, c *client.Client, to, from proto.InodeID) error {
-	want, err := c.ListXattr(ctx, root, from)
+func (s *syncer) copyXattrs(ctx context.Context, to proto.InodeID, from *client.Attr) error {
+	want, err := xattrsOf(ctx, s.from, from)
 	if err != nil {
 		return err
 	}
-	have, err := c.ListXattr(ctx, root, to)
+	have, err := xattrsOf(ctx, s.c, &client.Attr{Inode: to})
 	if err != nil {
 		return err
-	}
-	values := map[string][]byte{}
-	for _, name := range want {
-		if values[name], err = c.GetXattr(ctx, root, from, name); err != nil {
-			return err
-		}
 	}
 	// Old values go first, because an inode's attributes have a total limit.
-	for _, name := range have {
-		value, err := c.GetXattr(ctx, root, to, name)
-		if err != nil {
-			return err
-		}
-		if wanted, ok := values[name]; ok && bytes.Equal(value, wanted) {
-			want = slices.DeleteFunc(want, func(n string) bool { return n == name })
-		} else if err := c.RemoveXattr(ctx, root, to, name); err != nil {
+	for name, value := range have {
+		if wanted, ok := want[name]; ok && value == wanted {
+			delete(want, name)
+		} else if err := s.c.RemoveXattr(ctx, root, to, name); err != nil {
 			return err
 		}
 	}
-	for _, name := range want {
-		if err := c.SetXattr(ctx, root, to, name, values[name], 0); err != nil {
+	for _, name := range slices.Sorted(maps.Keys(want)) {
+		if err := s.c.SetXattr(ctx, root, to, name, []byte(want[name]), 0); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func xattrsOf(ctx context.Context, c *client.Client, of *client.Attr) (map[string]string, error) {
+	if of.Plain {
+		return nil, nil
+	}
+	names, err := c.ListXattr(ctx, root, of.Inode)
+	if err != nil {
+		return nil, err
+	}
+	values := map[string]string{}
+	for _, name := range names {
+		value, err := c.GetXattr(ctx, root, of.Inode, name)
+		if err != nil {
+			return nil, err
+		}
+		values[name] = string(value)
+	}
+	return values, nil
 }

@@ -20,8 +20,8 @@ type plan struct {
 
 // newPlan reads a diff whose first snapshot equals the live tree, and checks that it can be applied. It
 // changes nothing. Memory grows with the number of changes.
-func newPlan(ctx context.Context, c *client.Client, changes Changes, progress func()) (*plan, error) {
-	p := &plan{syncer: newSyncer(c, progress)}
+func newPlan(ctx context.Context, s *syncer, changes Changes) (*plan, error) {
+	p, described := &plan{syncer: s}, map[proto.InodeID]bool{}
 	affected, rewritten := map[proto.InodeID]string{}, map[proto.InodeID]bool{}
 	for change, err := range changes {
 		if err != nil {
@@ -30,12 +30,20 @@ func newPlan(ctx context.Context, c *client.Client, changes Changes, progress fu
 		if affected[change.Live] = change.Path; change.Kind != client.SnapshotModified {
 			affected[change.LiveParent] = path.Dir(change.Path)
 		}
+		if described[change.Live] = true; change.New != nil {
+			p.flags.want(change.Live, change.New.Flags)
+		}
 		switch {
 		case change.Kind == client.SnapshotRemoved:
-			p.stale.add(&staleName{
+			n := &staleName{
 				entry: entry{change.LiveParent, path.Base(change.Path)}, path: change.Path,
 				inode: change.Live, isDir: change.Old.IsDir(), vanishes: change.New == nil,
-			})
+			}
+			if remains, err := p.findStale(ctx, n); err != nil {
+				return nil, about(n.path, err)
+			} else if remains {
+				p.stale.add(n)
+			}
 		case change.Kind == client.SnapshotAdded:
 			p.additions = append(p.additions, &change)
 			p.added[entry{change.Parent, path.Base(change.Path)}] = true
@@ -52,24 +60,34 @@ func newPlan(ctx context.Context, c *client.Client, changes Changes, progress fu
 	return p, p.phase(ctx, func(ctx context.Context) error {
 		for ino, name := range affected {
 			if ctx.Err() == nil {
-				p.workers.Go(func() error { return about(name, checkChangeable(ctx, c, ino)) })
+				p.workers.Go(func() error { return about(name, p.checkFlags(ctx, ino, described[ino])) })
 			}
 		}
 		for _, n := range p.stale.all {
-			if n.isDir && n.vanishes && ctx.Err() == nil {
-				p.workers.Go(func() error { return about(n.path, checkNoVolume(ctx, c, n)) })
+			if n.isDir && n.vanishes && p.remote == nil && ctx.Err() == nil {
+				p.workers.Go(func() error { return about(n.path, checkNoVolume(ctx, p.c, n)) })
 			}
 		}
 		return context.Cause(ctx)
 	})
 }
 
-func checkChangeable(ctx context.Context, c *client.Client, ino proto.InodeID) error {
-	attr, err := c.GetAttr(ctx, ino)
-	if err == nil && attr.Flags != 0 {
+// checkFlags notes the flags of an inode that will be changed. They come back at the end, unless the
+// diff describes the inode.
+func (p *plan) checkFlags(ctx context.Context, ino proto.InodeID, described bool) error {
+	attr, err := p.c.GetAttr(ctx, ino)
+	switch {
+	case err != nil:
+		return err
+	case attr.Flags != 0 && p.flags == nil:
 		return errors.New("it is immutable or append-only; clear that with 'chattr -ia' first")
+	case attr.Flags != 0:
+		p.flags.obstructs(ino)
 	}
-	return err
+	if !described {
+		p.flags.want(ino, cmp.Or(p.before[ino], &attr).Flags)
+	}
+	return nil
 }
 
 // checkNoVolume refuses to remove the root of a nested volume, because no snapshot has its settings
@@ -92,6 +110,9 @@ func (p *plan) names() int { return len(p.additions) + len(p.rewrites) + len(p.s
 // run changes the tree. What vanishes goes first, to make room under a quota, and so that the trash
 // gets it under its own name.
 func (p *plan) run(ctx context.Context) error {
+	if err := p.flags.clear(ctx, p.c); err != nil {
+		return err
+	}
 	for _, step := range []func(context.Context) error{
 		p.removeVanishedFiles, p.removeVanishedDirs, p.rewriteFiles, p.addNames, p.removeRest,
 	} {
@@ -104,7 +125,14 @@ func (p *plan) run(ctx context.Context) error {
 
 func (p *plan) rewriteFiles(ctx context.Context) error {
 	for _, change := range p.rewrites {
-		err := p.start(ctx, change.Path, func() error { return update(ctx, p.c, change.Live, change.New, change.Data) })
+		st := p.steps.begin()
+		err := p.start(ctx, change.Path, func() error {
+			if st.done {
+				p.remote.Meter.skip(change.Data, change.New)
+				return nil
+			}
+			return st.end(p.update(ctx, change.Live, change.Old, change.New, change.Data, st))
+		})
 		if err != nil {
 			return err
 		}

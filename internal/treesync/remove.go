@@ -125,8 +125,11 @@ func remove(ctx context.Context, c *client.Client, e entry, isDir bool) error {
 	return c.Unlink(ctx, root, e.dir, e.name)
 }
 
-// Empty removes everything in a directory, such as an unfinished clone.
+// Empty removes everything in a directory, such as an unfinished clone, whatever its flags.
 func Empty(ctx context.Context, c *client.Client, dir proto.InodeID) error {
+	if err := clearFlags(ctx, c, dir); err != nil {
+		return err
+	}
 	return eachEntry(ctx, c, dir, func(e client.DirEntry) error {
 		isDir := e.Type == syscall.S_IFDIR
 		if isDir {
@@ -134,6 +137,10 @@ func Empty(ctx context.Context, c *client.Client, dir proto.InodeID) error {
 				return err
 			}
 		}
-		return remove(ctx, c, entry{dir, e.Name}, isDir)
+		err := remove(ctx, c, entry{dir, e.Name}, isDir)
+		if proto.KindOf(err) == proto.NotPermitted && clearFlags(ctx, c, e.Inode) == nil {
+			err = remove(ctx, c, entry{dir, e.Name}, isDir)
+		}
+		return err
 	})
 }

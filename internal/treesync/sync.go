@@ -7,6 +7,7 @@ import (
 	"iter"
 	"strings"
 
+	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/distrifs/distrifs/client"
@@ -22,13 +23,22 @@ type Changes = iter.Seq2[client.SnapshotChange, error]
 
 type syncer struct {
 	c        *client.Client
-	progress func() // called for each name, from any goroutine
+	from     *client.Client // reads the snapshot
+	remote   *Transfer      // nil: the snapshot is in the same cluster
+	steps    *ledger        // nil likewise
+	flags    *flagSet       // nil: flags are not copied, and stop the work
+	salt     uuid.UUID      // of temporary names
+	progress func()         // called for each name, from any goroutine
 	workers  *errgroup.Group
 
 	inodes map[uint32]proto.InodeID    // in the live tree, by the file's number in the snapshot
 	dirs   map[proto.InodeID]directory // live ones that get their attributes last
 	added  map[entry]bool              // the diff's new names, with directories of the snapshot
 	stale  staleNames
+
+	// Only for a Transfer, by live inode.
+	before map[proto.InodeID]*client.Attr // as in the common snapshot
+	fresh  map[proto.InodeID]bool         // directories that no earlier attempt has filled
 }
 
 // entry is a name in a directory.
@@ -44,7 +54,7 @@ type directory struct {
 
 func newSyncer(c *client.Client, progress func()) *syncer {
 	return &syncer{
-		c: c, progress: progress, stale: newStaleNames(),
+		c: c, from: c, salt: uuid.New(), progress: progress, stale: newStaleNames(), fresh: map[proto.InodeID]bool{},
 		inodes: map[uint32]proto.InodeID{}, dirs: map[proto.InodeID]directory{}, added: map[entry]bool{},
 	}
 }
@@ -52,7 +62,11 @@ func newSyncer(c *client.Client, progress func()) *syncer {
 // Clone fills the empty directory dest with the snapshot whose root is top. changes is the diff from
 // the empty tree. Memory grows only with the directories and the files that have several names.
 func Clone(ctx context.Context, c *client.Client, top client.Attr, changes Changes, dest proto.InodeID, progress func()) error {
-	s := newSyncer(c, progress)
+	return newSyncer(c, progress).fill(ctx, top, changes, dest)
+}
+
+func (s *syncer) fill(ctx context.Context, top client.Attr, changes Changes, dest proto.InodeID) error {
+	s.flags.want(dest, top.Flags)
 	s.inodes[top.Inode.FileNumber()], s.dirs[dest] = dest, directory{".", &top}
 	err := s.phase(ctx, func(ctx context.Context) error {
 		for change, err := range changes {
@@ -118,21 +132,31 @@ func (s *syncer) touch(ctx context.Context, dir proto.InodeID, name string) erro
 	if _, ok := s.dirs[dir]; ok {
 		return nil
 	}
+	if attr := s.before[dir]; attr != nil { // an earlier attempt may have changed its time
+		s.dirs[dir] = directory{name, attr}
+		return nil
+	}
 	attr, err := s.c.GetAttr(ctx, dir)
 	s.dirs[dir] = directory{name, &attr}
 	return about(name, err)
 }
 
-// finish sets the attributes of directories, and makes everything durable.
+// finish sets the attributes of directories and the flags, and makes everything durable.
 func (s *syncer) finish(ctx context.Context) error {
 	err := s.phase(ctx, func(ctx context.Context) error {
 		for ino, dir := range s.dirs {
 			if ctx.Err() == nil {
-				s.workers.Go(func() error { return about(dir.path, update(ctx, s.c, ino, dir.want, false)) })
+				s.workers.Go(func() error { return about(dir.path, s.setMetadata(ctx, ino, dir.want)) })
 			}
 		}
 		return context.Cause(ctx)
 	})
+	if err == nil { // no file may have to be written again once it has flags
+		err = s.steps.close(ctx)
+	}
+	if err == nil {
+		err = s.flags.set(ctx, s.c)
+	}
 	if err != nil {
 		return err
 	}

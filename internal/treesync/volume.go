@@ -34,7 +34,7 @@ func Restore(ctx context.Context, c *client.Client, dir, name string, progress P
 	safety, err = takeSafety(ctx, c, dir, progress)
 	var p *plan
 	if err == nil {
-		p, err = newPlan(ctx, c, c.DiffSnapshots(ctx, dir, safety, name), progress.Advance)
+		p, err = newPlan(ctx, newSyncer(c, progress.Advance), c.DiffSnapshots(ctx, dir, safety, name))
 	}
 	var runErr error
 	if err == nil {
@@ -55,6 +55,22 @@ func Restore(ctx context.Context, c *client.Client, dir, name string, progress P
 		err = errors.Join(err, c.DeleteSnapshot(ctx, dir, safety))
 	}
 	return "", err
+}
+
+// RollBack returns the target of a mirror to the snapshot named base, with its flags. The caller has
+// its lock, and the live tree equals the snapshot named current. begin is called with the number of
+// changes, after all checks and before the first change.
+func RollBack(ctx context.Context, c *client.Client, dir, current, base string, begin func(changes int) error) error {
+	s := newSyncer(c, func() {})
+	s.flags = newFlagSet()
+	p, err := newPlan(ctx, s, c.MirrorEnd(dir).Diff(ctx, current, base))
+	if err == nil {
+		err = begin(p.names() + len(p.dirs))
+	}
+	if err != nil {
+		return err
+	}
+	return p.run(ctx)
 }
 
 func takeSafety(ctx context.Context, c *client.Client, dir string, progress Progress) (string, error) {

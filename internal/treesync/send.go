@@ -1,0 +1,245 @@
+package treesync
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/proto"
+)
+
+const (
+	// MaxWrite bounds the bytes that a Transfer sends at once.
+	MaxWrite = 64 << 10
+
+	pieceSize = 1 << 20 // read at once
+	blockSize = 4 << 10 // compared at once
+)
+
+var pieces = sync.Pool{New: func() any { return new([pieceSize]byte) }}
+
+// UnreadableError is the failure to read a file of the source.
+type UnreadableError struct {
+	File uint32 // its number
+	Err  error
+}
+
+func (e *UnreadableError) Error() string { return "cannot read it at the source: " + e.Err.Error() }
+
+func (e *UnreadableError) Unwrap() error { return e.Err }
+
+// reader reads a file of a snapshot from front to back.
+type reader struct {
+	*client.File
+	size       int64
+	data, hole int64 // the last extent found
+	buffer     *[pieceSize]byte
+}
+
+func openReader(ctx context.Context, c *client.Client, file *client.Attr) (*reader, error) {
+	f, err := c.OpenInode(ctx, root, file.Inode, uint32(os.O_RDONLY))
+	if err != nil {
+		return nil, err
+	}
+	r := &reader{File: f, size: int64(file.Size), buffer: pieces.Get().(*[pieceSize]byte)}
+	if file.Blocks*512 >= file.Size { // which saves asking for holes
+		r.hole = r.size
+	}
+	return r, nil
+}
+
+// close cannot fail in a way that matters to a reader.
+func (r *reader) close() {
+	pieces.Put(r.buffer)
+	_ = r.File.Close()
+}
+
+// extent returns the first range from off on that is no hole. It is empty at the end of the file.
+func (r *reader) extent(ctx context.Context, off int64) (data, hole int64, err error) {
+	if off >= r.hole {
+		if data, err = r.SeekData(ctx, off); err == nil {
+			hole, err = r.SeekHole(ctx, data)
+		} else if proto.KindOf(err) == proto.NoData {
+			data, hole, err = r.size, r.size, nil
+		}
+		if err != nil {
+			return 0, 0, err
+		}
+		r.data, r.hole = data, hole
+	}
+	return max(off, r.data), r.hole, nil
+}
+
+// read returns bytes that are valid until the next call.
+func (r *reader) read(ctx context.Context, off, end int64) ([]byte, error) {
+	p := r.buffer[:end-off]
+	n, err := r.ReadAtContext(ctx, p, off)
+	switch {
+	case n == len(p):
+		return p, nil
+	case err == nil || err == io.EOF:
+		return nil, io.ErrUnexpectedEOF
+	}
+	return nil, err
+}
+
+func pieceEnd(off int64) int64 { return off - off%pieceSize + pieceSize }
+
+// sending is the data of one file on its way to the target.
+type sending struct {
+	*Transfer
+	to      *client.File
+	is      *reader
+	file    uint32
+	step    *step
+	counted int64 // by the Meter
+	synced  time.Time
+}
+
+// sendFile gives a file the data of want. It has that of old, or none if old is nil, apart from what
+// earlier attempts have written. Those wrote only bytes of want, so writing them again is harmless.
+func (t *Transfer) sendFile(ctx context.Context, to *client.File, old, want *client.Attr, st *step) (err error) {
+	s := &sending{Transfer: t, to: to, file: want.Inode.FileNumber(), step: st, synced: time.Now()}
+	if s.is, err = openReader(ctx, t.Source.Client, want); err != nil {
+		return s.unreadable(err)
+	}
+	defer s.is.close()
+	var common int64
+	if old != nil {
+		common = int64(min(old.Size, want.Size))
+	}
+	tail := max(common, st.offset)
+	if int64(to.Attr().Size) > tail {
+		err = to.Truncate(ctx, tail)
+	}
+	if err == nil && st.offset < common {
+		err = s.patch(ctx, old, want, common)
+	}
+	if err == nil {
+		err = s.copy(ctx, tail, s.is.size, nil, false)
+	}
+	if err == nil && to.Attr().Size != want.Size {
+		err = to.Truncate(ctx, s.is.size)
+	}
+	t.Meter.Bytes.Add(uint64(s.is.size - s.counted))
+	return err
+}
+
+func (s *sending) unreadable(err error) error { return &UnreadableError{s.file, err} }
+
+// patch sends the differences before end. It reads only the chunks that the source has replaced.
+func (s *sending) patch(ctx context.Context, old, want *client.Attr, end int64) error {
+	was, err := openReader(ctx, s.Source.Client, old)
+	if err != nil {
+		return s.unreadable(err)
+	}
+	defer was.close()
+	size := s.Source.Client.ChunkSize()
+	for index, err := range s.Source.End().ChangedChunks(ctx, old.Inode, want.Inode, uint64(s.step.offset/size)) {
+		start := int64(index) * size
+		if err == nil && start < end {
+			err = s.copy(ctx, max(start, s.step.offset), min(start+size, end), was, true)
+		}
+		if err != nil || start >= end {
+			return err
+		}
+	}
+	return nil
+}
+
+// copy sends a range, which is a hole at the target unless occupied is set. was, if not nil, has what
+// the target has there. If it cannot be read, as when its chunk is lost, everything is sent.
+func (s *sending) copy(ctx context.Context, off, end int64, was *reader, occupied bool) error {
+	for off < end {
+		data, hole, err := s.is.extent(ctx, off)
+		if err != nil {
+			return s.unreadable(err)
+		}
+		next := min(data, end)
+		switch {
+		case data == off:
+			next = min(hole, end, pieceEnd(off))
+			is, err := s.is.read(ctx, off, next)
+			if err != nil {
+				return s.unreadable(err)
+			}
+			var old []byte
+			if was != nil {
+				if old, err = was.read(ctx, off, next); err != nil {
+					was = nil
+				}
+			}
+			if err := s.writeDifferences(ctx, off, is, old); err != nil {
+				return err
+			}
+		case occupied:
+			if was != nil {
+				if first, _, err := was.extent(ctx, off); err == nil {
+					off = first
+				} else {
+					was = nil
+				}
+			}
+			if off < next {
+				err = s.to.PunchHole(ctx, off, next-off)
+			}
+		}
+		if off = next; err == nil {
+			err = s.advance(ctx, off)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeDifferences writes the blocks of is that old lacks.
+func (s *sending) writeDifferences(ctx context.Context, off int64, is, old []byte) error {
+	start := 0 // of a run of such blocks
+	for at := 0; old != nil && at < len(is); at += blockSize {
+		if end := min(at+blockSize, len(is)); bytes.Equal(is[at:end], old[at:end]) {
+			if err := s.write(ctx, off+int64(start), is[start:at]); err != nil {
+				return err
+			}
+			start = end
+		}
+	}
+	return s.write(ctx, off+int64(start), is[start:])
+}
+
+func (s *sending) write(ctx context.Context, off int64, p []byte) error {
+	for len(p) > 0 {
+		n := len(p)
+		if s.Limit != nil {
+			n = min(n, MaxWrite)
+			if err := s.Limit.WaitN(ctx, n); err != nil {
+				return err
+			}
+		}
+		if _, err := s.to.WriteAtContext(ctx, p[:n], off); err != nil {
+			return err
+		}
+		s.Meter.Sent.Add(uint64(n))
+		p, off = p[n:], off+int64(n)
+	}
+	return nil
+}
+
+// advance notes that everything before off has been written, and now and then makes that durable.
+func (s *sending) advance(ctx context.Context, off int64) error {
+	s.Meter.Bytes.Add(uint64(off - s.counted))
+	if s.counted = off; time.Since(s.synced) < s.SaveEvery || off == s.is.size {
+		return nil
+	}
+	if err := s.to.Sync(ctx); err != nil {
+		return err
+	}
+	s.step.reach(off)
+	s.synced = time.Now()
+	return nil
+}
