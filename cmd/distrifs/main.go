@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/fsck"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/inspect"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/mirror"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/policy"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/security"
@@ -80,6 +81,7 @@ distrifs down`,
 		volume.QuotaCommand(master),
 		snapshot.Command(master),
 		trash.Command(master),
+		mirror.Command(master),
 	)
 	group("Security Commands:",
 		initCommand(master), security.TokenCommand(master), security.JoinCommand(master),

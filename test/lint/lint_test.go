@@ -37,6 +37,7 @@ var rules = []struct {
 	{"meta", []string{"meta/...", "proto/..."}},
 	{"internal", []string{"proto/..."}},
 	{"internal/treesync", []string{"client", "proto/..."}}, // for the command line and the simulation
+	{"internal/mirror", []string{"client", "proto/..."}},
 	{"proto", []string{"proto/..."}},
 	{"test", []string{"..."}},
 }

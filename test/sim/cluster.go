@@ -64,6 +64,7 @@ type shape struct {
 	openChunks      int                  // few, so that chunk files are opened again
 	checkpointEvery time.Duration
 	level           proto.FeatureLevel // 0: the highest
+	chunkBytes      uint64             // 0: chunkSize, which the workers assume
 	racks           bool               // chunkservers state racks and labels, and simulate makes an archive
 
 	masters      int   // at the start of simulate

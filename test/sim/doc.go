@@ -18,6 +18,8 @@
 //   - A removed tree comes back from the trash whole, and an immutable file stays as it is (trash.go).
 //   - A snapshot shows a chain of dependent changes by two clients at one point between its request
 //     and its reply (relay.go). It never changes, not even in a blackout (snapshots.go).
+//   - Each snapshot of a mirror's target equals one of its source, through kills, promotions and failing
+//     back. That needs two clusters, so it has its own runs: go test ./test/sim -run Mirror -mirrors N
 //   - A server started from a copied directory serves no old data and harms nothing (copies.go).
 //   - A restore from a backup mixes no files and keeps untouched ones whole (restore_test.go). It
 //     loses acknowledged changes, so it has its own runs: go test ./test/sim -run Restore -restores N

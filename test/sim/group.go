@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -110,7 +111,7 @@ func (c *cluster) openMaster(m *member, p *process) (server, error) {
 	m.clock.Store(clock)
 	cfg := meta.Config{
 		Dir: "/master", FS: m.view(p), Dial: p.dial, Logger: c.observe(m, p), LeaseTime: leaseTime,
-		ChunkSize: chunkSize, Replicas: replicas, MinReplicas: minReplicas, CheckpointEvery: c.checkpointEvery,
+		ChunkSize: cmp.Or(c.chunkBytes, chunkSize), Replicas: replicas, MinReplicas: minReplicas, CheckpointEvery: c.checkpointEvery,
 		SegmentBytes: c.segmentBytes, RetainBytes: c.retainBytes, AuditEvery: auditEvery,
 		Now: clock.now, RaftClock: clock, CredentialsSearch: m.search, CertificateLifetime: c.lifetime,
 		InitialFeatureLevel: c.level,

@@ -18,8 +18,9 @@ import (
 // Connections holds a command's clients, one per master. One goroutine opens and closes them.
 type Connections struct {
 	clients map[string]*client.Client
-	failed  map[string]error // masters that could not be reached; not tried again
-	verb    string           // the command's name in the master's list of sessions
+	failed  map[string]error      // masters that could not be reached; not tried again
+	verb    string                // the command's name in the master's list of sessions
+	tune    func(*client.Options) // see WithOwnClient; may be nil
 }
 
 func newConnections(verb string) *Connections {
@@ -92,13 +93,31 @@ func (c *Connections) dial(ctx context.Context, master string) (*client.Client, 
 	if err != nil {
 		return nil, err
 	}
-	return client.Dial(onejob.Mark(ctx), master, client.Options{
+	opts := client.Options{
 		Credentials: credentials,
 		Name:        fmt.Sprintf("%s: distrifs %s, pid %d", host, c.verb, os.Getpid()), Cred: OwnCred(),
 		// Commands get killed and suspended. Other clients would then wait for their leases to
 		// expire.
 		NoLeases: true,
-	})
+	}
+	if c.tune == nil {
+		return client.Dial(onejob.Mark(ctx), master, opts)
+	}
+	c.tune(&opts)
+	return client.Dial(ctx, master, opts)
+}
+
+// WithOwnClient calls fn with a client that it shares with no other path, for a job that runs long.
+// fn must sync what it writes.
+func WithOwnClient(ctx context.Context, verb string, l Location, tune func(*client.Options), fn func(*client.Client, Location) error) error {
+	conns := newConnections(verb)
+	conns.tune = tune
+	defer conns.close()
+	open, l, err := conns.Open(ctx, l)
+	if err != nil {
+		return err
+	}
+	return fn(open, l)
 }
 
 // close ends the sessions. An error means that written data was not stored.

@@ -1,0 +1,167 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/mirror"
+)
+
+// action is a subcommand. The one without a name runs the mirror.
+type action struct {
+	name, operands string
+	least, most    int
+	run            func(context.Context, *invocation) error
+}
+
+var actions = []action{
+	{"", "SOURCE TARGET", 2, 2, run},
+	{"status", "[SOURCE] TARGET", 1, 2, status},
+	{"verify", "SOURCE TARGET", 2, 2, verify},
+	{"promote", "TARGET", 1, 1, promote},
+	{"forget", "PATH [PEER]", 1, 2, forget},
+}
+
+// runFlags apply only to running the mirror.
+var runFlags = []string{"once", "every", "keep", "rate"}
+
+// invocation is one run of an action.
+type invocation struct {
+	flags  *pflag.FlagSet
+	master string // the default one
+	args   []string
+	out    io.Writer
+	asJSON bool
+
+	once                                 bool
+	every                                string
+	keep                                 uint32
+	rate                                 *cli.Size
+	sourceCredentials, targetCredentials string
+}
+
+// Command returns 'distrifs mirror'.
+func Command(master *string) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "mirror [status|verify|promote|forget] SOURCE TARGET",
+		Short: "Keep a copy of a volume in a second cluster",
+		Long: `Copies SOURCE to TARGET, a new or empty directory, and then its changes, in rounds. Each
+round ends with a snapshot under TARGET/.snapshots that equals one of SOURCE. An interrupted
+round is resumed. Only the mirror can change TARGET until it is promoted.
+
+  status [SOURCE] TARGET   shows the lag; with one path, of either end
+  verify SOURCE TARGET     reads and compares the last round at both ends
+  promote TARGET           returns TARGET to its last round and makes it writable
+  forget PATH [PEER]       ends a mirror at its source, or at a promoted target, and releases
+                           the snapshot that it holds there
+
+To fail back, mirror the promoted target to its former source, and then promote that. The
+exit status is 2 if the two must not be mirrored.`,
+		Example: `distrifs mirror main:/projects offsite:/projects --every 5m --keep 30
+distrifs mirror status offsite:/projects
+distrifs mirror promote offsite:/projects`,
+	}
+	v := &invocation{flags: c.Flags()}
+	asJSON := output.JSONFlag(c)
+	c.Flags().BoolVar(&v.once, "once", false, "exit when the target is current")
+	c.Flags().StringVar(&v.every, "every", "5m", "the `interval` between the starts of rounds")
+	c.Flags().Uint32Var(&v.keep, "keep", 0, "the `number` of rounds that the target keeps (default: as before, at first 30)")
+	v.rate = cli.SizeFlag(c.Flags(), "rate", 0, "the most file data to send per second, such as 100M; 0: no limit")
+	c.Flags().StringVar(&v.sourceCredentials, "source-credentials", "", "the `directory` with the credentials for SOURCE (default: as --credentials)")
+	c.Flags().StringVar(&v.targetCredentials, "target-credentials", "", "the `directory` with the credentials for TARGET (default: as --credentials)")
+	var chosen action
+	c.Args = func(c *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return cli.Args(2, -1)(c, args)
+		}
+		chosen, v.args = actions[0], args
+		if i := slices.IndexFunc(actions, func(a action) bool { return a.name == args[0] }); i > 0 {
+			chosen, v.args = actions[i], args[1:]
+		}
+		if len(v.args) < chosen.least || len(v.args) > chosen.most {
+			return cli.Usagef("expected: %s", strings.Join(strings.Fields("distrifs mirror "+chosen.name+" "+chosen.operands), " "))
+		}
+		for _, name := range runFlags {
+			if chosen.name != "" && c.Flags().Changed(name) {
+				return cli.Usagef("--%s does not apply to 'mirror %s'", name, chosen.name)
+			}
+		}
+		return nil
+	}
+	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
+		v.master, v.out, v.asJSON = *master, output.Stdout(ctx), *asJSON
+		return chosen.run(ctx, v)
+	})
+	return c
+}
+
+func (v *invocation) options() (opts mirror.Options, err error) {
+	switch {
+	case v.once && v.flags.Changed("every"):
+		return opts, cli.Usagef("--once and --every exclude each other")
+	case v.flags.Changed("keep") && (v.keep == 0 || v.keep > mirror.MaxKeep):
+		return opts, cli.Usagef("--keep must be from 1 to %d", mirror.MaxKeep)
+	case *v.rate != 0 && *v.rate < 1<<10:
+		return opts, cli.Usagef("--rate is in bytes per second, and must be at least 1K")
+	}
+	if opts.Keep, opts.Rate = v.keep, int64(*v.rate); v.once {
+		return opts, nil
+	}
+	if opts.Every, err = cli.ParseDuration(v.every); err != nil {
+		return opts, cli.Usagef("invalid --every %q: %v", v.every, err)
+	}
+	if opts.Every < time.Second || opts.Every/time.Second > math.MaxUint32 {
+		return opts, cli.Usagef("--every must be from 1 s to 136 years")
+	}
+	return opts, nil
+}
+
+// withEnd calls use with a client of its own for a path. Only one that locks a target has leases:
+// they end the lock of a dead process, but at a source they would delay the writers.
+func (v *invocation) withEnd(ctx context.Context, text, credentials string, locks bool, use func(mirror.End) error) error {
+	parsed, err := remote.ParseAll([]string{text}, v.master, remote.Inspect|remote.Follow)
+	if err != nil {
+		return err
+	}
+	user := login.From(ctx)
+	return remote.WithOwnClient(login.With(ctx, cmp.Or(credentials, user.Dir), user.Roles), "mirror", parsed[0],
+		func(opts *client.Options) {
+			opts.NoLeases, opts.NamesBehind, opts.Cred = !locks, locks, client.Cred{Umask: 0o077} // root
+		},
+		func(c *client.Client, at remote.Location) error {
+			err := use(mirror.End{Client: c, Path: at.Path, Name: output.Printable(at.Master + ":" + remote.DisplayPath(at.Path))})
+			return volumepath.ExplainOldMaster("mirror", at, err)
+		})
+}
+
+// withBoth connects to the ends that the two operands name.
+func (v *invocation) withBoth(ctx context.Context, locks bool, use func(source, target mirror.End) error) error {
+	if _, err := remote.ParseAll(v.args, v.master, remote.Inspect|remote.Follow); err != nil {
+		return err
+	}
+	return v.withEnd(ctx, v.args[0], v.sourceCredentials, false, func(source mirror.End) error {
+		return v.withEnd(ctx, v.args[1], v.targetCredentials, locks, func(target mirror.End) error { return use(source, target) })
+	})
+}
+
+// withOne connects to the first operand, which may be either end.
+func (v *invocation) withOne(ctx context.Context, use func(mirror.End) error) error {
+	if v.sourceCredentials != "" && v.targetCredentials != "" {
+		return cli.Usagef("one path needs only one directory of credentials; give it with --credentials")
+	}
+	return v.withEnd(ctx, v.args[0], cmp.Or(v.sourceCredentials, v.targetCredentials), false, use)
+}

@@ -1,0 +1,2 @@
+// Package mirror implements 'distrifs mirror' on top of internal/mirror.
+package mirror

@@ -1,0 +1,86 @@
+package mirror
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/internal/mirror"
+	"github.com/distrifs/distrifs/internal/treesync"
+)
+
+const (
+	barWidth = 20
+	nameCost = 32 << 10 // a name takes about as long as so many bytes
+)
+
+// progress shows a bar while the meter has a job.
+type progress struct {
+	meter treesync.Meter
+	sends bool // the job is a round
+	stop  func()
+
+	mu   sync.Mutex
+	line *output.Progress
+}
+
+func startProgress(sends bool) *progress {
+	p := &progress{sends: sends, line: output.NewProgress(false)}
+	done := make(chan struct{})
+	var drawing sync.WaitGroup
+	p.stop = sync.OnceFunc(func() {
+		close(done)
+		drawing.Wait()
+		p.above(func() {})
+	})
+	drawing.Go(func() {
+		for tick := time.Tick(100 * time.Millisecond); ; {
+			select {
+			case <-done:
+				return
+			case <-tick:
+				p.draw()
+			}
+		}
+	})
+	return p
+}
+
+func (p *progress) attach(opts *mirror.Options) {
+	opts.Meter = &p.meter
+	opts.Note = func(text string) { p.above(func() { fmt.Fprintln(os.Stderr, "note:", text) }) }
+	opts.Waiting = func(what string) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.line.Show("waiting for " + output.Printable(what))
+	}
+}
+
+// above erases the bar, so that print starts on an empty line.
+func (p *progress) above(print func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.line.End()
+	print()
+}
+
+func (p *progress) draw() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	m := &p.meter
+	total := float64(m.TotalBytes.Load()) + nameCost*float64(m.TotalNames.Load())
+	if total == 0 {
+		return
+	}
+	share := min(0.99, (float64(m.Bytes.Load())+nameCost*float64(m.Names.Load()))/total)
+	data := humanize.IBytes(m.Bytes.Load()) + " read"
+	if p.sends {
+		data = humanize.IBytes(m.Sent.Load()) + " sent"
+	}
+	p.line.Show(fmt.Sprintf("[%-*s] %2.0f%%  %s, %s", barWidth, strings.Repeat("#", int(share*barWidth+0.5)), 100*share, output.Counted(m.Names.Load(), "name"), data))
+}

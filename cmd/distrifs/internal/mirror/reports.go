@@ -1,0 +1,125 @@
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/mirror"
+	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+const (
+	timeFormat     = "2006-01-02 15:04:05 MST"
+	maxDifferences = 100 // that verify lists
+)
+
+func status(ctx context.Context, v *invocation) error {
+	show := func(at mirror.End, list []mirror.Status, err error) error {
+		if err != nil {
+			return err
+		}
+		if v.asJSON {
+			return output.WriteJSON(v.out, statusRows(at, list))
+		}
+		table := tabwriter.NewWriter(v.out, 0, 0, 2, ' ', 0)
+		for i, s := range list {
+			if i > 0 {
+				fmt.Fprintln(table)
+			}
+			for _, line := range statusLines(at, s) {
+				fmt.Fprintf(table, "%s\t%s\n", line[0], output.Printable(line[1]))
+			}
+		}
+		return table.Flush()
+	}
+	if len(v.args) == 1 {
+		return v.withOne(ctx, func(at mirror.End) error {
+			list, err := mirror.StatusOf(ctx, at)
+			return show(at, list, err)
+		})
+	}
+	return v.withBoth(ctx, false, func(source, target mirror.End) error {
+		list, err := mirror.PairStatus(ctx, source, target)
+		return show(target, list, err)
+	})
+}
+
+func ends(at mirror.End, s mirror.Status) (source, target string) {
+	if s.Role == pb.Mirror_SOURCE {
+		return at.Name, s.Peer
+	}
+	return s.Peer, at.Name
+}
+
+func statusRows(at mirror.End, list []mirror.Status) (rows []map[string]any) {
+	for _, s := range list {
+		source, target := ends(at, s)
+		rows = append(rows, map[string]any{
+			"source": source, "target": target, "role": strings.ToLower(s.Role.String()), "snapshot": s.Snapshot,
+			"time": time.Unix(0, s.UnixNs).UTC(), "lag_seconds": float64(s.LagMs) / 1000, "late": verdict.MirrorIsLate(s.Mirror),
+			"every_seconds": s.EverySeconds, "keep": s.Keep, "snapshots": s.Rounds,
+			"in_round": len(s.Round) > 0 || s.Next != 0, "running_on": s.Holder, "fault": s.Fault,
+		})
+	}
+	return rows
+}
+
+func statusLines(at mirror.End, s mirror.Status) [][2]string {
+	source, target := ends(at, s)
+	state, _ := verdict.MirrorState(s.Mirror)
+	lines := [][2]string{{"source", source}, {"target", target}, {"state", state}}
+	add := func(wanted bool, name, value string) {
+		if wanted {
+			lines = append(lines, [2]string{name, value})
+		}
+	}
+	active := s.Role == pb.Mirror_SOURCE || s.Role == pb.Mirror_TARGET
+	add(active, "lag", verdict.MirrorLag(s.Mirror))
+	add(s.Snapshot != "", "last round", fmt.Sprintf("%s, as of %s", s.Snapshot, time.Unix(0, s.UnixNs).Format(timeFormat)))
+	add(active && s.EverySeconds > 0, "interval", proto.FormatDuration(time.Duration(s.EverySeconds)*time.Second))
+	add(s.Role == pb.Mirror_TARGET, "rounds kept", fmt.Sprintf("%d of at most %d", s.Rounds, s.Keep))
+	add(s.Role == pb.Mirror_TARGET && s.Holder != "", "running on", s.Holder)
+	add(s.Role == pb.Mirror_TARGET && s.Holder == "", "running on", "no host")
+	add(s.Fault != "", "last error", s.Fault)
+	return lines
+}
+
+func verify(ctx context.Context, v *invocation) error {
+	return v.withBoth(ctx, false, func(source, target mirror.End) error {
+		bar := startProgress(false)
+		listed, count := []map[string]string{}, uint64(0)
+		snapshot, err := mirror.Verify(ctx, source, target, &bar.meter, func(path, how string) {
+			if count++; count <= maxDifferences {
+				listed = append(listed, map[string]string{"path": output.Printable(path), "difference": how})
+			}
+		})
+		if bar.stop(); err != nil {
+			return err
+		}
+		names, size := bar.meter.Names.Load(), bar.meter.Bytes.Load()
+		switch {
+		case v.asJSON:
+			err = output.WriteJSON(v.out, map[string]any{"snapshot": snapshot, "names": names, "bytes": size, "different": count, "differences": listed})
+		case count == 0:
+			_, err = fmt.Fprintf(v.out, "%s equals its source: %s, %s\n", snapshot, output.Counted(names, "name"), humanize.IBytes(size))
+		default:
+			for _, d := range listed {
+				fmt.Fprintf(v.out, "%s: %s\n", d["path"], d["difference"])
+			}
+			return fmt.Errorf("%s has %s from its source", snapshot, output.Counted(count, "difference"))
+		}
+		if err == nil && count > 0 {
+			return cli.ErrReported
+		}
+		return err
+	})
+}

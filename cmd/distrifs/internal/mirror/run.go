@@ -1,0 +1,93 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/mirror"
+)
+
+// refused is the exit status after which a service manager need not try again.
+const refused = cli.ExitStatus(2)
+
+func run(ctx context.Context, v *invocation) error {
+	opts, err := v.options()
+	if err != nil {
+		return err
+	}
+	bar := startProgress(true)
+	defer bar.stop()
+	bar.attach(&opts)
+	opts.Done = func(r mirror.Round) { bar.above(func() { v.printRound(r) }) }
+	opts.Failed = func(err error, retryIn time.Duration) {
+		bar.above(func() { cli.PrintError(fmt.Errorf("%w; trying again in %v", err, retryIn.Round(time.Second))) })
+	}
+	err = mirror.Run(ctx, func(ctx context.Context, use func(source, target mirror.End) error) error {
+		return v.withBoth(ctx, true, use)
+	}, opts)
+	switch {
+	case mirror.IsRefusal(err):
+		bar.above(func() { cli.PrintError(err) })
+		return refused
+	case err == nil || ctx.Err() == nil:
+		return err
+	case v.once:
+		return fmt.Errorf("%w; run it again to resume", context.Cause(ctx))
+	}
+	return nil // a signal is how it normally ends
+}
+
+// printRound ignores errors, because a mirror must go on without its log.
+func (v *invocation) printRound(r mirror.Round) {
+	if v.asJSON { // one line for each round
+		_ = json.NewEncoder(v.out).Encode(map[string]any{
+			"snapshot": r.Snapshot, "time": r.Time.UTC(), "names": r.Names, "sent_bytes": r.Sent, "seconds": r.Took.Seconds(), "resumed": r.Resumed,
+		})
+		return
+	}
+	resumed := ""
+	if r.Resumed {
+		resumed = ", resumed"
+	}
+	fmt.Fprintf(v.out, "%s: %s changed, %s sent in %.1f s%s\n", r.Snapshot, output.Counted(r.Names, "name"), humanize.IBytes(r.Sent), r.Took.Seconds(), resumed)
+}
+
+func promote(ctx context.Context, v *invocation) error {
+	return v.withEnd(ctx, v.args[0], v.targetCredentials, true, func(target mirror.End) error {
+		var opts mirror.Options
+		bar := startProgress(false)
+		bar.attach(&opts)
+		p, err := mirror.Promote(ctx, target, opts)
+		switch bar.stop(); {
+		case err != nil:
+			return err
+		case v.asJSON:
+			return output.WriteJSON(v.out, map[string]any{"path": target.Name, "source": p.Source, "time": p.Time.UTC(), "undone": p.Undone, "already": p.Before})
+		case p.Before:
+			_, err = fmt.Fprintf(v.out, "%s has been promoted already\n", target.Name)
+		default:
+			_, err = fmt.Fprintf(v.out, "promoted %s; it is writable, and equals %s as of %s\n", target.Name, output.Printable(p.Source), p.Time.Format(timeFormat))
+		}
+		return err
+	})
+}
+
+func forget(ctx context.Context, v *invocation) error {
+	return v.withOne(ctx, func(at mirror.End) error {
+		m, err := mirror.Forget(ctx, at, append(v.args, "")[1])
+		switch {
+		case err != nil:
+			return err
+		case v.asJSON:
+			return output.WriteJSON(v.out, map[string]any{"path": at.Name, "peer": m.Peer})
+		}
+		_, err = fmt.Fprintf(v.out, "%s has forgotten its mirror with %s\n", at.Name, output.Printable(m.Peer))
+		return err
+	})
+}
