@@ -158,7 +158,7 @@ func (l *link) checkEmpty(ctx context.Context) error {
 		return err
 	}
 	if len(page.Entries) > 0 {
-		return refuse("the target %s is not empty, and is no mirror of %s; name a new or empty directory, and the source first", target.Name, l.source.Name)
+		return refuse("the target %s is not empty, and is no mirror of %s; name the source first, and then a new directory", target.Name, l.source.Name)
 	}
 	list, err := target.snapshots(ctx)
 	if slices.ContainsFunc(list, isRound) {

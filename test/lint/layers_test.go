@@ -33,7 +33,7 @@ var layers = map[string][][]string{
 		{"remote"},
 		{"endpoint", "localauth", "volumepath"},
 		{"supervisor"},
-		{"volume", "local", "files", "transfer", "inspect", "admin", "security", "backup", "policy", "fsck", "bench", "snapshot", "trash"},
+		{"volume", "local", "files", "transfer", "inspect", "admin", "security", "backup", "policy", "fsck", "bench", "snapshot", "trash", "mirror"},
 	},
 	"fusefs": {
 		{"backend", "procfs", "mountpoint", "transport", "mapped"},

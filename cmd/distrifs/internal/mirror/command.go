@@ -59,9 +59,9 @@ func Command(master *string) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "mirror [status|verify|promote|forget] SOURCE TARGET",
 		Short: "Keep a copy of a volume in a second cluster",
-		Long: `Copies SOURCE to TARGET, a new or empty directory, and then its changes, in rounds. Each
-round ends with a snapshot under TARGET/.snapshots that equals one of SOURCE. An interrupted
-round is resumed. Only the mirror can change TARGET until it is promoted.
+		Long: `Copies SOURCE to TARGET, which must be new or empty, and then its changes, in rounds.
+Each round ends with a snapshot under TARGET/.snapshots that equals one of SOURCE. An
+interrupted round is resumed. Only the mirror can change TARGET until it is promoted.
 
   status [SOURCE] TARGET   shows the lag; with one path, of either end
   verify SOURCE TARGET     reads and compares the last round at both ends
