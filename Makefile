@@ -18,7 +18,7 @@ HELPERS  = mount.distrifs mount.fuse.distrifs umount.distrifs umount.fuse.distri
 # Only the race detector needs cgo. Without it, all targets share one build cache.
 export CGO_ENABLED = 0
 
-.PHONY: build up down test test-full test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-snapshots bench-restart bench-peers lint lint-source proto install install-helpers uninstall dist clean
+.PHONY: build up down test test-full test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-snapshots bench-mirror bench-restart bench-peers lint lint-source proto install install-helpers uninstall dist clean
 
 build:
 	$(GO) build -o bin/ ./cmd/...
@@ -109,6 +109,12 @@ bench-erasure:
 bench-snapshots:
 	test/deps full
 	$(GO) test -run '^$$' -bench Snapshot -benchtime 1x -timeout 30m ./test/bench -snapshot.files $(or $(FILES),1000000)
+
+# distrifs mirror beside rsync -aHAX, over a 1 Gbit/s link between network namespaces; needs root.
+# MIRROR="-mirror.files 10000 -mirror.mib 128" makes it short.
+bench-mirror:
+	test/deps full
+	$(GO) test -v -run '^$$' -bench Mirror -benchtime 1x -timeout 60m ./test/bench $(MIRROR)
 
 # DistriFS beside MooseFS, GlusterFS and CephFS, across network namespaces; needs root. Rewrites the
 # figures in README.md and docs/, unless options such as PEERS="-only seq" narrow it.

@@ -196,10 +196,7 @@ func makeFiles(b *testing.B, c *cluster.Cluster, n int) { makeFilesIn(b, c, "/",
 func makeFilesIn(b *testing.B, c *cluster.Cluster, dir string, n int) {
 	b.Helper()
 	const each = 10_000
-	cl, err := client.Dial(b.Context(), c.MasterList(), client.Options{Credentials: c.Credentials(), NamesBehind: true, Subfolder: dir})
-	if err != nil {
-		b.Fatal(err)
-	}
+	cl := c.Client(func(o *client.Options) { o.NamesBehind, o.Subfolder = true, dir })
 	group, ctx := errgroup.WithContext(b.Context())
 	group.SetLimit(4)
 	for first := 0; first < n; first += each {

@@ -33,6 +33,7 @@ type Options struct {
 	DiskBytes    int64    // if not 0, each chunkserver has a file system of its own, of that size; needs root
 	Network      *Network // if not nil, each server and mount is on a host of its own
 	SharedHosts  bool     // with a Network, each master is on the host of the chunkserver with its number
+	Site         string   // with a Network, if not empty, the one host of all servers; clusters can then share the Network
 	Racks        int      // if not 0, chunkserver i has its name as --host and is in rack i % Racks
 	Secure       bool     // every process has an identity with its name; see also SecureEvery
 	Open         bool     // never secure, whatever SecureEvery and the environment say
@@ -166,6 +167,9 @@ func (c *Cluster) server(name, program, host string, port int, args ...string) *
 	c.t.Helper()
 	p := c.process(name, program)
 	p.Dir = filepath.Join(c.Dir, name)
+	if c.o.Site != "" {
+		host, port = c.o.Site, 9420+len(c.Masters)+len(c.Chunkservers)
+	}
 	if p.Host = c.o.Network.Host(c.t, host); p.Host != nil {
 		p.Address = fmt.Sprintf("%s:%d", p.Host.Address, port)
 	} else {
@@ -205,7 +209,7 @@ func (c *Cluster) Stop() {
 }
 
 // Client connects a client in the test's own process; it is closed with the test.
-func (c *Cluster) Client() *client.Client {
+func (c *Cluster) Client(change ...func(*client.Options)) *client.Client {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), StartLimit)
 	defer cancel()
@@ -213,6 +217,9 @@ func (c *Cluster) Client() *client.Client {
 	if c.o.Network != nil { // its addresses mean something else outside it
 		options.Dial = c.operator().dial
 		options.DialOptions = []grpc.DialOption{grpc.WithContextDialer(options.Dial)}
+	}
+	for _, fn := range change {
+		fn(&options)
 	}
 	cl, err := client.Dial(ctx, c.MasterList(), options)
 	if err != nil {
