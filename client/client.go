@@ -25,6 +25,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/leader"
 	"github.com/distrifs/distrifs/internal/onejob"
+	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -123,6 +124,9 @@ func checkMasters(list string) error {
 func newClient(opts Options, conn *leader.Conn) *Client {
 	background, stop := context.WithCancel(context.Background())
 	workers, log := new(sync.WaitGroup), opts.Logger
+	if opts.MemoryLimit > 0 {
+		pipeline.LimitBuffers(opts.MemoryLimit / 8)
+	}
 	data := opts.newDataPlane()
 	queue, locks := writeback.New(opts.IOTimeout, log), filelock.NewTable()
 	sessions := session.New(session.Config{

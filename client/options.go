@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/distrifs/distrifs/client/internal/metacache"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/pipeline/loan"
@@ -31,6 +32,8 @@ const (
 const (
 	minBuffer  = 4 * PieceSize // so that no file waits for its own buffers
 	maxMessage = 32 << 20      // bytes of a message to or from the master
+
+	ampleMemory = 1 << 30 // bytes
 )
 
 // Options configure [Dial]. The zero value of each field selects its default.
@@ -59,6 +62,10 @@ type Options struct {
 	// WriteBuffer is the most bytes of writes that chunkservers have yet to acknowledge, for all files
 	// together. Default: 64 MiB. Minimum: 4 MiB.
 	WriteBuffer int64
+	// MemoryLimit is the bytes that the process may use, or 0. Below 1 GiB it shrinks the metadata
+	// cache and the defaults of ReadBuffer and WriteBuffer in proportion, and the buffer pools, which all
+	// clients of the process share.
+	MemoryLimit int64
 
 	// Atime selects which reads update access times. Default: none.
 	Atime Atime
@@ -112,11 +119,17 @@ func (o *Options) setDefaults() {
 		o.Cred, o.processUmask = processCred(), true
 	}
 	o.ReadAhead = cmp.Or(o.ReadAhead, DefaultReadAhead)
-	o.ReadBuffer = positiveOr(o.ReadBuffer, DefaultReadBuffer)
-	o.WriteBuffer = max(positiveOr(o.WriteBuffer, DefaultWriteBuffer), minBuffer)
+	o.ReadBuffer = positiveOr(o.ReadBuffer, o.fit(DefaultReadBuffer))
+	o.WriteBuffer = max(positiveOr(o.WriteBuffer, o.fit(DefaultWriteBuffer)), minBuffer)
+	o.maxLeases = cmp.Or(o.maxLeases, int(o.fit(metacache.DefaultMaxLeases)))
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
+}
+
+// fit scales a default, which suits ampleMemory, down to the memory limit.
+func (o *Options) fit(size int64) int64 {
+	return max(size*min(positiveOr(o.MemoryLimit, ampleMemory), ampleMemory)/ampleMemory, size/16)
 }
 
 func positiveOr[T ~int64](value, fallback T) T { return cmp.Or(max(value, 0), fallback) }

@@ -14,7 +14,7 @@ import (
 func (o *Options) kernelOptions() *mountpoint.Options {
 	return &mountpoint.Options{
 		Source: o.FSName, Subtype: o.Subtype, Flags: o.flags(),
-		Data:   fmt.Sprintf("max_read=%d,default_permissions,allow_other", maxWrite) + o.labels(),
+		Data:   fmt.Sprintf("max_read=%d,default_permissions,allow_other", o.maxRead()) + o.labels(),
 		Helper: o.helperOptions(),
 	}
 }
@@ -41,7 +41,7 @@ func (o *Options) helperOptions() string {
 	escape := strings.NewReplacer(`\`, `\\`, `,`, `\,`).Replace
 	options := []string{
 		"fsname=" + escape(o.FSName), "subtype=" + escape(o.Subtype),
-		fmt.Sprintf("max_read=%d", maxWrite), "default_permissions",
+		fmt.Sprintf("max_read=%d", o.maxRead()), "default_permissions",
 	}
 	for _, w := range []struct {
 		set  bool

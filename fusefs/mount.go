@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"os"
 	"path/filepath"
 	"runtime/debug"
@@ -24,16 +23,7 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-const (
-	maxWrite = transport.MaxWrite
-
-	// maxBackground limits the read-ahead, write-back and asynchronous requests of all files
-	// together. Requests for an unreachable chunk keep their slots, so any limit that one program
-	// can reach would let it stall the whole mount.
-	maxBackground = math.MaxUint16
-
-	defaultReadAhead = 4 << 20
-)
+const maxWrite = transport.MaxWrite
 
 // capabilities are those that go-fuse does not request by itself: O_TRUNC as part of OPEN, modes
 // without the umask applied, clearing of set-ID bits (privileges.go), parallel asynchronous direct
@@ -117,6 +107,7 @@ func connect(fs *fileSystem, fd int, path string, opts *Options) (*transport.Dev
 		NoDirectMmap:   !offered.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP),
 		BypassNewFiles: !opts.CacheNewFiles && offered.BypassesNewFiles(),
 	})
+	opts.limitNodes(fs, d, offered)
 	return d, nil
 }
 
@@ -148,7 +139,7 @@ func (o *Options) setDefaults() {
 		o.Subtype = "distrifs"
 	}
 	if o.KernelReadAhead == 0 {
-		o.KernelReadAhead = defaultReadAhead
+		o.KernelReadAhead = o.defaultReadAhead()
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -162,7 +153,7 @@ func fuseOptions(opts *Options) *fuse.MountOptions {
 	}
 	return &fuse.MountOptions{
 		MaxWrite:             maxWrite,
-		MaxBackground:        maxBackground,
+		MaxBackground:        opts.maxBackground(),
 		CongestionThreshold:  transport.Congested,
 		Name:                 opts.Subtype,
 		DisableSplice:        true, // replies are in memory, so a pipe only adds a copy

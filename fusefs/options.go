@@ -47,7 +47,11 @@ type Options struct {
 	// Description is what the extended attribute DescriptionXattr of the mount's
 	// root holds.
 	Description string
-	// KernelReadAhead in bytes, of each open file; needs root. Default 4 MiB.
+	// MemoryLimit is the bytes that the process may use, or 0. It bounds the kernel's requests; the
+	// caller should dial with it too.
+	MemoryLimit int64
+	// KernelReadAhead in bytes, of each open file; needs root. Default 4 MiB, or 1 MiB under a
+	// MemoryLimit below 2 GiB.
 	KernelReadAhead int64
 	Logger          *slog.Logger // default: discards
 	// Metrics receives the metrics of the mount and its client. Default: nothing is measured.

@@ -40,6 +40,19 @@ var bufferClasses = [...]*bufferClass{
 	{size: MaxPayload, keep: 64},
 }
 
+// idleBytes is about what all classes keep together, beside the shared memory.
+const idleBytes = 96 << 20
+
+// withheld is the part of idleBytes that the classes do without.
+var withheld atomic.Int64
+
+// LimitBuffers bounds the bytes of released buffers that the process keeps for reuse, and those of
+// the memory that it shares with servers on its host. It frees none that exist.
+func LimitBuffers(bytes int64) {
+	samehost.Limit(bytes)
+	withheld.Store(max(idleBytes-bytes, 0))
+}
+
 const poison = 0xDB
 
 var poisoning atomic.Bool
@@ -120,7 +133,7 @@ func (b *Buffer) unread() {
 	c := b.class
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.free) < c.keep || b.shared {
+	if int64(len(c.free))*idleBytes < int64(c.keep)*(idleBytes-withheld.Load()) || b.shared {
 		c.free = append(c.free, b)
 	}
 }

@@ -120,7 +120,7 @@ func (s *settings) serve(ctx context.Context, p plan) (err error) {
 	}
 	defer endpoints.Close()
 	p.options.Logger, p.options.Metrics = log, endpoints.Registry()
-	defer runtime.KeepAlive(tuneMemory())
+	defer runtime.KeepAlive(tuneMemory(p.options.MemoryLimit, log))
 	if err := sysmon.Relax(ctx); err != nil {
 		log.Debug("cannot set timer slack", "error", err)
 	}
@@ -198,7 +198,8 @@ func (s *settings) dial(ctx context.Context, p plan, log *slog.Logger) (*client.
 		DialTimeout:    *s.dialTimeout,
 		IOTimeout:      s.effectiveIOTimeout(),
 		ReadAhead:      int64(*s.readAhead),
-		WriteBuffer:    int64(*s.writeBuffer),
+		WriteBuffer:    s.effectiveWriteBuffer(),
+		MemoryLimit:    p.options.MemoryLimit,
 		KeepSetIDs:     true, // the kernel says which writes take them away
 		NoLeases:       p.options.NoLeases,
 		NamesBehind:    !p.options.DirSync,

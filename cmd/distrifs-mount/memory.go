@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"log/slog"
 	"math"
 	"os"
 	"runtime"
@@ -9,6 +10,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/cmd/internal/cli"
 )
 
 // The live heap of a mount is usually small, and its garbage is large buffers that are pooled until
@@ -16,20 +19,50 @@ import (
 // memory of full caches. A ballast adds a constant to the heap's target instead.
 const (
 	ballastSize = 32 << 20 // bytes
-	memoryLimit = 2 << 30  // bytes, at most
+	maxHeap     = 2 << 30  // bytes
 	firstHeap   = 16 << 20 // bytes that populateHeap maps
 )
 
+// minMemoryLimit is the least that the option may say; it catches a missing unit.
+const minMemoryLimit = 64 << 20
+
+// effectiveMemoryLimit returns the bytes to size the buffers for, or 0 if only the machine limits them.
+func (s *settings) effectiveMemoryLimit() (int64, error) {
+	if given := int64(*s.memoryLimit); given >= minMemoryLimit {
+		return given, nil
+	} else if given != 0 {
+		return 0, cli.Usagef("memory-limit is %v, but must be at least 64MiB", s.memoryLimit)
+	}
+	if limit := cgroupLimit(os.DirFS("/")); limit < ram() {
+		return limit, nil
+	}
+	return 0, nil
+}
+
+// effectiveWriteBuffer is 0 unless it was set, so that the client fits it to the memory limit.
+func (s *settings) effectiveWriteBuffer() int64 {
+	if !s.flags.Changed("write-buffer") {
+		return 0
+	}
+	return int64(*s.writeBuffer)
+}
+
 // tuneMemory paces the collector where the environment does not. The caller keeps the ballast alive.
 // It is never touched, so it takes no memory, but it would distort a user's GOGC or GOMEMLIMIT.
-func tuneMemory() (ballast []byte) {
+func tuneMemory(limit int64, log *slog.Logger) (ballast []byte) {
+	heap := min(maxHeap, ram()/4)
+	if limit > 0 {
+		// The other half is for shared memory, the program, sockets, and peaks of live data.
+		heap = min(heap, limit/2)
+		log.Info("sizing buffers for a memory limit", "limit", new(cli.Size(limit)))
+	}
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return nil
 	}
 	if os.Getenv("GOGC") == "" {
 		ballast = make([]byte, ballastSize)
 	}
-	debug.SetMemoryLimit(min(memoryLimit, ram()/4) + int64(len(ballast)))
+	debug.SetMemoryLimit(heap + int64(len(ballast)))
 	return ballast
 }
 

@@ -28,6 +28,7 @@ type settings struct {
 	ioTimeout   *time.Duration
 	readAhead   *cli.Size
 	writeBuffer *cli.Size
+	memoryLimit *cli.Size
 	credentials *credentialsPath
 	logFile     *string
 	http        *monitor.Flags
@@ -50,6 +51,7 @@ func newSettings(flags *pflag.FlagSet) *settings {
 		ioTimeout:   flags.Duration("io-timeout", time.Minute, "how long an operation waits for unreachable servers before it fails"),
 		readAhead:   cli.SizeFlag(flags, "read-ahead", 8<<20, "maximum read-ahead per open file"),
 		writeBuffer: cli.SizeFlag(flags, "write-buffer", 64<<20, "maximum written data not yet acknowledged by all replicas"),
+		memoryLimit: cli.SizeFlag(flags, "memory-limit", 0, "memory to size the buffers for; 0 takes the cgroup's limit"),
 		logFile:     flags.String("log-file", "", "append the log to this `file` instead of standard error or syslog"),
 		http:        monitor.NewFlags(flags, "mount", cli.MountHTTPPort),
 		logging:     cli.LogFlags(flags),
@@ -163,7 +165,8 @@ func (s *settings) describe(source string, opts *fusefs.Options) string {
 			if *s.hard {
 				list = append(list, "hard")
 			}
-		case f.Name == "pprof" && value == "false": // an older mount helper would refuse to remount
+		case f.Name == "pprof" && value == "false", f.Name == "memory-limit" && *s.memoryLimit == 0:
+			// an older mount helper would refuse to remount
 		case value != "":
 			list = append(list, f.Name+"="+escape(value))
 		}
@@ -190,6 +193,9 @@ func (s *settings) plan(from, mountpoint string) (p plan, err error) {
 		}
 	}
 	p.options.DirSync = p.options.DirSync || p.options.Sync
+	if p.options.MemoryLimit, err = s.effectiveMemoryLimit(); err != nil {
+		return plan{}, err
+	}
 	p.options.Description = s.describe(from, &p.options)
 	if p.mountpoint, err = filepath.Abs(mountpoint); err != nil {
 		return plan{}, fmt.Errorf("mountpoint: %w", err)

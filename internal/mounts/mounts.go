@@ -17,6 +17,7 @@ const SyncXattr = "system.distrifs.sync"
 // Mount is one line of the table.
 type Mount struct {
 	Device string   // "0:57"
+	Root   string   // the directory of the filesystem that is shown: "/"
 	Path   string   // of the mountpoint
 	Type   string   // "fuse.distrifs"
 	Source string   // may be empty
@@ -84,7 +85,7 @@ func Parse(text string) (table Table) {
 			continue
 		}
 		table = append(table, Mount{
-			Device: head[2], Path: unescape(head[4]), Flags: strings.Split(head[5], ","),
+			Device: head[2], Root: unescape(head[3]), Path: unescape(head[4]), Flags: strings.Split(head[5], ","),
 			Type: tail[0], Source: unescape(tail[1]), Super: strings.Split(tail[2], ","),
 		})
 	}

@@ -63,14 +63,20 @@ var own = sync.OnceValue(func() *ownMemory {
 	return m
 })
 
+// withheld is the bytes of the memory that Take does not give.
+var withheld atomic.Int64
+
+// Limit has Take give at most n bytes in all. The kernel never frees pages that were used.
+func Limit(n int64) { withheld.Store(max(sharedBytes-n, 0)) }
+
 // Take gives n bytes of the memory that this process shares, for good; nil: it is used up.
 func Take(n int) []byte {
-	m := own()
-	if m == nil || m.taken.Load() > sharedBytes-int64(n) {
+	m, size := own(), sharedBytes-withheld.Load()
+	if m == nil || m.taken.Load() > size-int64(n) {
 		return nil
 	}
 	end := m.taken.Add(int64(n))
-	if end > sharedBytes {
+	if end > size {
 		return nil
 	}
 	return m.bytes[end-int64(n) : end : end]

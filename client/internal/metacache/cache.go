@@ -24,9 +24,11 @@ import (
 )
 
 const (
-	defaultMaxLeases = 1 << 17 // rm and find work on up to 100,000 entries at a time
-	maxEntries       = 1 << 18 // cached in all directories together
-	evictShare       = 16      // an eviction frees this fraction of a limit
+	// DefaultMaxLeases suits rm and find, which work on up to 100,000 entries at a time.
+	DefaultMaxLeases = 1 << 17
+
+	maxEntries = 1 << 18 // cached in all directories together
+	evictShare = 16      // an eviction frees this fraction of a limit
 
 	parallelEvictions = parallelRecalls / 2 // so that recalls need not queue behind them
 
@@ -202,7 +204,7 @@ type lease struct {
 
 // New returns an empty cache. The caller must call Run. All background work stops when ctx ends.
 func New(ctx context.Context, cfg Config) *Cache {
-	cfg.MaxLeases = cmp.Or(cfg.MaxLeases, defaultMaxLeases)
+	cfg.MaxLeases = cmp.Or(cfg.MaxLeases, DefaultMaxLeases)
 	c := &Cache{
 		cfg: cfg, ctx: ctx,
 		kernel:      kernelcache.New(ctx),

@@ -27,7 +27,7 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, at backend.Entry,
 	isDir := attr.Mode&unix.S_IFMT == unix.S_IFDIR && at != (backend.Entry{})
 	s.preparePages(ctx, attr)
 	sleeps := s.nodes.mayDropPages(node, attr)
-	known := s.nodes.addLookup(node)
+	known := s.addLookup(node)
 	if isDir {
 		s.nodes.noteDentry(node, at)
 	}

@@ -35,7 +35,7 @@ func (l *Listing) Add(name string, attr *client.Attr) (cacheable bool) {
 	if s.nodes.mayDropPages(node, attr) {
 		s.notify(node, -1, 0) // cancels these attributes, which must not resize the file
 	}
-	if known := s.nodes.addLookup(node); l.tracked != nil {
+	if known := s.addLookup(node); l.tracked != nil {
 		s.pending.addEntry(l.tracked, name, node, known)
 	}
 	at := backend.Entry{Dir: l.dir, Name: name}

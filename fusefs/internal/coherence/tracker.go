@@ -87,6 +87,7 @@ type Tracker struct {
 	appendPins  sync.Map // node to *appendPin
 	strictAtime atomic.Bool
 	decoys      decoyTable
+	pruner      pruner
 	dropping    atomic.Int32 // WRITEs that wait for pages to be dropped
 }
 

@@ -3,6 +3,7 @@ package transport
 import (
 	"encoding/binary"
 	"errors"
+	"math/bits"
 	"runtime"
 	"slices"
 	"time"
@@ -229,8 +230,8 @@ func (r *reader) replyBuffer(size int) []byte {
 	if replyHead+size <= len(r.out) {
 		return r.out
 	}
-	if need := replyHead + size; len(r.large) < need {
-		r.large = aligned(replyHeader, max(need, min(4*need, replyHead+MaxWrite))) // listings need only 32 KiB
+	if len(r.large) < replyHead+size {
+		r.large = aligned(replyHeader, replyHead+1<<bits.Len(uint(size-1)))
 	}
 	return r.large
 }
