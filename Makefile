@@ -18,7 +18,7 @@ HELPERS  = mount.distrifs mount.fuse.distrifs umount.distrifs umount.fuse.distri
 # Only the race detector needs cgo. Without it, all targets share one build cache.
 export CGO_ENABLED = 0
 
-.PHONY: build up down test test-full test-short soak test-upgrade test-kernels fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-snapshots bench-mirror bench-restart bench-peers lint lint-source proto install install-helpers uninstall dist clean
+.PHONY: build up down test test-full test-short soak test-upgrade test-kernels test-automount test-gateways fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-snapshots bench-mirror bench-restart bench-peers lint lint-source proto install install-helpers uninstall dist clean
 
 build:
 	$(GO) build -o bin/ ./cmd/...
@@ -57,6 +57,20 @@ test-kernels:
 	test/deps test
 	test/deps kernels
 	GO=$(GO) test/kernels/run $(TESTS)
+
+# autofs and x-systemd.automount under systemd, on the same kernel.
+test-automount:
+	test/deps kernels
+	test/deps automount
+	GO=$(GO) TAGS=slow MODULES=autofs4 test/kernels/run test/packages:TestAutomounters
+
+# The recipes of docs/GATEWAYS.md. Builds versitygw, which takes minutes, and runs NFS in QEMU.
+test-gateways:
+	test/deps kernels
+	test/deps gateways
+	GOBIN=$(CURDIR)/bin/tools $(GO) install github.com/versity/versitygw/cmd/versitygw@v1.8.0
+	PATH=$(CURDIR)/bin/tools:$$PATH $(GO) test -count=1 -tags slow -run '^TestGateway(S3|SMB)$$' ./test/packages
+	GO=$(GO) TAGS=slow MODULES="nfsd nfsv3 nfsv4" test/kernels/run test/packages:TestGatewayNFS
 
 # For each release, upgrades a running cluster under load, rolls it back, and grows it to three
 # masters. RELEASE=0.2.0 selects one. Needs git history.
@@ -129,7 +143,7 @@ lint: lint-source
 lint-source:
 	@files=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$files" ]; then echo "gofmt -w needed: $$files" >&2; exit 1; fi
 	$(GO) vet ./...
-	$(GO) vet -tags release,failover ./test/upgrade ./test/programs
+	$(GO) vet -tags release,failover,slow ./test/upgrade ./test/programs ./test/packages
 	$(GO) tool staticcheck ./...
 	test/lint/js/run
 

@@ -23,7 +23,7 @@ func TestMountOnAMountPoint(t *testing.T) {
 	s.run(`/sbin/umount.distrifs $dir; test "$(ls $dir)" = below; umount $dir`)
 }
 
-// Only the automounter's process group can reach a mount point that is being mounted. TestAutofs
+// Only the automounter's process group can reach a mount point that is being mounted. TestAutomounters
 // runs the real ones, where the kernel has autofs.
 func TestTheMountLeavesTheCallersSessionLast(t *testing.T) {
 	s := enter(t, smallCluster(t))

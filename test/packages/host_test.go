@@ -22,7 +22,7 @@ import (
 )
 
 // patience bounds every wait; the machine may be busy with other tests.
-const patience = 2 * time.Minute
+var patience = 2 * time.Minute
 
 // host is a container that runs systemd. See the script boot.
 type host struct {

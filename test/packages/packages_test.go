@@ -124,7 +124,7 @@ func checkCluster(t *testing.T, hosts []*host) {
 		t.Errorf("the link %q is not for a browser on another host", link)
 	}
 	client.run(t, "curl -sfk "+link+" | grep -ci '<html'")
-	admin.run(t, "cat >prometheus.yml <<END\n"+codeBlocks(t, "yaml")[0]+"END\npromtool check config prometheus.yml")
+	admin.run(t, "cat >prometheus.yml <<END\n"+codeBlocks(t, "GETTING-STARTED.md", "yaml")[0]+"END\npromtool check config prometheus.yml")
 	client.await(t, "journalctl -t distrifs-mount -p info..info | grep 'msg=mounted.*/mnt/distrifs'")
 }
 

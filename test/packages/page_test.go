@@ -14,9 +14,9 @@ var (
 	placeholder = regexp.MustCompile(`\b([A-Z]+)_TOKEN\b`)
 )
 
-// codeBlocks returns the getting-started page's blocks in one language.
-func codeBlocks(t *testing.T, language string) (blocks []string) {
-	page, err := os.ReadFile("../../docs/GETTING-STARTED.md")
+// codeBlocks returns a manual page's blocks in one language.
+func codeBlocks(t *testing.T, name, language string) (blocks []string) {
+	page, err := os.ReadFile("../../docs/" + name)
 	check(t, err)
 	for _, match := range codeBlock.FindAllStringSubmatch(string(page), -1) {
 		if match[1] == language {
@@ -42,7 +42,7 @@ func followPage(t *testing.T, hosts []*host) {
 		tokens[role] = tokens[role][1:]
 		return token
 	}
-	for _, block := range codeBlocks(t, "sh") {
+	for _, block := range codeBlocks(t, "GETTING-STARTED.md", "sh") {
 		where, script, _ := strings.Cut(block, "\n")
 		typed := false
 		for _, h := range hosts {

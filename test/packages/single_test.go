@@ -1,0 +1,37 @@
+//go:build slow
+
+package packages
+
+import (
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/distrifs/distrifs/test/cluster"
+)
+
+// The tests with this tag need further software or a kernel in QEMU: see make test-gateways and make
+// test-automount.
+
+func TestMain(m *testing.M) {
+	patience = 10 * time.Minute
+	cluster.WithoutRaceDetector()
+	cluster.Main(m)
+}
+
+// singleHost boots a host with the programs and a local cluster, which it has mounted at /mnt/other.
+// The manual's host names are its own.
+func singleHost(t *testing.T) *host {
+	h := newHosts(t, filepath.Dir(cluster.Binary(t, "distrifs")), "gateway")[0]
+	h.run(t, `install distrifs distrifs-{master,chunkd,mount} /usr/local/bin
+		for name in {,u}mount.{,fuse.}distrifs; do ln -sf /usr/local/bin/distrifs-mount /sbin/$name; done
+		sed -i 's/^127.0.0.1 /127.0.0.1 client1 m1 m2 m3 /' /etc/hosts
+		mkdir /mnt/other /mnt/distrifs
+		distrifs up --detach --dir /tmp/cluster --chunkservers 1 --mount /mnt/other`)
+	return h
+}
+
+// addToFstab adds the nth fstab line of docs/MOUNTING.md.
+func (h *host) addToFstab(t *testing.T, n int) {
+	h.run(t, "cat >>/etc/fstab <<END\n"+codeBlocks(t, "MOUNTING.md", "fstab")[n]+"END\nsystemctl daemon-reload")
+}
