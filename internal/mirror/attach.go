@@ -125,7 +125,7 @@ func checkApart(ctx context.Context, source, target *side, exists bool) error {
 	if source.Client.Cluster() != target.Client.Cluster() {
 		return nil
 	}
-	switch inside, err := isBelow(ctx, target, source.root); {
+	switch inside, err := source.contains(ctx, target.root); {
 	case err != nil:
 		return err
 	case exists && source.root == target.root:
@@ -133,17 +133,21 @@ func checkApart(ctx context.Context, source, target *side, exists bool) error {
 	case inside:
 		return refuse("the target %s is inside its source %s", target.Name, source.Name)
 	}
-	inside, err := isBelow(ctx, source, target.root)
+	inside, err := target.contains(ctx, source.root)
 	if exists && inside {
 		return refuse("the source %s is inside its target %s", source.Name, target.Name)
 	}
 	return err
 }
 
-func isBelow(ctx context.Context, s *side, top proto.InodeID) (bool, error) {
-	for at := s.root; at != top; {
+// contains uses this end's client, because the other's export may end below this directory.
+func (s *side) contains(ctx context.Context, dir proto.InodeID) (bool, error) {
+	for at := dir; at != s.root; {
 		parent, err := s.Client.Lookup(ctx, client.Cred{}, at, "..")
-		if err != nil || parent.Inode == at {
+		switch {
+		case proto.KindOf(err) == proto.Stale: // it is outside the export
+			return false, nil
+		case err != nil || parent.Inode == at:
 			return false, err
 		}
 		at = parent.Inode

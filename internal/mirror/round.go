@@ -8,9 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/treesync"
-	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -140,44 +138,4 @@ func (l *link) transfer(ctx context.Context, round *pb.MirrorRound, base, next *
 	}
 	t.Salt = uuid.MustParse(round.Salt)
 	return t.Run(ctx)
-}
-
-// curedSince reports whether a newer snapshot of the source would get past what a round has failed on:
-// the unreadable file has changed, or the volume has shrunk and the target is full.
-func (l *link) curedSince(ctx context.Context, failed *pb.SnapshotEntry, cause error) bool {
-	unreadable, _ := errors.AsType[*treesync.UnreadableError](cause)
-	if unreadable == nil && !isFull(cause) || ctx.Err() != nil {
-		return false
-	}
-	theirs, err := l.source.snapshots(ctx)
-	if err != nil {
-		return false
-	}
-	now, err := l.source.takeSnapshot(ctx, newName(theirs, sourcePrefix(l.source.record), l.Now()), l.Waiting)
-	if err != nil {
-		return false
-	}
-	defer l.source.tidy(ctx)
-	var blocks, inodes int64 // gained
-	counted := map[uint32]bool{}
-	for c, err := range l.source.calls().Diff(ctx, failed.Name, now.Name) {
-		if err != nil {
-			return false
-		}
-		file := cmp.Or(c.Old, c.New).Inode.FileNumber()
-		if unreadable != nil && file == unreadable.File && (c.New == nil || c.Data) {
-			return true
-		}
-		for sign, attr := range map[int64]*client.Attr{-1: c.Old, 1: c.New} {
-			if attr != nil && !counted[file] {
-				blocks, inodes = blocks+sign*int64(attr.Blocks), inodes+sign
-			}
-		}
-		counted[file] = true
-	}
-	return unreadable == nil && (blocks < 0 || inodes < 0)
-}
-
-func isFull(err error) bool {
-	return proto.KindOf(err) == proto.NoSpace || proto.KindOf(err) == proto.QuotaExceeded
 }

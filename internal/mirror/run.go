@@ -36,6 +36,7 @@ type Options struct {
 	Now     func() time.Time
 
 	limit *rate.Limiter
+	found *int64 // the time of the target's last round when Run began
 }
 
 func (o *Options) setDefaults() {
@@ -68,7 +69,7 @@ func Run(ctx context.Context, connect Connect, opts Options) error {
 	opts.setDefaults()
 	policy := retryDelay
 	policy.Max = max(policy.Min, min(policy.Max, opts.Every))
-	attached, delays := false, policy.Start()
+	delays := policy.Start()
 	for {
 		err := connect(ctx, func(source, target End) error {
 			l, err := attach(ctx, source, target, &opts)
@@ -76,10 +77,10 @@ func Run(ctx context.Context, connect Connect, opts Options) error {
 				return err
 			}
 			defer l.close(ctx)
-			attached = true
+			opts.found = cmp.Or(opts.found, new(l.target.record.UnixNs))
 			return l.noteFault(ctx, l.rounds(ctx, delays.Reset))
 		})
-		if err == nil || opts.Every == 0 || !attached || IsRefusal(err) || ctx.Err() != nil {
+		if err == nil || opts.Every == 0 || opts.found == nil || IsRefusal(err) || ctx.Err() != nil {
 			return err
 		}
 		delay := delays.Next()
@@ -89,9 +90,12 @@ func Run(ctx context.Context, connect Connect, opts Options) error {
 	}
 }
 
-// rounds follows a resumed round, whose snapshot may be old, with another at once.
+// rounds does not stop at a resumed round, whose snapshot may be old.
 func (l *link) rounds(ctx context.Context, succeeded func()) error {
 	for {
+		if err := l.awaitTurn(ctx); err != nil {
+			return err
+		}
 		done, err := l.round(ctx)
 		if l.Meter.Reset(); isFull(err) {
 			return fmt.Errorf("%s is full: %w", l.target.Name, err)
@@ -99,22 +103,31 @@ func (l *link) rounds(ctx context.Context, succeeded func()) error {
 			return err
 		}
 		succeeded()
-		switch l.Done(done); {
-		case done.Resumed:
-			continue
-		case l.Every == 0:
+		if l.Done(done); l.Every == 0 && !done.Resumed {
 			return nil
 		}
-		if err := sleep(ctx, l.Every-done.Took); err != nil {
-			return err
-		}
-		if err := l.survey(ctx); err != nil { // an end may have been promoted, forgotten or replaced
-			return err
-		}
-		if l.target.record == nil || l.source.record == nil || l.failsBack {
-			return refuse("the mirror from %s to %s has been ended", l.source.Name, l.target.Name)
-		}
 	}
+}
+
+// awaitTurn keeps rounds an interval apart, also after a failure. Otherwise a source that makes them
+// fail at their very end could run through the target's history sooner.
+func (l *link) awaitTurn(ctx context.Context) error {
+	last := l.target.record
+	if l.Every == 0 || last.UnixNs == *l.found || len(last.Round) > 0 {
+		return nil
+	}
+	if err := sleep(ctx, min(l.Every, time.Unix(0, last.UnixNs).Add(l.Every).Sub(l.Now()))); err != nil {
+		return err
+	}
+	stored := l.source.record.Version > 0
+	if err := l.survey(ctx); err != nil { // an end may have been promoted, forgotten or replaced
+		return err
+	}
+	if l.target.record == nil || l.failsBack || stored && l.source.record == nil {
+		return refuse("the mirror from %s to %s has been ended", l.source.Name, l.target.Name)
+	}
+	l.source.record = cmp.Or(l.source.record, l.source.newRecord(&l.target, l.Now()))
+	return nil
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

@@ -24,8 +24,20 @@ var pieces = sync.Pool{New: func() any { return new([pieceSize]byte) }}
 
 // UnreadableError is the failure to read a file of the source.
 type UnreadableError struct {
-	File uint32 // its number
-	Err  error
+	File   *client.Attr
+	Offset int64
+	Err    error
+}
+
+// Persists reads the same place again, to tell a loss from an outage that is over.
+func (e *UnreadableError) Persists(ctx context.Context, c *client.Client) bool {
+	r, err := openReader(ctx, c, e.File)
+	if err != nil {
+		return false
+	}
+	defer r.close()
+	_, err = r.read(ctx, e.Offset, min(pieceEnd(e.Offset), r.size))
+	return err != nil && ctx.Err() == nil
 }
 
 func (e *UnreadableError) Error() string { return "cannot read it at the source: " + e.Err.Error() }
@@ -94,7 +106,7 @@ type sending struct {
 	*Transfer
 	to      *client.File
 	is      *reader
-	file    uint32
+	file    *client.Attr
 	step    *step
 	counted int64 // by the Meter
 	synced  time.Time
@@ -103,9 +115,9 @@ type sending struct {
 // sendFile gives a file the data of want. It has that of old, or none if old is nil, apart from what
 // earlier attempts have written. Those wrote only bytes of want, so writing them again is harmless.
 func (t *Transfer) sendFile(ctx context.Context, to *client.File, old, want *client.Attr, st *step) (err error) {
-	s := &sending{Transfer: t, to: to, file: want.Inode.FileNumber(), step: st, synced: time.Now()}
+	s := &sending{Transfer: t, to: to, file: want, step: st, synced: time.Now()}
 	if s.is, err = openReader(ctx, t.Source.Client, want); err != nil {
-		return s.unreadable(err)
+		return s.unreadable(0, err)
 	}
 	defer s.is.close()
 	var common int64
@@ -129,13 +141,13 @@ func (t *Transfer) sendFile(ctx context.Context, to *client.File, old, want *cli
 	return err
 }
 
-func (s *sending) unreadable(err error) error { return &UnreadableError{s.file, err} }
+func (s *sending) unreadable(off int64, err error) error { return &UnreadableError{s.file, off, err} }
 
 // patch sends the differences before end. It reads only the chunks that the source has replaced.
 func (s *sending) patch(ctx context.Context, old, want *client.Attr, end int64) error {
 	was, err := openReader(ctx, s.Source.Client, old)
 	if err != nil {
-		return s.unreadable(err)
+		return s.unreadable(0, err)
 	}
 	defer was.close()
 	size := s.Source.Client.ChunkSize()
@@ -157,7 +169,7 @@ func (s *sending) copy(ctx context.Context, off, end int64, was *reader, occupie
 	for off < end {
 		data, hole, err := s.is.extent(ctx, off)
 		if err != nil {
-			return s.unreadable(err)
+			return s.unreadable(off, err)
 		}
 		next := min(data, end)
 		switch {
@@ -165,7 +177,7 @@ func (s *sending) copy(ctx context.Context, off, end int64, was *reader, occupie
 			next = min(hole, end, pieceEnd(off))
 			is, err := s.is.read(ctx, off, next)
 			if err != nil {
-				return s.unreadable(err)
+				return s.unreadable(off, err)
 			}
 			var old []byte
 			if was != nil {

@@ -57,6 +57,7 @@ func TestPackagedCluster(t *testing.T) {
 		{"secure and monitored", checkCluster},
 		{"upgrade restarts nothing", checkUpgrade},
 		{"client package", func(t *testing.T, hosts []*host) { checkClientPackage(t, hosts[0], client) }},
+		{"mirror service", checkMirrorService},
 		{"leftover programs", checkLeftovers},
 		{"format", checkFormat},
 		{"unmounted disk", checkUnmountedDisk},

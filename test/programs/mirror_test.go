@@ -28,7 +28,7 @@ func typed(sites map[string]*site, line string) *cluster.Job {
 	var named []*site
 	for i, arg := range args {
 		if name, ok := strings.CutSuffix(arg, ":/db"); ok {
-			args[i], named = sites[name].MasterList()+":/", append(named, sites[name])
+			args[i], named = sites[name].MasterList()+":/postgres", append(named, sites[name])
 		}
 	}
 	if len(named) == 2 {
@@ -61,6 +61,12 @@ func TestMirrorRunbook(t *testing.T) {
 	offsite.Tool("mkdir", ":/postgres").Must()
 	for _, s := range sites {
 		s.credentials = s.Join("mirror", auth.RoleClient, &pb.Export{Path: "/postgres", Manage: true})
+	}
+	main.Tool("mkdir", "-p", ":/outer/inner").Must()
+	exports := []string{"--source-credentials", main.Join("outer", auth.RoleClient, &pb.Export{Path: "/outer", Manage: true}),
+		"--target-credentials", main.Join("inner", auth.RoleClient, &pb.Export{Path: "/outer/inner", Manage: true})}
+	if out, _ := main.Tool(append([]string{"mirror", ":/outer", ":/outer/inner", "--once"}, exports...)...).Wait(limit); !strings.Contains(out, "inside its source") {
+		t.Errorf("a target in its source, with an export of its own: %s", out)
 	}
 	follow := func(lines []string) (out string) {
 		for _, line := range lines {

@@ -66,9 +66,8 @@ func killAfter(from, to *site, bytes uint64) uint64 {
 
 func TestMirrorSendsOnlyWhatChanged(t *testing.T) {
 	twoSites(t, func(a, b *site) {
-		a.must(a.user.MkdirAll(a.Context(), "/v/dir/.snapshots", 0o755))
-		a.put(".snapshots", 0, 0)
-		a.must(a.files().Remove("/v/.snapshots"))
+		a.must(a.user.MkdirAll(a.Context(), "/v/dir", 0o755))
+		a.put(".snapshots", 0, 0) // a real entry, which hides the snapshots
 		a.put("dir/large", 0, 5*chunkSize)
 		a.put("sparse", 1<<40, 4096)
 		wantSent := func(what string, want uint64) {
@@ -78,6 +77,8 @@ func TestMirrorSendsOnlyWhatChanged(t *testing.T) {
 		}
 		wantSent("the first copy", 5*chunkSize+4096)
 		wantSent("no change", 0)
+		a.must(a.files().Rename("/v/.snapshots", "/v/dir/.snapshots"))
+		wantSent("a name that is free again", 0)
 		a.put("dir/large", 3*chunkSize+8192, 4096)
 		a.put("sparse", 1<<30, 4096)
 		wantSent("two blocks", 8192)
@@ -270,6 +271,24 @@ func TestSourceCannotRemoveTheTargetsHistory(t *testing.T) {
 	})
 }
 
+func TestFailuresDoNotHastenRounds(t *testing.T) {
+	twoSites(t, func(a, b *site) {
+		running := startMirror(a, b, mirror.Options{Every: time.Minute})
+		failures := 0
+		for began := time.Now(); time.Since(began) < 150*time.Second; time.Sleep(oneOf(a.c.random, time.Millisecond, 100*time.Millisecond)) {
+			if m := a.record(); m.GetNext() != 0 && m.Fault == "" { // the mirror's next change of it fails, after the commit
+				if m.Version++; a.user.MirrorEnd(a.path).Record(a.Context(), m, false) == nil {
+					failures++
+				}
+			}
+		}
+		running.cancel()
+		if running.wait(); failures == 0 || len(b.rounds()) > 3 {
+			a.Errorf("%d disturbances have led to the rounds %q", failures, b.rounds())
+		}
+	})
+}
+
 func TestMirrorKeepsItsRetentionAndTheTargetsSchedules(t *testing.T) {
 	twoSites(t, func(a, b *site) {
 		a.put("file", 0, 10)
@@ -295,11 +314,22 @@ func TestMirrorKeepsItsRetentionAndTheTargetsSchedules(t *testing.T) {
 
 func TestFullTargetFailsTheRound(t *testing.T) {
 	twoSites(t, func(a, b *site) {
-		a.put("small", 0, 1000)
-		catchUp(a, b)
-		good, want := b.rounds(), b.tree("")
 		limit := func(bytes uint64) { a.must(second(b.user.SetQuota(a.Context(), b.path, client.Quota{Bytes: &bytes}))) }
+		a.must(b.files().Mkdir(b.path, 0o755))
 		limit(2 << 20)
+		a.put("small", 0, 1000)
+		a.put("temporary", 0, 1000)
+		a.put("large", 0, 3<<20)
+		a.wantError(second(mirrorOnce(a, b, mirror.Options{})), "b:/copy is full")
+		a.must(a.files().Remove("/v/temporary")) // too little to start again for
+		first := a.record().Next
+		if a.wantError(second(mirrorOnce(a, b, mirror.Options{})), "b:/copy is full"); a.record().Next != first {
+			a.Error("the first copy was given up")
+		}
+		a.must(a.files().Remove("/v/large"))
+		catchUp(a, b)
+
+		good, want := b.rounds(), b.tree("")
 		a.put("large", 0, 3<<20)
 		for range 2 {
 			a.wantError(second(mirrorOnce(a, b, mirror.Options{})), `b:/copy is full: "large"`)
@@ -362,7 +392,7 @@ func TestLostSourceChunkFailsTheRound(t *testing.T) {
 	twoSites(t, func(a, b *site) {
 		spoil := func(name string) {
 			content := bytes.Repeat([]byte(name), 2000)
-			a.must(cmp.Or(a.files().WriteFile("/v/"+name, content, 0o644), a.user.Sync(a.Context())))
+			a.must(cmp.Or(a.files().WriteFile("/v/"+name, append(make([]byte, chunkSize), content...), 0o644), a.user.Sync(a.Context())))
 			a.loseChunks(content)
 		}
 		a.put("old", 0, 1000)
@@ -375,8 +405,14 @@ func TestLostSourceChunkFailsTheRound(t *testing.T) {
 			if got := b.rounds(); len(got) != round {
 				a.Errorf("the target has %q", got)
 			}
-			a.must(a.files().Remove("/v/" + name))
-			a.Log("sent", catchUp(a, b))
+			a.put(name, 0, 10) // no cure, so the round must stay
+			a.wantError(second(mirrorOnce(a, b, mirror.Options{})), "cannot read it")
+			if round == 0 {
+				a.must(a.files().Remove("/v/" + name))
+			} else {
+				a.must(a.files().WriteFile("/v/"+name, []byte("new"), 0o644))
+			}
+			catchUp(a, b)
 		}
 	})
 }

@@ -27,6 +27,7 @@ type progress struct {
 
 	mu   sync.Mutex
 	line *output.Progress
+	busy bool // with a job, at the last look
 }
 
 func startProgress(sends bool) *progress {
@@ -74,7 +75,11 @@ func (p *progress) draw() {
 	defer p.mu.Unlock()
 	m := &p.meter
 	total := float64(m.TotalBytes.Load()) + nameCost*float64(m.TotalNames.Load())
-	if total == 0 {
+	if total > 0 && !p.busy { // a short round shows no bar
+		p.line.End()
+		p.line = output.NewProgress(false)
+	}
+	if p.busy = total > 0; !p.busy {
 		return
 	}
 	share := min(0.99, (float64(m.Bytes.Load())+nameCost*float64(m.Names.Load()))/total)
