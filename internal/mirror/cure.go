@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/treesync"
@@ -16,6 +17,14 @@ import (
 
 func isFull(err error) bool {
 	return proto.KindOf(err) == proto.NoSpace || proto.KindOf(err) == proto.QuotaExceeded
+}
+
+// needsRollback reports whether a round may have failed on a chunk that it added to a file, and that the
+// target lost before it was synced. Writing again does not bring such a chunk back.
+func needsRollback(cause error) bool {
+	_, rewrites := errors.AsType[*treesync.RewriteError](cause)
+	_, reads := errors.AsType[*treesync.UnreadableError](cause)
+	return rewrites && !reads && slices.Contains([]proto.Kind{proto.IO, proto.Timeout, proto.DataCorrupt, proto.TooFewReplicas}, proto.KindOf(cause))
 }
 
 // curedSince reports whether the source has since got rid of what a round has failed on.

@@ -59,7 +59,7 @@ func (l *link) round(ctx context.Context) (done Round, err error) {
 	}
 	if err == nil {
 		err = l.transfer(ctx, round, base, next, done.Resumed)
-		if err != nil && done.Resumed && l.curedSince(ctx, next, err) {
+		if err != nil && done.Resumed && (needsRollback(err) || l.curedSince(ctx, next, err)) {
 			if err := target.giveUp(ctx); err != nil {
 				return done, err
 			}
@@ -104,7 +104,7 @@ func (l *link) begin(ctx context.Context, theirs []*pb.SnapshotEntry) (*pb.Snaps
 func (l *link) hold(ctx context.Context, base, next *pb.SnapshotEntry) error {
 	err := l.source.update(ctx, func(m *pb.Mirror) {
 		of := l.target.record
-		m.Role, m.Peer, m.Base, m.Next, m.SourceUuid, m.Keep = pb.Mirror_SOURCE, l.target.Name, base.GetId(), next.GetId(), "", 0
+		m.Role, m.Peer, m.Base, m.Next, m.SourceUuid = pb.Mirror_SOURCE, l.target.Name, base.GetId(), next.GetId(), ""
 		m.UnixNs, m.EverySeconds, m.Fault = of.UnixNs, of.EverySeconds, of.Fault
 	})
 	if err != nil {

@@ -123,6 +123,11 @@ func (p *plan) run(ctx context.Context) error {
 	return p.finish(ctx)
 }
 
+// RewriteError is the failure to change the data of a file that exists.
+type RewriteError struct{ error }
+
+func (e *RewriteError) Unwrap() error { return e.error }
+
 func (p *plan) rewriteFiles(ctx context.Context) error {
 	for _, change := range p.rewrites {
 		st := p.steps.begin()
@@ -131,7 +136,11 @@ func (p *plan) rewriteFiles(ctx context.Context) error {
 				p.remote.Meter.skip(change.Data, change.New)
 				return nil
 			}
-			return st.end(p.update(ctx, change.Live, change.Old, change.New, change.Data, st))
+			err := st.end(p.update(ctx, change.Live, change.Old, change.New, change.Data, st))
+			if err != nil && change.Data {
+				return &RewriteError{err}
+			}
+			return err
 		})
 		if err != nil {
 			return err

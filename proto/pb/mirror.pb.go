@@ -92,7 +92,7 @@ type Mirror struct {
 	SourceUuid   string                 `protobuf:"bytes,9,opt,name=source_uuid,json=sourceUuid,proto3" json:"source_uuid,omitempty"`         // at the target: of the source's snapshot that equals base
 	UnixNs       int64                  `protobuf:"varint,10,opt,name=unix_ns,json=unixNs,proto3" json:"unix_ns,omitempty"`                   // the instant that base shows, or else when the mirror began
 	EverySeconds uint32                 `protobuf:"varint,11,opt,name=every_seconds,json=everySeconds,proto3" json:"every_seconds,omitempty"` // 0: the last run was a single round
-	Keep         uint32                 `protobuf:"varint,12,opt,name=keep,proto3" json:"keep,omitempty"`                                     // at the target
+	Keep         uint32                 `protobuf:"varint,12,opt,name=keep,proto3" json:"keep,omitempty"`                                     // how many rounds the volume keeps while it is the target
 	Fault        string                 `protobuf:"bytes,13,opt,name=fault,proto3" json:"fault,omitempty"`                                    // why the last round failed
 	Round        []byte                 `protobuf:"bytes,14,opt,name=round,proto3" json:"round,omitempty"`                                    // at the target: a MirrorRound, while the live tree may differ from base
 	// Only in replies.

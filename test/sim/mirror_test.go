@@ -153,6 +153,26 @@ func (c *command) kill(s *site) {
 	s.c.ghosts.Go(func() { <-c.ended })
 }
 
+// outlastSession cuts the command off from the masters of a site until its session has expired.
+func (c *command) outlastSession(s *site) {
+	part := func(parted bool) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		s.c.network.change(func() {
+			for _, p := range c.processes {
+				for _, m := range s.c.group.all {
+					if p.network == s.c.network {
+						s.c.network.parted[link{p.host, m.name}], s.c.network.parted[link{m.name, p.host}] = parted, parted
+					}
+				}
+			}
+		})
+	}
+	part(true)
+	time.Sleep(leaseTime + 3*time.Second)
+	part(false)
+}
+
 // mirrorOnce returns the completed rounds.
 func mirrorOnce(from, to *site, opts mirror.Options) (rounds []mirror.Round, err error) {
 	opts.Done = func(r mirror.Round) { rounds = append(rounds, r) }
@@ -244,8 +264,9 @@ func (h *mirrorHistory) check() {
 func (h *mirrorHistory) strike(start func(mirror.Options) *command) {
 	working, resumed := make(chan struct{}), make(chan struct{})
 	begin, hold := sync.OnceFunc(func() { close(working) }), make(chan struct{})
+	var meter treesync.Meter
 	c := start(mirror.Options{
-		Keep: 3, Rate: oneOf[int64](h.random, 0, 2<<20), SaveEvery: oneOf(h.random, 5*time.Millisecond, 50*time.Millisecond, 0),
+		Meter: &meter, Keep: 3, Rate: oneOf[int64](h.random, 0, 2<<20), SaveEvery: oneOf(h.random, 5*time.Millisecond, 50*time.Millisecond, 0),
 		Now: func() time.Time { begin(); return time.Now() },
 		Done: func(r mirror.Round) {
 			if r.Resumed { // the next round would delete the source's snapshot unseen
@@ -261,9 +282,15 @@ func (h *mirrorHistory) strike(start func(mirror.Options) *command) {
 		}
 	}
 	await(working)
-	time.Sleep(time.Duration(h.random.Int64N(int64(oneOf(h.random, 100*time.Millisecond, 400*time.Millisecond, time.Second)))))
-	fault := oneOf(h.random, "mirror", "mirror", "mirror", "source's leader", "target's leader", "all three", "target's power")
-	if fault == "mirror" || fault == "all three" || fault == "target's power" {
+	share := oneOf(h.random, 2, h.random.Float64(), h.random.Float64()) // of the names; 2: only time counts
+	for left := h.random.IntN(oneOf(h.random, 200, 1000, 1000)); left > 0; left-- {
+		if float64(meter.Names.Load()) > share*float64(meter.TotalNames.Load()) {
+			left = min(left, 1+h.random.IntN(30))
+		}
+		time.Sleep(time.Millisecond)
+	}
+	fault := oneOf(h.random, "mirror", "mirror", "mirror", "source's leader", "target's leader", "all three", "target's power", "target's power", "mirror's session")
+	if fault == "mirror" || fault == "all three" || fault == "target's power" && coin(h.random) {
 		c.kill(h.to)
 	}
 	var leaders sync.WaitGroup
@@ -277,7 +304,10 @@ func (h *mirrorHistory) strike(start func(mirror.Options) *command) {
 		h.to.cutPower(h.random)
 		h.to.must(h.to.c.healed(h.to.c.mounts[0], true))
 	}
-	if await(resumed); !c.dead {
+	if fault == "mirror's session" {
+		c.outlastSession(h.to)
+	}
+	if await(resumed); strings.HasSuffix(fault, "leader") {
 		select {
 		case <-c.ended:
 			h.from.must(c.err) // a failover is no reason to fail
@@ -286,7 +316,7 @@ func (h *mirrorHistory) strike(start func(mirror.Options) *command) {
 	}
 	c.kill(h.to)
 	close(hold)
-	if h.counts["killed: "+fault]++; len(h.to.record().GetRound()) > 0 {
+	if h.counts["hit: "+fault]++; len(h.to.record().GetRound()) > 0 {
 		h.counts["rounds left unfinished"]++
 	}
 	h.check()
@@ -294,7 +324,7 @@ func (h *mirrorHistory) strike(start func(mirror.Options) *command) {
 
 // finish runs the mirror until the target is current.
 func (h *mirrorHistory) finish() {
-	h.from.must(startMirror(h.from, h.to, mirror.Options{Done: func(mirror.Round) { h.check() }}).wait())
+	h.from.must(startMirror(h.from, h.to, mirror.Options{Keep: 3, Done: func(mirror.Round) { h.check() }}).wait())
 	h.from.wantSameTree("the live target", h.to.tree(""), h.from.tree(""))
 }
 

@@ -139,6 +139,21 @@ func TestMirrorResumes(t *testing.T) {
 	}
 }
 
+// A quota on a directory of the target makes that a volume, which the source does not have.
+func TestMirrorCopiesAcrossTheTargetsOwnVolumes(t *testing.T) {
+	twoSites(t, func(a, b *site) {
+		a.must(cmp.Or(a.files().MkdirAll("/v/in/dir/sub", 0o755), a.files().Mkdir("/v/out", 0o755)))
+		a.put("in/dir/sub/large", 0, 2<<20)
+		a.put("in/file", 0, 100)
+		a.must(a.files().Link("/v/in/file", "/v/in/dir/link"))
+		catchUp(a, b)
+		a.must(second(b.user.MakeVolume(a.Context(), "/copy/in")))
+		a.must(cmp.Or(a.files().Rename("/v/in/dir", "/v/out/dir"), a.files().Rename("/v/in/file", "/v/file")))
+		killAfter(a, b, 1<<20)
+		catchUp(a, b)
+	})
+}
+
 func TestOnlyTheMirrorWritesToItsTarget(t *testing.T) {
 	twoSites(t, func(a, b *site) {
 		ctx := a.Context()
@@ -309,6 +324,14 @@ func TestMirrorKeepsItsRetentionAndTheTargetsSchedules(t *testing.T) {
 			a.Fatalf("the target has %v", list)
 		}
 		b.wantSameTree("the scheduled snapshot", b.tree(list[0].Name), a.tree(""))
+		for range 2 {
+			a.must(startPromotion(b, mirror.Options{}).wait())
+			a, b = b, a
+			catchUp(a, b)
+		}
+		if keep := b.record().Keep; keep != 2 {
+			a.Errorf("after failing over and back, the target keeps %d rounds", keep)
+		}
 	})
 }
 
@@ -415,6 +438,36 @@ func TestLostSourceChunkFailsTheRound(t *testing.T) {
 			catchUp(a, b)
 		}
 	})
+}
+
+// A power cut can take every replica of a chunk that is committed but not synced. Nobody but the mirror
+// could remove its file.
+func TestTargetGetsOverALostChunkOfAnUnfinishedRound(t *testing.T) {
+	for _, name := range []string{"new", "sparse"} {
+		for _, promote := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, promote), func(t *testing.T) {
+				twoSites(t, func(a, b *site) {
+					a.put("sparse", 6*chunkSize, 10)
+					catchUp(a, b)
+					want, content := b.tree(""), bytes.Repeat([]byte("lost"), 2000)
+					f, err := a.user.OpenFile(a.Context(), "/v/"+name, unix.O_RDWR|unix.O_CREAT, 0o644)
+					a.must(err)
+					a.must(cmp.Or(second(f.WriteAt(content, 0)), f.Close()))
+					a.put("large", 0, 2<<20)
+					c := startMirror(a, b, mirror.Options{Rate: 1 << 20, SaveEvery: time.Hour})
+					time.Sleep(1500 * time.Millisecond)
+					c.kill(b)
+					b.loseChunks(content)
+					if !promote {
+						catchUp(a, b)
+						return
+					}
+					a.must(startPromotion(b, mirror.Options{}).wait())
+					b.wantSameTree("the promoted target", b.tree(""), want)
+				})
+			})
+		}
+	}
 }
 
 func TestMirrorReportsItsLagAndOutlivesAnOutage(t *testing.T) {

@@ -10,7 +10,9 @@ import (
 
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -169,8 +171,16 @@ func (m *Manager) AllFenced() bool {
 	return len(m.fencing.queued) == 0
 }
 
-// Unfenced lists the chunks that are waiting to be fenced.
-func (m *Manager) Unfenced() []proto.ChunkID { return m.fencing.list() }
+// Unfenced lists the chunks that are waiting to be fenced. It leaves out those that all members are
+// known to have lost: they have no replicas that could differ, and would wait for ever.
+func (m *Manager) Unfenced() []proto.ChunkID {
+	return slices.DeleteFunc(m.fencing.list(), func(id proto.ChunkID) bool {
+		c, live := m.cfg.Store.Chunk(id)
+		return live && !c.Coded() && !slices.ContainsFunc(m.cfg.Nodes.Members(c), func(member registry.Member) bool {
+			return !member.Connected || !member.Known || member.Presumed || health.Eligible(member, c)
+		})
+	})
+}
 
 // Run fences the queued chunks until ctx ends.
 func (m *Manager) Run(ctx context.Context) {
