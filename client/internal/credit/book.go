@@ -107,6 +107,7 @@ type Book struct {
 	accounts map[Payer]*account
 	fetching map[Payer]bool
 	recall   *pb.CreditRecall // not answered yet
+	refusal  error            // why the master will not take the answer
 	resets   uint64           // how often credit was dropped; a reply from before grants no more
 	round    *round
 }
@@ -225,6 +226,9 @@ func (b *Book) Spend(ctx context.Context, w Write, bytes uint64) (Ticket, error)
 			return b.ticket(), nil
 		}
 		if b.recall != nil {
+			if b.refusal != nil {
+				return Ticket{}, b.refusal
+			}
 			if err := b.wait(ctx); err != nil {
 				return Ticket{}, err
 			}
@@ -280,10 +284,18 @@ func (b *Book) borrow(ctx context.Context, req *pb.BorrowRequest, resets uint64)
 func (b *Book) Established(w *pb.Welcome, resumed bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.enforced = w.Quotas; !resumed {
+	if b.enforced, b.refusal = w.Quotas, nil; !resumed {
 		b.forget()
 		b.resets++
 	}
+}
+
+// Refused implements session.Credit.
+func (b *Book) Refused(err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.refusal = err
+	b.broadcast()
 }
 
 // Recall implements session.Credit.

@@ -38,6 +38,8 @@ type Handler struct {
 type Credit interface {
 	// Established reports a Welcome, before any call can use the session.
 	Established(w *pb.Welcome, resumed bool)
+	// Refused reports that the master does not admit this client, which holds until Established.
+	Refused(error)
 	// Recall starts to return all credit.
 	Recall(*pb.CreditRecall)
 }
@@ -89,7 +91,9 @@ func (m *Manager) Run(ctx context.Context, h Handler) {
 		rerouted := m.Rerouted()
 		err := m.checkRefusal(s.serve(ctx))
 		if proto.KindOf(err) == proto.Unauthenticated {
-			h.Leases.Refused(err)
+			if h.Leases.Refused(err); h.Credit != nil {
+				h.Credit.Refused(err)
+			}
 		}
 		if s.ended || ctx.Err() != nil || m.Closing() && (!m.hasSession() || proto.KindOf(err) == proto.Unauthenticated) {
 			return
