@@ -1,0 +1,142 @@
+package succession
+
+// Version is the version of the layout.
+const Version = 1
+
+// Store is the state of one mount. The zero value stores nothing.
+type Store struct {
+	// Generation counts the workers. See FirstNumber.
+	Generation uint64
+
+	Kernel  *Cell[Kernel]
+	Session *Cell[Session]
+
+	Nodes     *Table // that the kernel has
+	Handles   *Table // open files and directories
+	Requests  *Table // the start of the last request that each reader has read
+	Notifiers *Table // key: a thread that is sending a notification to the kernel
+	Queued    *Table // metadata operations that are not durable yet, in parts
+	Failed    *Table // key: a directory whose next sync must report a loss
+	Unsynced  *Table // chunks that a sync must cover
+}
+
+// FirstNumber is above all handles and sequence numbers that earlier workers used.
+func (s *Store) FirstNumber() uint64 { return (max(s.Generation, 1) - 1) << 40 }
+
+// Kernel describes the mount.
+type Kernel struct {
+	Mountpoint   string
+	Device       string // as in the mount table: "0:57"
+	PIDNamespace string // in which the kernel numbers callers
+	Init         []byte // the INIT request, which comes only once
+	InitReply    []byte
+}
+
+// Session describes the latest session at the master.
+type Session struct {
+	Welcome []byte // a pb.Welcome
+	Root    uint64 // the inode that is mounted
+}
+
+// The words of a record in Nodes, whose key is the node.
+const (
+	NodeLookups = 1 + iota // at most those of the kernel; valid only together with a Handover
+	nodeWords
+)
+
+// The words of a record in Handles, whose key is the handle.
+const (
+	HandleNode       = 1 + iota
+	HandleFlags      // of open(2)
+	HandleReplyFlags // FOPEN_*
+	HandleRequest    // that opened it
+	HandleMarks
+	handleWords
+)
+
+// The bits of HandleMarks.
+const (
+	MarkDirectory = 1 << iota
+	MarkWritten   // at some time
+	MarkUnsaved   // data or an error would be lost with the worker
+	MarkLocked
+	MarkBroken   // data or locks were lost
+	MarkUnsynced // it was written before a crash, so Unsynced may lack its chunks
+)
+
+// The words of a record in Requests, whose key is 1 plus the number of times that it was repeated.
+const (
+	RequestBytes = 1 // fuse_in_header and what follows, at most RequestSize bytes
+	requestWords = 48
+	// RequestSize has room for any request that can be repeated.
+	RequestSize = (requestWords - RequestBytes) * wordSize
+)
+
+// The words of a record in Queued, whose key is the operation's sequence number. The parts of an
+// operation hold the change counters of its four inodes after it, and then a pb.ChangeBehind.
+const (
+	QueuedSession = 1 + iota // 0: the master has rejected it
+	QueuedOffset             // of this part
+	QueuedLength             // of all parts
+	QueuedBytes
+	queuedWords = 32
+)
+
+// The words of a record in Unsynced, whose key is the inode.
+const (
+	UnsyncedIndex = 1 + iota
+	UnsyncedChunk // 0: a sync has failed, and that is still to be reported
+	UnsyncedVersion
+	UnsyncedShared // 1: reflinks may hold the chunk
+	unsyncedWords
+)
+
+// The layout: each part's offset in MiB. A part ends where the next begins.
+const (
+	atKernel    = 0
+	atSession   = 1
+	atNotifiers = 2
+	atFailed    = 3
+	atUnsynced  = 4
+	atRequests  = 16
+	atQueued    = 64
+	atHandles   = 128
+	atNodes     = 256
+	atHandover  = 512
+	atEnd       = 832
+
+	// Size is the size of the memory in bytes.
+	Size = atEnd << 20
+)
+
+func part(memory []byte, from, to int) []byte { return memory[from<<20 : to<<20] }
+
+// Open opens the store in Size bytes of memory, which nobody else may change from now on.
+func Open(memory []byte, generation uint64) *Store {
+	table := func(from, to, words int) *Table { return NewTable(part(memory, from, to), words*wordSize) }
+	return &Store{
+		Generation: generation,
+		Kernel:     KernelCell(memory),
+		Session:    NewCell[Session](part(memory, atSession, atNotifiers)),
+		Notifiers:  NotifierTable(memory),
+		Failed:     table(atFailed, atUnsynced, 1),
+		Unsynced:   table(atUnsynced, atRequests, unsyncedWords),
+		Requests:   table(atRequests, atQueued, requestWords),
+		Queued:     table(atQueued, atHandles, queuedWords),
+		Handles:    table(atHandles, atNodes, handleWords),
+		Nodes:      table(atNodes, atHandover, nodeWords),
+	}
+}
+
+// KernelCell returns Store.Kernel, which does not change once the mount is ready.
+func KernelCell(memory []byte) *Cell[Kernel] {
+	return NewCell[Kernel](part(memory, atKernel, atSession))
+}
+
+// NotifierTable returns Store.Notifiers, for a process that only reads it.
+func NotifierTable(memory []byte) *Table {
+	return NewTable(part(memory, atNotifiers, atFailed), wordSize)
+}
+
+// HandoverMemory returns the memory of the cell with the Handover. It may be zeroed after use.
+func HandoverMemory(memory []byte) []byte { return part(memory, atHandover, atEnd) }
