@@ -185,6 +185,9 @@ func (s *sessionService) establish(who *access.Caller, hello *pb.Hello) (*sessio
 	if err != nil {
 		return nil, err
 	}
+	if err := s.replace(who, client, hello); err != nil {
+		return nil, err
+	}
 	for _, abandoned := range s.sessions.Abandoned(client) {
 		if !s.endSession(abandoned, goodbye) {
 			return nil, proto.E(proto.Unavailable, "end session", wire.SessionName(abandoned.ID), "its end could not be logged")
@@ -198,6 +201,23 @@ func (s *sessionService) establish(who *access.Caller, hello *pb.Hello) (*sessio
 		s.leases.OpenSession(client, nil)
 	}
 	return client, nil
+}
+
+// replace expires the session of a crashed mount, so that nobody waits out its leases. The opens are
+// counted first, because they keep unlinked files.
+func (s *sessionService) replace(who *access.Caller, client *session.Session, hello *pb.Hello) error {
+	id := proto.SessionID(hello.Replaces)
+	if id == 0 || id == client.ID {
+		return nil
+	}
+	if who.Restricted() {
+		s.store.Read(func(st *state.State) { who.ConfineHello(st, hello) })
+	}
+	s.sessions.RestoreOpens(client, hello)
+	if dead := s.sessions.FindFor(who, id); dead != nil && !s.endSession(dead, endReason{text: "its process has crashed"}) {
+		return proto.E(proto.Unavailable, "end session", wire.SessionName(id), "its end could not be logged")
+	}
+	return nil
 }
 
 // resume restores a session's opens from its Hello and, on its first stream of this term, also its

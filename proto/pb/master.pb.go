@@ -454,22 +454,25 @@ func (*SessionRequest_KeepAlive) isSessionRequest_Request() {}
 func (*SessionRequest_Returned) isSessionRequest_Request() {}
 
 type Hello struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Client        string                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`                                   // who: host, pid, mountpoint; for people
-	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`                                 // of the software
-	Resume        uint64                 `protobuf:"varint,3,opt,name=resume,proto3" json:"resume,omitempty"`                                  // session to resume; 0: a new one
-	Open          []*OpenCount           `protobuf:"bytes,4,rep,name=open,proto3" json:"open,omitempty"`                                       // with resume: the files that are open
-	Cluster       string                 `protobuf:"bytes,5,opt,name=cluster,proto3" json:"cluster,omitempty"`                                 // with resume: refuse if the master is another cluster's
-	Locks         []*Lock                `protobuf:"bytes,6,rep,name=locks,proto3" json:"locks,omitempty"`                                     // with resume: what is held; counts after a restart of the master
-	Exclusive     []uint64               `protobuf:"varint,7,rep,packed,name=exclusive,proto3" json:"exclusive,omitempty"`                     // with resume: inodes held under an exclusive lease; likewise
-	Leases        bool                   `protobuf:"varint,8,opt,name=leases,proto3" json:"leases,omitempty"`                                  // the client answers recalls: it may be granted leases
-	OpenedHere    []uint64               `protobuf:"varint,9,rep,packed,name=opened_here,json=openedHere,proto3" json:"opened_here,omitempty"` // with resume: inodes with opens that the master was not asked for
-	Epoch         uint64                 `protobuf:"varint,10,opt,name=epoch,proto3" json:"epoch,omitempty"`                                   // of the last Welcome: refused by a master that does not know of it
-	LogIndex      uint64                 `protobuf:"varint,11,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`             // highest that the master of that epoch announced
-	Levels        *LevelRange            `protobuf:"bytes,12,opt,name=levels,proto3" json:"levels,omitempty"`
-	Opening       *Opening               `protobuf:"bytes,13,opt,name=opening,proto3" json:"opening,omitempty"`                            // without resume
-	ChunkLeases   []*ChunkLease          `protobuf:"bytes,14,rep,name=chunk_leases,json=chunkLeases,proto3" json:"chunk_leases,omitempty"` // with resume; like exclusive
-	RangeLeases   []*RangeLease          `protobuf:"bytes,50,rep,name=range_leases,json=rangeLeases,proto3" json:"range_leases,omitempty"` // likewise
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Client      string                 `protobuf:"bytes,1,opt,name=client,proto3" json:"client,omitempty"`                                   // who: host, pid, mountpoint; for people
+	Version     string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`                                 // of the software
+	Resume      uint64                 `protobuf:"varint,3,opt,name=resume,proto3" json:"resume,omitempty"`                                  // session to resume; 0: a new one
+	Open        []*OpenCount           `protobuf:"bytes,4,rep,name=open,proto3" json:"open,omitempty"`                                       // with resume: the files that are open
+	Cluster     string                 `protobuf:"bytes,5,opt,name=cluster,proto3" json:"cluster,omitempty"`                                 // with resume: refuse if the master is another cluster's
+	Locks       []*Lock                `protobuf:"bytes,6,rep,name=locks,proto3" json:"locks,omitempty"`                                     // with resume: what is held; counts after a restart of the master
+	Exclusive   []uint64               `protobuf:"varint,7,rep,packed,name=exclusive,proto3" json:"exclusive,omitempty"`                     // with resume: inodes held under an exclusive lease; likewise
+	Leases      bool                   `protobuf:"varint,8,opt,name=leases,proto3" json:"leases,omitempty"`                                  // the client answers recalls: it may be granted leases
+	OpenedHere  []uint64               `protobuf:"varint,9,rep,packed,name=opened_here,json=openedHere,proto3" json:"opened_here,omitempty"` // with resume: inodes with opens that the master was not asked for
+	Epoch       uint64                 `protobuf:"varint,10,opt,name=epoch,proto3" json:"epoch,omitempty"`                                   // of the last Welcome: refused by a master that does not know of it
+	LogIndex    uint64                 `protobuf:"varint,11,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`             // highest that the master of that epoch announced
+	Levels      *LevelRange            `protobuf:"bytes,12,opt,name=levels,proto3" json:"levels,omitempty"`
+	Opening     *Opening               `protobuf:"bytes,13,opt,name=opening,proto3" json:"opening,omitempty"`                            // without resume
+	ChunkLeases []*ChunkLease          `protobuf:"bytes,14,rep,name=chunk_leases,json=chunkLeases,proto3" json:"chunk_leases,omitempty"` // with resume; like exclusive
+	RangeLeases []*RangeLease          `protobuf:"bytes,50,rep,name=range_leases,json=rangeLeases,proto3" json:"range_leases,omitempty"` // likewise
+	// Without resume: the session of a process that has died, and whose caches are invalidated. The
+	// master counts `open` for the new session, and then expires that one at once.
+	Replaces      uint64 `protobuf:"varint,51,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -607,6 +610,13 @@ func (x *Hello) GetRangeLeases() []*RangeLease {
 		return x.RangeLeases
 	}
 	return nil
+}
+
+func (x *Hello) GetReplaces() uint64 {
+	if x != nil {
+		return x.Replaces
+	}
+	return 0
 }
 
 // Opening lets the master end the sessions of earlier Hellos whose Welcome was lost.
@@ -9019,7 +9029,7 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"keep_alive\x18\x02 \x01(\v2\x13.distrifs.KeepAliveH\x00R\tkeepAlive\x120\n" +
 	"\breturned\x18\x03 \x01(\v2\x12.distrifs.ReturnedH\x00R\breturnedB\t\n" +
-	"\arequest\"\x91\x04\n" +
+	"\arequest\"\xad\x04\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -9037,7 +9047,8 @@ const file_master_proto_rawDesc = "" +
 	"\x06levels\x18\f \x01(\v2\x14.distrifs.LevelRangeR\x06levels\x12+\n" +
 	"\aopening\x18\r \x01(\v2\x11.distrifs.OpeningR\aopening\x127\n" +
 	"\fchunk_leases\x18\x0e \x03(\v2\x14.distrifs.ChunkLeaseR\vchunkLeases\x127\n" +
-	"\frange_leases\x182 \x03(\v2\x14.distrifs.RangeLeaseR\vrangeLeases\"9\n" +
+	"\frange_leases\x182 \x03(\v2\x14.distrifs.RangeLeaseR\vrangeLeases\x12\x1a\n" +
+	"\breplaces\x183 \x01(\x04R\breplaces\"9\n" +
 	"\aOpening\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x06R\x05nonce\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x04R\aattempt\"0\n" +
