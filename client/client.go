@@ -76,6 +76,21 @@ type Client struct {
 // be a comma-separated list; one live member is enough to find the leader. Dial fails with
 // Unavailable if no master replies within [Options.DialTimeout].
 func Dial(ctx context.Context, master string, opts Options) (*Client, error) {
+	c, err := build(master, opts, nil)
+	if err != nil {
+		return nil, err
+	}
+	if onejob.IsMarked(ctx) {
+		c.passed = newPassedDirs()
+	}
+	if err := c.connect(ctx, master); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// build returns a client that has not started. welcomed is session.Config.Welcomed.
+func build(master string, opts Options, welcomed func(*pb.Welcome)) (*Client, error) {
 	if len(opts.DialOptions) == 0 { // a custom dialer may take any name
 		if err := checkMasters(master); err != nil {
 			return nil, err
@@ -90,18 +105,19 @@ func Dial(ctx context.Context, master string, opts Options) (*Client, error) {
 	if err != nil {
 		return nil, &proto.Error{Kind: proto.Invalid, Op: "connect to master", Subject: master, Err: err}
 	}
-	c := newClient(opts, conn)
-	if onejob.IsMarked(ctx) {
-		c.passed = newPassedDirs()
-	}
+	return newClient(opts, conn, welcomed), nil
+}
+
+// connect starts the client and waits for its first session. If that fails, the client is closed.
+func (c *Client) connect(ctx context.Context, master string) error {
 	c.start()
-	if err := c.findRoot(ctx, master); err != nil {
+	err := c.findRoot(ctx, master)
+	if err != nil {
 		if stopErr := c.shutDown(); stopErr != nil {
 			c.opts.Logger.Warn("cannot clean up after a failed dial", "error", stopErr)
 		}
-		return nil, err
 	}
-	return c, nil
+	return err
 }
 
 func checkMasters(list string) error {
@@ -121,7 +137,7 @@ func checkMasters(list string) error {
 }
 
 // newClient builds each part from earlier ones. None of them refers to the Client.
-func newClient(opts Options, conn *leader.Conn) *Client {
+func newClient(opts Options, conn *leader.Conn, welcomed func(*pb.Welcome)) *Client {
 	background, stop := context.WithCancel(context.Background())
 	workers, log := new(sync.WaitGroup), opts.Logger
 	if opts.MemoryLimit > 0 {
@@ -131,7 +147,7 @@ func newClient(opts Options, conn *leader.Conn) *Client {
 	queue, locks := writeback.New(opts.IOTimeout, log), filelock.NewTable()
 	sessions := session.New(session.Config{
 		Conn: conn, Name: opts.Name, Leases: !opts.NoLeases, Timeout: opts.IOTimeout, Barrier: queue.Drain, Logger: log,
-		Announce: opts.source.Announce, Adopt: opts.source.AdoptAfter,
+		Announce: opts.source.Announce, Adopt: opts.source.AdoptAfter, Welcomed: welcomed,
 	})
 	atimes := atime.New(sessions.Now)
 	atimes.SetMode(opts.Atime)

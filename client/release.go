@@ -52,6 +52,11 @@ func (c *Client) awaitReleases(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, releaseWait)
 	defer cancel()
+	c.releaseAll(ctx)
+}
+
+// releaseAll waits for a round of releaseLoop, or the end of ctx.
+func (c *Client) releaseAll(ctx context.Context) {
 	done := make(chan struct{})
 	select {
 	case c.releaseNow <- done:

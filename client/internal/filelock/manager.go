@@ -173,8 +173,10 @@ func (m *Manager) requestEventually(ctx context.Context, f File, l fstypes.Lock,
 	reply, err := m.request(ctx, f, l, false, ticket)
 	if wire.Transient(err) {
 		release := f.Hold()
+		m.enter(f.Inode()) // for Busy
 		m.cfg.Go(func() {
 			defer release()
+			defer m.leave(f.Inode())
 			for m.cfg.Background.Err() == nil {
 				if _, err := m.request(m.cfg.Background, f, l, false, ticket); !wire.Transient(err) {
 					return
@@ -261,6 +263,13 @@ func (m *Manager) Open(ino proto.InodeID, open func() *pb.OpenReply) {
 	if reply := open(); reply.GetAlone() {
 		m.cfg.Delegator.DelegateLocks(ino, reply.Grants)
 	}
+}
+
+// Busy reports whether a request is in progress, or is being retried in the background.
+func (m *Manager) Busy() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.requests) > 0
 }
 
 // enter returns the file's request semaphore, which exists until the matching leave.

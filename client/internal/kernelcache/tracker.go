@@ -56,7 +56,9 @@ type stamp struct {
 
 // New returns a Tracker without a kernel. Its calls to the kernel end with ctx.
 func New(ctx context.Context) *Tracker {
-	return &Tracker{ctx: ctx, kernel: immediate{none{}}, latest: map[proto.InodeID]stamp{}}
+	idle := make(chan struct{})
+	close(idle)
+	return &Tracker{ctx: ctx, kernel: immediate{none{}}, latest: map[proto.InodeID]stamp{}, idle: idle}
 }
 
 // Attach sets the caches to invalidate.
@@ -189,6 +191,26 @@ func (t *Tracker) drainStaleAttrs(kernel fstypes.KernelCaches) {
 	t.staleAttrs = nil
 }
 
+// DiscardInherited starts invalidate, which empties the caches that a predecessor left. After a crash
+// the kernel's entries are unknown, so their timeout is waited out too.
+func (t *Tracker) DiscardInherited(invalidate func(context.Context), crashed bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	timedOut := time.Now().Add(entryLifetime)
+	t.start(func(fstypes.KernelCaches) {
+		if invalidate(t.ctx); crashed {
+			time.Sleep(time.Until(timedOut))
+		}
+	})
+}
+
+// Idle returns a channel that is closed when no background invalidation is running.
+func (t *Tracker) Idle() <-chan struct{} {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.idle
+}
+
 // start runs an invalidation in the background. t.mu is held.
 func (t *Tracker) start(invalidate func(fstypes.KernelCaches)) {
 	if t.running++; t.running == 1 {
@@ -207,10 +229,7 @@ func (t *Tracker) start(invalidate func(fstypes.KernelCaches)) {
 
 // Wait returns when no background invalidation is running, or after the timeout.
 func (t *Tracker) Wait(timeout time.Duration) {
-	t.mu.Lock()
-	running, idle := t.running, t.idle
-	t.mu.Unlock()
-	if running > 0 {
+	if idle := t.Idle(); !syncx.IsClosed(idle) {
 		select {
 		case <-idle:
 		case <-time.After(timeout):

@@ -86,7 +86,7 @@ type Queue interface {
 	HasRoom() bool
 	// MasterFull reports whether the master has no memory for more metadata.
 	MasterFull() bool
-	Append(op *pb.ChangeBehind) writeback.Mark
+	Append(op *pb.ChangeBehind, after writeback.Changes) writeback.Mark
 	// Expire empties the queue. It returns the operations and the sequence number before the first.
 	Expire() (ops []*pb.ChangeBehind, lastDurable uint64)
 	// Drain waits until all operations appended so far are durable or lost.

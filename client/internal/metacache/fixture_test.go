@@ -94,7 +94,7 @@ func (f *fakes) Drain(context.Context) error { f.log("drain"); return nil }
 
 func (f *fakes) Expire() ([]*pb.ChangeBehind, uint64) { return f.ops, 0 }
 
-func (f *fakes) Append(op *pb.ChangeBehind) writeback.Mark {
+func (f *fakes) Append(op *pb.ChangeBehind, _ writeback.Changes) writeback.Mark {
 	f.ops = append(f.ops, op)
 	return writeback.Mark{}
 }

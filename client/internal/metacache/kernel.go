@@ -99,7 +99,7 @@ func (c *Cache) revokeKernel(l *lease) (resume func()) {
 
 // kernelTime returns how long the kernel may cache anything; 0 or less if it may not.
 func (c *Cache) kernelTime() time.Duration {
-	if c.session.resuming {
+	if c.session.resuming || c.session.leaving {
 		return 0
 	}
 	return min(c.session.validUntil.Sub(boottime.Now()), MaxAttrTTL)

@@ -47,7 +47,7 @@ func (c *Cache) SetAttr(cred fstypes.Cred, ino proto.InodeID, set fstypes.SetAtt
 	if set.Mtime != nil {
 		op.Set, op.Mtime, l.attr.Mtime = op.Set|proto.BehindMtime, wire.TimeSet(set.Mtime), resolveTime(set.Mtime, now)
 	}
-	return Applied{l.attr, c.cfg.Queue.Append(op)}, true
+	return Applied{l.attr, c.enqueue(op)}, true
 }
 
 // predictable reports whether a change is permitted and has no effect beyond the values it sets.
@@ -119,5 +119,5 @@ func (c *Cache) Commit(ino proto.InodeID, req *commit.Request) (attr fstypes.Att
 	op := newOp(pb.ChangeBehind_COMMIT, req.Writer, ino, now)
 	op.Size, op.Chunks, op.Mtime, op.Growing = req.Size, req.Chunks, wire.Time(mtime), req.Growing
 	op.Written, op.Modified = written, req.WireModified(l.attr.Size)
-	return l.attr, c.cfg.Queue.Append(op), true
+	return l.attr, c.enqueue(op), true
 }

@@ -220,7 +220,7 @@ func (c *Cache) Create(cred fstypes.Cred, key Key, n Node) (a Applied, first chu
 	op := newOp(pb.ChangeBehind_MAKE, cred, r.ino, now, dir)
 	op.Parent, op.Name = uint64(key.Dir), []byte(key.Name)
 	op.Mode, op.Rdev, op.Target = n.Mode, n.Rdev, []byte(n.Target)
-	a = Applied{l.attr, c.cfg.Queue.Append(op)}
+	a = Applied{l.attr, c.enqueue(op)}
 	c.evict()
 	return a, r.first, true
 }
@@ -242,7 +242,7 @@ func (c *Cache) Link(cred fstypes.Cred, ino proto.InodeID, key Key) (Applied, bo
 	c.putEntry(dir, key.Name, ino, dir.attr.Change)
 	op := newOp(pb.ChangeBehind_LINK, cred, ino, now, dir)
 	op.Parent, op.Name = uint64(key.Dir), []byte(key.Name)
-	return Applied{l.attr, c.cfg.Queue.Append(op)}, true
+	return Applied{l.attr, c.enqueue(op)}, true
 }
 
 // Remove unlinks a file, or with isDir removes an empty directory, locally.
@@ -265,7 +265,7 @@ func (c *Cache) Remove(cred fstypes.Cred, key Key, isDir bool) bool {
 	if op.Parent, op.Name = uint64(key.Dir), []byte(key.Name); isDir {
 		op.Kind = pb.ChangeBehind_RMDIR
 	}
-	c.cfg.Queue.Append(op)
+	c.enqueue(op)
 	return true
 }
 
@@ -308,6 +308,6 @@ func (c *Cache) Rename(cred fstypes.Cred, from, to Key, noReplace bool) (proto.I
 	op := newOp(pb.ChangeBehind_RENAME, cred, ino, now, src, dst)
 	op.Parent, op.Name = uint64(from.Dir), []byte(from.Name)
 	op.NewParent, op.NewName, op.Replaced = uint64(to.Dir), []byte(to.Name), uint64(old)
-	c.cfg.Queue.Append(op)
+	c.enqueue(op)
 	return ino, true
 }

@@ -25,6 +25,7 @@ type validity struct {
 	resumes  uint64                 // Hellos so far
 	claimed  map[proto.InodeID]bool // by that Hello
 	refusal  error                  // why no Welcome is to be expected
+	leaving  bool                   // another process is about to take over; see succession.go
 
 	oldest  uint64 // replies to requests that began before this clock grant nothing
 	recalls recallLog

@@ -150,5 +150,5 @@ func (c *Cache) queueXattr(kind pb.ChangeBehind_Kind, cred fstypes.Cred, l *leas
 	l.attr.Plain, l.absent = len(l.xattrs) == 0, 0
 	op := newOp(kind, cred, l.ino, now, l)
 	op.Name, op.Value = []byte(name), value
-	return Applied{l.attr, c.cfg.Queue.Append(op)}
+	return Applied{l.attr, c.enqueue(op)}
 }

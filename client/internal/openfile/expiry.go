@@ -94,10 +94,7 @@ func (i *Inode) expire() *pb.ReclaimRequest {
 	defer i.mu.Unlock()
 	i.fenceHandles()
 	i.Chunks.Invalidate(i.id, 0, chunkmap.End)
-	masterRecoversAll := i.growth.Marked && !i.anyStream(func(st *stream) bool {
-		return st.isBuffering() || st.uncommitted && st.ackedSeq > i.growth.recoverable
-	})
-	if !i.isDirty() || masterRecoversAll {
+	if !i.isDirty() || i.masterRecoversAll() {
 		i.discardWrites()
 		return nil
 	}
@@ -114,6 +111,13 @@ func (i *Inode) expire() *pb.ReclaimRequest {
 		}
 	}
 	return claim
+}
+
+// masterRecoversAll reports whether the master would find all written data by itself. i.mu is held.
+func (i *Inode) masterRecoversAll() bool {
+	return i.growth.Marked && !i.anyStream(func(st *stream) bool {
+		return st.isBuffering() || st.uncommitted && st.ackedSeq > i.growth.recoverable
+	})
 }
 
 // discardWrites drops what is not committed, and voids commits in flight. i.mu is held.

@@ -157,8 +157,15 @@ func (t *Table) syncReleased(ctx context.Context, c unsynced.Chunk) error {
 	}
 	budget := retry.Start(ctx, t.cfg.IOTimeout)
 	defer budget.End()
-	for loc := c.Location; ; {
-		synced, next, err := t.syncOrReplace(ctx, budget, c.Inode, c.Index, loc)
+	for loc, inherited := c.Location, !c.Committed; ; inherited = false {
+		var synced bool
+		var next chunkmap.Location
+		var err error
+		if !inherited {
+			synced, next, err = t.syncOrReplace(ctx, budget, c.Inode, c.Index, loc)
+		} else { // an inherited chunk has no chain yet
+			next, err = t.locateCommitted(ctx, c.Inode, c.Index)
+		}
 		switch kind := proto.KindOf(err); {
 		case synced:
 			return nil
@@ -173,6 +180,15 @@ func (t *Table) syncReleased(ctx context.Context, c unsynced.Chunk) error {
 		}
 		loc = next
 	}
+}
+
+// locateCommitted asks the master for a chunk of a file. A hole is the zero Location.
+func (t *Table) locateCommitted(ctx context.Context, ino proto.InodeID, index uint64) (chunkmap.Location, error) {
+	found, err := t.cfg.Chunks.Scan(ctx, ino, index, 1)
+	if err != nil || len(found) == 0 || found[0].Index != index || !found[0].Committed {
+		return chunkmap.Location{}, err
+	}
+	return found[0].Location, nil
 }
 
 // syncOrReplace syncs a chain once. If that fails, it returns the location that replaces it.

@@ -67,7 +67,7 @@ func (r *recovery) run(ctx context.Context) {
 		}
 		replayed = r.Sessions.WhileCurrent(r.session, func() {
 			for _, op := range v.replay {
-				r.Queue.Append(op)
+				r.Queue.Append(op, writeback.ChangesOf(op, func(ino proto.InodeID) uint64 { return r.expiry.Changes[ino] }))
 			}
 		})
 	}

@@ -160,7 +160,8 @@ func (s *slot) release() { s.pool <- s }
 // slotTable holds the free slots of a session.
 type slotTable struct{ general, commits chan *slot }
 
-func newSlotTable(n uint32) slotTable {
+// newSlotTable returns n slots whose sequence numbers continue after the given one.
+func newSlotTable(n uint32, sequence uint64) slotTable {
 	n = min(max(n, 1), maxSlots)
 	t := slotTable{general: make(chan *slot, n), commits: make(chan *slot, n)}
 	for i := range n {
@@ -168,7 +169,7 @@ func newSlotTable(n uint32) slotTable {
 		if i < n/commitShare {
 			pool = t.commits
 		}
-		pool <- &slot{index: i, pool: pool}
+		pool <- &slot{index: i, sequence: sequence, pool: pool}
 	}
 	return t
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Config holds the dependencies and settings of a Manager. All fields are required.
+// Config holds the dependencies and settings of a Manager.
 type Config struct {
 	Conn    *leader.Conn  // to the masters
 	Name    string        // of this client, for operators
@@ -32,6 +32,8 @@ type Config struct {
 	Announce func(proto.ClusterID, *pb.SecurityState)
 	// Adopt is told a refusal, and reports whether new credentials will overcome it. It may be nil.
 	Adopt func(refusal error) bool
+	// Welcomed is told each Welcome under Manager.mu, before any call can use it. It may be nil.
+	Welcomed func(*pb.Welcome)
 }
 
 // Session is one session at the master.
@@ -95,6 +97,7 @@ type Manager struct {
 	nonce     uint64        // of the Hellos that open the next session; 0 before the first
 	welcomes  uint64        // Hellos answered
 	ended     uint64        // sessions that have expired
+	replaces  uint64        // the session of a crashed predecessor, until the first Welcome
 
 	helloAnswered chan struct{} // nil unless a Hello is in flight; also closed if its stream breaks
 
@@ -188,7 +191,7 @@ func (m *Manager) WhileCurrent(s *Session, fn func()) bool {
 
 // usable needs m.mu.
 func (m *Manager) usable(confirmed bool) bool {
-	return m.current != nil && len(m.expiries) == 0 && (!confirmed || boottime.Now().Before(m.confirmed))
+	return m.current != nil && m.welcomes > 0 && len(m.expiries) == 0 && (!confirmed || boottime.Now().Before(m.confirmed))
 }
 
 // await returns the current session once ready, which runs under m.mu, is true.

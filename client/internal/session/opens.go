@@ -165,7 +165,7 @@ func (m *Manager) Release(ctx context.Context, accessed []*pb.Access) (released 
 	ticket := m.Ticket(ctx)
 	m.mu.Lock()
 	s := m.current
-	for ino, n := range m.closed { // empty if s is nil
+	for ino, n := range m.closed {
 		if batch = append(batch, &pb.OpenCount{Inode: uint64(ino), Count: n}); len(batch) == ReleaseBatch {
 			break
 		}

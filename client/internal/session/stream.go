@@ -384,11 +384,11 @@ func (s *stream) hello(exclusive []uint64, chunks []*pb.ChunkLease, ranges []*pb
 		Client: m.cfg.Name, Version: softwareVersion, Leases: m.cfg.Leases, Levels: proto.SupportedLevels().Wire(),
 		Cluster: m.cluster, Epoch: m.epoch, LogIndex: m.logIndex,
 	}
+	for ino, count := range m.opens { // a new session has only inherited ones
+		hello.Open = append(hello.Open, &pb.OpenCount{Inode: uint64(ino), Count: count, Use: m.use(ino)})
+	}
 	if m.current != nil {
 		hello.Resume = uint64(m.current.ID())
-		for ino, count := range m.opens {
-			hello.Open = append(hello.Open, &pb.OpenCount{Inode: uint64(ino), Count: count, Use: m.use(ino)})
-		}
 		hello.Exclusive = append(exclusive, m.current.reclaimed.resume()...)
 		hello.ChunkLeases, hello.RangeLeases, hello.Locks = chunks, ranges, s.Locks.All()
 		hello.OpenedHere = m.delegated.reportAll()
@@ -398,6 +398,7 @@ func (s *stream) hello(exclusive []uint64, chunks []*pb.ChunkLease, ranges []*pb
 		m.nonce = rand.Uint64()
 	}
 	hello.Opening = &pb.Opening{Nonce: m.nonce, Attempt: uint64(m.hellos)}
+	hello.Replaces = m.replaces
 	return hello
 }
 
@@ -433,27 +434,35 @@ func (s *stream) adopt(w *pb.Welcome) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.cluster == "" {
-		m.clusterID, _ = proto.ParseClusterID(w.Cluster) // checkWelcome has parsed it
-		m.chunkSize = int64(w.ChunkSize)
-		m.cfg.Conn.SetCluster(w.Cluster)
+		m.learnCluster(w)
 	} else if m.cluster != w.Cluster {
 		return proto.E(proto.WrongCluster, "resume session", w.Cluster, "this client belongs to "+m.cluster)
 	}
-	m.cluster, m.epoch, m.logIndex = w.Cluster, w.Epoch, w.LogIndex
+	m.epoch, m.logIndex = w.Epoch, w.LogIndex
+	if m.cfg.Welcomed != nil {
+		m.cfg.Welcomed(w)
+	}
 	resumed := m.current != nil && m.current.ID() == proto.SessionID(w.Session)
 	s.Leases.Established(w, s.helloSent, resumed)
 	if s.Credit != nil {
 		s.Credit.Established(w, resumed)
 	}
 	if !resumed {
-		m.current = &Session{welcome: w, slots: newSlotTable(w.Slots), gone: make(chan struct{})}
+		m.current = &Session{welcome: w, slots: newSlotTable(w.Slots, 0), gone: make(chan struct{})}
 	}
 	m.welcomes++
 	m.endHello()
-	m.nonce = 0
+	m.nonce, m.replaces = 0, 0
 	m.lastErr = nil
 	m.broadcast()
 	return nil
+}
+
+// learnCluster takes what never changes from the first Welcome, which has passed checkWelcome.
+func (m *Manager) learnCluster(w *pb.Welcome) {
+	m.cluster, m.chunkSize = w.Cluster, int64(w.ChunkSize)
+	m.clusterID, _ = proto.ParseClusterID(w.Cluster)
+	m.cfg.Conn.SetCluster(w.Cluster)
 }
 
 func checkWelcome(w *pb.Welcome) error {

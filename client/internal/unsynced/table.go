@@ -14,6 +14,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -29,6 +30,7 @@ type Chunk struct {
 	chunkmap.Location
 
 	serial uint64 // changes when it is written again
+	record succession.Ref
 }
 
 // Table holds unsynced chunks. It is safe for concurrent use.
@@ -43,6 +45,9 @@ type Table struct {
 	count   int
 	serial  uint64
 	failure error // of a Trim
+
+	records       *succession.Table // may be nil
+	failureRecord succession.Ref
 }
 
 type file struct {
@@ -55,6 +60,24 @@ func New(limit int, sync func(context.Context, Chunk) error, log *slog.Logger) *
 	t := &Table{limit: limit, sync: sync, log: log, trimming: semaphore.NewWeighted(1)}
 	t.files, _ = simplelru.NewLRU[proto.InodeID, *file](math.MaxInt, nil) // never evicts; the size is valid
 	return t
+}
+
+// Keep mirrors the table in records, and takes over those of a predecessor, which have no chains. It
+// precedes all other calls.
+func (t *Table) Keep(records *succession.Table) {
+	t.records = records
+	for r, ino := range records.All() {
+		c := Chunk{Inode: proto.InodeID(ino), Index: records.Get(r, succession.UnsyncedIndex), record: r}
+		c.Chunk = proto.ChunkID(records.Get(r, succession.UnsyncedChunk))
+		c.Version = proto.Version(records.Get(r, succession.UnsyncedVersion))
+		if c.Chunk == 0 {
+			t.failure, t.failureRecord = proto.E(proto.IO, "sync", "closed files", "it failed before the mount restarted"), r
+			continue
+		}
+		if t.Add(c); records.Get(r, succession.UnsyncedShared) != 0 {
+			t.edit(c.Inode, func(f *file) { f.shared = true })
+		}
+	}
 }
 
 func (f *file) search(id proto.ChunkID) (int, bool) {
@@ -73,9 +96,13 @@ func (t *Table) Add(c Chunk) {
 	}
 	k, found := f.search(c.Chunk)
 	if !found {
+		if c.record == 0 {
+			c.record = t.records.Add(uint64(c.Inode), c.Index, uint64(c.Chunk), uint64(c.Version), 0)
+		}
 		f.chunks = slices.Insert(f.chunks, k, c)
 		t.count++
 	} else if f.chunks[k].Version.Age() == c.Version.Age() {
+		c.record = f.chunks[k].record
 		f.chunks[k] = c
 	}
 	t.serial++
@@ -92,12 +119,25 @@ func (t *Table) Has(ino proto.InodeID) bool {
 // Truncate forgets a file's chunks from index first on, unless they may be shared.
 func (t *Table) Truncate(ino proto.InodeID, first uint64) {
 	t.edit(ino, func(f *file) {
-		f.chunks = slices.DeleteFunc(f.chunks, func(c Chunk) bool { return c.Index >= first && !f.shared })
+		f.chunks = slices.DeleteFunc(f.chunks, func(c Chunk) bool {
+			gone := c.Index >= first && !f.shared
+			if gone {
+				t.records.Free(c.record)
+			}
+			return gone
+		})
 	})
 }
 
 // MarkShared records that a file's chunks may have been reflinked.
-func (t *Table) MarkShared(ino proto.InodeID) { t.edit(ino, func(f *file) { f.shared = true }) }
+func (t *Table) MarkShared(ino proto.InodeID) {
+	t.edit(ino, func(f *file) {
+		f.shared = true
+		for _, c := range f.chunks {
+			t.records.Set(c.record, succession.UnsyncedShared, 1)
+		}
+	})
+}
 
 // SyncFile syncs the chunks of one file.
 func (t *Table) SyncFile(ctx context.Context, ino proto.InodeID) error {
@@ -111,7 +151,8 @@ func (t *Table) SyncAll(ctx context.Context) error {
 	err := t.syncEach(ctx, t.oldest(0, 0), t.remove)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	err, t.failure = cmp.Or(t.failure, err), nil
+	t.records.Free(t.failureRecord)
+	err, t.failure, t.failureRecord = cmp.Or(t.failure, err), nil, 0
 	return err
 }
 
@@ -127,7 +168,9 @@ func (t *Table) Trim(ctx context.Context) {
 	oldest := t.oldest(t.limit, t.limit-trimBatch)
 	if err := t.syncEach(ctx, oldest, func(Chunk) {}); err != nil {
 		t.mu.Lock()
-		t.failure = err // one error stands for all
+		if t.failure = err; t.failureRecord == 0 { // one error stands for all
+			t.failureRecord = t.records.Add(uint64(proto.RootInode), 0, 0)
+		}
 		t.mu.Unlock()
 	}
 	for _, c := range oldest {
@@ -154,6 +197,7 @@ func (t *Table) edit(ino proto.InodeID, fn func(*file)) {
 func (t *Table) remove(c Chunk) {
 	t.edit(c.Inode, func(f *file) {
 		if k, found := f.search(c.Chunk); found && f.chunks[k].serial == c.serial {
+			t.records.Free(f.chunks[k].record)
 			f.chunks = slices.Delete(f.chunks, k, k+1)
 		}
 	})

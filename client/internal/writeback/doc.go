@@ -12,6 +12,8 @@
 //   - Operations leave the queue early only if the master rejects one or the session expires. No
 //     wait ends before the affected files and directories are set to report the loss (L10).
 //   - HasRoom bounds the queue.
+//   - In a mount, an operation is in the journal from Append until it is durable or reported as lost,
+//     so the successor of a crashed process can recover it.
 //
 // # Locks
 //

@@ -3,6 +3,7 @@ package writeback
 import (
 	"context"
 
+	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -11,6 +12,12 @@ const (
 	maxLogged = 16      // lost operations that are logged individually
 	maxFailed = 1 << 12 // directories that remember a loss
 )
+
+// loss is an error that a directory has yet to report.
+type loss struct {
+	err    error
+	record succession.Ref
+}
 
 // Cache is the metadata cache, which already shows the effects of the queued operations.
 type Cache interface {
@@ -35,6 +42,7 @@ func (q *Queue) reject(round uint64, cache Cache, files Files, err error) {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		if aborted = q.round == round; aborted {
+			q.journal.reject()
 			lost = q.drop(q.acked[durable])
 		}
 		return aborted
@@ -59,6 +67,7 @@ func (q *Queue) Expire() (ops []*pb.ChangeBehind, lastDurable uint64) {
 // q.mu.
 func (q *Queue) drop(sequence uint64) (ops []*pb.ChangeBehind) {
 	ops, q.pending = q.pending, nil
+	q.journal.drop()
 	q.acked, q.sent = [2]uint64{sequence, sequence}, sequence
 	q.stream = nil
 	q.round++
@@ -105,9 +114,19 @@ func (q *Queue) fail(ino uint64, err error) {
 		return
 	}
 	if q.failed == nil {
-		q.failed = map[proto.InodeID]error{}
+		q.failed = map[proto.InodeID]loss{}
 	}
-	q.failed[proto.InodeID(ino)] = err
+	if _, known := q.failed[proto.InodeID(ino)]; !known {
+		q.failed[proto.InodeID(ino)] = loss{err, q.journal.failed.Add(ino)}
+	}
+}
+
+// takeLoss needs q.mu.
+func (q *Queue) takeLoss(dir proto.InodeID) error {
+	l := q.failed[dir]
+	delete(q.failed, dir)
+	q.journal.failed.Free(l.record)
+	return l.err
 }
 
 // Reported lets waits end again, after the operations from count calls of Expire have been replayed
@@ -115,7 +134,9 @@ func (q *Queue) fail(ino uint64, err error) {
 func (q *Queue) Reported(count int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.unreported -= count
+	if q.unreported -= count; q.unreported == 0 {
+		q.journal.freeDropped()
+	}
 	q.wake()
 }
 
@@ -126,21 +147,18 @@ func (q *Queue) SyncDir(ctx context.Context, dir proto.InodeID) error {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	err := q.failed[dir]
-	delete(q.failed, dir)
-	return err
+	return q.takeLoss(dir)
 }
 
 // SyncAll is SyncDir for all directories. It reports one of the losses and forgets all.
-func (q *Queue) SyncAll(ctx context.Context) error {
+func (q *Queue) SyncAll(ctx context.Context) (lost error) {
 	if err := q.Sync(ctx); err != nil {
 		return err
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for _, err := range q.failed {
-		q.failed = nil
-		return err
+	for dir := range q.failed {
+		lost = q.takeLoss(dir)
 	}
-	return nil
+	return lost
 }

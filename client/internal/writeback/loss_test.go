@@ -38,8 +38,8 @@ func (o *owner) Fail(ino proto.InodeID, _ error) bool {
 
 func TestRejectionIsReportedOnce(t *testing.T) {
 	q, o := newQueue(), &owner{}
-	q.Append(&pb.ChangeBehind{Inode: 7, Parent: 2})
-	q.Append(&pb.ChangeBehind{Inode: 8})
+	q.Append(&pb.ChangeBehind{Inode: 7, Parent: 2}, Changes{})
+	q.Append(&pb.ChangeBehind{Inode: 8}, Changes{})
 	q.reject(0, o, o, proto.NoSpace)
 	q.reject(0, o, o, proto.IO) // from a stream of the dropped queue
 	if o.discards != 1 || len(o.failed) != 2 {
@@ -57,7 +57,7 @@ func TestRejectionIsReportedOnce(t *testing.T) {
 func TestWaitsOutlastAnUnreportedLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, done := newQueue(), make(chan error, 2)
-		mark := q.Append(&pb.ChangeBehind{})
+		mark := q.Append(&pb.ChangeBehind{}, Changes{})
 		go func() { done <- q.AwaitReceived(t.Context(), 1, mark) }()
 		if ops, _ := q.Expire(); len(ops) != 1 {
 			t.Fatalf("%d operations", len(ops))
@@ -76,7 +76,7 @@ func TestNewStreamResendsWhatIsNotDurable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, old, next := newQueue(), &mutedStream{}, &mutedStream{}
 		for ino := range uint64(3) {
-			q.Append(&pb.ChangeBehind{Inode: ino + 1})
+			q.Append(&pb.ChangeBehind{Inode: ino + 1}, Changes{})
 		}
 		q.attach(old, 0, &pb.DurableBehind{})
 		q.receive(0, &pb.DurableBehind{Received: 3})

@@ -67,8 +67,9 @@ type Queue struct {
 	drained     bool        // since the last close that had to wait
 	createsOnly bool        // the last new file was closed unchanged
 
-	unreported int                     // losses that Reported has not been called for
-	failed     map[proto.InodeID]error // for the next sync of each directory
+	unreported int                    // losses that Reported has not been called for
+	failed     map[proto.InodeID]loss // for the next sync of each directory
+	journal    journal
 }
 
 // New returns an empty queue. timeout is the client's I/O timeout.
@@ -89,20 +90,21 @@ func New(timeout time.Duration, logger *slog.Logger) *Queue {
 func (q *Queue) HasRoom() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.pending) < maxPending && !q.logFull.Load()
+	return len(q.pending) < maxPending && !q.logFull.Load() && !q.journal.table.Crowded()
 }
 
 // MasterFull reports whether the master last said that it has no memory for more metadata.
 func (q *Queue) MasterFull() bool { return q.masterFull.Load() }
 
 // Append queues an operation and returns its position.
-func (q *Queue) Append(op *pb.ChangeBehind) Mark {
+func (q *Queue) Append(op *pb.ChangeBehind, after Changes) Mark {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.unsent()) == 0 {
 		q.timer.Reset(batchDelay)
 	}
 	q.pending = append(q.pending, op)
+	q.journal.add(q.last().sequence, op, after)
 	if !syncx.IsClosed(q.used) {
 		close(q.used)
 	}
@@ -275,6 +277,7 @@ func (q *Queue) nextMessage() *pb.ChangesBehind {
 func (q *Queue) acknowledge(reply *pb.DurableBehind) {
 	if more := reply.Durable - q.acked[durable]; reply.Durable > q.acked[durable] && more <= uint64(len(q.pending)) {
 		q.pending, q.acked[durable] = q.pending[more:], reply.Durable
+		q.journal.trim(reply.Durable)
 		if len(q.pending) == 0 {
 			q.pending = nil
 			q.changed.Broadcast()

@@ -32,9 +32,9 @@ func TestAcknowledgementDuringSendIsNotMissed(t *testing.T) {
 		q.stream = promptStream{q: q}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		must(t, q.AwaitReceived(ctx, 1, q.Append(&pb.ChangeBehind{})))
+		must(t, q.AwaitReceived(ctx, 1, q.Append(&pb.ChangeBehind{}, Changes{})))
 		must(t, q.Drain(ctx))
-		q.Append(&pb.ChangeBehind{})
+		q.Append(&pb.ChangeBehind{}, Changes{})
 		must(t, q.Drain(ctx))
 	})
 }
@@ -53,10 +53,10 @@ func TestBatchDelay(t *testing.T) {
 				t.Errorf("%d messages, not %d", len(out.sent), n)
 			}
 		}
-		q.Append(&pb.ChangeBehind{})
+		q.Append(&pb.ChangeBehind{}, Changes{})
 		time.Sleep(batchDelay - 1)
 		q.Expedite()
-		q.Append(&pb.ChangeBehind{})
+		q.Append(&pb.ChangeBehind{}, Changes{})
 		time.Sleep(batchDelay - 1)
 		wantSent(1)
 		time.Sleep(time.Nanosecond)
@@ -86,7 +86,7 @@ func TestCreatesAreSentEarly(t *testing.T) {
 			defer q.mu.Unlock()
 			q.acknowledge(&pb.DurableBehind{Received: sequence})
 		}
-		q.Append(&pb.ChangeBehind{})
+		q.Append(&pb.ChangeBehind{}, Changes{})
 		q.Created()
 		if len(out.sent) != 0 {
 			t.Fatal("it was sent though files may well be written to")
@@ -96,7 +96,7 @@ func TestCreatesAreSentEarly(t *testing.T) {
 		if len(out.sent) != 1 || !out.sent[0].TellReceived || len(out.sent[0].Changes) != 1 {
 			t.Fatalf("sent %v", out.sent)
 		}
-		q.Append(&pb.ChangeBehind{})
+		q.Append(&pb.ChangeBehind{}, Changes{})
 		q.Created()
 		if len(out.sent) != 1 {
 			t.Fatal("it did not wait for what is on its way")
@@ -108,7 +108,7 @@ func TestCreatesAreSentEarly(t *testing.T) {
 		}
 		arrive(2)
 		q.ClosedNew(false)
-		q.Append(&pb.ChangeBehind{})
+		q.Append(&pb.ChangeBehind{}, Changes{})
 		q.Created()
 		if len(out.sent) != 2 {
 			t.Fatal("a file that is written to was sent twice")

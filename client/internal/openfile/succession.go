@@ -1,0 +1,111 @@
+package openfile
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/commit"
+	"github.com/distrifs/distrifs/client/internal/filelock"
+	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/posix"
+	"github.com/distrifs/distrifs/internal/succession"
+	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Keep mirrors the unsynced chunks in a store, and takes over those of a predecessor.
+func (t *Table) Keep(store *succession.Store) { t.unsynced.Keep(store.Unsynced) }
+
+// Inherit returns a handle for a file that a predecessor had open. Its attributes are unknown until
+// Size is called.
+func (t *Table) Inherit(id proto.InodeID, cred fstypes.Cred, flags uint32) *Handle {
+	i := t.Acquire(id)
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	h := &Handle{ino: i, cred: cred, flags: flags, ahead: t.prefetched.NewStream(i, i.ReadAhead)}
+	i.handles[h] = struct{}{}
+	i.attr.Inode, i.attr.Mode = id, posix.TypeRegular
+	return h
+}
+
+// LoseLocks fences an inherited handle whose locks ended with a crash, and the others of its inode as
+// after an expiry. It follows all calls of Inherit.
+func (h *Handle) LoseLocks() {
+	i := h.ino
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	for other := range i.handles {
+		other.locks.bystander = true
+	}
+	h.locks.lost, h.locks.lostFcntl, i.fenced = true, true, append(i.fenced, h)
+}
+
+// Owners lists who has requested locks through the handle.
+func (h *Handle) Owners() []filelock.Owner {
+	h.ino.mu.Lock()
+	defer h.ino.mu.Unlock()
+	return slices.Collect(maps.Keys(h.locks.owners))
+}
+
+// Locks reports whether a lock is held through the handle, and whether one was lost.
+func (h *Handle) Locks() (held, lost bool) {
+	i := h.ino
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	for owner := range h.locks.owners {
+		held = held || i.Locks.Has(i.id, owner)
+	}
+	return held, h.locks.lost || len(h.locks.unreported) > 0 || len(h.locks.owners) > 0 && i.Locks.Lost(i.id) != nil
+}
+
+// Saved reports whether the file's data is known to survive a crash of this process. A commit in the
+// write-back queue survives in its journal.
+func (h *Handle) Saved() bool {
+	i := h.ino
+	if !i.committing.try() {
+		return false
+	}
+	defer i.committing.release()
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	state := i.commitState()
+	overwritten := state.InPlace() && !i.anyStream((*stream).isBuffering)
+	return !i.isDirty() || overwritten || i.masterRecoversAll()
+}
+
+// OwesError reports whether the handle has yet to report a write error.
+func (h *Handle) OwesError() bool {
+	h.ino.mu.Lock()
+	defer h.ino.mu.Unlock()
+	return h.reported != h.ino.failures || h.closeErr != nil
+}
+
+// FlushAll commits the dirty data of all files. Write errors stay with their handles.
+func (t *Table) FlushAll(ctx context.Context) error {
+	dirty := t.acquireAll((*Inode).isDirty)
+	errs := make([]error, len(dirty))
+	syncx.Each(dirty, commitParallel, func(k int, i *Inode) {
+		defer i.Release()
+		errs[k] = i.flush(ctx, commit.Flush)
+	})
+	return cmp.Or(errs...)
+}
+
+// Settle is FlushAll while nothing is being written. It also enters the unsynced chunks of open files
+// in the store.
+func (t *Table) Settle(ctx context.Context) error {
+	err := t.FlushAll(ctx)
+	t.acquireAll(func(i *Inode) bool {
+		if i.lost == nil && i.isDirty() || i.reclaiming > 0 || i.reflinkInDoubt.Load() {
+			err = cmp.Or(err, error(proto.E(proto.Busy, "write back", wire.InodeName(i.id), "it has changes that the master has not confirmed")))
+		}
+		for _, st := range i.streams {
+			st.releaseUnsynced()
+		}
+		return false
+	})
+	return err
+}

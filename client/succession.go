@@ -1,0 +1,198 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	protobuf "google.golang.org/protobuf/proto"
+
+	"github.com/distrifs/distrifs/client/internal/filelock"
+	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/succession"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Succession lets a client outlive its process, for the restarts of distrifs-mount. Its store comes
+// from an internal package, so it is of no use to other programs.
+//
+// The first process calls Connect. A later one calls Inherit, then InheritFile and InheritDir for each
+// handle, and then Resume. To be replaced without loss, a process calls Leave, stops all calls, and
+// calls HandOver.
+type Succession struct {
+	c      *Client
+	master string
+	store  *succession.Store
+
+	crashed bool // the previous process
+
+	mu      sync.Mutex // a leaf
+	session succession.Session
+}
+
+// NewSuccession returns the succession of a client that has not started.
+func NewSuccession(master string, opts Options, store *succession.Store) (*Succession, error) {
+	s := &Succession{master: master, store: store}
+	var err error
+	if s.c, err = build(master, opts, s.welcomed); err != nil {
+		return nil, err
+	}
+	s.c.queue.Keep(store)
+	s.c.files.Keep(store)
+	return s, nil
+}
+
+// Client returns the client.
+func (s *Succession) Client() *Client { return s.c }
+
+func (s *Succession) welcomed(w *pb.Welcome) {
+	s.c.queue.SetSession(w.Session)
+	s.record(func() { s.session.Welcome, _ = protobuf.Marshal(w) }) // it was just decoded
+}
+
+func (s *Succession) record(change func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change()
+	if err := s.store.Session.Store(s.session); err != nil {
+		s.c.opts.Logger.Error("cannot record the session", "error", err)
+	}
+}
+
+// Connect is Dial.
+func (s *Succession) Connect(ctx context.Context) error {
+	err := s.c.connect(ctx, s.master)
+	if err == nil {
+		s.record(func() { s.session.Root = uint64(s.c.root) })
+	}
+	return err
+}
+
+// Inherit takes over from the previous process, without waiting for the master. With a handover the
+// client continues its session. Without one, it has that session expired and recovers what it can.
+func (s *Succession) Inherit(from *succession.Handover) (err error) {
+	c, w := s.c, &pb.Welcome{}
+	if s.session, err = s.store.Session.Load(); err != nil {
+		return err
+	}
+	if err := protobuf.Unmarshal(s.session.Welcome, w); err != nil {
+		return err
+	}
+	c.root = proto.InodeID(s.session.Root)
+	c.adoptExport(w.Export)
+	c.cache.Established(w, time.Time{}, false) // its settings; no lease is valid
+	if s.crashed = from == nil; s.crashed {
+		return c.sessions.Replace(w, c.queue.Inherit(w.Session, c.files))
+	}
+	c.queue.Continue(from.Sequence)
+	for _, held := range from.Locks {
+		l := Lock{Owner: held.Owner.ID, Flock: held.Owner.Flock, Mode: LockShared, Start: held.Start, End: held.End, Process: held.Process}
+		if held.Exclusive {
+			l.Mode = LockExclusive
+		}
+		c.locks.Inherit(proto.InodeID(held.Inode), l)
+	}
+	return c.sessions.Continue(w, s.store.FirstNumber())
+}
+
+// InheritFile returns a file that the previous process had open. Load precedes all calls on it except
+// reads, flushes and Close.
+func (s *Succession) InheritFile(ino proto.InodeID, cred Cred, flags uint32, owners []succession.Owner) *File {
+	c := s.c
+	c.addWriter(ino, flags)
+	c.sessions.InheritOpen(ino)
+	f := &File{c: c, h: c.files.Inherit(ino, c.effective(cred), flags)}
+	for _, o := range owners {
+		f.h.AddOwner(filelock.Owner(o))
+	}
+	return f
+}
+
+// InheritDir is InheritFile for a directory. CloseDir ends it.
+func (s *Succession) InheritDir(ino proto.InodeID) {
+	s.c.files.OpenDir(ino)
+	s.c.sessions.InheritOpen(ino)
+}
+
+// LoseLocks reports, after all calls of InheritFile, that the locks taken through a file are gone.
+func (s *Succession) LoseLocks(f *File) { f.h.LoseLocks() }
+
+// Resume starts the client. The leases of the previous process stand until invalidate has emptied
+// the caller's caches, and calls wait meanwhile.
+func (s *Succession) Resume(invalidate func(context.Context)) {
+	s.c.cache.DiscardInherited(invalidate, s.crashed)
+	s.c.start()
+}
+
+// Load fetches the attributes of an inherited file.
+func (s *Succession) Load(ctx context.Context, f *File) error {
+	_, err := f.h.Size(ctx)
+	return err
+}
+
+// Saved reports whether a file is known to have no data that a crash would take.
+func (s *Succession) Saved(f *File) bool { return f.h.Saved() }
+
+// OwesError reports whether a file has yet to report a failed write.
+func (s *Succession) OwesError(f *File) bool { return f.h.OwesError() }
+
+// Locks reports whether a lock is held through a file, and whether one was lost with a session.
+func (s *Succession) Locks(f *File) (held, lost bool) { return f.h.Locks() }
+
+// Owners lists who has requested locks through a file.
+func (s *Succession) Owners(f *File) (owners []succession.Owner) {
+	for _, o := range f.h.Owners() {
+		owners = append(owners, succession.Owner(o))
+	}
+	return owners
+}
+
+// Leave does the part of a handover that can overlap with calls: it writes back, and empties the
+// caller's caches. They get no more attributes or entries until Stay.
+func (s *Succession) Leave(ctx context.Context) error {
+	if _, err := s.c.sessions.Await(ctx, true); err != nil {
+		return err
+	}
+	return errors.Join(s.c.cache.Leave(ctx), s.c.files.FlushAll(ctx))
+}
+
+// Stay undoes Leave.
+func (s *Succession) Stay() { s.c.cache.Stay() }
+
+// HandOver leaves nothing that depends on this process, which must make no further call and exit. It
+// changes nothing that keeps the client from going on instead.
+func (s *Succession) HandOver(ctx context.Context, to *succession.Handover) error {
+	c := s.c
+	session, err := c.sessions.Await(ctx, true)
+	if err != nil {
+		return err
+	}
+	if err := c.files.Settle(ctx); err != nil {
+		return err
+	}
+	locks := c.locks.All()
+	for _, l := range locks {
+		if err := c.cache.HandOverLocks(ctx, proto.InodeID(l.Inode)); err != nil {
+			return err
+		}
+		to.Locks = append(to.Locks, succession.Lock{
+			Inode: l.Inode, Owner: succession.Owner{ID: l.Owner, Flock: l.Flock},
+			Exclusive: l.Mode == pb.LockMode_LOCK_EXCLUSIVE, Start: l.Start, End: l.End, Process: l.Process,
+		})
+	}
+	if err := c.queue.Drain(ctx); err != nil {
+		return err
+	}
+	c.releaseAll(ctx) // a late Release would undo an open of the successor
+	var drained bool
+	to.Sequence, drained = c.queue.Sequence()
+	switch {
+	case ctx.Err() != nil:
+		return wire.Interrupted(ctx, "release closed files")
+	case !drained || c.sessions.AnyClosed() || c.locker.Busy() || !c.locks.Certain() || session.Expired():
+		return proto.E(proto.Busy, "hand over the session", "", "the master has not answered all requests")
+	}
+	return nil
+}
