@@ -1,0 +1,78 @@
+package keeper
+
+import (
+	"os"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/internal/succession"
+)
+
+// A killed worker does not exit while one of its notifications waits in the kernel for a request that
+// only a successor can answer. But a thread with SIGKILL pending never returns from its system call.
+// So the worker has halted once every thread is dead or is such a notifier, and reads no more requests.
+
+// halted reports whether a worker will never again change the store or use the FUSE device.
+func (r *region) halted(generation uint64) bool {
+	pid, held := r.holder(generation)
+	if !held || pid == 0 {
+		return !held
+	}
+	dir := "/proc/" + strconv.Itoa(pid) + "/task/"
+	if main := readThread(dir + strconv.Itoa(pid)); !main.dead && !main.killed {
+		return false
+	}
+	threads, err := os.ReadDir(dir)
+	if err != nil {
+		return false
+	}
+	var killed []uint64
+	for _, entry := range threads {
+		switch t := readThread(dir + entry.Name()); {
+		case t.dead:
+		case t.killed:
+			killed = append(killed, t.id)
+		default:
+			return false
+		}
+	}
+	notifying := map[uint64]bool{}
+	for _, id := range succession.NotifierTable(r.store()).All() {
+		notifying[id] = true
+	}
+	for _, id := range killed {
+		if !notifying[id] {
+			return false
+		}
+	}
+	again, held := r.holder(generation) // the number might have been another process's by now
+	return !held || again == pid
+}
+
+// thread is what /proc says of a thread. The zero value stands for a live or unknown one.
+type thread struct {
+	id           uint64 // in its own PID namespace
+	dead, killed bool
+}
+
+func readThread(dir string) (t thread) {
+	text, _ := os.ReadFile(dir + "/status")
+	for line := range strings.Lines(string(text)) {
+		fields := strings.Fields(line)
+		if len(fields) < 2 {
+			continue
+		}
+		switch fields[0] {
+		case "State:":
+			t.dead = fields[1] == "Z" || fields[1] == "X"
+		case "NSpid:":
+			t.id, _ = strconv.ParseUint(fields[len(fields)-1], 10, 32)
+		case "SigPnd:":
+			pending, _ := strconv.ParseUint(fields[1], 16, 64)
+			t.killed = pending&(1<<(unix.SIGKILL-1)) != 0
+		}
+	}
+	return t
+}

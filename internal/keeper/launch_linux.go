@@ -1,0 +1,125 @@
+package keeper
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// Command starts a worker: distrifs-mount with the arguments of an ordinary mount.
+type Command struct {
+	Program string
+	Args    []string // without the program's name
+	Env     []string // beside that of the caller
+	Stderr  *os.File
+
+	// SameProgram makes Supervise run the file that the dead worker ran, even if Program has been
+	// replaced since. Program remains the fallback.
+	SameProgram bool
+	Log         *slog.Logger // of Supervise; may be nil
+}
+
+// Role is what a process was started for.
+type Role string
+
+// The roles, as they appear in the environment.
+const (
+	First       Role = "first"       // worker that mounts
+	Spare       Role = "spare"       // worker that serves if no other does
+	Replacement Role = "replacement" // worker that asks for a handover
+	Keeper      Role = "keeper"      // in place of one that was killed
+)
+
+const roleVariable = "_DISTRIFS_MOUNT_ROLE"
+
+// The descriptors of a started process. It writes one line to statusFD: readyLine or its error.
+const (
+	regionFD = 3 + iota
+	vaultFD
+	statusFD
+	depositFD // only for First: the other end of the vault
+
+	readyLine = "serving"
+)
+
+// claimWait is how long a new process may take to show that it is a worker.
+const claimWait = 15 * time.Second
+
+// launch starts a process from a file and waits until it serves.
+func (m *Mount) launch(ctx context.Context, cmd Command, file string, role Role, more ...*os.File) error {
+	status, theirs, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	defer status.Close()
+	child := &exec.Cmd{
+		Path: file, Args: append([]string{cmd.Program}, cmd.Args...), Dir: "/",
+		Env:        append(append(os.Environ(), cmd.Env...), roleVariable+"="+string(role)),
+		ExtraFiles: append(append(m.Files(), theirs), more...),
+	}
+	if cmd.Stderr != nil {
+		child.Stderr = cmd.Stderr
+	}
+	before, _ := m.current()
+	err = child.Start()
+	if theirs.Close(); err != nil {
+		return fmt.Errorf("cannot run %s: %w", cmd.Program, cause(err))
+	}
+	exited, said := make(chan error, 1), make(chan string, 1)
+	go func() {
+		exited <- child.Wait()
+		_ = status.SetReadDeadline(time.Now().Add(time.Second)) // a child of its own may hold the pipe
+	}()
+	go func() {
+		line, _ := bufio.NewReader(status).ReadString('\n')
+		said <- strings.TrimSuffix(line, "\n")
+	}()
+	for done, unclaimed := ctx.Done(), time.After(claimWait); ; {
+		select {
+		case line := <-said:
+			switch line {
+			case readyLine:
+				return nil
+			case "":
+				return fmt.Errorf("%s ended before it served the mount (%s)", cmd.Program, endOf(exited))
+			}
+			return errors.New(line)
+		case <-done:
+			done, _ = nil, child.Process.Signal(giveUp) // it says how that went
+		case <-unclaimed:
+			if _, claimed := m.holder(before + 1); !claimed {
+				_ = child.Process.Kill() // an error says that it has ended
+				return fmt.Errorf("%s did not take the mount within %v", cmd.Program, claimWait)
+			}
+		}
+	}
+}
+
+// giveUp makes a worker end unless it serves already. SIGTERM would then unmount.
+const giveUp = syscall.SIGUSR2
+
+func cause(err error) error {
+	if path, ok := errors.AsType[*os.PathError](err); ok {
+		return path.Err
+	}
+	return err
+}
+
+func endOf(exited <-chan error) string {
+	select {
+	case err := <-exited:
+		if err != nil {
+			return err.Error()
+		}
+		return "exit status 0"
+	case <-time.After(time.Second):
+		return "it closed its descriptors"
+	}
+}
