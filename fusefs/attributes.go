@@ -76,6 +76,9 @@ func (s *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fu
 func (s *fileSystem) applySetAttr(ctx *call, in *fuse.SetAttrIn, cred client.Cred, set client.SetAttr) (client.Attr, error) {
 	if fh, ok := in.GetFh(); ok && set.Size != nil {
 		if h, ok := s.files.get(fh); ok {
+			if err := s.marker.ready(ctx, h); err != nil {
+				return client.Attr{}, err
+			}
 			return h.file.SetAttr(ctx, cred, set)
 		}
 	}

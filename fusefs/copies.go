@@ -26,6 +26,10 @@ func (s *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRang
 		if err := s.killPrivileges(ctx, to, &in.Caller, s.clearsSetIDs(&in.Caller)); err != nil { // the request does not tell, unlike WRITE
 			return err
 		}
+		if err := s.marker.ready(ctx, from); err != nil {
+			return err
+		}
+		defer s.marker.wrote(to)
 		copied, err = s.backend.CopyRange(ctx, from.file, to.file, int64(in.OffIn), int64(in.OffOut), int64(min(in.Len, mostCopied)))
 		if copied > 0 {
 			s.caches.Extended(&ctx.req, in.NodeIdOut, in.OffOut+uint64(copied))

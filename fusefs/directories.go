@@ -1,6 +1,7 @@
 package fusefs
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"sort"
@@ -12,6 +13,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/coherence"
+	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -27,7 +29,8 @@ const (
 type dirHandle struct {
 	ino proto.InodeID
 
-	mu      sync.Mutex    // held while a request reads the directory
+	mu      sync.Mutex // held while a request reads the directory
+	record  succession.Ref
 	offsets *shortOffsets // nil without inode32
 	page    client.DirPage
 	from    uint64    // the cookie that the page begins after
@@ -55,17 +58,24 @@ func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.
 	if err := s.backend.OpenDir(ctx, ino); err != nil {
 		return s.status(err)
 	}
+	h := s.newDirHandle(ino)
+	out.Fh = s.dirs.add(h)
+	s.marker.addDir(h, out.Fh, in.NodeId, in.Unique)
+	return fuse.OK
+}
+
+func (s *fileSystem) newDirHandle(ino proto.InodeID) *dirHandle {
 	h := &dirHandle{ino: ino}
 	if s.inode32 {
 		h.offsets = &shortOffsets{}
 	}
-	out.Fh = s.dirs.add(h)
-	return fuse.OK
+	return h
 }
 
 // ReleaseDir implements fuse.RawFileSystem.
 func (s *fileSystem) ReleaseDir(in *fuse.ReleaseIn) {
 	if h, ok := s.dirs.remove(in.Fh); ok {
+		s.marker.removeDir(h)
 		s.backend.CloseDir(h.ino)
 	}
 }
@@ -79,7 +89,12 @@ func (s *fileSystem) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Sta
 	if in.NodeId != fuse.FUSE_ROOT_ID {
 		return s.status(s.backend.SyncDir(ctx, s.inode(in.NodeId)))
 	}
-	return s.status(s.backend.Sync(ctx))
+	return s.status(s.sync(ctx))
+}
+
+// sync makes everything durable that was written through the mount.
+func (s *fileSystem) sync(ctx context.Context) error {
+	return cmp.Or(s.backend.Sync(ctx), s.marker.takeLosses())
 }
 
 // ReadDirPlus implements fuse.RawFileSystem; the kernel sends no plain READDIR. It fills the reply

@@ -26,9 +26,12 @@
 //   - The kernel's write-back cache stays off: with it the kernel would own sizes and times.
 //   - Locks are the master's unless Options.LocalLocks is set. flock on a directory is always local,
 //     because the kernel does not pass it on.
+//   - Under a keeper, a successor can continue from the store whenever this process is killed, and
+//     reports what was lost (succession.go, marks.go).
 //
 // # Locks
 //
-// All mutexes are leaves. Only dirHandle.mu is held during a call to the client, so that one request
+// marks.mu comes before marker.mu and the client's mutexes, and lockWaits.mu before call.mu. The others
+// are leaves. Only dirHandle.mu is held during a call to the client that blocks, so that one request
 // at a time reads a directory handle. Every handler may block for the client's I/O timeout.
 package fusefs

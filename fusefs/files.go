@@ -1,6 +1,7 @@
 package fusefs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -16,8 +17,10 @@ import (
 // fileHandle is an open file.
 type fileHandle struct {
 	file   backend.File
+	node   uint64
 	flags  uint32 // of open(2)
 	caches *coherence.Handle
+	marks  marks
 
 	incapable atomic.Pointer[incapable] // nil: unknown
 
@@ -41,7 +44,7 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 	if err != nil {
 		return s.status(err)
 	}
-	h := &fileHandle{file: f, flags: in.Flags}
+	h := &fileHandle{file: f, node: in.NodeId, flags: in.Flags}
 	if in.Flags&unix.O_TRUNC != 0 {
 		s.changes.Add(1)
 		h.incapable.Store(known) // the master has removed them
@@ -51,7 +54,7 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 		}
 	}
 	h.caches = s.caches.Open(&ctx.req, in.NodeId, f, in.Flags)
-	s.fillOpen(out, h)
+	s.fillOpen(ctx, out, h)
 	return fuse.OK
 }
 
@@ -88,16 +91,18 @@ func (s *fileSystem) created(ctx *call, f backend.File, flags uint32, at backend
 	attr := f.Attr()
 	s.noteNoXattrs(ctx, &attr)
 	s.fillEntry(ctx, &out.EntryOut, coherence.FromCreate, at, &attr)
-	s.fillOpen(&out.OpenOut, &fileHandle{file: f, flags: flags, caches: s.caches.Create(&ctx.req, out.NodeId, f, flags, at.Dir != 0)})
+	caches := s.caches.Create(&ctx.req, out.NodeId, f, flags, at.Dir != 0)
+	s.fillOpen(ctx, &out.OpenOut, &fileHandle{file: f, node: out.NodeId, flags: flags, caches: caches})
 }
 
 // fillOpen adds the handle and tells the kernel how to use it.
-func (s *fileSystem) fillOpen(out *fuse.OpenOut, h *fileHandle) {
+func (s *fileSystem) fillOpen(ctx *call, out *fuse.OpenOut, h *fileHandle) {
 	out.OpenFlags = h.caches.OpenFlags
 	if h.flags&unix.O_ACCMODE == unix.O_RDONLY && s.localLocks {
 		out.OpenFlags |= fuse.FOPEN_NOFLUSH // close has nothing to write or unlock
 	}
 	out.Fh = s.files.add(h)
+	s.marker.addFile(h, out.Fh, ctx.req.Number)
 }
 
 // Read implements fuse.RawFileSystem. It reads straight into the reply. The kernel takes a short
@@ -106,6 +111,9 @@ func (s *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (
 	h, ok := s.files.get(in.Fh)
 	if !ok {
 		return nil, fuse.EBADF
+	}
+	if err := s.marker.check(h); err != nil {
+		return nil, s.status(err)
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
@@ -156,40 +164,59 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 }
 
 // afterWrite makes a write as durable as its flags require.
-func (s *fileSystem) afterWrite(ctx context.Context, h *fileHandle, in *fuse.WriteIn) (err error) {
-	if (in.Flags^h.flags)&unix.O_SYNC != 0 { // RWF_DSYNC or RWF_SYNC
-		err = h.file.SyncAs(ctx, in.Flags)
+func (s *fileSystem) afterWrite(ctx context.Context, h *fileHandle, in *fuse.WriteIn) error {
+	s.marker.wrote(h)
+	through := s.strictDirect && in.Flags&unix.O_DIRECT != 0 || s.writeThrough.Load()
+	if in.Flags&unix.O_SYNC == 0 && !through {
+		return nil
 	}
-	if err == nil && s.strictDirect && in.Flags&unix.O_DIRECT != 0 {
-		err = h.file.FlushData(ctx)
-	}
-	return err
+	return s.marker.saving(h, func() (err error) {
+		if (in.Flags^h.flags)&unix.O_SYNC != 0 { // RWF_DSYNC or RWF_SYNC
+			err = h.file.SyncAs(ctx, in.Flags)
+		}
+		if err == nil && through {
+			err = h.file.FlushData(ctx)
+		}
+		return err
+	})
 }
 
 // Flush implements fuse.RawFileSystem for close(2).
 func (s *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
-	return s.write(cancel, &in.InHeader, in.Fh, func(ctx *call, h *fileHandle) error {
+	return s.withHandle(cancel, &in.InHeader, in.Fh, func(ctx *call, h *fileHandle) error {
 		s.beforeUnlock(ctx, h)
-		err := h.file.FlushFor(ctx, in.LockOwner)
+		err := s.marker.saving(h, func() error { return h.file.FlushFor(ctx, in.LockOwner) })
 		s.closedBy(ctx, h, in.LockOwner)
-		return err
+		return cmp.Or(s.marker.check(h), err)
 	})
 }
 
 // Fsync implements fuse.RawFileSystem.
 func (s *fileSystem) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
+	how := uint32(unix.O_SYNC)
+	if in.FsyncFlags&fsyncData != 0 {
+		how = unix.O_DSYNC
+	}
 	return s.write(cancel, &in.InHeader, in.Fh, func(ctx *call, h *fileHandle) error {
-		if in.FsyncFlags&fsyncData != 0 {
-			return h.file.SyncAs(ctx, unix.O_DSYNC)
-		}
-		return h.file.SyncAs(ctx, unix.O_SYNC)
+		err := s.marker.saving(h, func() error { return h.file.SyncAs(ctx, how) })
+		return cmp.Or(s.marker.takeLoss(h.node), err)
 	})
 }
 
 const fsyncData = 1 // FUSE_FSYNC_FDATASYNC of fuse.h: it was fdatasync(2)
 
-// write runs an operation that modifies or flushes an open file.
+// write runs an operation that modifies or syncs an open file.
 func (s *fileSystem) write(cancel <-chan struct{}, header *fuse.InHeader, fh uint64, how func(*call, *fileHandle) error) fuse.Status {
+	return s.withHandle(cancel, header, fh, func(ctx *call, h *fileHandle) error {
+		if err := s.marker.ready(ctx, h); err != nil {
+			return err
+		}
+		return how(ctx, h)
+	})
+}
+
+// withHandle is write for a handle in any state.
+func (s *fileSystem) withHandle(cancel <-chan struct{}, header *fuse.InHeader, fh uint64, how func(*call, *fileHandle) error) fuse.Status {
 	h, ok := s.files.get(fh)
 	if !ok {
 		return fuse.EBADF
@@ -214,7 +241,12 @@ func (s *fileSystem) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
 // release closes a handle. close(2) has returned already, so an error can only be logged. It is new
 // only if a mapping wrote to the file since.
 func (s *fileSystem) release(h *fileHandle) {
-	if err := h.file.Close(); err != nil {
+	defer s.marker.remove(h)
+	var err error
+	if s.marker.mayLackSync(h) {
+		err = cmp.Or(s.marker.load(context.Background(), h), h.file.SyncAs(context.Background(), unix.O_DSYNC))
+	}
+	if err = cmp.Or(err, h.file.Close()); err != nil {
 		s.log.Error("cannot close a file; data may be lost", "inode", h.file.Attr().Inode, "error", err)
 	}
 }

@@ -41,6 +41,12 @@ type fileSystem struct {
 	lookedIn lookedIn
 	unlocks  releasing
 
+	// For restarts; see succession.go.
+	marker       marker
+	restart      restarter
+	lockWaits    lockWaits
+	writeThrough atomic.Bool // so that little is dirty when the mount pauses
+
 	capabilitySets atomic.Uint64 // counts how often this mount set a file's capabilities
 	// changes counts this mount's mutations, each before its reply. Listings fetched earlier may be
 	// outdated.
@@ -72,6 +78,8 @@ type requests interface {
 	WillBlock(request uint64)
 	Arrived(request uint64)
 	AwaitEarlier(ctx context.Context, request uint64)
+	Paused() bool
+	SetAside(request uint64, wait func())
 }
 
 func newFileSystem(b backend.Backend, t threads, now func() time.Time, log *slog.Logger) *fileSystem {

@@ -1,6 +1,9 @@
 package fusefs
 
-import "sync"
+import (
+	"maps"
+	"sync"
+)
 
 // handleTable maps the numbers that the kernel holds to open files or
 // directories. Numbers start at 1 and are never used again.
@@ -13,12 +16,23 @@ type handleTable[T any] struct {
 func (t *handleTable[T]) add(value T) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.last++
+	t.put(t.last, value)
+	return t.last
+}
+
+// put needs t.mu, unless it precedes all requests.
+func (t *handleTable[T]) put(handle uint64, value T) {
 	if t.open == nil {
 		t.open = make(map[uint64]T)
 	}
-	t.last++
-	t.open[t.last] = value
-	return t.last
+	t.open[handle] = value
+}
+
+func (t *handleTable[T]) all() map[uint64]T {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return maps.Clone(t.open)
 }
 
 func (t *handleTable[T]) get(handle uint64) (T, bool) {

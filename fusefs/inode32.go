@@ -3,6 +3,7 @@ package fusefs
 import (
 	"math"
 
+	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -64,4 +65,18 @@ func (o *shortOffsets) next(cookie uint64) uint64 {
 	offset := max(cookie>>offsetShift+firstOffset, o.reply[len(o.reply)-1].offset+1)
 	o.reply = append(o.reply, offsetPair{offset, cookie})
 	return offset
+}
+
+// export returns what a successor needs to continue the listing exactly.
+func (o *shortOffsets) export() (list []succession.Offset) {
+	for _, pair := range o.reply {
+		list = append(list, succession.Offset{Offset: pair.offset, Cookie: pair.cookie})
+	}
+	return list
+}
+
+func (o *shortOffsets) inherit(list []succession.Offset) {
+	for _, pair := range list {
+		o.reply = append(o.reply, offsetPair{pair.Offset, pair.Cookie})
+	}
 }

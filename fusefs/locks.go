@@ -95,23 +95,40 @@ func (s *fileSystem) GetLk(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOu
 
 // SetLk implements fuse.RawFileSystem: fcntl(F_SETLK), flock with LOCK_NB.
 func (s *fileSystem) SetLk(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
-	return s.setLock(s.begin(cancel, &in.InHeader), in, false)
+	ctx := s.begin(cancel, &in.InHeader)
+	defer ctx.end()
+	return s.setLock(ctx, in, false)
 }
 
 // SetLkw implements fuse.RawFileSystem: fcntl(F_SETLKW), flock. Unlike other calls it may wait
 // forever, and any signal ends it, because programs give up by alarm(2). The kernel restarts it if
 // the handler has SA_RESTART.
 func (s *fileSystem) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
-	return s.setLock(s.beginInterruptible(cancel, &in.InHeader), in, true)
+	for {
+		ctx := s.beginInterruptible(cancel, &in.InHeader)
+		s.lockWaits.add(ctx)
+		status, paused := fuse.EINTR, s.requests.Paused()
+		if !paused {
+			status = s.setLock(ctx, in, true)
+		}
+		paused = s.lockWaits.remove(ctx) || paused
+		if ctx.end(); status != fuse.EINTR || !paused {
+			return status
+		}
+		s.requests.SetAside(in.Unique, func() {})
+	}
 }
 
 func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
-	defer ctx.end()
 	h, ok := s.files.get(in.Fh)
 	l, valid := lockOf(in)
 	if !ok || !valid {
 		return fuse.EINVAL
 	}
+	if err := s.marker.ready(ctx, h); err != nil {
+		return s.status(err)
+	}
+	defer s.marker.locksChanged(h)
 	if !l.Flock {
 		h.lockers.add(l.Owner)
 	}
@@ -142,7 +159,9 @@ func (s *fileSystem) beforeUnlock(ctx *call, h *fileHandle) {
 // requires at close.
 func (s *fileSystem) closedBy(ctx context.Context, h *fileHandle, owner uint64) {
 	h.lockers.remove(owner)
-	s.unlock(ctx, h, owner, false)
+	if s.unlock(ctx, h, owner, false); h.lockModes.Load() != 0 {
+		s.marker.locksChanged(h)
+	}
 }
 
 // unlock does not fail the close: the client retries a failed release.

@@ -20,6 +20,7 @@ import (
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/fusefs/internal/transport"
 	"github.com/distrifs/distrifs/internal/mounts"
+	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -38,6 +39,9 @@ type Server struct {
 	mountpoint string
 	device     string // as in the kernel's table: "0:57"
 	ended      chan struct{}
+
+	fs     *fileSystem
+	kernel *transport.Device
 }
 
 // Mount mounts the root of a client on a directory and serves it until it is
@@ -47,86 +51,127 @@ type Server struct {
 // directory, or is in use; a mount that a crash left dead there is taken over. It
 // waits for the master for as long as the client does.
 func Mount(c *client.Client, mountpoint string, opts Options) (*Server, error) {
+	return mount(backendOf(c, &opts), mountpoint, opts)
+}
+
+// backendOf also completes the options from the client.
+func backendOf(c *client.Client, opts *Options) backend.Backend {
 	registerClient(opts.Metrics, c)
 	opts.ReadOnly = opts.ReadOnly || c.Export().ReadOnly
 	opts.rootSquash = c.Export().RootSquash
-	return mount(backend.Client{Client: c}, mountpoint, opts)
+	return backend.Client{Client: c}
 }
 
 func mount(b backend.Backend, dir string, opts Options) (*Server, error) {
-	opts.setDefaults()
-	path, err := mountpoint.Prepare(dir)
+	s, fd, err := attach(b, dir, &opts)
 	if err != nil {
 		return nil, err
 	}
-	fs := newFileSystem(b, procfs.NewThreads(), time.Now, opts.Logger)
+	if _, err := s.connect(fd, &opts, &succession.Store{}); err != nil {
+		return nil, s.abandon(err)
+	}
+	s.serve(&opts)
+	return s, nil
+}
+
+func newServer(b backend.Backend, t threads, path string, opts *Options) *Server {
+	opts.setDefaults()
+	fs := newFileSystem(b, t, time.Now, opts.Logger)
 	fs.settings = settings{
 		description: opts.Description, rootSquash: opts.rootSquash, localLocks: opts.LocalLocks,
 		syncMount: opts.Sync, inode32: opts.Inode32, strictDirect: opts.StrictDirect,
 	}
-	if err := fs.checkRoot(context.Background()); err != nil {
-		return nil, err
-	}
-	fd, err := mountpoint.Attach(path, opts.kernelOptions())
-	if err != nil {
-		return nil, err
-	}
-	kernel, err := connect(fs, fd, path, &opts)
-	if err != nil {
-		if err := mountpoint.Detach(path); err != nil {
-			opts.Logger.Error("cannot unmount after a failed start", "mountpoint", path, "error", err)
-		}
-		return nil, fmt.Errorf("mount %s: FUSE handshake: %w", path, err)
-	}
-	s := &Server{mountpoint: path, ended: make(chan struct{})}
-	stopWatching := s.adjust(fs, &opts)
-	go func() {
-		defer close(s.ended)
-		kernel.Serve()
-		stopWatching()
-	}()
-	return s, nil
+	return &Server{mountpoint: path, ended: make(chan struct{}), fs: fs}
 }
 
-// connect performs the INIT handshake on the descriptor of a mount.
-func connect(fs *fileSystem, fd int, path string, opts *Options) (*transport.Device, error) {
-	d, err := transport.New(fd, fs, fuseOptions(opts), opts.Metrics, opts.Logger)
+// attach makes a mount, and returns its FUSE descriptor.
+func attach(b backend.Backend, dir string, opts *Options) (s *Server, fd int, err error) {
+	path, err := mountpoint.Prepare(dir)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	offered, err := d.Init()
-	if err != nil {
-		return nil, errors.Join(err, d.Close())
+	s = newServer(b, procfs.NewThreads(), path, opts)
+	if err := s.fs.checkRoot(context.Background()); err != nil {
+		return nil, 0, err
 	}
-	offered.LogMissing(opts.Logger)
-	fs.aclVerdicts = offered.Has(fuse.CAP_SETXATTR_EXT)
-	fs.attach(d, coherence.Config{
-		Kernel:         d,
-		CarriesMounts:  func() bool { return mountpoint.CarriesMounts(path) },
+	if fd, err = mountpoint.Attach(path, opts.kernelOptions()); err != nil {
+		return nil, 0, err
+	}
+	entry, ok, err := mounts.At(path)
+	if s.device = entry.Device; err != nil || !ok {
+		opts.Logger.Error("the mount is missing from the kernel's mount table", "mountpoint", path, "error", err)
+	}
+	return s, fd, nil
+}
+
+// abandon removes a mount that could not be completed.
+func (s *Server) abandon(cause error) error {
+	if s.kernel != nil {
+		cause = errors.Join(cause, s.kernel.Close())
+	}
+	if err := mountpoint.Detach(s.mountpoint); err != nil {
+		s.fs.log.Error("cannot unmount after a failed start", "mountpoint", s.mountpoint, "error", err)
+	}
+	return fmt.Errorf("mount %s: FUSE handshake: %w", s.mountpoint, cause)
+}
+
+// open takes over the descriptor of a mount.
+func (s *Server) open(fd int, opts *Options, store *succession.Store) (err error) {
+	if s.kernel, err = transport.New(fd, s.fs, fuseOptions(opts), opts.Metrics, opts.Logger); err == nil {
+		s.kernel.Keep(store)
+	}
+	return err
+}
+
+// connect is open for a new mount, and performs the INIT handshake.
+func (s *Server) connect(fd int, opts *Options, store *succession.Store) (offered transport.Features, err error) {
+	if err := s.open(fd, opts, store); err != nil {
+		return offered, err
+	}
+	if offered, err = s.kernel.Init(); err == nil {
+		offered.LogMissing(opts.Logger)
+		s.adopt(offered, opts)
+	}
+	return offered, err
+}
+
+// adopt fits the filesystem to what the kernel offers.
+func (s *Server) adopt(offered transport.Features, opts *Options) {
+	s.fs.aclVerdicts = offered.Has(fuse.CAP_SETXATTR_EXT)
+	s.fs.attach(s.kernel, coherence.Config{
+		Kernel:         s.kernel,
+		CarriesMounts:  func() bool { return mountpoint.CarriesMounts(s.mountpoint) },
 		ExpiresEntries: offered.Has(fuse.CAP_HAS_EXPIRE_ONLY),
 		NoDirectMmap:   !offered.Has(fuse.CAP_DIRECT_IO_ALLOW_MMAP),
 		BypassNewFiles: !opts.CacheNewFiles && offered.BypassesNewFiles(),
 	})
-	opts.limitNodes(fs, d, offered)
-	return d, nil
+	opts.limitNodes(s.fs, s.kernel, offered)
+}
+
+// serve handles requests in the background until the mount has ended.
+func (s *Server) serve(opts *Options) {
+	stopWatching := s.adjust(opts)
+	go func() {
+		defer close(s.ended)
+		s.kernel.Serve()
+		stopWatching()
+	}()
 }
 
 // adjust applies the settings that depend on the kernel's mount table: read-ahead and access times.
 // It does not touch the mount itself.
-func (s *Server) adjust(fs *fileSystem, opts *Options) (stop func()) {
+func (s *Server) adjust(opts *Options) (stop func()) {
+	fs := s.fs
 	fs.setAtime(opts)
-	entry, ok, err := mounts.At(s.mountpoint)
-	if err != nil || !ok {
-		opts.Logger.Error("the mount is missing from the kernel's mount table", "mountpoint", s.mountpoint, "error", err)
+	if s.device == "" {
 		return func() {}
 	}
-	s.device = entry.Device
-	if err := raiseReadAhead(entry.Device, opts.KernelReadAhead); err != nil {
+	if err := raiseReadAhead(s.device, opts.KernelReadAhead); err != nil {
 		opts.Logger.Warn("cannot raise the kernel's read-ahead; sequential reads will be slower", "error", err)
 	} else if os.Geteuid() == 0 {
 		fs.caches.SetReadWindow(2 * opts.KernelReadAhead) // it starts a window when the reader enters the one before
 	}
-	watcher := watchFlags(entry.Device, fs.setAtime, opts.Logger)
+	watcher := watchFlags(s.device, fs.setAtime, opts.Logger)
 	fs.remounted = watcher.poll
 	return watcher.close
 }

@@ -38,7 +38,13 @@ func (s *fileSystem) nowIncapable() *incapable {
 // beforeWrite is killPrivileges for a WRITE. It gets the write's lease first, because reading the
 // attributes without one would cost an RPC and recall the leases of other writers.
 func (s *fileSystem) beforeWrite(ctx context.Context, h *fileHandle, in *fuse.WriteIn, size int) error {
-	if in.WriteFlags&fuse.WRITE_CACHE == 0 {
+	if err := s.marker.load(ctx, h); err != nil {
+		return err
+	}
+	if in.WriteFlags&fuse.WRITE_CACHE == 0 { // the kernel writes pages back through any handle
+		if err := s.marker.check(h); err != nil {
+			return err
+		}
 		unprivileged, err := h.file.PrepareWrite(ctx, int64(in.Offset), size, in.Flags&unix.O_APPEND != 0)
 		if unprivileged || err != nil {
 			return err

@@ -93,4 +93,6 @@ func (r *lateRelease) Arrived(request uint64) {
 	}
 }
 
+func (r *lateRelease) Paused() bool                         { return false }
+func (r *lateRelease) SetAside(_ uint64, wait func())       { wait() }
 func (r *lateRelease) AwaitEarlier(context.Context, uint64) { <-r.arrived }

@@ -21,6 +21,7 @@ func (s *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fus
 		if err := s.killPrivileges(ctx, h, &in.Caller, s.clearsSetIDs(&in.Caller)); err != nil { // the request does not tell, unlike WRITE
 			return err
 		}
+		defer s.marker.wrote(h)
 		err := how(h.file, ctx, int64(in.Offset), int64(in.Length), keepSize)
 		if err == nil && in.Mode&^unix.FALLOC_FL_KEEP_SIZE != 0 {
 			s.caches.Zeroed(in.NodeId, in.Offset, in.Length)
@@ -56,6 +57,9 @@ func (s *fileSystem) Lseek(cancel <-chan struct{}, in *fuse.LseekIn, out *fuse.L
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	if err := s.marker.ready(ctx, h); err != nil {
+		return s.status(err)
+	}
 	seek := backend.File.SeekHole
 	switch in.Whence {
 	case unix.SEEK_DATA:

@@ -66,6 +66,8 @@ func (k *fakeKernel) notified(node uint64) []int64 {
 func (k *fakeKernel) WillBlock(uint64)                     {}
 func (k *fakeKernel) InFlight(uint64) bool                 { return false }
 func (k *fakeKernel) TakeBuffer(uint64) *client.Piece      { return nil }
+func (k *fakeKernel) Paused() bool                         { return false }
+func (k *fakeKernel) SetAside(_ uint64, wait func())       { wait() }
 func (k *fakeKernel) Arrived(uint64)                       {}
 func (k *fakeKernel) AwaitEarlier(context.Context, uint64) {}
 

@@ -19,7 +19,7 @@ func (s *fileSystem) syncAll(cancel <-chan struct{}, in *fuse.InHeader) fuse.Sta
 	}
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
-	return s.status(s.backend.Sync(ctx))
+	return s.status(s.sync(ctx))
 }
 
 // umount(8) probes its target with stat and statfs. If both succeed, it takes the type for plain

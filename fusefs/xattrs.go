@@ -32,6 +32,9 @@ func (s *fileSystem) GetXAttr(cancel <-chan struct{}, in *fuse.InHeader, name st
 	if name == processXattr && in.NodeId == fuse.FUSE_ROOT_ID {
 		return fill(dest, describeProcess())
 	}
+	if name == restartXattr && in.NodeId == fuse.FUSE_ROOT_ID {
+		return s.restartMount(in, dest)
+	}
 	if name == mounts.SyncXattr && in.NodeId == fuse.FUSE_ROOT_ID {
 		return 0, s.syncAll(cancel, in)
 	}

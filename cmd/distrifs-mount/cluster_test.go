@@ -52,8 +52,8 @@ func TestUmountHelperWaitsForTheEndOfTheSession(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{})
 	m := c.Mount()
 	pid, known := fusefs.ServingPID(m.Path)
-	if !known || pid != m.Pid() {
-		t.Fatalf("served by %d (%v), want %d", pid, known, m.Pid())
+	if !known || pid != m.Worker() {
+		t.Fatalf("served by %d (%v), want %d", pid, known, m.Worker())
 	}
 	// A process that exits after a delay stands in for the mount's, whose goodbye is too quick to see.
 	slow := exec.Command("sleep", "0.3")

@@ -1,26 +1,19 @@
 package main
 
 import (
-	"context"
-	"errors"
-	"fmt"
-	"log/slog"
 	"os"
-	"runtime"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/cmd/internal/monitor"
-	"github.com/distrifs/distrifs/cmd/internal/sysmon"
-	"github.com/distrifs/distrifs/cmd/internal/version"
-	"github.com/distrifs/distrifs/fusefs"
+	"github.com/distrifs/distrifs/internal/keeper"
 )
 
 func main() {
 	cli.FitBuffers()
+	if role := keeper.Started(); role != "" {
+		os.Exit(runStarted(role))
+	}
 	if helper := helperOf(os.Args[0]); helper != nil {
 		os.Exit(runHelper(helper))
 	}
@@ -32,12 +25,14 @@ func main() {
 // started with.
 func newCommand(args []string) (*cobra.Command, *settings) {
 	cmd := &cobra.Command{
-		Use:  "distrifs-mount MASTER[:/SUBDIR] MOUNTPOINT",
-		Args: cli.Args(2, 2),
+		Use: "distrifs-mount MASTER[:/SUBDIR] MOUNTPOINT",
 		Long: `Mount a DistriFS cluster, or one of its directories, on MOUNTPOINT. MASTER is HOST[:PORT],
 or a comma-separated list for a group of masters; the default port is 9420. The command
 returns once the mount is ready and keeps serving it in the background, or stays in the
-foreground with -f. A dead mount left by a crash is replaced.
+foreground with -f. A dead mount on MOUNTPOINT is replaced.
+
+A mount survives a crash of the process that serves it. 'distrifs-mount --restart MOUNTPOINT'
+switches it to the program that is now installed, while programs keep their files and locks.
 
 Root needs no other software; other users need fusermount3 from the fuse3 package. A mount
 made by root is accessible to all users and honours setuid bits and device files by
@@ -79,133 +74,32 @@ as the helper for mount(8) or umount(8).`,
 distrifs-mount -o ro,noatime,io-timeout=5m master.example:9420:/projects /mnt/projects
 distrifs-mount m1,m2,m3:/projects /mnt/projects
 distrifs-mount -f --log-level debug localhost /mnt/distrifs
+distrifs-mount --restart /mnt/distrifs
 umount /mnt/distrifs`,
 	}
 	s := newSettings(cmd.Flags())
+	cli.CommandLineOnly(cmd.Flags().Lookup("restart"))
 	cli.AcceptSpellings(cmd.Flags()) // a remount sets flags without executing the command
+	cmd.Args = func(cmd *cobra.Command, names []string) error {
+		if *s.restart {
+			return checkRestart(cmd, names)
+		}
+		return cli.Args(2, 2)(cmd, names)
+	}
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return failBackground(s.loadConfig(cmd)) }
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
+		if *s.restart {
+			return restart(cmd.OutOrStdout(), names[0])
+		}
 		p, err := s.plan(names[0], names[1])
 		if err != nil {
 			return failBackground(err)
 		}
+		noteProgram()
 		if *s.foreground || inBackground() {
-			return s.serve(cmd.Context(), p)
+			return s.keep(cmd.Context(), names[0], p)
 		}
 		return background(cmd.Context(), args, p.mountpoint)
 	}
 	return cmd, s
-}
-
-// serve mounts, and returns when the mount has ended.
-func (s *settings) serve(ctx context.Context, p plan) (err error) {
-	ready := takeReadyPipe()
-	defer func() { ready.failed(err) }()
-	log, finishLog, err := s.openLog(p.options.Debug, ready.pipe != nil, p.mountpoint)
-	if err != nil {
-		return err
-	}
-	defer func() { finishLog(err) }()
-	if err := ready.leaveFolder(); err != nil {
-		return err
-	}
-	dismissUnmounter, err := s.startUnmounter(p.mountpoint)
-	if err != nil {
-		return err
-	}
-	defer dismissUnmounter()
-	endpoints, err := s.http.Start(log)
-	if err != nil {
-		return err
-	}
-	defer endpoints.Close()
-	p.options.Logger, p.options.Metrics = log, endpoints.Registry()
-	defer runtime.KeepAlive(tuneMemory(p.options.MemoryLimit, log))
-	if err := sysmon.Relax(ctx); err != nil {
-		log.Debug("cannot set timer slack", "error", err)
-	}
-	go func() {
-		if err := populateProgram(); err != nil {
-			log.Debug("cannot preload the executable", "error", err) // before Linux 5.14
-		}
-		populateHeap()
-	}()
-	c, err := s.dial(ctx, p, log)
-	if err != nil {
-		return err
-	}
-	server, err := fusefs.Mount(c, p.mountpoint, p.options)
-	if err != nil {
-		return errors.Join(err, c.Close())
-	}
-	log.Info("mounted", "source", p.options.FSName, "mountpoint", server.Mountpoint(), "version", version.Current().ID())
-	endpoints.Started(monitor.Service{Ready: readiness(server, c)})
-	go func() { // the next mount may need the port while this one still flushes
-		<-server.Ended()
-		endpoints.Close()
-	}()
-	ready.ok()
-	return end(ctx, server, c, log)
-}
-
-// end waits for the end of the mount, or brings it about, and saves what was written.
-func end(ctx context.Context, server *fusefs.Server, c *client.Client, log *slog.Logger) error {
-	select {
-	case <-server.Ended():
-		log.Info("unmounted")
-	case <-ctx.Done():
-		log.Info("unmounting", "cause", context.Cause(ctx))
-		if err := unmount(server); err != nil {
-			// Programs still use it. What they have written is saved below; their
-			// descriptors die with this process.
-			log.Warn("mount is busy; detaching it", "error", err)
-			if err := server.Detach(); err != nil {
-				log.Error("cannot detach the mount", "error", err)
-			}
-		}
-	}
-	if err := c.Close(); err != nil {
-		return fmt.Errorf("%s was unmounted, but some written data could not be flushed: %w", server.Mountpoint(), err)
-	}
-	return nil
-}
-
-// unmountWait is how long the kernel gets to end the connection after an unmount.
-const unmountWait = 5 * time.Second
-
-// unmount does not wait for good: a bind mount, or a copy of the mount in a container, keeps the
-// connection open. The caller then saves what was written, as for any mount that is in use.
-func unmount(server *fusefs.Server) error {
-	done := make(chan error, 1)
-	go func() { done <- server.Unmount() }()
-	select {
-	case err := <-done:
-		return err
-	case <-time.After(unmountWait):
-		return errors.New("a bind mount or another mount namespace may still hold it")
-	}
-}
-
-func (s *settings) dial(ctx context.Context, p plan, log *slog.Logger) (*client.Client, error) {
-	host, err := os.Hostname()
-	if err != nil {
-		host = "unknown host"
-	}
-	return client.Dial(ctx, p.from.master, client.Options{
-		Name:           fmt.Sprintf("%s pid %d mount %s", host, os.Getpid(), p.mountpoint),
-		Subfolder:      p.from.folder,
-		Credentials:    s.credentials.String(),
-		DialTimeout:    *s.dialTimeout,
-		IOTimeout:      s.effectiveIOTimeout(),
-		ReadAhead:      int64(*s.readAhead),
-		WriteBuffer:    s.effectiveWriteBuffer(),
-		MemoryLimit:    p.options.MemoryLimit,
-		KeepSetIDs:     true, // the kernel says which writes take them away
-		NoLeases:       p.options.NoLeases,
-		NamesBehind:    !p.options.DirSync,
-		NoShortCircuit: p.options.NoShortCircuit,
-		Logger:         log,
-
-		PermissionsChecked: true, // by the kernel
-	})
 }

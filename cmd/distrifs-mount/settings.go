@@ -21,6 +21,7 @@ type settings struct {
 	flags *pflag.FlagSet
 
 	foreground  *bool
+	restart     *bool
 	options     *[]string
 	sloppy      *bool
 	hard        *bool
@@ -44,6 +45,7 @@ func newSettings(flags *pflag.FlagSet) *settings {
 		credentials: credentials,
 		flags:       flags,
 		foreground:  flags.BoolP("foreground", "f", false, "stay in the foreground"),
+		restart:     flags.Bool("restart", false, "switch the live mount at MOUNTPOINT, the only argument, to the installed program"),
 		options:     flags.StringArrayP("options", "o", nil, "comma-separated mount `options`; may be repeated"),
 		sloppy:      flags.BoolP("sloppy", "s", false, "ignore unknown mount options"),
 		hard:        flags.Bool("hard", false, "wait forever for unreachable servers; overrides --io-timeout"),
@@ -87,7 +89,7 @@ func (s *settings) effectiveIOTimeout() time.Duration {
 func (s *settings) mountOptions(fn func(*pflag.Flag)) {
 	s.flags.VisitAll(func(f *pflag.Flag) {
 		switch f.Name {
-		case "foreground", "options", "sloppy", "config", "help", "version":
+		case "foreground", "restart", "options", "sloppy", "config", "help", "version":
 		default:
 			fn(f)
 		}
@@ -123,10 +125,12 @@ func (s *settings) setOption(name, value string) (known bool, err error) {
 	return known || *s.sloppy, err
 }
 
+// escape makes text the value of a mount option.
+var escape = strings.NewReplacer(`\`, `\\`, `,`, `\,`, `"`, `\"`).Replace
+
 // describe writes down, as a list of mount options, what was mounted how, for a later
 // remount.
 func (s *settings) describe(source string, opts *fusefs.Options) string {
-	escape := strings.NewReplacer(`\`, `\\`, `,`, `\,`, `"`, `\"`).Replace
 	list := []string{"source=" + escape(source)}
 	if s.autoUnmount {
 		list = append(list, "auto_unmount")

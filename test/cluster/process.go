@@ -134,7 +134,7 @@ func readStat(path string) (fields []string, err error) {
 // ProcessorTime is what the run under way has spent so far, in the kernel as well, to 10 ms.
 func (p *Process) ProcessorTime() time.Duration {
 	p.t.Helper()
-	fields, err := readStat(fmt.Sprintf("/proc/%d/stat", p.Pid()))
+	fields, err := readStat(fmt.Sprintf("/proc/%d/stat", p.Worker()))
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -152,7 +152,9 @@ func (p *Process) ProcessorTime() time.Duration {
 // Kill ends the process as a crash would (SIGKILL), and returns when it is gone.
 func (p *Process) Kill() {
 	p.t.Helper()
+	worker := p.Worker()
 	p.Signal(syscall.SIGKILL)
+	defer Until(p.t, StopLimit, p.Name+" is gone", func() error { return hasEnded(worker) })
 	if !p.awaitEnd(StopLimit) {
 		p.t.Fatalf("%s, pid %d, survived SIGKILL", p.Name, p.Pid())
 	}
@@ -180,7 +182,7 @@ func (p *Process) Pause() {
 }
 
 func (p *Process) standsStill() error {
-	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", p.Pid()))
+	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", p.Worker()))
 	if err != nil {
 		return err
 	}
@@ -277,6 +279,10 @@ func (p *Process) cleanUp() {
 // dumpStacks has the Go runtime print all goroutines to the log, and end.
 func (p *Process) dumpStacks() {
 	if p.Running() {
+		if worker := p.Worker(); worker != p.Pid() {
+			_ = syscall.Kill(worker, syscall.SIGQUIT)
+			_ = poll(10*time.Second, func() error { return hasEnded(worker) })
+		}
 		p.Signal(syscall.SIGQUIT)
 		p.awaitEnd(10 * time.Second)
 	}

@@ -22,7 +22,7 @@ func init() { cluster.Register("write during a late cut", writeDuringLateCut) }
 func TestWriteDuringALateCut(t *testing.T) {
 	cluster.NeedsRoot(t, "for real-time scheduling")
 	c, a, b := two(t)
-	args := []string{a.Path + "/file", b.Path + "/file", fmt.Sprint(a.Pid())}
+	args := []string{a.Path + "/file", b.Path + "/file", fmt.Sprint(a.Worker())}
 	for _, server := range c.Chunkservers {
 		args = append(args, fmt.Sprint(server.Pid()))
 	}

@@ -85,7 +85,7 @@ func rewrite(args []string) error {
 
 // borrowed lists the chunk files that a mount has open.
 func borrowed(m *cluster.Mount) (paths []string) {
-	dir := fmt.Sprintf("/proc/%d/fd", m.Pid())
+	dir := fmt.Sprintf("/proc/%d/fd", m.Worker())
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
 		path, _ := os.Readlink(filepath.Join(dir, e.Name()))

@@ -18,12 +18,12 @@ func leaveDescriptors(t *testing.T, p *cluster.Process, spare int) (restore func
 	t.Helper()
 	var low, old unix.Rlimit
 	for ; spare > 0; low.Cur++ {
-		if _, err := os.Lstat(fmt.Sprintf("/proc/%d/fd/%d", p.Pid(), low.Cur)); err != nil {
+		if _, err := os.Lstat(fmt.Sprintf("/proc/%d/fd/%d", p.Worker(), low.Cur)); err != nil {
 			spare--
 		}
 	}
 	prlimit := func(set, get *unix.Rlimit) {
-		if err := unix.Prlimit(p.Pid(), unix.RLIMIT_NOFILE, set, get); err != nil {
+		if err := unix.Prlimit(p.Worker(), unix.RLIMIT_NOFILE, set, get); err != nil {
 			t.Fatalf("%s: %v", p.Name, err)
 		}
 	}

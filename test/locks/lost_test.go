@@ -168,5 +168,5 @@ func (f *lostLock) check() error {
 // L8: nothing changes a file through a descriptor whose lock was lost, until it is locked again.
 func TestEveryModificationFailsAfterALostLock(t *testing.T) {
 	c, _ := two(t)
-	c.Job("modify after losing locks", c.Mounts[0].Path, c.Mounts[1].Path, strconv.Itoa(c.Mounts[0].Pid())).Must()
+	c.Job("modify after losing locks", c.Mounts[0].Path, c.Mounts[1].Path, strconv.Itoa(c.Mounts[0].Worker())).Must()
 }

@@ -123,7 +123,9 @@ func TestAutoUnmount(t *testing.T) {
 			$as /mnt/distrifs-mount -o auto_unmount $master $dir
 			if [ $as = env ]; then mount -t distrifs none $dir -o remount,auto_unmount,noexec; fi
 			process=$($as getfattr --absolute-names --only-values -n system.distrifs.process $dir)
-			kill -KILL ${process%% *}
+			both="${process%% *} $(ps -o ppid= -p ${process%% *})" # either would replace the other
+			kill -STOP $both
+			kill -KILL $both
 			while findmnt $dir >/dev/null; do sleep 0.02; done
 		done`)
 }

@@ -67,7 +67,7 @@ func TestBigFolder(t *testing.T) {
 // resident is the memory of a process in bytes.
 func resident(t *testing.T, p *cluster.Process) int64 {
 	t.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Pid()))
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Worker()))
 	if err != nil {
 		t.Fatal(err)
 	}

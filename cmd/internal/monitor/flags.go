@@ -40,7 +40,7 @@ func NewFlags(flags *pflag.FlagSet, role string, defaultPort int) *Flags {
 
 // Listen opens the port. It returns nil without --http.
 func (f *Flags) Listen() (net.Listener, error) {
-	if f.address == "" || f.address == "none" {
+	if f.isOff() {
 		if f.pprof {
 			return nil, cli.Usagef("--pprof needs --http")
 		}
@@ -63,3 +63,5 @@ func (f *Flags) Listen() (net.Listener, error) {
 	}
 	return netutil.LimitListener(listener, maxConnections), nil
 }
+
+func (f *Flags) isOff() bool { return f.address == "" || f.address == "none" }

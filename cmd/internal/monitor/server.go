@@ -54,6 +54,38 @@ func (f *Flags) Start(log *slog.Logger) (*Server, error) {
 
 // Serve serves in the background until Close. A TLS listener may wrap the result of Listen.
 func (f *Flags) Serve(listener net.Listener, log *slog.Logger) *Server {
+	s := f.newServer(log)
+	log.Info("HTTP server started", "http", listener.Addr().String(), "pprof", f.pprof)
+	go s.serve(listener, log)
+	return s
+}
+
+// StartWhenFree is Start for a process that must not wait or fail: it keeps trying in the background.
+func (f *Flags) StartWhenFree(log *slog.Logger) *Server {
+	if f.isOff() {
+		return nil
+	}
+	s := f.newServer(log)
+	go func() {
+		listener, err := f.Listen()
+		if err != nil {
+			log.Warn("cannot start the HTTP server; retrying", "error", err)
+		}
+		for ; err != nil; listener, err = f.Listen() {
+			time.Sleep(time.Second)
+		}
+		s.serve(listener, log)
+	}()
+	return s
+}
+
+func (s *Server) serve(listener net.Listener, log *slog.Logger) {
+	if err := s.http.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+		log.Error("the HTTP server has stopped", "error", err)
+	}
+}
+
+func (f *Flags) newServer(log *slog.Logger) *Server {
 	s := &Server{registry: prometheus.NewRegistry()}
 	s.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	s.registry.MustRegister(metrics.Collector(func(scrape metrics.Scrape) {
@@ -66,12 +98,6 @@ func (f *Flags) Serve(listener net.Listener, log *slog.Logger) *Server {
 		ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug), // any peer can cause these
 	}
-	log.Info("HTTP server started", "http", listener.Addr().String(), "pprof", f.pprof)
-	go func() {
-		if err := s.http.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-			log.Error("the HTTP server has stopped", "error", err)
-		}
-	}()
 	return s
 }
 

@@ -18,11 +18,12 @@
 //   - A page that may be dirty has a base or the exclusive lease (mappings.go).
 //   - A lock orders stores to mappings and the positions of appends (locks.go).
 //   - The kernel never takes the source and target of a rename for one file by mistake (samefile.go).
+//   - Nothing that a predecessor gave the kernel is used once its leases may be gone (succession.go).
 //
 // The tests run these rules against a seeded model of the kernel: see modelkernel_test.go.
 //
 // # Locks
 //
-// pendingReplies.listings comes first. All other mutexes are leaves. None is held during a
+// pendingReplies.listings comes first. Succession reads the bases under nodeTable.mu. All other mutexes are leaves. None is held during a
 // notification that can block, or during a call to the client that can.
 package coherence

@@ -65,6 +65,7 @@ func (s *Tracker) Create(ctx *Request, node uint64, file File, flags uint32, nam
 }
 
 func (s *Tracker) addHandle(ctx *Request, node uint64, file File, flags uint32, created bool) *Handle {
+	s.nodes.noteOldPages(node)
 	h, access := &Handle{node: node, file: file, flags: flags}, flags&unix.O_ACCMODE
 	lacksBases := access == unix.O_RDWR && s.bases.Open(node) && s.nodes.hasPages(node)
 	if file.KeepCache() && !lacksBases {
@@ -102,7 +103,7 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 			delete(t.appenders, h.node)
 		}
 	}
-	if t.nodes[h.node] == nil { // a FORGET has overtaken the RELEASE
+	if t.nodes[h.node] == nil && delta < 0 { // a FORGET has overtaken the RELEASE
 		return
 	}
 	p := t.pagesOf(h.node)

@@ -90,7 +90,7 @@ func (s *Tracker) writeBack(ctx context.Context, h *Handle, w *write) (int, erro
 	if err == nil && !conflict {
 		s.bases.WroteBack(w.node, w.start, w.data)
 	} else if err == nil {
-		err = proto.E(proto.IO, "write back mapped pages of", "inode "+s.Inode(w.node).String(), "the session expired, and another client has changed them")
+		err = proto.E(proto.IO, "write back mapped pages of", "inode "+s.Inode(w.node).String(), "the mount crashed, or its session expired and another client has changed them")
 	}
 	return len(w.data), err
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/succession"
 )
 
 // nodeTable has a record of every inode that the kernel has, or will have once it applies a reply.
@@ -17,6 +18,7 @@ type nodeTable struct {
 	fences atomic.Int32  // expiries for which a directory is fenced
 
 	threads Threads
+	records *succession.Table // of the nodes, for a successor; may be nil
 
 	mu      sync.Mutex
 	nodes   map[uint64]*nodeState
@@ -35,6 +37,11 @@ type nodeTable struct {
 // nodeState is guarded by nodeTable.mu.
 type nodeState struct {
 	lookups uint64
+	record  succession.Ref
+
+	// See succession.go.
+	inherited bool // lookups may be too low
+	oldPages  bool // the kernel may have pages that a predecessor gave it
 
 	recipient  uint32 // the thread given attributes since the last change, or severalThreads
 	changedAt  uint64 // clock at the last change through this mount
@@ -78,7 +85,7 @@ func newNodeTable(threads Threads) nodeTable {
 func (t *nodeTable) get(id uint64) *nodeState {
 	n := t.nodes[id]
 	if n == nil {
-		n = &nodeState{}
+		n = &nodeState{record: t.records.Add(id)}
 		t.nodes[id] = n
 	}
 	return n
@@ -99,13 +106,14 @@ func (t *nodeTable) addLookup(id uint64) (known bool) {
 	defer t.mu.Unlock()
 	n := t.get(id)
 	n.lookups++
-	return n.lookups > 1
+	return n.lookups > 1 || n.inherited
 }
 
 // forget subtracts lookups. outdated: a reply from before a notification may still be in flight.
 func (t *nodeTable) forget(id, lookups uint64) (outdated bool) {
 	t.with(id, func(n *nodeState) {
 		if n.lookups -= min(lookups, n.lookups); n.lookups == 0 {
+			t.records.Free(n.record)
 			delete(t.nodes, id)
 			delete(t.stale, id)
 			delete(t.unowned, id)

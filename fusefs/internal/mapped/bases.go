@@ -43,6 +43,7 @@ type file struct {
 	copies      int
 	generations []*generation // oldest first
 	retired     generation    // the checksums of older ones
+	lost        bool          // pages without a base are from before a crash
 }
 
 // generation is the pages that the kernel got under one lease, between two drops.
@@ -337,7 +338,8 @@ func (t *Table) Zeroed(node, start, end uint64, inFile bool) {
 func (t *Table) NeedMerge(node, off uint64, data []byte, lease client.LeaseGeneration) (need bool) {
 	t.with(node, func(f *file) {
 		for at := range byPage(off, data) {
-			need = need || f.find(at).outlived(lease)
+			b := f.find(at)
+			need = need || b.outlived(lease) || b.gen == nil && f.lost
 		}
 	})
 	return need
@@ -355,6 +357,8 @@ func (t *Table) Merge(node, off uint64, data, current []byte, lease client.Lease
 			ours, end := data[at-off:][:len(theirs)], at+uint64(len(theirs))
 			lacks := slices.ContainsFunc(written, func(r Range) bool { return r.Start < end && at < r.End })
 			switch b := f.find(at); {
+			case b.gen == nil && f.lost:
+				conflict = true
 			case b.copy != nil && (lacks || b.outlived(lease)):
 				for i, c := range ours {
 					if c != b.copy[i] {

@@ -87,6 +87,16 @@ func Resolve(path string) (string, error) {
 	return Resolve(filepath.Join(dir, target))
 }
 
+// Locate is Resolve for a mount that may not answer: it does not ask the filesystem at the path's end.
+func Locate(path string) (string, error) {
+	fd, err := unix.Open(path, unix.O_PATH|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return "", fmt.Errorf("mountpoint %s: %w", path, err)
+	}
+	defer unix.Close(fd)
+	return os.Readlink(fmt.Sprintf("/proc/self/fd/%d", fd))
+}
+
 // statMountpoint checks for a directory. It bypasses cached attributes, which a dead mount may still
 // have, and abandons its goroutine if the filesystem there does not reply.
 func statMountpoint(path string) error {

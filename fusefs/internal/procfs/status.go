@@ -52,9 +52,15 @@ func dying(thread uint32) bool {
 // procVerified is set once checkProc has succeeded.
 var procVerified atomic.Bool
 
+// procForeign is set if the mount was made in another PID namespace.
+var procForeign atomic.Bool
+
 // checkProc fails if /proc belongs to an outer pid namespace, where the thread numbers of requests
 // name other processes.
 func checkProc() error {
+	if procForeign.Load() {
+		return errors.New("the mount belongs to another pid namespace")
+	}
 	if procVerified.Load() {
 		return nil
 	}

@@ -17,6 +17,12 @@ func NewThreads() Threads {
 	return Threads{visible: err == nil && checkProc() == nil, calls: new(callFiles)}
 }
 
+// Hidden returns Threads for a process whose /proc has other numbers than the kernel's requests.
+func Hidden() Threads {
+	procForeign.Store(true)
+	return NewThreads()
+}
+
 // Visible reports whether Activity works for a thread.
 func (t Threads) Visible(thread uint32) bool { return t.visible && thread != 0 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/overseer"
+	"github.com/distrifs/distrifs/internal/succession"
 )
 
 // Device is the connection to the kernel. It reads requests with a pool of readers, and sends
@@ -30,6 +31,11 @@ type Device struct {
 	metrics  *instruments
 	arrivals arrivals
 	watchdog *overseer.Overseer
+	gate     gate
+
+	// For a successor; see succession.go. The tables may be nil.
+	requests, notifiers *succession.Table
+	inherited           []*reader
 
 	readers sync.WaitGroup
 	ended   chan struct{} // closed when the kernel ends the connection
@@ -72,16 +78,17 @@ func New(fd int, fs fuse.RawFileSystem, opts *fuse.MountOptions, registry promet
 
 // Init replies to the INIT request and returns what the kernel offers.
 func (d *Device) Init() (Features, error) {
-	r := newReader(d)
+	r := newReader(d, 0)
+	defer r.discard()
 	d.poller = r
 	if _, err := r.wait(); err != nil {
 		return Features{}, err
 	}
 	d.poller = nil
-	defer r.release()
+	defer d.gate.leave()
 	offered, err := parseInit(r.request)
 	if err == nil {
-		r.reply()
+		offered.Request, offered.Reply = slices.Clone(r.request), slices.Clone(r.reply())
 		d.arrivals.add(step)
 	}
 	return offered, err
@@ -90,6 +97,7 @@ func (d *Device) Init() (Features, error) {
 // Serve handles requests until the mount is gone and all handlers have returned.
 func (d *Device) Serve() {
 	d.mu.Lock()
+	d.repeatInherited()
 	d.activate()
 	d.mu.Unlock()
 	go d.watchdog.Run(d.ended, d.replaceStuck)
@@ -110,7 +118,7 @@ func (d *Device) activate() {
 		r, d.parked = d.parked[last], d.parked[:last]
 		r.wake <- struct{}{}
 	} else {
-		r = newReader(d)
+		r = newReader(d, 0)
 		d.readers.Go(r.run)
 	}
 	r.skips = max(r.skips, 1) // callers are waiting, so spinning would find nothing
@@ -237,7 +245,7 @@ func (d *Device) replied(r *reader) next {
 // deactivate needs d.mu.
 func (d *Device) deactivate(r *reader) next {
 	r.release()
-	if d.closed || len(d.parked) >= maxParked {
+	if d.closed || r.repeats || len(d.parked) >= maxParked {
 		return exit
 	}
 	d.parked = append(d.parked, r)

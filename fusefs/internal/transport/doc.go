@@ -13,6 +13,8 @@
 //
 //   - A waiting handler never keeps other requests from being read.
 //   - A WRITE's data belongs to the reader unless the handler calls TakeBuffer.
+//   - The kernel copies the start of each request into the succession.Store, so a successor finds every
+//     request that is unanswered, whenever this process is killed (succession.go).
 //
-// Device.mu is a leaf. Notifications take no lock here, but may block in the kernel.
+// Device.mu and gate.mu are leaves. Notifications take no lock here, but may block in the kernel.
 package transport

@@ -13,6 +13,8 @@ import (
 type Features struct {
 	minor uint32
 	flags uint64
+
+	Request, Reply []byte // of INIT, for a successor
 }
 
 // Offsets in an INIT request (fuse.h: fuse_init_in).

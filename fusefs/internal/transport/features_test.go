@@ -15,11 +15,11 @@ func TestFeaturesFollowInitFlags(t *testing.T) {
 		offered           Features
 		expires, bypasses bool
 	}{
-		"backport":             {Features{36, extended | expire}, true, false},
-		"version without flag": {Features{45, extended}, false, false},
-		"flags2 not valid":     {Features{45, expire | mmap}, false, false},
-		"early write-back":     {Features{41, extended | expire | mmap}, true, false},
-		"current":              {Features{45, extended | expire | mmap}, true, true},
+		"backport":             {Features{minor: 36, flags: extended | expire}, true, false},
+		"version without flag": {Features{minor: 45, flags: extended}, false, false},
+		"flags2 not valid":     {Features{minor: 45, flags: expire | mmap}, false, false},
+		"early write-back":     {Features{minor: 41, flags: extended | expire | mmap}, true, false},
+		"current":              {Features{minor: 45, flags: extended | expire | mmap}, true, true},
 	} {
 		m, order := make(message, initFlags2+4), binary.NativeEndian
 		order.PutUint32(m[headerOp:], opInit)

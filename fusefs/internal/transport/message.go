@@ -15,6 +15,8 @@ const (
 	readSize  = headerEnd + 16 // fuse_read_in, as of READDIRPLUS; and fuse_write_in
 	xattrSize = headerEnd      // fuse_getxattr_in
 	ioctlSize = headerEnd + 28 // fuse_ioctl_in
+
+	ioctlInSize = headerEnd + 24
 )
 
 func (m message) op() uint32     { return binary.NativeEndian.Uint32(m[headerOp:]) }
@@ -46,6 +48,7 @@ const (
 	opGetXattr    = 22
 	opListXattr   = 23
 	opInit        = 26
+	opSetLkw      = 33
 	opInterrupt   = 36
 	opIoctl       = 39
 	opReadDirPlus = 44

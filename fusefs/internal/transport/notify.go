@@ -52,6 +52,7 @@ func (d *Device) ExtendInode(node, size uint64) {
 	order.PutUint64(m[16:], node)
 	order.PutUint64(m[24:], size-1)
 	order.PutUint32(m[32:], 1)
+	defer d.endNotification(d.beginNotification())
 	_ = d.conn.Control(func(fd uintptr) { _, _ = unix.Writev(int(fd), [][]byte{m, unreadable()}) })
 }
 
@@ -92,6 +93,7 @@ const (
 // error means that the mount is gone.
 func (d *Device) send(m []byte) fuse.Status {
 	var err error
+	defer d.endNotification(d.beginNotification())
 	// Not Write: it serializes writes, and this one may block.
 	if closed := d.conn.Control(func(fd uintptr) { _, err = unix.Write(int(fd), m) }); closed != nil {
 		return fuse.ENODEV

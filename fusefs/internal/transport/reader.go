@@ -14,6 +14,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/metrics"
+	"github.com/distrifs/distrifs/internal/succession"
 )
 
 // reader reads requests and handles them, one at a time.
@@ -30,13 +31,16 @@ type reader struct {
 	request message               // in small: the whole request, or a large one's header
 	parts   [2][]byte             // the whole request, in small and in
 	small   [smallRequest]byte
-	out     []byte // for most replies
-	large   []byte // for larger ones; nil before the first
+	record  succession.Ref // of Device.requests; may be none
+	start   []byte         // receives the start of each request, in the record if there is one
+	out     []byte         // for most replies
+	large   []byte         // for larger ones; nil before the first
 
 	// Guarded by Device.mu.
 	number    uint64 // of the request being handled, or 0
 	watched   uint64 // number at the watchdog's last check
 	isBlocked bool
+	repeats   bool // the request of a predecessor, and then exits
 }
 
 const (
@@ -51,8 +55,17 @@ const (
 	replyHead    = 512 // upper bound of a reply's headers
 )
 
-func newReader(d *Device) *reader {
-	r := &reader{d: d, wake: make(chan struct{}, 1), out: make([]byte, smallReply)}
+// newReader returns a reader with an inherited record, or with 0 a new one.
+func newReader(d *Device, record succession.Ref) *reader {
+	r := &reader{d: d, wake: make(chan struct{}, 1), out: make([]byte, smallReply), record: record}
+	if record == 0 {
+		r.record = d.requests.Add(1)
+	}
+	if r.record == 0 {
+		r.start = make([]byte, succession.RequestSize)
+	} else {
+		r.start = d.requests.Bytes(r.record, succession.RequestBytes)
+	}
 	r.tryRead = func(fd uintptr) bool {
 		r.failed = r.try(int(fd))
 		r.waited = r.waited || r.failed == unix.EAGAIN
@@ -77,9 +90,15 @@ func (r *reader) release() {
 	}
 }
 
+// discard ends a reader.
+func (r *reader) discard() {
+	r.release()
+	r.d.requests.Free(r.record)
+}
+
 // run serves whenever the reader is active.
 func (r *reader) run() {
-	defer r.release()
+	defer r.discard()
 	for r.serve() == park {
 		select {
 		case <-r.wake:
@@ -99,6 +118,9 @@ func (r *reader) serve() next {
 				return then
 			}
 			continue
+		case err == errPaused:
+			r.d.gate.awaitOpen()
+			continue
 		case errors.Is(err, unix.ENOENT), errors.Is(err, unix.EINTR): // the request was withdrawn
 			continue
 		case err != nil:
@@ -115,6 +137,7 @@ func (r *reader) serve() next {
 		r.d.dispatch(r, inRow)
 		r.d.watchdog.Touch()
 		r.reply()
+		r.d.gate.leave()
 		if then := r.d.replied(r); then != keepServing {
 			return then
 		}
@@ -177,20 +200,26 @@ func (r *reader) spin() (found bool) {
 }
 
 // try reads a request without waiting. A WRITE's data lands at the start of a piece, which its
-// handler may keep.
+// handler may keep. After a success the reader is inside the gate.
 func (r *reader) try(fd int) error {
 	if r.in == nil {
 		r.in = client.NewPiece()
 	}
-	r.parts = [2][]byte{r.small[:requestHead], r.in.Bytes}
+	if !r.d.gate.tryEnter() {
+		return errPaused
+	}
+	r.parts = [2][]byte{r.start, r.in.Bytes[len(r.start)-requestHead:]}
 	n, err := unix.Readv(fd, r.parts[:])
+	if err == nil && n < headerEnd {
+		err = unix.EIO
+	}
 	if err != nil {
+		r.d.gate.leave()
 		return err
 	}
-	if n < headerEnd {
-		return unix.EIO
-	}
-	r.request = r.small[:min(n, requestHead)]
+	start := r.start[:min(n, len(r.start))]
+	r.request = r.small[:copy(r.small[:requestHead], start)]
+	copy(r.in.Bytes, start[len(r.request):])
 	if r.parts[1] = r.in.Bytes[:n-len(r.request)]; n <= len(r.small) {
 		r.request = append(r.request, r.parts[1]...)
 		r.parts[1] = nil
@@ -199,8 +228,8 @@ func (r *reader) try(fd int) error {
 	return nil
 }
 
-// reply handles the request and sends the reply.
-func (r *reader) reply() {
+// reply handles the request, and sends and returns the reply.
+func (r *reader) reply() []byte {
 	out := r.replyBuffer(r.request.replySize())
 	var n int
 	if in := r.d.metrics; in != nil { // after the reply, so that the caller does not wait for it
@@ -209,20 +238,23 @@ func (r *reader) reply() {
 	}
 	n, status := r.d.protocol.HandleRequest(r.parts[:], [][]byte{out})
 	if !status.Ok() { // go-fuse could not decode it
-		n = replyHeader
-		order := binary.NativeEndian
-		order.PutUint32(out, uint32(n))
-		order.PutUint32(out[4:], uint32(-int32(status)))
-		order.PutUint64(out[8:], r.request.number())
+		n = copy(out, errorReply(r.request.number(), unix.Errno(status)))
 	}
 	if n == 0 {
-		return
+		return nil
 	}
 	switch _, err := unix.Write(r.d.fd, out[:n]); err {
 	case nil, unix.ENOENT, unix.ENODEV: // the caller has been killed, or the mount is gone
 	default:
 		r.d.log.Error("cannot send a reply to the kernel", "request", r.request.op(), "error", err)
 	}
+	return out[:n]
+}
+
+// errorReply returns a reply without data (fuse.h: fuse_out_header).
+func errorReply(number uint64, code unix.Errno) []byte {
+	order := binary.NativeEndian
+	return order.AppendUint64(order.AppendUint32(order.AppendUint32(nil, uint32(replyHeader)), uint32(-int32(code))), number)
 }
 
 // replyBuffer returns a buffer for a reply with size bytes of data.

@@ -1,0 +1,167 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/fusefs"
+	"github.com/distrifs/distrifs/internal/keeper"
+)
+
+// The process that is started for a mount is its keeper. It serves no request, so it has little reason
+// to crash or be upgraded. To its caller it stands for the mount: it takes the signals and has the exit
+// status.
+
+// Each process of a mount passes these variables on to the next.
+const (
+	programVariable = "_DISTRIFS_MOUNT_PROGRAM" // the path to which a restart goes
+	keeperVariable  = "_DISTRIFS_MOUNT_KEEPER"  // where the keeper runs; unset if it is another program
+
+	foregroundKeeper = "foreground"
+	backgroundKeeper = "background"
+)
+
+// noteProgram records the path by which this program was called. It may be a symlink that an upgrade
+// changes.
+func noteProgram() {
+	if inBackground() {
+		return
+	}
+	path, _ := os.Executable()
+	called, err := exec.LookPath(os.Args[0])
+	if err == nil && sameFile(called, path) {
+		path, _ = filepath.Abs(called)
+	}
+	os.Setenv(programVariable, path)
+}
+
+func sameFile(a, b string) bool {
+	first, err1 := os.Stat(a)
+	second, err2 := os.Stat(b)
+	return err1 == nil && err2 == nil && os.SameFile(first, second)
+}
+
+// workerCommand returns the command for further processes of this mount.
+func workerCommand(args []string, log *slog.Logger) keeper.Command {
+	program := os.Getenv(programVariable)
+	if program == "" {
+		program = os.Args[0]
+	}
+	return keeper.Command{Program: program, Args: args, Stderr: os.Stderr, SameProgram: true, Log: log}
+}
+
+// workerArgs spells the settings out, so that no later worker depends on a configuration file or on
+// the working directory.
+func (s *settings) workerArgs(source string, p plan) (args []string, err error) {
+	s.mountOptions(func(f *pflag.Flag) {
+		if f.Changed {
+			args = append(args, "--"+f.Name+"="+f.Value.String())
+		}
+	})
+	if *s.sloppy {
+		args = append(args, "--sloppy")
+	}
+	for _, list := range *s.options {
+		args = append(args, "-o", list)
+	}
+	if *s.credentials != "" {
+		args = append(args, "-o", "credentials="+escape(s.credentials.String()))
+	}
+	if *s.logFile != "" {
+		var path string
+		path, err = filepath.Abs(*s.logFile)
+		args = append(args, "-o", "log-file="+escape(path))
+	}
+	return append(args, "--", source, p.mountpoint), err
+}
+
+// keep mounts, and returns when the mount has ended.
+func (s *settings) keep(ctx context.Context, source string, p plan) (err error) {
+	ready := takeReadyPipe()
+	defer func() { ready.failed(err) }()
+	log, finishLog, err := s.openLog(p.options.Debug, ready.pipe != nil, p.mountpoint)
+	if err != nil {
+		return err
+	}
+	defer func() { finishLog(err) }()
+	args, err := s.workerArgs(source, p)
+	if err != nil {
+		return err
+	}
+	if os.Setenv(keeperVariable, foregroundKeeper); ready.pipe != nil {
+		os.Setenv(keeperVariable, backgroundKeeper)
+	}
+	if err := ready.leaveFolder(); err != nil {
+		return err
+	}
+	dismissUnmounter, err := s.startUnmounter(p.mountpoint)
+	if err != nil {
+		return err
+	}
+	defer dismissUnmounter()
+	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // a worker's successor is its child
+	cmd := workerCommand(args, log)
+	m, err := keeper.Start(ctx, cmd)
+	if err != nil {
+		return err
+	}
+	ready.ok()
+	return supervise(ctx, m, cmd)
+}
+
+// supervise passes signals on, and returns when the mount has ended.
+func supervise(ctx context.Context, m *keeper.Mount, cmd keeper.Command) error {
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, syscall.SIGHUP, syscall.SIGCONT)
+	go func() {
+		for received := range signals {
+			if m.Continue(); received == syscall.SIGHUP {
+				m.Signal(syscall.SIGHUP)
+			}
+		}
+	}()
+	defer context.AfterFunc(ctx, m.Stop)()
+	return m.Supervise(context.Background(), cmd)
+}
+
+// standIn runs the keeper that a worker has started in place of a dead one.
+func (s *settings) standIn(ctx context.Context, w *keeper.Worker, log *slog.Logger) error {
+	if err := w.Keep(); err != nil {
+		return err
+	}
+	w.Report(nil)
+	return supervise(ctx, w.Mount, workerCommand(os.Args[1:], log))
+}
+
+// checkRestart refuses settings, which a restart would not apply.
+func checkRestart(cmd *cobra.Command, names []string) (err error) {
+	if len(names) != 1 {
+		return cli.Usagef("--restart takes one argument, the mount point")
+	}
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if f.Name != "restart" {
+			err = cli.Usagef("--restart keeps the mount's settings and takes no --%s; to change them, unmount and mount again", f.Name)
+		}
+	})
+	return err
+}
+
+func restart(out io.Writer, mountpoint string) error {
+	program, err := fusefs.Restart(mountpoint)
+	if err == nil {
+		_, err = fmt.Fprintf(out, "%s now runs %s\n", cli.OneLine(mountpoint), cli.OneLine(program))
+	}
+	return err
+}

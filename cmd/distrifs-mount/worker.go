@@ -1,0 +1,252 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"runtime"
+	"time"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/cmd/internal/monitor"
+	"github.com/distrifs/distrifs/cmd/internal/sysmon"
+	"github.com/distrifs/distrifs/cmd/internal/version"
+	"github.com/distrifs/distrifs/fusefs"
+	"github.com/distrifs/distrifs/internal/keeper"
+)
+
+// runStarted runs a process that package keeper has started, and returns its exit status. It reads
+// only its arguments. Its starter reports its errors.
+func runStarted(role keeper.Role) int {
+	_ = os.WriteFile("/proc/self/comm", []byte("distrifs-mount"), 0) // it may have been run through /proc
+	ctx, stop := cli.SignalContext(context.Background())
+	defer stop()
+	w, err := keeper.Join()
+	if err == nil {
+		err = runRole(ctx, role, w)
+	}
+	if w.Report(err); err != nil {
+		return 1
+	}
+	return 0
+}
+
+func runRole(ctx context.Context, role keeper.Role, w *keeper.Worker) error {
+	s := newSettings(pflag.NewFlagSet("distrifs-mount", pflag.ContinueOnError))
+	cli.AcceptSpellings(s.flags)
+	if err := s.flags.Parse(os.Args[1:]); err != nil {
+		return err
+	}
+	if s.flags.NArg() != 2 {
+		return errors.New("a worker needs a source and a mount point")
+	}
+	p, err := s.plan(s.flags.Arg(0), s.flags.Arg(1))
+	if err != nil {
+		return err
+	}
+	background := os.Getenv(keeperVariable) == backgroundKeeper
+	log, finishLog, err := s.openLog(p.options.Debug, background, p.mountpoint)
+	if err != nil && role != keeper.First { // better no log file than no mount
+		*s.logFile = ""
+		log, finishLog, err = s.openLog(p.options.Debug, background, p.mountpoint)
+	}
+	if err != nil {
+		return err
+	}
+	if role == keeper.Keeper {
+		err = s.standIn(ctx, w, log)
+		finishLog(err)
+		return err
+	}
+	defer finishLog(nil)
+	p.options.Logger = log
+	return (&worker{settings: s, plan: p, role: role, keeper: w, log: log}).run(ctx)
+}
+
+// worker is the process that serves a mount.
+type worker struct {
+	*settings
+	plan   plan
+	role   keeper.Role
+	keeper *keeper.Worker
+	log    *slog.Logger
+
+	mount     fusefs.Succession
+	endpoints *monitor.Server
+}
+
+// run returns when the mount has ended or a successor has taken over.
+func (w *worker) run(ctx context.Context) error {
+	defer runtime.KeepAlive(tuneMemory(w.plan.options.MemoryLimit, w.log))
+	server, err := w.start(keeper.Starting(ctx))
+	defer w.endpoints.Close()
+	if err != nil {
+		return err
+	}
+	c := w.mount.Client.Client()
+	if err := sysmon.Relax(ctx); err != nil {
+		w.log.Debug("cannot set timer slack", "error", err)
+	}
+	go func() {
+		if err := populateProgram(); err != nil {
+			w.log.Debug("cannot preload the executable", "error", err) // before Linux 5.14
+		}
+		populateHeap()
+	}()
+	w.endpoints.Started(monitor.Service{Ready: readiness(server, c)})
+	switch os.Getenv(keeperVariable) {
+	case foregroundKeeper:
+		go w.keeper.Follow()
+	case backgroundKeeper:
+		_, _ = unix.Setsid() // only now; see background.go
+		go w.keeper.Rekeep(workerCommand(os.Args[1:], w.log))
+	}
+	w.keeper.Report(nil)
+	serving, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		<-server.Ended()
+		w.endpoints.Close() // the next mount may need the port while this one still flushes
+		cancel()
+	}()
+	if w.keeper.Serve(serving, w.mount.HandOver) {
+		return nil
+	}
+	err = w.end(server, c)
+	w.keeper.End(err)
+	return err
+}
+
+// start mounts, or takes the mount over.
+func (w *worker) start(ctx context.Context) (server *fusefs.Server, err error) {
+	store, from, err := w.keeper.TakeOver(ctx, func() error { return w.prove(ctx) })
+	if err != nil {
+		return nil, err
+	}
+	if w.role == keeper.First {
+		if w.endpoints, err = w.http.Start(w.log); err != nil {
+			return nil, err
+		}
+	} else {
+		w.endpoints = w.http.StartWhenFree(w.log) // a killed predecessor may still hold the port
+	}
+	w.plan.options.Metrics = w.endpoints.Registry()
+	cmd := workerCommand(os.Args[1:], w.log)
+	w.mount = fusefs.Succession{
+		Store: store, Program: fmt.Sprintf("%s %s (pid %d)", cmd.Program, version.Current().ID(), os.Getpid()),
+		Restart: func() error {
+			err := cmp.Or(w.keeper.Replace(context.Background(), cmd), errors.New(cmd.Program+" did not take the mount"))
+			w.log.Error("the restart has failed", "error", err)
+			return err
+		},
+	}
+	if w.mount.Client, err = client.NewSuccession(w.plan.from.master, w.clientOptions(), store); err != nil {
+		return nil, err
+	}
+	if w.role != keeper.First {
+		device, err := w.keeper.Device()
+		if err == nil {
+			server, err = w.mount.Inherit(device, from, w.plan.options, w.keeper.Begin)
+		}
+		if err == nil {
+			w.log.Info("took over the mount", "after_crash", from == nil, "worker", os.Getpid(), "version", version.Current().ID())
+		}
+		return server, err
+	}
+	if err := w.mount.Client.Connect(ctx); err != nil {
+		return nil, err
+	}
+	if server, err = w.mount.Mount(w.plan.mountpoint, w.plan.options, w.keeper.Deposit); err != nil {
+		return nil, errors.Join(err, w.mount.Client.Client().Close())
+	}
+	w.log.Info("mounted", "source", w.plan.options.FSName, "mountpoint", server.Mountpoint(), "version", version.Current().ID())
+	return server, nil
+}
+
+// prove fails unless this program fits the mount and reaches the master.
+func (w *worker) prove(ctx context.Context) error {
+	kernel, err := w.keeper.Kernel()
+	if err == nil {
+		err = w.mount.CheckKernel(kernel, w.plan.options)
+	}
+	if err != nil {
+		return err
+	}
+	opts := w.clientOptions()
+	opts.Subfolder, opts.NoLeases = "", true // the directory may have been renamed
+	c, err := client.Dial(ctx, w.plan.from.master, opts)
+	if err != nil {
+		return err
+	}
+	return c.Close()
+}
+
+// end unmounts unless that was done from outside, and saves what was written.
+func (w *worker) end(server *fusefs.Server, c *client.Client) error {
+	select {
+	case <-server.Ended():
+		w.log.Info("unmounted")
+	default:
+		w.log.Info("unmounting")
+		if err := unmount(server); err != nil {
+			// Programs still use it. What they have written is saved below; their
+			// descriptors die with this process.
+			w.log.Warn("mount is busy; detaching it", "error", err)
+			if err := server.Detach(); err != nil {
+				w.log.Error("cannot detach the mount", "error", err)
+			}
+		}
+	}
+	if err := cmp.Or(c.Close(), w.mount.Losses()); err != nil {
+		return fmt.Errorf("%s was unmounted, but some written data could not be flushed: %w", server.Mountpoint(), err)
+	}
+	return nil
+}
+
+// unmountWait is how long the kernel gets to end the connection after an unmount.
+const unmountWait = 5 * time.Second
+
+// unmount does not wait for good: a bind mount, or a copy of the mount in a container, keeps the
+// connection open. The caller then saves what was written, as for any mount that is in use.
+func unmount(server *fusefs.Server) error {
+	done := make(chan error, 1)
+	go func() { done <- server.Unmount() }()
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(unmountWait):
+		return errors.New("a bind mount or another mount namespace may still hold it")
+	}
+}
+
+func (w *worker) clientOptions() client.Options {
+	host, err := os.Hostname()
+	if err != nil {
+		host = "unknown host"
+	}
+	p := &w.plan
+	return client.Options{
+		Name:           fmt.Sprintf("%s pid %d mount %s", host, cmp.Or(w.keeper.KeeperPID(), os.Getpid()), p.mountpoint),
+		Subfolder:      p.from.folder,
+		Credentials:    w.credentials.String(),
+		DialTimeout:    *w.dialTimeout,
+		IOTimeout:      w.effectiveIOTimeout(),
+		ReadAhead:      int64(*w.readAhead),
+		WriteBuffer:    w.effectiveWriteBuffer(),
+		MemoryLimit:    p.options.MemoryLimit,
+		KeepSetIDs:     true, // the kernel says which writes take them away
+		NoLeases:       p.options.NoLeases,
+		NamesBehind:    !p.options.DirSync,
+		NoShortCircuit: p.options.NoShortCircuit,
+		Logger:         w.log,
+
+		PermissionsChecked: true, // by the kernel
+	}
+}

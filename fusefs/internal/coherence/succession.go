@@ -1,0 +1,131 @@
+package coherence
+
+import (
+	"context"
+	"errors"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/internal/succession"
+	"github.com/distrifs/distrifs/internal/syncx"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// A successor does not know under which leases the kernel's caches were filled, so it treats them as
+// after a lost session. It drops the pages of open files before it greets the master, and those of any
+// other file before the next open returns. A predecessor that hands over has left no attributes.
+//
+// After a crash the lookup counts are unknown. They start at zero, because one that is too high would
+// make recalls wait for a reply that never comes.
+
+const parallelDiscards = 64
+
+// Keep records the nodes in a store, and takes over those of a predecessor. It precedes all requests.
+func (s *Tracker) Keep(store *succession.Store, from *succession.Handover) {
+	t := &s.nodes
+	t.records = store.Nodes
+	for r, id := range t.records.All() {
+		n := &nodeState{record: r, inherited: true, oldPages: true}
+		if t.nodes[id] = n; from != nil {
+			n.lookups = t.records.Get(r, succession.NodeLookups)
+		}
+	}
+	s.decoys.last = uint32(store.Generation) << 22
+	if from != nil {
+		for node, ino := range from.Decoys {
+			s.decoys.byNode[node] = decoy{inode: proto.InodeID(ino)}
+		}
+	}
+}
+
+// InheritHandle is Open for a handle that a predecessor opened with these FOPEN flags.
+func (s *Tracker) InheritHandle(node uint64, file File, flags, openFlags uint32) *Handle {
+	h := &Handle{node: node, file: file, flags: flags, OpenFlags: openFlags, bypasses: openFlags&fuse.FOPEN_DIRECT_IO != 0}
+	if flags&unix.O_ACCMODE == unix.O_RDWR {
+		s.bases.Open(node)
+	}
+	s.nodes.countHandle(h, 1)
+	return h
+}
+
+// InheritFiles follows all calls of InheritHandle. It returns the function that empties the caches.
+func (s *Tracker) InheritFiles(from *succession.Handover) (invalidate func(context.Context)) {
+	known := map[uint64]succession.File{}
+	if from != nil {
+		for _, f := range from.Files {
+			known[f.Node] = f
+		}
+	}
+	var open, others []uint64
+	t := &s.nodes
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, n := range t.nodes {
+		if !n.isOpen() {
+			if from == nil {
+				others = append(others, id)
+			}
+			continue
+		}
+		f, ok := known[id]
+		f.Bases.Lost = f.Bases.Lost || !ok
+		n.size, n.maxSize, n.change, n.access = f.Size, f.MaxSize, f.Change, access{f.Mode, f.UID, f.GID}
+		n.oldPages, n.pages.used, n.pages.read, n.pages.mapped = false, true, true, f.Mapped
+		if s.bases.Import(id, f.Bases); s.bases.Writable(id) {
+			t.unowned[id] = t.clock.Add(1)
+		}
+		open = append(open, id)
+	}
+	return func(ctx context.Context) {
+		for _, node := range others {
+			if s.notify(node, -1, 0) == fuse.ENOENT {
+				t.forget(node, 0) // the predecessor has read its FORGET
+			}
+		}
+		syncx.Each(open, parallelDiscards, func(_ int, node uint64) { s.Discard(ctx, s.Inode(node)) })
+	}
+}
+
+// noteOldPages precedes an open, and marks the pages of a predecessor as stale.
+func (t *nodeTable) noteOldPages(id uint64) {
+	t.with(id, func(n *nodeState) {
+		if n.oldPages {
+			p := t.pagesOf(id)
+			n.oldPages, p.used, p.stale = false, true, p.stale+1
+		}
+	})
+}
+
+// HandOver describes the kernel's caches to a successor. No request is in progress.
+func (s *Tracker) HandOver(to *succession.Handover) error {
+	if s.nodes.fences.Load() > 0 {
+		return errors.New("the kernel has yet to invalidate directory entries")
+	}
+	pinned := false
+	s.appendPins.Range(func(any, any) bool {
+		pinned = true
+		return false
+	})
+	if pinned {
+		return errors.New("an append is half done")
+	}
+	s.decoys.mu.Lock()
+	to.Decoys = map[uint64]uint64{}
+	for node, d := range s.decoys.byNode {
+		to.Decoys[node] = uint64(d.inode)
+	}
+	s.decoys.mu.Unlock()
+	t := &s.nodes
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, n := range t.nodes {
+		if t.records.Set(n.record, succession.NodeLookups, n.lookups); n.isOpen() {
+			to.Files = append(to.Files, succession.File{
+				Node: id, Size: n.size, MaxSize: n.maxSize, Change: n.change, Mode: n.access.mode, UID: n.access.uid, GID: n.access.gid,
+				Mapped: n.pages.mapped, Bases: s.bases.Export(id),
+			})
+		}
+	}
+	return nil
+}

@@ -1,0 +1,134 @@
+package transport
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"runtime"
+	"slices"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/internal/succession"
+)
+
+// maxRepeats ends a request that has outlived so many crashes, because it may be their cause.
+const maxRepeats = 4
+
+// Keep records requests and notifications in a store. It precedes Init and Inherit.
+func (d *Device) Keep(store *succession.Store) {
+	d.requests, d.notifiers = store.Requests, store.Notifiers
+	for r := range d.notifiers.All() {
+		d.notifiers.Free(r)
+	}
+}
+
+// beginNotification records the thread, which may get stuck in the kernel when the process is killed.
+func (d *Device) beginNotification() succession.Ref {
+	runtime.LockOSThread()
+	if d.notifiers == nil {
+		return 0
+	}
+	return d.notifiers.Add(uint64(unix.Gettid()))
+}
+
+func (d *Device) endNotification(r succession.Ref) {
+	d.notifiers.Free(r)
+	runtime.UnlockOSThread()
+}
+
+// CheckInit fails unless these options would have agreed on the same protocol as a predecessor did.
+func CheckInit(k succession.Kernel, opts *fuse.MountOptions) error {
+	_, err := replayInit(fuse.NewProtocolServer(fuse.NewDefaultRawFileSystem(), opts), k)
+	return err
+}
+
+func replayInit(protocol *fuse.ProtocolServer, k succession.Kernel) (Features, error) {
+	if len(k.Init) < headerEnd {
+		return Features{}, errors.New("the mount was never completed")
+	}
+	offered, err := parseInit(k.Init)
+	if err != nil {
+		return offered, err
+	}
+	out := make([]byte, smallReply)
+	n, _ := protocol.HandleRequest([][]byte{slices.Clone(k.Init)}, [][]byte{out})
+	for _, field := range []int{12, 20, 32} { // fuse_init_out: flags, max_write and flags2
+		at := replyHeader + field
+		if min(n, len(k.InitReply)) < at+4 || !bytes.Equal(out[at:at+4], k.InitReply[at:at+4]) {
+			return offered, errors.New("this program needs other FUSE features than the mount has; unmount and mount again")
+		}
+	}
+	return offered, nil
+}
+
+// Inherit is Init for the successor of another process. It returns the numbers of the requests that
+// were read and not answered. Serve repeats them, or fails those that may have taken effect.
+func (d *Device) Inherit(k succession.Kernel, crashed bool) (offered Features, unanswered map[uint64]bool, err error) {
+	if offered, err = replayInit(d.protocol, k); err != nil {
+		return offered, nil, err
+	}
+	unanswered = map[uint64]bool{}
+	for record, repeats := range d.requests.All() {
+		m := message(d.requests.Bytes(record, succession.RequestBytes))
+		if m.op() == opInterrupt || m.number() == 0 || unanswered[m.number()] || !d.awaitsReply(m.number()) {
+			d.requests.Free(record)
+			continue
+		}
+		if crashed && m.op() != opSetLkw {
+			d.requests.Set(record, succession.Key, repeats+1)
+		}
+		unanswered[m.number()] = true
+		d.inherited = append(d.inherited, newReader(d, record))
+	}
+	return offered, unanswered, nil
+}
+
+// awaitsReply asks the kernel by replying EAGAIN to the request's interrupt. That fails with ENOENT if
+// the request is over, and has the interrupt sent again if there was one (fuse_dev_do_write).
+func (d *Device) awaitsReply(number uint64) bool {
+	_, err := unix.Write(d.fd, errorReply(number|1, unix.EAGAIN))
+	return err == nil || err == unix.EINVAL
+}
+
+// repeatInherited needs d.mu.
+func (d *Device) repeatInherited() {
+	for _, r := range d.inherited {
+		m := message(r.start)
+		length := m.size(0)
+		if length < headerEnd || length > len(m) || !m.repeatable() || d.requests.Get(r.record, succession.Key) > maxRepeats {
+			_, _ = unix.Write(d.fd, errorReply(m.number(), unix.EIO)) // fails if the mount is gone
+			r.discard()
+			continue
+		}
+		r.request = r.small[:copy(r.small[:], m[:length])]
+		r.parts[0], r.number, r.isBlocked, r.repeats = r.request, m.number(), true, true
+		d.blocked = append(d.blocked, r)
+		d.gate.inside.Add(1)
+		d.readers.Go(func() {
+			defer r.discard()
+			r.reply()
+			d.gate.leave()
+			d.replied(r)
+		})
+	}
+	d.inherited = nil
+}
+
+// repeatable reports whether a request may be handled twice. Locks ended with the session of a crashed
+// predecessor, and one that has handed over leaves only requests that have had no effect.
+func (m message) repeatable() bool {
+	const lookup, getAttr, readLink, open, statFS, release, fsync, flush, openDir, releaseDir = 1, 3, 5, 14, 17, 18, 20, 25, 27, 29
+	const fsyncDir, getLk, setLk, access, destroy, poll, lseek, syncFS, statx = 30, 31, 32, 34, 38, 40, 46, 50, 52
+	switch m.op() {
+	case lookup, getAttr, readLink, opRead, statFS, release, fsync, opGetXattr, opListXattr, flush, openDir, releaseDir,
+		fsyncDir, getLk, setLk, opSetLkw, access, destroy, poll, opReadDirPlus, lseek, syncFS, statx:
+		return true
+	case open:
+		return binary.NativeEndian.Uint32(m[headerEnd:])&unix.O_TRUNC == 0 // fuse_open_in
+	case opIoctl:
+		return m.size(ioctlInSize) == 0
+	}
+	return false
+}

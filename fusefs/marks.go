@@ -1,0 +1,235 @@
+package fusefs
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/succession"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// A crash takes a handle's buffered data and its locks. So before the reply to a write or a lock, the
+// handle gets a mark in the succession.Store, and keeps it until there is nothing to lose. A successor
+// breaks the marked handles: they fail with EIO until they are closed.
+
+// recheckDelay is how often handles are checked whose data is being saved in the background.
+const recheckDelay = 250 * time.Millisecond
+
+var errBroken = proto.E(proto.IO, "use", "an open file", "the mount crashed, and its unsaved data or locks were lost; open it again")
+
+// marks is the part of a fileHandle that concerns a successor.
+type marks struct {
+	record succession.Ref
+
+	// Set before the first request.
+	broken bool
+
+	unloaded atomic.Bool // inherited, and its attributes are unknown
+
+	mu     sync.Mutex
+	bits   uint64
+	writes uint64 // so far
+	owed   bool   // a flush is in progress or has failed, so the program may not know of an error
+}
+
+// marker maintains the marks of all handles. Without a store it does nothing.
+type marker struct {
+	handles *succession.Table
+	client  *client.Succession
+
+	mu      sync.Mutex
+	unsaved map[*fileHandle]struct{}
+	armed   bool                     // recheck will run
+	unseen  map[uint64][]*fileHandle // by node: broken ones whose loss of data nobody has been told
+}
+
+// addFile records a handle before the reply to the request that has opened it.
+func (m *marker) addFile(h *fileHandle, handle, request uint64) {
+	h.marks.mu.Lock()
+	defer h.marks.mu.Unlock()
+	h.marks.record = m.handles.Add(handle, h.node, uint64(h.flags), uint64(h.caches.OpenFlags), request, 0)
+}
+
+// addDir is addFile for a directory.
+func (m *marker) addDir(h *dirHandle, handle, node, request uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.record = m.handles.Add(handle, node, 0, 0, request, succession.MarkDirectory)
+}
+
+func (m *marker) removeDir(h *dirHandle) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	m.handles.Free(h.record)
+}
+
+// set changes one mark. h.marks.mu is held.
+func (m *marker) set(h *fileHandle, bit uint64, on bool) {
+	if on == (h.marks.bits&bit != 0) {
+		return
+	}
+	h.marks.bits ^= bit
+	m.handles.Set(h.marks.record, succession.HandleMarks, h.marks.bits)
+	if bit != succession.MarkUnsaved {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !on {
+		delete(m.unsaved, h)
+	} else if m.unsaved[h] = struct{}{}; !m.armed {
+		m.armed = true
+		time.AfterFunc(recheckDelay, m.recheck)
+	}
+}
+
+// with runs fn under the lock of a handle that has a record.
+func (m *marker) with(h *fileHandle, fn func()) {
+	if m.handles == nil || h.marks.broken {
+		return
+	}
+	h.marks.mu.Lock()
+	defer h.marks.mu.Unlock()
+	if h.marks.record != 0 {
+		fn()
+	}
+}
+
+// wrote follows a change of data that may be buffered.
+func (m *marker) wrote(h *fileHandle) {
+	m.with(h, func() {
+		h.marks.writes++
+		m.set(h, succession.MarkWritten, true)
+		m.set(h, succession.MarkUnsaved, true)
+	})
+}
+
+// saving runs a flush or a sync.
+func (m *marker) saving(h *fileHandle, save func() error) error {
+	var writes uint64
+	m.with(h, func() { writes, h.marks.owed = h.marks.writes, true })
+	err := save()
+	m.with(h, func() {
+		if h.marks.owed = err != nil; err == nil && writes == h.marks.writes {
+			m.set(h, succession.MarkUnsaved, false)
+		}
+	})
+	return err
+}
+
+// recheck unmarks the handles whose data the client has saved by itself.
+func (m *marker) recheck() {
+	m.mu.Lock()
+	handles := slices.Collect(maps.Keys(m.unsaved))
+	m.mu.Unlock()
+	for _, h := range handles {
+		m.with(h, func() {
+			if f := h.clientFile(); !h.marks.owed && m.client.Saved(f) && !m.client.OwesError(f) {
+				m.set(h, succession.MarkUnsaved, false)
+			}
+		})
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.armed = len(m.unsaved) > 0; m.armed {
+		time.AfterFunc(recheckDelay, m.recheck)
+	}
+}
+
+func (h *fileHandle) clientFile() *client.File { return h.file.(*client.File) }
+
+// locksChanged follows a request that may have taken or released a lock through a handle.
+func (m *marker) locksChanged(h *fileHandle) {
+	m.with(h, func() {
+		held, lost := m.client.Locks(h.clientFile())
+		m.set(h, succession.MarkLocked, held || lost)
+	})
+}
+
+// settle leaves a mark only where a successor would lose something in spite of a handover: an error
+// that is still to be reported. No request is in progress.
+func (m *marker) settle(h *fileHandle) {
+	m.with(h, func() {
+		_, lost := m.client.Locks(h.clientFile())
+		m.set(h, succession.MarkUnsaved, lost || h.marks.bits&succession.MarkWritten != 0 && m.client.OwesError(h.clientFile()))
+	})
+}
+
+// mayLackSync reports whether only a sync through the handle can find chunks that it has written.
+func (m *marker) mayLackSync(h *fileHandle) (may bool) {
+	m.with(h, func() { may = h.marks.bits&succession.MarkUnsynced != 0 })
+	return may
+}
+
+// remove forgets a handle once its data is saved.
+func (m *marker) remove(h *fileHandle) {
+	m.with(h, func() { m.set(h, succession.MarkUnsaved, false) })
+	_ = m.check(h)
+	h.marks.mu.Lock()
+	defer h.marks.mu.Unlock()
+	m.handles.Free(h.marks.record)
+	h.marks.record = 0
+}
+
+// takeLoss reports, once, that a crash has lost data of a file. As on a local filesystem, the first
+// sync through any descriptor learns of that, because the writer may never sync.
+func (m *marker) takeLoss(node uint64) error {
+	m.mu.Lock()
+	handles := m.unseen[node]
+	delete(m.unseen, node)
+	m.mu.Unlock()
+	for _, h := range handles {
+		h.marks.mu.Lock()
+		h.marks.bits &^= succession.MarkUnsaved
+		m.handles.Set(h.marks.record, succession.HandleMarks, h.marks.bits)
+		h.marks.mu.Unlock()
+	}
+	if len(handles) == 0 {
+		return nil
+	}
+	return proto.E(proto.IO, "sync", "an open file", "the mount crashed, and data that was written to it was lost")
+}
+
+// takeLosses is takeLoss for all files.
+func (m *marker) takeLosses() (err error) {
+	m.mu.Lock()
+	nodes := slices.Collect(maps.Keys(m.unseen))
+	m.mu.Unlock()
+	for _, node := range nodes {
+		if lost := m.takeLoss(node); lost != nil {
+			err = lost
+		}
+	}
+	return err
+}
+
+// check fails for a broken handle.
+func (m *marker) check(h *fileHandle) error {
+	if !h.marks.broken {
+		return nil
+	}
+	_ = m.takeLoss(h.node) // this error stands for it
+	return errBroken
+}
+
+// ready is check for a request that needs the file's attributes, which it fetches if it is the first.
+func (m *marker) ready(ctx context.Context, h *fileHandle) error {
+	if err := m.check(h); err != nil {
+		return err
+	}
+	return m.load(ctx, h)
+}
+
+func (m *marker) load(ctx context.Context, h *fileHandle) error {
+	if !h.marks.unloaded.Load() {
+		return nil
+	}
+	err := m.client.Load(ctx, h.clientFile())
+	h.marks.unloaded.Store(err != nil)
+	return err
+}

@@ -1,0 +1,225 @@
+package fusefs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/fusefs/internal/transport"
+	"github.com/distrifs/distrifs/internal/succession"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Succession lets a mount outlive its process, for distrifs-mount. Its store comes from an internal
+// package, so it is of no use to other programs.
+type Succession struct {
+	Client *client.Succession
+	Store  *succession.Store
+	// Restart starts a successor, and returns only if that fails.
+	Restart func() error
+	// Program describes this process to whoever asked its predecessor to restart.
+	Program string
+
+	fs     *fileSystem
+	device *transport.Device
+}
+
+// Mount is the function Mount for the first process. deposit gets the FUSE device.
+func (k *Succession) Mount(dir string, opts Options, deposit func(device int) error) (*Server, error) {
+	s, fd, err := attach(backendOf(k.Client.Client(), &opts), dir, &opts)
+	if err != nil {
+		return nil, err
+	}
+	offered, err := s.connect(fd, &opts, k.Store)
+	if err == nil {
+		k.keep(s, nil)
+		err = errors.Join(deposit(fd), k.Store.Kernel.Store(succession.Kernel{
+			Mountpoint: s.mountpoint, Device: s.device, PIDNamespace: pidNamespace(), Init: offered.Request, InitReply: offered.Reply,
+		}))
+	}
+	if err != nil {
+		return nil, s.abandon(err)
+	}
+	s.serve(&opts)
+	return s, nil
+}
+
+// CheckKernel fails if this program could not take over a mount.
+func (*Succession) CheckKernel(kernel succession.Kernel, opts Options) error {
+	opts.setDefaults()
+	return transport.CheckInit(kernel, fuseOptions(&opts))
+}
+
+// Inherit serves the mount of a predecessor, which has crashed unless it left a handover. It calls
+// begin before it acts. It does not wait for the master.
+func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, begin func()) (*Server, error) {
+	kernel, err := k.Store.Kernel.Load()
+	if err == nil {
+		err = k.Client.Inherit(from)
+	}
+	if err != nil {
+		return nil, err
+	}
+	threads := procfs.NewThreads
+	if kernel.PIDNamespace != pidNamespace() {
+		threads = procfs.Hidden
+	}
+	s := newServer(backendOf(k.Client.Client(), &opts), threads(), kernel.Mountpoint, &opts)
+	s.device = kernel.Device
+	if err := s.open(fd, &opts, k.Store); err != nil {
+		return nil, err
+	}
+	offered, unanswered, err := s.kernel.Inherit(kernel, from == nil)
+	if err != nil {
+		return nil, err
+	}
+	s.adopt(offered, &opts)
+	k.keep(s, from)
+	begin()
+	s.fs.restart.unanswered, s.fs.restart.crashed = unanswered, from == nil
+	k.inheritHandles(from, unanswered)
+	k.Client.Resume(s.fs.caches.InheritFiles(from))
+	s.serve(&opts)
+	return s, nil
+}
+
+func (k *Succession) keep(s *Server, from *succession.Handover) {
+	fs := s.fs
+	k.fs, k.device = fs, s.kernel
+	fs.caches.Keep(k.Store, from)
+	fs.files.last, fs.dirs.last = k.Store.FirstNumber(), k.Store.FirstNumber()
+	fs.marker = marker{handles: k.Store.Handles, client: k.Client, unsaved: map[*fileHandle]struct{}{}, unseen: map[uint64][]*fileHandle{}}
+	fs.restart = restarter{start: k.Restart, program: k.Program}
+}
+
+func (k *Succession) inheritHandles(from *succession.Handover, unanswered map[uint64]bool) {
+	s, table, crashed := k.fs, k.Store.Handles, from == nil
+	if crashed {
+		from = &succession.Handover{}
+	}
+	var lostLocks []*client.File
+	for r, handle := range table.All() {
+		node, bits := table.Get(r, succession.HandleNode), table.Get(r, succession.HandleMarks)
+		switch {
+		case unanswered[table.Get(r, succession.HandleRequest)]: // the kernel never got it
+			table.Free(r)
+			continue
+		case bits&succession.MarkDirectory != 0:
+			k.Client.InheritDir(s.inode(node))
+			h := s.newDirHandle(s.inode(node))
+			h.record = r
+			h.offsets.inherit(from.Offsets[handle])
+			s.dirs.put(handle, h)
+			continue
+		case bits&succession.MarkUnsaved != 0, crashed && bits&succession.MarkLocked != 0:
+			bits |= succession.MarkBroken
+		}
+		if crashed && bits&succession.MarkWritten != 0 {
+			bits |= succession.MarkUnsynced
+		}
+		table.Set(r, succession.HandleMarks, bits)
+		flags := uint32(table.Get(r, succession.HandleFlags))
+		f := k.Client.InheritFile(s.inode(node), backend.Privileged, flags, from.Owners[handle])
+		h := &fileHandle{file: f, node: node, flags: flags}
+		h.caches = s.caches.InheritHandle(node, f, flags, uint32(table.Get(r, succession.HandleReplyFlags)))
+		h.marks.record, h.marks.bits, h.marks.broken = r, bits, bits&succession.MarkBroken != 0
+		h.marks.unloaded.Store(true)
+		for _, owner := range from.Owners[handle] {
+			if h.lockModes.Or(1<<client.LockShared | 1<<client.LockExclusive); !owner.Flock {
+				h.lockers.add(owner.ID)
+			}
+		}
+		if bits&succession.MarkUnsaved != 0 {
+			s.marker.unseen[node] = append(s.marker.unseen[node], h)
+		}
+		if h.marks.broken && bits&succession.MarkLocked != 0 {
+			lostLocks = append(lostLocks, f)
+		}
+		s.files.put(handle, h)
+	}
+	for _, f := range lostLocks {
+		k.Client.LoseLocks(f)
+	}
+}
+
+// Losses reports data that a crash has taken, if no program has been told. Call it after the unmount.
+func (k *Succession) Losses() error { return k.fs.marker.takeLosses() }
+
+// A handover is tried in pauses of firstPause. If requests or the write-back take longer every time,
+// the pauses grow, so that a slow mount can be restarted too.
+const (
+	firstPause   = 600 * time.Millisecond
+	shortPauses  = 5
+	lastPause    = 10 * time.Second
+	betweenTries = 100 * time.Millisecond
+	leaveTimeout = time.Minute
+)
+
+// HandOver brings the mount to rest and passes its state to commit. If that succeeds, no more requests
+// are read and the process must exit. Otherwise the mount goes on as before.
+func (k *Succession) HandOver(ctx context.Context, commit func(*succession.Handover) error) error {
+	k.fs.writeThrough.Store(true)
+	err := k.handOver(ctx, commit)
+	if err != nil {
+		k.fs.writeThrough.Store(false)
+		k.Client.Stay()
+	}
+	return err
+}
+
+func (k *Succession) handOver(ctx context.Context, commit func(*succession.Handover) error) error {
+	limited, cancel := context.WithTimeout(ctx, leaveTimeout)
+	defer cancel()
+	if err := k.Client.Leave(limited); err != nil {
+		return fmt.Errorf("cannot prepare the handover: %w", err)
+	}
+	for try, pause := 1, firstPause; ; try++ {
+		resume := k.device.Pause()
+		to, err := k.rest(ctx, pause)
+		if err == nil {
+			if err = commit(to); err != nil {
+				resume()
+			}
+			return err
+		}
+		resume()
+		if try >= shortPauses {
+			pause *= 2
+		}
+		if pause > lastPause || ctx.Err() != nil {
+			return fmt.Errorf("the mount did not come to rest: %w", err)
+		}
+		k.fs.log.Info("the mount is not at rest yet; trying the handover again", "cause", err)
+		time.Sleep(betweenTries)
+	}
+}
+
+// rest finishes the requests in progress while no others are read, and collects the state.
+func (k *Succession) rest(ctx context.Context, limit time.Duration) (*succession.Handover, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	s := k.fs
+	s.lockWaits.interrupt()
+	if k.device.Drain(ctx) != nil {
+		return nil, proto.E(proto.Busy, "finish", "the requests in progress", "they wait for a server or for other requests")
+	}
+	to := &succession.Handover{Owners: map[uint64][]succession.Owner{}, Offsets: map[uint64][]succession.Offset{}}
+	if err := k.Client.HandOver(ctx, to); err != nil {
+		return nil, err
+	}
+	for handle, h := range s.files.all() {
+		if s.marker.settle(h); h.lockModes.Load() != 0 {
+			to.Owners[handle] = k.Client.Owners(h.clientFile())
+		}
+	}
+	for handle, h := range s.dirs.all() {
+		if h.offsets != nil {
+			to.Offsets[handle] = h.offsets.export()
+		}
+	}
+	return to, s.caches.HandOver(to)
+}

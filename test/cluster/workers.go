@@ -1,0 +1,73 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+)
+
+// Worker returns the process that does the work: of a mount, the keeper's child. It does not ask the
+// mount, which may not answer. Between two workers it returns the keeper.
+func (p *Process) Worker() int {
+	pid := p.Pid()
+	if filepath.Base(p.program) != "distrifs-mount" {
+		return pid
+	}
+	paths, _ := filepath.Glob("/proc/[0-9]*/stat")
+	for _, path := range paths {
+		// State, parent and process group. The unmounter of auto_unmount has a group of its own.
+		if stat, _ := readStat(path); len(stat) > 2 && stat[0] != "Z" && stat[1] == strconv.Itoa(pid) && stat[2] == stat[1] {
+			child, _ := strconv.Atoi(strings.Split(path, "/")[2])
+			return child
+		}
+	}
+	return pid
+}
+
+func hasEnded(pid int) error {
+	if stat, err := readStat(fmt.Sprintf("/proc/%d/stat", pid)); err == nil && stat[0] != "Z" {
+		return fmt.Errorf("process %d is in state %s", pid, stat[0])
+	}
+	return nil
+}
+
+// Restart runs distrifs-mount --restart, and returns what that has printed.
+func (m *Mount) Restart() (output string, err error) {
+	return m.c.Command("/", Binary(m.t, "distrifs-mount"), "--restart", m.Path).Wait(2 * StartLimit)
+}
+
+// Crash kills the mount's worker, and returns when another has started.
+func (m *Mount) Crash() {
+	m.t.Helper()
+	victim := m.awaitWorker(0)
+	if err := syscall.Kill(victim, syscall.SIGKILL); err != nil {
+		m.t.Fatalf("kill the worker of %s: %v", m.Name, err)
+	}
+	m.awaitWorker(victim)
+}
+
+func (m *Mount) awaitWorker(other int) (pid int) {
+	m.t.Helper()
+	Until(m.t, StartLimit, m.Name+" has a worker", func() error {
+		if pid = m.Worker(); pid == m.Pid() || pid == other {
+			return fmt.Errorf("it has none; its output: %s", m.Output())
+		}
+		return nil
+	})
+	return pid
+}
+
+// Install makes the mount's next run start from a path of its own, which a test may then replace.
+func (m *Mount) Install() (path string) {
+	m.t.Helper()
+	path = filepath.Join(m.c.Dir, m.Name+".bin", "distrifs-mount")
+	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o755), os.Symlink(m.program, path)); err != nil {
+		m.t.Fatal(err)
+	}
+	m.program = path
+	return path
+}
