@@ -81,6 +81,7 @@ func (m *Mount) launch(ctx context.Context, cmd Command, file string, role Role,
 		line, _ := bufio.NewReader(status).ReadString('\n')
 		said <- strings.TrimSuffix(line, "\n")
 	}()
+	var again <-chan time.Time
 	for done, unclaimed := ctx.Done(), time.After(claimWait); ; {
 		select {
 		case line := <-said:
@@ -92,7 +93,9 @@ func (m *Mount) launch(ctx context.Context, cmd Command, file string, role Role,
 			}
 			return errors.New(line)
 		case <-done:
-			done, _ = nil, child.Process.Signal(giveUp) // it says how that went
+			done, again = nil, time.Tick(haltPoll / 4)
+		case <-again: // it may not be listening yet. It says how that went.
+			_ = child.Process.Signal(giveUp)
 		case <-unclaimed:
 			if _, claimed := m.holder(before + 1); !claimed {
 				_ = child.Process.Kill() // an error says that it has ended

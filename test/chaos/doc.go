@@ -16,6 +16,9 @@
 // as soon as they are closed, so that writes race with encoding, and one's keep changing their
 // policy (policies_test.go).
 //
+// The workers' mounts are restarted under them. The worker process of a third mount is killed, where a
+// program may get EIO, but loses nothing that it has synced (mounts_test.go).
+//
 // Throughout, snapshots are taken of a directory in which two mounts make a chain of dependent
 // writes. Each must show one point of that chain, and never change (snapshots_test.go).
 //

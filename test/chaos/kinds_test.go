@@ -69,6 +69,9 @@ var kinds = []*kind{
 	{"lose a rack", 2 * time.Second, 15 * time.Second, policies, loseRack},
 	{"convert a tree and kill the master", 0, 2 * time.Second, policies, convertTree},
 	{"take a snapshot and kill the master", 0, 2 * time.Second, nothing, snapshotInFailover},
+	{"restart a mount", 0, 0, nothing, restartMount},
+	{"restart a mount and kill the master", 0, 2 * time.Second, nothing, restartInFailover},
+	{"kill a mount's worker", 0, 2 * time.Second, nothing, killWorker},
 	{"rotate the CA", 0, 2 * time.Second, identities, rotateCA},
 	{"revoke a client", 0, 2 * time.Second, identities, revokeClient},
 }

@@ -39,7 +39,8 @@ type stage struct {
 	dir     string // of what the workers and the test tell each other
 	jobs    []*cluster.Job
 	doomed  *cluster.Mount // dies with a host; nil before the first
-	load    *cluster.Load  // on doomed, and on mounts that are revoked
+	crashed *cluster.Mount // whose workers are killed; nil before the first
+	load    *cluster.Load  // on those, and on mounts that are revoked
 	shots   *snapshots
 	said    time.Time // when a line was printed last
 

@@ -142,6 +142,20 @@ func (l *Load) Crash(m *Mount) {
 	delete(l.active, m)
 }
 
+// CrashWorker kills the worker of a mount, and stops its writer, which may have got EIO. What the
+// writer had synced is still verified.
+func (l *Load) CrashWorker(m *Mount) {
+	l.c.t.Helper()
+	m.Crash()
+	if err := os.WriteFile(l.stopFile(m), nil, 0o644); err != nil {
+		l.c.t.Fatal(err)
+	}
+	if out, err := l.writers[l.active[m]].Wait(JobLimit); err != nil && !strings.Contains(out, syscall.EIO.Error()) {
+		l.c.t.Fatalf("%s: %v: %s", l.active[m], err, lastLines(out, 5))
+	}
+	delete(l.active, m)
+}
+
 // Refused waits until the writer on a mount that has lost its access fails, and kills the mount.
 // What the writer had synced is still verified.
 func (l *Load) Refused(m *Mount) {
