@@ -196,7 +196,7 @@ func makeFiles(b *testing.B, c *cluster.Cluster, n int) { makeFilesIn(b, c, "/",
 func makeFilesIn(b *testing.B, c *cluster.Cluster, dir string, n int) {
 	b.Helper()
 	const each = 10_000
-	cl := c.Client(func(o *client.Options) { o.NamesBehind, o.Subfolder = true, dir })
+	cl := c.ClientWith(func(o *client.Options) { o.NamesBehind, o.Subfolder = true, dir })
 	group, ctx := errgroup.WithContext(b.Context())
 	group.SetLimit(4)
 	for first := 0; first < n; first += each {

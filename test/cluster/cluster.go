@@ -209,7 +209,13 @@ func (c *Cluster) Stop() {
 }
 
 // Client connects a client in the test's own process; it is closed with the test.
-func (c *Cluster) Client(change ...func(*client.Options)) *client.Client {
+func (c *Cluster) Client() *client.Client {
+	c.t.Helper()
+	return c.ClientWith(func(*client.Options) {})
+}
+
+// ClientWith is Client with other options.
+func (c *Cluster) ClientWith(change func(*client.Options)) *client.Client {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), StartLimit)
 	defer cancel()
@@ -218,9 +224,7 @@ func (c *Cluster) Client(change ...func(*client.Options)) *client.Client {
 		options.Dial = c.operator().dial
 		options.DialOptions = []grpc.DialOption{grpc.WithContextDialer(options.Dial)}
 	}
-	for _, fn := range change {
-		fn(&options)
-	}
+	change(&options)
 	cl, err := client.Dial(ctx, c.MasterList(), options)
 	if err != nil {
 		c.t.Fatal(err)
