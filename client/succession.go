@@ -9,7 +9,9 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/distrifs/distrifs/client/internal/filelock"
+	"github.com/distrifs/distrifs/client/internal/session"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -26,7 +28,8 @@ type Succession struct {
 	master string
 	store  *succession.Store
 
-	crashed bool // the previous process
+	crashed bool               // the previous process
+	lost    []*pb.ChangeBehind // of its operations, those that cannot be recovered
 
 	mu      sync.Mutex // a leaf
 	session succession.Session
@@ -84,7 +87,9 @@ func (s *Succession) Inherit(from *succession.Handover) (err error) {
 	c.adoptExport(w.Export)
 	c.cache.Established(w, time.Time{}, false) // its settings; no lease is valid
 	if s.crashed = from == nil; s.crashed {
-		return c.sessions.Replace(w, c.queue.Inherit(w.Session, c.files))
+		var pending session.Pending
+		pending, s.lost = c.queue.Inherit(w.Session)
+		return c.sessions.Replace(w, pending)
 	}
 	c.queue.Continue(from.Sequence)
 	for _, held := range from.Locks {
@@ -99,11 +104,12 @@ func (s *Succession) Inherit(from *succession.Handover) (err error) {
 
 // InheritFile returns a file that the previous process had open. Load precedes all calls on it except
 // reads, flushes and Close.
-func (s *Succession) InheritFile(ino proto.InodeID, cred Cred, flags uint32, owners []succession.Owner) *File {
+func (s *Succession) InheritFile(ino proto.InodeID, cred Cred, flags uint32, owners []succession.Owner, marks uint64) *File {
 	c := s.c
 	c.addWriter(ino, flags)
 	c.sessions.InheritOpen(ino)
 	f := &File{c: c, h: c.files.Inherit(ino, c.effective(cred), flags)}
+	f.h.InheritLockMarks(marks)
 	for _, o := range owners {
 		f.h.AddOwner(filelock.Owner(o))
 	}
@@ -116,12 +122,10 @@ func (s *Succession) InheritDir(ino proto.InodeID) {
 	s.c.sessions.InheritOpen(ino)
 }
 
-// LoseLocks reports, after all calls of InheritFile, that the locks taken through a file are gone.
-func (s *Succession) LoseLocks(f *File) { f.h.LoseLocks() }
-
 // Resume starts the client. The leases of the previous process stand until invalidate has emptied
 // the caller's caches, and calls wait meanwhile.
 func (s *Succession) Resume(invalidate func(context.Context)) {
+	s.c.queue.ReportLost(s.c.files, s.lost, writeback.ErrCrashed)
 	s.c.cache.DiscardInherited(invalidate, s.crashed)
 	s.c.start()
 }
@@ -138,8 +142,8 @@ func (s *Succession) Saved(f *File) bool { return f.h.Saved() }
 // OwesError reports whether a file has yet to report a failed write.
 func (s *Succession) OwesError(f *File) bool { return f.h.OwesError() }
 
-// Locks reports whether a lock is held through a file, and whether one was lost with a session.
-func (s *Succession) Locks(f *File) (held, lost bool) { return f.h.Locks() }
+// LockMarks describes the locks of a file, for InheritFile.
+func (s *Succession) LockMarks(f *File) uint64 { return f.h.LockMarks() }
 
 // Owners lists who has requested locks through a file.
 func (s *Succession) Owners(f *File) (owners []succession.Owner) {
@@ -165,7 +169,7 @@ func (s *Succession) Stay() { s.c.cache.Stay() }
 // changes nothing that keeps the client from going on instead.
 func (s *Succession) HandOver(ctx context.Context, to *succession.Handover) error {
 	c := s.c
-	session, err := c.sessions.Await(ctx, true)
+	current, err := c.sessions.Await(ctx, true)
 	if err != nil {
 		return err
 	}
@@ -191,7 +195,7 @@ func (s *Succession) HandOver(ctx context.Context, to *succession.Handover) erro
 	switch {
 	case ctx.Err() != nil:
 		return wire.Interrupted(ctx, "release closed files")
-	case !drained || c.sessions.AnyClosed() || c.locker.Busy() || !c.locks.Certain() || session.Expired():
+	case !drained || c.sessions.AnyClosed() || c.locker.Busy() || !c.locks.Certain() || current.Expired():
 		return proto.E(proto.Busy, "hand over the session", "", "the master has not answered all requests")
 	}
 	return nil

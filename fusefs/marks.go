@@ -48,6 +48,27 @@ type marker struct {
 	unseen  map[uint64][]*fileHandle // by node: broken ones whose loss of data nobody has been told
 }
 
+// markCrash records what the handles have lost. It may be interrupted by another crash and repeated.
+func markCrash(handles *succession.Table) {
+	const locks = succession.MarkLocked | succession.MarkLockLost
+	lockedNodes := map[uint64]bool{}
+	for r := range handles.All() {
+		if handles.Get(r, succession.HandleMarks)&locks == succession.MarkLocked {
+			lockedNodes[handles.Get(r, succession.HandleNode)] = true
+		}
+	}
+	add := func(bit uint64, applies func(node, bits uint64) bool) {
+		for r := range handles.All() {
+			if bits := handles.Get(r, succession.HandleMarks); applies(handles.Get(r, succession.HandleNode), bits) {
+				handles.Set(r, succession.HandleMarks, bits|bit)
+			}
+		}
+	}
+	add(succession.MarkBystander, func(node, _ uint64) bool { return lockedNodes[node] })
+	add(succession.MarkLockLost, func(_, bits uint64) bool { return bits&succession.MarkLocked != 0 })
+	add(succession.MarkUnsynced, func(_, bits uint64) bool { return bits&succession.MarkWritten != 0 })
+}
+
 // addFile records a handle before the reply to the request that has opened it.
 func (m *marker) addFile(h *fileHandle, handle, request uint64) {
 	h.marks.mu.Lock()
@@ -146,17 +167,17 @@ func (h *fileHandle) clientFile() *client.File { return h.file.(*client.File) }
 // locksChanged follows a request that may have taken or released a lock through a handle.
 func (m *marker) locksChanged(h *fileHandle) {
 	m.with(h, func() {
-		held, lost := m.client.Locks(h.clientFile())
-		m.set(h, succession.MarkLocked, held || lost)
+		h.marks.bits = h.marks.bits&^succession.LockMarks | m.client.LockMarks(h.clientFile())
+		m.handles.Set(h.marks.record, succession.HandleMarks, h.marks.bits)
 	})
 }
 
-// settle leaves a mark only where a successor would lose something in spite of a handover: an error
-// that is still to be reported. No request is in progress.
+// settle precedes a handover, when all data is saved and no request is in progress. A handle that has
+// yet to report an error keeps its mark, so that the successor does.
 func (m *marker) settle(h *fileHandle) {
+	m.locksChanged(h)
 	m.with(h, func() {
-		_, lost := m.client.Locks(h.clientFile())
-		m.set(h, succession.MarkUnsaved, lost || h.marks.bits&succession.MarkWritten != 0 && m.client.OwesError(h.clientFile()))
+		m.set(h, succession.MarkUnsaved, h.marks.bits&succession.MarkWritten != 0 && m.client.OwesError(h.clientFile()))
 	})
 }
 

@@ -34,3 +34,12 @@ func registerClient(r prometheus.Registerer, c *client.Client) {
 		s.Gauge("distrifs_mount_dirty_bytes", "Written data that chunkservers have yet to acknowledge.", float64(stats.DirtyBytes))
 	}))
 }
+
+// registerCrashes exports how many earlier workers of the mount have crashed, unless r is nil.
+func registerCrashes(r prometheus.Registerer, crashes uint64) {
+	if r != nil {
+		r.MustRegister(metrics.Collector(func(s metrics.Scrape) {
+			s.Counter("distrifs_mount_crashes_total", "Workers of the mount that have crashed or were killed.", crashes)
+		}))
+	}
+}

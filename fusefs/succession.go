@@ -34,6 +34,7 @@ func (k *Succession) Mount(dir string, opts Options, deposit func(device int) er
 	if err != nil {
 		return nil, err
 	}
+	registerCrashes(opts.Metrics, 0)
 	offered, err := s.connect(fd, &opts, k.Store)
 	if err == nil {
 		k.keep(s, nil)
@@ -58,6 +59,10 @@ func (*Succession) CheckKernel(kernel succession.Kernel, opts Options) error {
 // begin before it acts. It does not wait for the master.
 func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, begin func()) (*Server, error) {
 	kernel, err := k.Store.Kernel.Load()
+	if err == nil && from == nil {
+		kernel.Crashes++
+		err = k.Store.Kernel.Store(kernel)
+	}
 	if err == nil {
 		err = k.Client.Inherit(from)
 	}
@@ -70,6 +75,7 @@ func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, be
 	}
 	s := newServer(backendOf(k.Client.Client(), &opts), threads(), kernel.Mountpoint, &opts)
 	s.device = kernel.Device
+	registerCrashes(opts.Metrics, kernel.Crashes)
 	if err := s.open(fd, &opts, k.Store); err != nil {
 		return nil, err
 	}
@@ -97,53 +103,48 @@ func (k *Succession) keep(s *Server, from *succession.Handover) {
 }
 
 func (k *Succession) inheritHandles(from *succession.Handover, unanswered map[uint64]bool) {
-	s, table, crashed := k.fs, k.Store.Handles, from == nil
-	if crashed {
+	s, table := k.fs, k.Store.Handles
+	if from == nil {
+		markCrash(table)
 		from = &succession.Handover{}
 	}
-	var lostLocks []*client.File
 	for r, handle := range table.All() {
-		node, bits := table.Get(r, succession.HandleNode), table.Get(r, succession.HandleMarks)
-		switch {
+		switch ino := s.inode(table.Get(r, succession.HandleNode)); {
 		case unanswered[table.Get(r, succession.HandleRequest)]: // the kernel never got it
 			table.Free(r)
-			continue
-		case bits&succession.MarkDirectory != 0:
-			k.Client.InheritDir(s.inode(node))
-			h := s.newDirHandle(s.inode(node))
+		case table.Get(r, succession.HandleMarks)&succession.MarkDirectory != 0:
+			k.Client.InheritDir(ino)
+			h := s.newDirHandle(ino)
 			h.record = r
 			h.offsets.inherit(from.Offsets[handle])
 			s.dirs.put(handle, h)
-			continue
-		case bits&succession.MarkUnsaved != 0, crashed && bits&succession.MarkLocked != 0:
-			bits |= succession.MarkBroken
+		default:
+			s.files.put(handle, k.inheritFile(r, from.Owners[handle]))
 		}
-		if crashed && bits&succession.MarkWritten != 0 {
-			bits |= succession.MarkUnsynced
-		}
+	}
+}
+
+func (k *Succession) inheritFile(r succession.Ref, owners []succession.Owner) *fileHandle {
+	s, table := k.fs, k.Store.Handles
+	h := &fileHandle{node: table.Get(r, succession.HandleNode), flags: uint32(table.Get(r, succession.HandleFlags))}
+	bits := table.Get(r, succession.HandleMarks)
+	if bits&(succession.MarkUnsaved|succession.MarkLockLost) != 0 {
+		bits |= succession.MarkBroken
 		table.Set(r, succession.HandleMarks, bits)
-		flags := uint32(table.Get(r, succession.HandleFlags))
-		f := k.Client.InheritFile(s.inode(node), backend.Privileged, flags, from.Owners[handle])
-		h := &fileHandle{file: f, node: node, flags: flags}
-		h.caches = s.caches.InheritHandle(node, f, flags, uint32(table.Get(r, succession.HandleReplyFlags)))
-		h.marks.record, h.marks.bits, h.marks.broken = r, bits, bits&succession.MarkBroken != 0
-		h.marks.unloaded.Store(true)
-		for _, owner := range from.Owners[handle] {
-			if h.lockModes.Or(1<<client.LockShared | 1<<client.LockExclusive); !owner.Flock {
-				h.lockers.add(owner.ID)
-			}
-		}
-		if bits&succession.MarkUnsaved != 0 {
-			s.marker.unseen[node] = append(s.marker.unseen[node], h)
-		}
-		if h.marks.broken && bits&succession.MarkLocked != 0 {
-			lostLocks = append(lostLocks, f)
-		}
-		s.files.put(handle, h)
 	}
-	for _, f := range lostLocks {
-		k.Client.LoseLocks(f)
+	if bits&succession.MarkUnsaved != 0 {
+		s.marker.unseen[h.node] = append(s.marker.unseen[h.node], h)
 	}
+	h.marks.record, h.marks.bits, h.marks.broken = r, bits, bits&succession.MarkBroken != 0
+	h.marks.unloaded.Store(true)
+	h.file = k.Client.InheritFile(s.inode(h.node), backend.Privileged, h.flags, owners, bits)
+	h.caches = s.caches.InheritHandle(h.node, h.file, h.flags, uint32(table.Get(r, succession.HandleReplyFlags)))
+	for _, owner := range owners {
+		if h.lockModes.Or(1<<client.LockShared | 1<<client.LockExclusive); !owner.Flock {
+			h.lockers.add(owner.ID)
+		}
+	}
+	return h
 }
 
 // Losses reports data that a crash has taken, if no program has been told. Call it after the unmount.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -110,7 +111,7 @@ func (s *settings) keep(ctx context.Context, source string, p plan) (err error) 
 	if err != nil {
 		return err
 	}
-	defer dismissUnmounter()
+	defer func() { dismissUnlessDead(dismissUnmounter, err) }()
 	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // a worker's successor is its child
 	cmd := workerCommand(args, log)
 	m, err := keeper.Start(ctx, cmd)
@@ -119,6 +120,12 @@ func (s *settings) keep(ctx context.Context, source string, p plan) (err error) 
 	}
 	ready.ok()
 	return supervise(ctx, m, cmd)
+}
+
+func dismissUnlessDead(dismissUnmounter func(), result error) {
+	if !errors.Is(result, keeper.ErrNoWorker) {
+		dismissUnmounter()
+	}
 }
 
 // supervise passes signals on, and returns when the mount has ended.
@@ -137,7 +144,12 @@ func supervise(ctx context.Context, m *keeper.Mount, cmd keeper.Command) error {
 }
 
 // standIn runs the keeper that a worker has started in place of a dead one.
-func (s *settings) standIn(ctx context.Context, w *keeper.Worker, log *slog.Logger) error {
+func (s *settings) standIn(ctx context.Context, w *keeper.Worker, mountpoint string, log *slog.Logger) (err error) {
+	dismissUnmounter, err := s.startUnmounter(mountpoint)
+	if err != nil {
+		return err
+	}
+	defer func() { dismissUnlessDead(dismissUnmounter, err) }()
 	if err := w.Keep(); err != nil {
 		return err
 	}

@@ -61,7 +61,7 @@ func runRole(ctx context.Context, role keeper.Role, w *keeper.Worker) error {
 		return err
 	}
 	if role == keeper.Keeper {
-		err = s.standIn(ctx, w, log)
+		err = s.standIn(ctx, w, p.mountpoint, log)
 		finishLog(err)
 		return err
 	}

@@ -21,7 +21,7 @@ type Command struct {
 	Stderr  *os.File
 
 	// SameProgram makes Supervise run the file that the dead worker ran, even if Program has been
-	// replaced since. Program remains the fallback.
+	// replaced since. If that fails, it also tries Program and its own.
 	SameProgram bool
 	Log         *slog.Logger // of Supervise; may be nil
 }

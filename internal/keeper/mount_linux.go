@@ -166,11 +166,11 @@ func (m *Mount) Supervise(ctx context.Context, cmd Command) error {
 			quick = 0
 		}
 		time.Sleep(respawnBackoff.Delay(quick / 4))
-		file := cmd.Program
-		if failures%2 == 0 && program.file != nil {
-			file = program.path()
+		files := []string{cmd.Program}
+		if program.file != nil {
+			files = []string{program.path(), cmd.Program, "/proc/self/exe"}
 		}
-		if err = m.launch(ctx, cmd, file, Spare); err == nil {
+		if err = m.launch(ctx, cmd, files[failures%len(files)], Spare); err == nil {
 			failures = 0
 			continue
 		}
@@ -194,12 +194,17 @@ func (m *Mount) awaitHalt(ctx context.Context, generation uint64, program *pinne
 		exit[0].Fd = int32(fd)
 		defer func() { go reap(fd) }()
 	}
-	if pin && pid != 0 {
-		program.open(pid)
-	}
 	for ctx.Err() == nil && !m.halted(generation) {
 		m.Continue()
-		if n, _ := unix.Poll(exit, int(haltPoll.Milliseconds())); n > 0 {
+		if _, p := m.current(); pin && p != handedOver { // it has begun to serve
+			program.open(pid)
+			pin = false
+		}
+		wait := haltPoll
+		if pin {
+			wait = handoverPoll
+		}
+		if n, _ := unix.Poll(exit, int(wait.Milliseconds())); n > 0 {
 			time.Sleep(handoverPoll)
 		}
 	}

@@ -30,6 +30,7 @@ type Kernel struct {
 	PIDNamespace string // in which the kernel numbers callers
 	Init         []byte // the INIT request, which comes only once
 	InitReply    []byte
+	Crashes      uint64 // of workers so far
 }
 
 // Session describes the latest session at the master.
@@ -59,9 +60,14 @@ const (
 	MarkDirectory = 1 << iota
 	MarkWritten   // at some time
 	MarkUnsaved   // data or an error would be lost with the worker
-	MarkLocked
-	MarkBroken   // data or locks were lost
-	MarkUnsynced // it was written before a crash, so Unsynced may lack its chunks
+	MarkBroken    // data or locks were lost
+	MarkUnsynced  // it was written before a crash, so Unsynced may lack its chunks
+	MarkLocked    // a lock is held through it, or was if it is broken
+	MarkFcntl     // that lock covers the other descriptors of its process
+	MarkLockLost  // it has ended with a session
+	MarkBystander // it was open when locks on its file were lost, and has taken none since
+
+	LockMarks = MarkLocked | MarkFcntl | MarkLockLost | MarkBystander
 )
 
 // The words of a record in Requests, whose key is 1 plus the number of times that it was repeated.
@@ -128,7 +134,7 @@ func Open(memory []byte, generation uint64) *Store {
 	}
 }
 
-// KernelCell returns Store.Kernel, which does not change once the mount is ready.
+// KernelCell returns Store.Kernel, for a process that only reads it.
 func KernelCell(memory []byte) *Cell[Kernel] {
 	return NewCell[Kernel](part(memory, atKernel, atSession))
 }

@@ -29,6 +29,7 @@ func (c *Cluster) Mount(args ...string) *Mount {
 	m := c.NewMount(args...)
 	m.Launch()
 	m.WaitReady()
+	m.keepRestarting()
 	return m
 }
 

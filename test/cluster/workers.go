@@ -8,6 +8,9 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
+
+	"github.com/distrifs/distrifs/fusefs"
 )
 
 // Worker returns the process that does the work: of a mount, the keeper's child. It does not ask the
@@ -70,4 +73,19 @@ func (m *Mount) Install() (path string) {
 	}
 	m.program = path
 	return path
+}
+
+// keepRestarting restarts the mount as often as DISTRIFS_TEST_RESTARTS says, until the test ends. No
+// test may notice that, unless it counts requests or signals the worker.
+func (m *Mount) keepRestarting() {
+	pause, err := time.ParseDuration(os.Getenv("DISTRIFS_TEST_RESTARTS"))
+	if err != nil {
+		return
+	}
+	ctx := m.t.Context()
+	go func() {
+		for time.Sleep(pause); ctx.Err() == nil; time.Sleep(pause) {
+			_, _ = fusefs.Restart(m.Path) // the test may have stopped it, or the master
+		}
+	}()
 }

@@ -68,6 +68,22 @@ func TestCrashBreaksOnlyWhatHadSomethingToLose(t *testing.T) {
 	s.must(s.open(s.a, ".", unix.O_RDONLY).Sync())
 }
 
+// An fcntl lock covers all descriptors of its process, and a flock only its own.
+func TestCrashFencesTheDescriptorsBesideALock(t *testing.T) {
+	s := newScene(t)
+	s.must(errors.Join(tryFlock(s.create("flock", "")), lockRange(s.create("fcntl", ""), unix.F_WRLCK)))
+	besideFlock, besideFcntl := s.open(s.a, "flock", unix.O_RDWR), s.open(s.a, "fcntl", unix.O_RDWR)
+	s.a.Crash()
+	later := s.open(s.a, "fcntl", unix.O_RDWR)
+	s.restart()
+	s.write(besideFlock, 0, "x")
+	s.write(later, 0, "x")
+	_, err := besideFcntl.WriteAt([]byte("x"), 0)
+	s.fails("a write that may rely on the lost lock", err, unix.EIO)
+	s.must(lockRange(besideFcntl, unix.F_WRLCK))
+	s.write(besideFcntl, 0, "x")
+}
+
 func TestDataSavedInTheBackgroundIsNoLoss(t *testing.T) {
 	s := newScene(t)
 	f := s.create("file", "")

@@ -31,16 +31,14 @@ func (t *Table) Inherit(id proto.InodeID, cred fstypes.Cred, flags uint32) *Hand
 	return h
 }
 
-// LoseLocks fences an inherited handle whose locks ended with a crash, and the others of its inode as
-// after an expiry. It follows all calls of Inherit.
-func (h *Handle) LoseLocks() {
+// InheritLockMarks restores the fence that LockMarks describes.
+func (h *Handle) InheritLockMarks(marks uint64) {
 	i := h.ino
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for other := range i.handles {
-		other.locks.bystander = true
+	if h.locks.bystander = marks&succession.MarkBystander != 0; marks&succession.MarkLockLost != 0 {
+		h.locks.lost, h.locks.lostFcntl, i.fenced = true, marks&succession.MarkFcntl != 0, append(i.fenced, h)
 	}
-	h.locks.lost, h.locks.lostFcntl, i.fenced = true, true, append(i.fenced, h)
 }
 
 // Owners lists who has requested locks through the handle.
@@ -50,15 +48,25 @@ func (h *Handle) Owners() []filelock.Owner {
 	return slices.Collect(maps.Keys(h.locks.owners))
 }
 
-// Locks reports whether a lock is held through the handle, and whether one was lost.
-func (h *Handle) Locks() (held, lost bool) {
+// LockMarks describes the handle's locks by succession.LockMarks.
+func (h *Handle) LockMarks() (marks uint64) {
 	i := h.ino
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for owner := range h.locks.owners {
-		held = held || i.Locks.Has(i.id, owner)
+	mark := func(bits uint64, applies bool) {
+		if applies {
+			marks |= bits
+		}
 	}
-	return held, h.locks.lost || len(h.locks.unreported) > 0 || len(h.locks.owners) > 0 && i.Locks.Lost(i.id) != nil
+	for owner := range h.locks.owners {
+		held := i.Locks.Has(i.id, owner) || i.Locks.Lost(i.id)[owner] != nil
+		mark(succession.MarkLocked, held)
+		mark(succession.MarkFcntl, held && !owner.Flock)
+	}
+	mark(succession.MarkLockLost, h.locks.lost || len(h.locks.unreported) > 0)
+	mark(succession.MarkFcntl, h.locks.lostFcntl)
+	mark(succession.MarkBystander, h.locks.bystander)
+	return marks
 }
 
 // Saved reports whether the file's data is known to survive a crash of this process. A commit in the

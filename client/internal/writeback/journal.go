@@ -131,14 +131,15 @@ func (j *journal) read() map[uint64]map[uint64]entry {
 	return found
 }
 
-var errCrashed = proto.E(proto.IO, op, "", "the operation was lost before the mount restarted")
+// ErrCrashed is the error of an operation that a predecessor has lost.
+var ErrCrashed = proto.E(proto.IO, op, "", "the operation was lost before the mount restarted")
 
 // Keep mirrors the queue in a store, and takes over the losses that a predecessor has not reported.
 // It precedes all other calls.
 func (q *Queue) Keep(store *succession.Store) {
 	q.journal.table, q.journal.failed, q.failed = store.Queued, store.Failed, map[proto.InodeID]loss{}
 	for r, dir := range store.Failed.All() {
-		q.failed[proto.InodeID(dir)] = loss{errCrashed, r}
+		q.failed[proto.InodeID(dir)] = loss{ErrCrashed, r}
 	}
 }
 
@@ -164,13 +165,12 @@ func (q *Queue) Continue(sequence uint64) {
 }
 
 // Inherit is Expire for the session of a crashed predecessor. Operations of other sessions, whose
-// recovery the crash has interrupted, are reported as lost.
-func (q *Queue) Inherit(id uint64, files Files) (p session.Pending) {
+// recovery the crash has interrupted, are lost.
+func (q *Queue) Inherit(id uint64) (p session.Pending, lost []*pb.ChangeBehind) {
 	q.mu.Lock()
 	bySession := q.journal.read()
 	q.unreported++
 	q.mu.Unlock()
-	var lost []*pb.ChangeBehind
 	p.Changes = map[proto.InodeID]uint64{}
 	for s, entries := range bySession {
 		for _, sequence := range slices.Sorted(maps.Keys(entries)) {
@@ -188,6 +188,5 @@ func (q *Queue) Inherit(id uint64, files Files) (p session.Pending) {
 			}
 		}
 	}
-	q.ReportLost(files, lost, errCrashed)
-	return p
+	return p, lost
 }
