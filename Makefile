@@ -18,7 +18,7 @@ HELPERS  = mount.distrifs mount.fuse.distrifs umount.distrifs umount.fuse.distri
 # Only the race detector needs cgo. Without it, all targets share one build cache.
 export CGO_ENABLED = 0
 
-.PHONY: build up down test test-full test-short soak test-upgrade test-kernels test-automount test-gateways fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-snapshots bench-mirror bench-restart bench-peers lint lint-source proto install install-helpers uninstall dist clean
+.PHONY: build up down test test-full test-short soak test-upgrade test-kernels test-automount test-gateways fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-snapshots bench-mirror bench-restart bench-mount-restart bench-peers lint lint-source proto install install-helpers uninstall dist clean
 
 build:
 	$(GO) build -o bin/ ./cmd/...
@@ -98,7 +98,7 @@ chaos-databases:
 bench:
 	test/deps test
 	$(GO) test -run '^$$' -bench . -benchmem $(BENCHFLAGS) $$($(GO) list ./... | grep -v /test/)
-	$(GO) test -run '^$$' -bench . -skip 'Failover|Secure|Erasure' -benchtime 1x -timeout 30m ./test/bench
+	$(GO) test -run '^$$' -bench . -skip 'Failover|Secure|Erasure|Mirror|MountRestart|Snapshot' -benchtime 1x -timeout 30m ./test/bench
 
 # The longest call that a writer sees during each kind of failover: FILES=1000000 ROUNDS=20.
 bench-failover:
@@ -108,6 +108,11 @@ bench-failover:
 # How soon a chunkserver with CHUNKS=1000000 serves, with cold caches. Needs root and 5 KB a chunk.
 bench-restart: build
 	$(GO) test -run '^$$' -bench Restart -benchtime 1x -timeout 0 ./chunk -restart.chunks $(or $(CHUNKS),100000)
+
+# How long programs wait while a mount with FILES=100000 cached files restarts, or its worker is killed.
+bench-mount-restart:
+	test/deps test
+	$(GO) test -run '^$$' -bench MountRestart -benchtime 1x -timeout 30m ./test/bench -restart.files $(or $(FILES),100000)
 
 # A secure cluster beside an open one, across network namespaces; needs root. ROUNDS=3.
 bench-secure:

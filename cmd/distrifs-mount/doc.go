@@ -8,6 +8,7 @@
 //   - helper: the program that mount(8) or umount(8) runs for a type; see helper.go.
 //   - ready pipe: by which the process in the background tells the one that
 //     started it that the mount answers, or why there is none.
+//   - keeper, worker: the two processes of a mount; see keep.go, worker.go and internal/keeper.
 //
 // # Invariants
 //

@@ -52,7 +52,7 @@ Mount options (-o):
   hard, soft           wait forever for unreachable servers, or fail after io-timeout
   sync                 make writes and directory changes durable before the call returns
   dirsync              make directory changes durable before the call returns
-  auto_unmount         remove the mount if its process is killed
+  auto_unmount         remove the mount if all its processes are killed
   inode32              32-bit inode numbers and directory offsets, for old 32-bit programs
   local_locks          keep file locks local to this mount
   no-leases            cache metadata for 1s instead of holding leases
