@@ -18,7 +18,7 @@ HELPERS  = mount.distrifs mount.fuse.distrifs umount.distrifs umount.fuse.distri
 # Only the race detector needs cgo. Without it, all targets share one build cache.
 export CGO_ENABLED = 0
 
-.PHONY: build up down test test-full test-short soak test-upgrade test-kernels test-automount test-gateways fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-snapshots bench-mirror bench-restart bench-mount-restart bench-peers lint lint-source proto install install-helpers uninstall dist clean
+.PHONY: build up down test test-full test-short soak test-upgrade test-kernels test-automount test-gateways test-kubernetes fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-snapshots bench-mirror bench-restart bench-mount-restart bench-peers lint lint-source proto install install-helpers uninstall dist clean
 
 build:
 	$(GO) build -o bin/ ./cmd/...
@@ -71,6 +71,12 @@ test-gateways:
 	GOBIN=$(CURDIR)/bin/tools $(GO) install github.com/versity/versitygw/cmd/versitygw@v1.8.0
 	PATH=$(CURDIR)/bin/tools:$$PATH $(GO) test -count=1 -tags slow -run '^TestGateway(S3|SMB)$$' ./test/packages
 	GO=$(GO) TAGS=slow MODULES="nfsd nfsv3 nfsv4" test/kernels/run test/packages:TestGatewayNFS
+
+# Installs the Helm chart on a real Kubernetes node in private namespaces, and upgrades and kills the
+# driver under running pods. Needs root, Debian and micromamba.
+test-kubernetes:
+	test/deps kubernetes
+	GO=$(GO) csi/test/kubernetes/run
 
 # For each release, upgrades a running cluster under load, rolls it back, and grows it to three
 # masters. RELEASE=0.2.0 selects one. Needs git history.
@@ -150,6 +156,8 @@ lint-source:
 	$(GO) vet ./...
 	$(GO) vet -tags release,failover,slow ./test/upgrade ./test/programs ./test/packages
 	$(GO) tool staticcheck ./...
+	$(GO) vet -C csi -tags kubernetes ./...
+	check=$$($(GO) tool -n staticcheck) && cd csi && $$check -tags kubernetes ./...
 	test/lint/js/run
 
 proto:
@@ -181,7 +189,7 @@ ifneq ($(SBIN),)
 	done
 endif
 
-# Packages for amd64 and arm64 in dist/. ARCHS=amd64 builds one; see docs/PACKAGES.md.
+# Packages and images for amd64 and arm64 in dist/. ARCHS=amd64 builds one; see docs/PACKAGES.md.
 dist:
 	GO=$(GO) packaging/build
 

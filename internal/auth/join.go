@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/x509"
@@ -25,6 +26,7 @@ type JoinOptions struct {
 	Masters []string
 	Dir     string // for the credentials
 	Name    string // of the identity; empty: the token's, or one made of role and host
+	Host    string // for a made name; empty: this machine's
 	Replace bool   // any credentials of the token's role in Dir
 	Dial    DialFunc
 }
@@ -60,7 +62,7 @@ func Join(ctx context.Context, o JoinOptions) (*Credentials, error) {
 	}
 	key := newKey()
 	certificate, err := o.enroll(ctx, &pb.EnrollRequest{
-		Secret: o.Token.Secret[:], Role: string(o.Token.Role), Name: o.Name, Host: hostname(),
+		Secret: o.Token.Secret[:], Role: string(o.Token.Role), Name: o.Name, Host: cmp.Or(o.Host, hostname()),
 		PublicKey: key.Public().(ed25519.PublicKey), SealKey: sealKey(key).PublicKey().Bytes(),
 	})
 	if err != nil {

@@ -123,9 +123,9 @@ func build(dir string, race bool) error {
 	return nil
 }
 
-// ModuleRoot is the folder of go.mod.
+// ModuleRoot is the folder of the main module's go.mod, also for the tests of another module.
 func ModuleRoot() (string, error) {
-	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
+	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/distrifs/distrifs").Output()
 	if err != nil {
 		return "", fmt.Errorf("go list -m: %w", err)
 	}

@@ -210,3 +210,6 @@ func (j *Job) Kill() {
 		j.c.t.Errorf("%s survived SIGKILL: it hangs in the kernel", j.what)
 	}
 }
+
+// Pid is that of the job's first process.
+func (j *Job) Pid() int { return j.cmd.Process.Pid }

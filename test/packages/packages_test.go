@@ -75,6 +75,9 @@ func TestPackagedCluster(t *testing.T) {
 func checkContents(t *testing.T, hosts []*host) {
 	h := hosts[0]
 	h.run(t, "sha256sum --check SHA256SUMS")
+	h.expect(t, "mkdir image; tar -xOf distrifs-csi-*-amd64.tar layer.tar.gz | tar -xzC image; chroot image distrifs-csi --version", "distrifs-csi "+version)
+	h.expect(t, "chroot image distrifs-mount --version", "distrifs-mount "+version)
+	h.expect(t, "tar -xzOf distrifs-csi-*.tgz distrifs-csi/Chart.yaml | grep ^appVersion", "appVersion: "+version)
 	h.expect(t, "dpkg-query -W -f '${Version}' distrifs", "7.8.9~rc1")
 	h.expect(t, "systemd-analyze verify /usr/lib/systemd/system/distrifs-*.service", "")
 	for _, unit := range strings.Fields(services) {

@@ -1,0 +1,72 @@
+# The masters of the cluster: HOST[:PORT], separated by commas, or a list. Required.
+masters: ""
+
+# A secure cluster needs one of the next two. Create the token with
+#   distrifs token create --role client --export /k8s --manage --uses 1000 --ttl 8760h
+token: ""
+# The name of a Secret in the release's namespace that has the token under the key "token".
+tokenSecret: ""
+# Set this instead for a cluster without security.
+open: false
+
+image:
+  repository: localhost/distrifs-csi
+  tag: ""  # the chart's appVersion
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+sidecars:
+  provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.4.1
+  resizer: registry.k8s.io/sig-storage/csi-resizer:v2.3.1
+  snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.7.1
+  registrar: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.17.0
+  livenessProbe: registry.k8s.io/sig-storage/livenessprobe:v2.19.0
+
+# For a second DistriFS cluster, install a second release with another driverName and
+# storageClass.name.
+driverName: csi.distrifs.io
+kubeletDir: /var/lib/kubelet
+# Each node keeps its credentials and sockets below this directory.
+stateDir: /var/lib/distrifs-csi
+
+storageClass:
+  create: true
+  name: distrifs
+  default: false
+  reclaimPolicy: Delete
+  # directory, replicas, minReplicas, label, spread, erasure, after, inodes, and mode in quotes
+  parameters: {}
+  # As for distrifs-mount -o.
+  mountOptions: []
+
+# Runs the snapshotter, and creates a VolumeSnapshotClass with the StorageClass's name.
+# auto: if Kubernetes has the VolumeSnapshot resources.
+snapshots: auto
+
+controller:
+  replicas: 1
+  hostNetwork: false
+  healthPort: 9808
+  priorityClassName: system-cluster-critical
+  resources: {}
+  nodeSelector:
+    kubernetes.io/os: linux
+  tolerations: []
+
+# Apart from the resources, these apply to the keeper too.
+node:
+  # Each mount sizes its buffers for this much memory.
+  mountMemoryMiB: 256
+  priorityClassName: system-node-critical
+  # A memory limit covers the mounts of all volumes on the node.
+  resources: {}
+  nodeSelector:
+    kubernetes.io/os: linux
+  tolerations:
+    - operator: Exists
+  # How long a stopped pod goes on serving while its successor starts.
+  terminationGracePeriodSeconds: 600
+
+keeper:
+  # It serves all mounts while the node plugin is down, so a limit must allow for that.
+  resources: {}

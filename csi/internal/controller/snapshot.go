@@ -1,0 +1,189 @@
+package controller
+
+import (
+	"context"
+	"iter"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/csi/internal/backend"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// snapshot is a ready snapshot of a volume.
+type snapshot struct {
+	of volume
+	*pb.SnapshotEntry
+}
+
+func (s snapshot) describe() *csi.Snapshot {
+	return &csi.Snapshot{
+		SnapshotId: s.of.snapshotID(s.Name), SourceVolumeId: s.of.id(),
+		CreationTime: timestamppb.New(time.Unix(0, s.UnixNs)), ReadyToUse: true,
+	}
+}
+
+// CreateSnapshot returns when the snapshot is durable.
+func (s *Service) CreateSnapshot(ctx context.Context, req *csi.CreateSnapshotRequest) (*csi.CreateSnapshotResponse, error) {
+	switch {
+	case req.Name == "":
+		return nil, backend.Missing("the name")
+	case req.SourceVolumeId == "":
+		return nil, backend.Missing("the id of the source volume")
+	}
+	for key := range req.Parameters {
+		if !strings.HasPrefix(key, sidecarPrefix) {
+			return nil, status.Errorf(codes.InvalidArgument, "a VolumeSnapshotClass takes no parameters, but has %q", key)
+		}
+	}
+	name := entryName(req.Name)
+	end, err := s.pending.Begin(name)
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	c, err := s.cluster.Client(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for found, err := range allSnapshots(ctx, c) { // CSI's names are unique across volumes
+		switch {
+		case err != nil:
+			return nil, err
+		case found.Name != name:
+		case found.of.id() != req.SourceVolumeId:
+			return nil, status.Errorf(codes.AlreadyExists, "%q has a snapshot with this name", found.of.id())
+		default:
+			return &csi.CreateSnapshotResponse{Snapshot: found.describe()}, nil
+		}
+	}
+	v, _, err := findVolume(ctx, c, req.SourceVolumeId)
+	if err != nil {
+		return nil, err
+	}
+	reply, err := c.CreateSnapshot(ctx, v.root, name, nil)
+	if proto.KindOf(err) == proto.Exists {
+		return nil, status.Error(codes.Aborted, "the snapshot of an earlier call is not ready yet")
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &csi.CreateSnapshotResponse{Snapshot: snapshot{v, reply.Snapshot}.describe()}, nil
+}
+
+// DeleteSnapshot also removes what is left of a deleted volume, if this was its last snapshot.
+func (s *Service) DeleteSnapshot(ctx context.Context, req *csi.DeleteSnapshotRequest) (*csi.DeleteSnapshotResponse, error) {
+	if req.SnapshotId == "" {
+		return nil, backend.Missing("the snapshot id")
+	}
+	c, err := s.cluster.Client(ctx)
+	if err != nil {
+		return nil, err
+	}
+	v, name, err := locateSnapshot(ctx, c, req.SnapshotId)
+	if err == nil {
+		err = deleteSnapshot(ctx, c, v, name)
+	}
+	return new(csi.DeleteSnapshotResponse), unlessGone(err)
+}
+
+func deleteSnapshot(ctx context.Context, c *client.Client, v volume, name string) error {
+	if err := unlessGone(c.DeleteSnapshot(ctx, v.root, name)); err != nil {
+		return err
+	}
+	return release(ctx, c, v)
+}
+
+// ListSnapshots pages by position, so a deletion between two pages can hide an entry, as CSI allows.
+func (s *Service) ListSnapshots(ctx context.Context, req *csi.ListSnapshotsRequest) (*csi.ListSnapshotsResponse, error) {
+	skip, err := strconv.ParseUint(req.StartingToken, 10, 32)
+	switch {
+	case req.MaxEntries < 0:
+		return nil, status.Error(codes.InvalidArgument, "the number of entries is negative")
+	case err != nil && req.StartingToken != "":
+		return nil, status.Errorf(codes.Aborted, "%q is not the token of a page", req.StartingToken)
+	}
+	c, err := s.cluster.Client(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var v volume
+	candidates := allSnapshots(ctx, c)
+	switch {
+	case req.SnapshotId != "":
+		v, _, err = locateSnapshot(ctx, c, req.SnapshotId)
+		candidates = snapshotsOf(ctx, c, v)
+	case backend.IsPath(req.SourceVolumeId):
+		v, err = locate(ctx, c, req.SourceVolumeId)
+		candidates = snapshotsOf(ctx, c, v)
+	}
+	reply := new(csi.ListSnapshotsResponse)
+	if err != nil {
+		return reply, unlessGone(err)
+	}
+	position := uint64(0)
+	for found, err := range candidates {
+		if err != nil {
+			return nil, err
+		}
+		entry := found.describe()
+		if req.SnapshotId != "" && req.SnapshotId != entry.SnapshotId || req.SourceVolumeId != "" && req.SourceVolumeId != entry.SourceVolumeId {
+			continue
+		}
+		if req.MaxEntries > 0 && len(reply.Entries) == int(req.MaxEntries) {
+			reply.NextToken = strconv.FormatUint(position, 10)
+			break
+		}
+		if position++; position > skip {
+			reply.Entries = append(reply.Entries, &csi.ListSnapshotsResponse_Entry{Snapshot: entry})
+		}
+	}
+	return reply, nil
+}
+
+func snapshotsOf(ctx context.Context, c *client.Client, v volume) iter.Seq2[snapshot, error] {
+	return func(yield func(snapshot, error) bool) {
+		list, err := c.Snapshots(ctx, v.root, false)
+		if unlessGone(err) != nil {
+			yield(snapshot{}, err)
+		}
+		for _, entry := range list.GetSnapshots() {
+			if !strings.HasPrefix(entry.Name, clonePrefix) && !yield(snapshot{v, entry}, nil) {
+				return
+			}
+		}
+	}
+}
+
+// allSnapshots takes a few calls for each volume of the export.
+func allSnapshots(ctx context.Context, c *client.Client) iter.Seq2[snapshot, error] {
+	return func(yield func(snapshot, error) bool) {
+		volumes, err := c.Volumes(ctx, c.Export().Path, false)
+		if err != nil {
+			yield(snapshot{}, err)
+		}
+		for _, info := range volumes {
+			v, err := volumeAt(ctx, c, string(info.Path))
+			if isGone(err) {
+				continue
+			}
+			if err != nil {
+				yield(snapshot{}, err)
+				return
+			}
+			for found, err := range snapshotsOf(ctx, c, v) {
+				if !yield(found, err) || err != nil {
+					return
+				}
+			}
+		}
+	}
+}

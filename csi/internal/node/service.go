@@ -1,0 +1,116 @@
+package node
+
+import (
+	"context"
+	"path/filepath"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/distrifs/distrifs/csi/internal/backend"
+	"github.com/distrifs/distrifs/internal/mounts"
+)
+
+// Mounter makes and serves mounts.
+type Mounter interface {
+	// Lock excludes other calls for a path, also those of other processes.
+	Lock(path string) (unlock func(), err error)
+	// Serves reports whether the mount with this device number is connected.
+	Serves(device string) bool
+	// Mount takes the operands and the mount options of distrifs-mount.
+	Mount(ctx context.Context, source, path string, options []string) error
+	// Finish waits until what was mounted at path has ended, and reports data that it has lost.
+	Finish(ctx context.Context, path string) error
+}
+
+// Service implements csi.NodeServer. Its errors need backend.Status.
+type Service struct {
+	csi.UnimplementedNodeServer
+	name    string
+	cluster *backend.Cluster
+	mounter Mounter
+}
+
+// New returns the service of the node with the given name.
+func New(name string, cluster *backend.Cluster, mounter Mounter) *Service {
+	return &Service{name: name, cluster: cluster, mounter: mounter}
+}
+
+// NodeGetInfo names the node.
+func (s *Service) NodeGetInfo(context.Context, *csi.NodeGetInfoRequest) (*csi.NodeGetInfoResponse, error) {
+	return &csi.NodeGetInfoResponse{NodeId: s.name}, nil
+}
+
+// NodeGetCapabilities lists the optional calls.
+func (s *Service) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRequest) (*csi.NodeGetCapabilitiesResponse, error) {
+	reply := new(csi.NodeGetCapabilitiesResponse)
+	for _, kind := range []csi.NodeServiceCapability_RPC_Type{
+		csi.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME,
+		csi.NodeServiceCapability_RPC_GET_VOLUME_STATS,
+	} {
+		reply.Capabilities = append(reply.Capabilities, &csi.NodeServiceCapability{
+			Type: &csi.NodeServiceCapability_Rpc{Rpc: &csi.NodeServiceCapability_RPC{Type: kind}},
+		})
+	}
+	return reply, nil
+}
+
+// NodeGetVolumeStats reports what df shows in the volume. It asks the master, not the mount.
+func (s *Service) NodeGetVolumeStats(ctx context.Context, req *csi.NodeGetVolumeStatsRequest) (*csi.NodeGetVolumeStatsResponse, error) {
+	switch {
+	case req.VolumeId == "":
+		return nil, backend.Missing("the volume id")
+	case req.VolumePath == "":
+		return nil, backend.Missing("the volume path")
+	}
+	found, _, err := mounts.At(canonical(req.VolumePath))
+	if err != nil {
+		return nil, err
+	}
+	if !isOf(found, req.VolumeId) {
+		return nil, status.Errorf(codes.NotFound, "%q is not mounted at %q", req.VolumeId, req.VolumePath)
+	}
+	c, err := s.cluster.Client(ctx)
+	if err != nil {
+		return nil, err
+	}
+	dir, err := backend.Directory(ctx, c, req.VolumeId)
+	if err != nil {
+		return nil, err
+	}
+	fs, err := c.StatFSAt(ctx, dir.Inode)
+	if err != nil {
+		return nil, err
+	}
+	return &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{
+		usage(csi.VolumeUsage_BYTES, fs.TotalBytes, fs.FreeBytes, fs.UnavailableBytes),
+		usage(csi.VolumeUsage_INODES, fs.Inodes+fs.FreeInodes, fs.FreeInodes, 0),
+	}}, nil
+}
+
+func usage(unit csi.VolumeUsage_Unit, total, free, unavailable uint64) *csi.VolumeUsage {
+	return &csi.VolumeUsage{Unit: unit, Total: int64(total), Used: int64(total - free), Available: int64(free - unavailable)}
+}
+
+// canonical returns a path as the table of mounts has it, without a look at its last component.
+func canonical(path string) string {
+	path = filepath.Clean(path)
+	if dir, err := filepath.EvalSymlinks(filepath.Dir(path)); err == nil {
+		return filepath.Join(dir, filepath.Base(path))
+	}
+	return path
+}
+
+// checkPaths checks a request's volume id and paths.
+func checkPaths(id string, paths ...string) error {
+	if id == "" {
+		return backend.Missing("the volume id")
+	}
+	for _, path := range paths {
+		if !filepath.IsAbs(path) {
+			return status.Errorf(codes.InvalidArgument, "the staging or target path %q is not absolute", path)
+		}
+	}
+	return nil
+}
