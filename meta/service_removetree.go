@@ -85,9 +85,15 @@ func (t *term) mayRemoveTree(r *request, root proto.InodeID, volume bool) (err e
 				snapshots++
 			}
 		}
+		hasTarget := slices.ContainsFunc(st.Mirrors(), func(m state.Mirror) bool {
+			v, _ := st.Volume(m.Volume)
+			return m.Role.ReadOnly() && isAtOrBelow(st, v.Root, root)
+		})
 		switch {
 		case volume && !st.IsVolumeRoot(root):
 			err = r.Fail(proto.Invalid, "it is not a volume; 'distrifs rm -r' removes a plain directory")
+		case hasTarget:
+			err = r.Fail(proto.ReadOnly, "it is or contains the target of a mirror")
 		case snapshots > 0:
 			err = r.Fail(proto.Busy, fmt.Sprintf("delete its snapshots first, and those of the volumes in it (%d in all)", snapshots))
 		}

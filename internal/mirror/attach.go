@@ -71,6 +71,7 @@ func (l *link) survey(ctx context.Context) error {
 	if proto.KindOf(err) == proto.NotFound {
 		nearest = &side{End: End{target.Client, parentOf(target.Path), "the parent of " + target.Name}}
 		err = nearest.load(ctx, true)
+		nearest.Name = target.Name
 	}
 	if err == nil {
 		err = checkApart(ctx, source, nearest, nearest == target)
@@ -93,14 +94,19 @@ func (l *link) survey(ctx context.Context) error {
 	case l.failsBack:
 	case role == pb.Mirror_PROMOTING:
 		return refuse("%s is being promoted; run 'distrifs mirror promote' again to finish that", target.Name)
-	case role == pb.Mirror_PROMOTED:
-		return refuse("%s has been promoted, so it is no target any more; to fail back, mirror it to %s", target.Name, source.Name)
+	case role == pb.Mirror_PROMOTED && !l.UndoPromotion:
+		return l.promoted()
 	case role == pb.Mirror_SOURCE:
 		return refuse("source and target are swapped: %s is the source of a mirror to %s", target.Name, source.Name)
 	case target.record == nil && nearest == target:
 		return l.checkEmpty(ctx)
 	}
 	return nil
+}
+
+func (l *link) promoted() error {
+	return refuse("%s has been promoted; mirroring in reverse undoes what %s has got since the last round, and --undo-promotion undoes what %[1]s has",
+		l.target.Name, l.source.Name)
 }
 
 // isFailback reports whether the source was promoted from the target's data. The target itself counts
@@ -207,8 +213,8 @@ func (l *link) claim(ctx context.Context) error {
 		m.Role, m.Peer, m.EverySeconds = pb.Mirror_TARGET, source.Name, uint32(l.Every/time.Second)
 		m.Keep = cmp.Or(l.Keep, m.Keep, DefaultKeep)
 	}
-	if l.failsBack {
-		if err := l.failBack(ctx, settings); err != nil {
+	if l.failsBack || target.record.GetRole() == pb.Mirror_PROMOTED {
+		if err := l.takeOver(ctx, settings); err != nil {
 			return err
 		}
 	}
@@ -221,38 +227,42 @@ func (l *link) claim(ctx context.Context) error {
 	return target.update(ctx, settings)
 }
 
-// failBack returns the former source to the common snapshot. Another keeps what it has gained since.
-func (l *link) failBack(ctx context.Context, settings func(*pb.Mirror)) error {
+// takeOver returns a former source or a promoted target to the common snapshot. Another snapshot keeps
+// what it has gained since.
+func (l *link) takeOver(ctx context.Context, settings func(*pb.Mirror)) error {
 	source, target := &l.source, &l.target
 	ours, errA := target.snapshots(ctx)
 	theirs, errB := source.snapshots(ctx)
 	if err := cmp.Or(errA, errB); err != nil {
 		return err
 	}
-	common, promoted := byUUID(ours, source.record.SourceUuid), byID(theirs, source.record.Base)
-	if common == nil || promoted == nil {
+	common, equal, at := byID(ours, target.record.Base), byUUID(theirs, target.record.SourceUuid), target.record.UnixNs
+	if l.failsBack {
+		common, equal, at = byUUID(ours, source.record.SourceUuid), byID(theirs, source.record.Base), source.record.UnixNs
+	}
+	if common == nil || equal == nil {
 		return l.noCommonSnapshot()
 	}
 	safety, err := target.takeSnapshot(ctx, newName(ours, failbackPrefix, l.Now()), l.Waiting)
 	if err != nil {
 		return err
 	}
-	began, diverged := false, false
+	diverged := false
 	err = treesync.RollBack(ctx, target.Client, target.Path, safety.Name, common.Name, func(changes int) error {
-		if began, diverged = true, changes > 0; diverged {
+		if diverged = changes > 0; diverged {
 			l.Note(fmt.Sprintf("%s has changes that %s never got; its snapshot %s keeps them", target.Name, source.Name, safety.Name))
 		}
 		return target.update(ctx, func(m *pb.Mirror) {
 			settings(m)
-			m.Base, m.Next, m.SourceUuid, m.UnixNs, m.Round = common.Id, 0, promoted.Uuid, source.record.UnixNs, encodeRound(&pb.MirrorRound{})
+			m.Base, m.Next, m.SourceUuid, m.UnixNs, m.Round = common.Id, 0, equal.Uuid, at, encodeRound(&pb.MirrorRound{})
 		})
 	})
 	if !diverged {
 		err = cmp.Or(err, target.Client.DeleteSnapshot(ctx, target.Path, safety.Name))
 	}
 	switch {
-	case err != nil && !began:
-		return fmt.Errorf("cannot fail back to %s: %w", target.Name, err)
+	case errors.Is(err, treesync.ErrNestedVolume):
+		return refuse("%s cannot become the target: %w", target.Name, err)
 	case err != nil:
 		return err
 	}

@@ -59,6 +59,8 @@ func (s *side) load(ctx context.Context, manage bool) error {
 	}
 	if kind := proto.KindOf(err); kind == proto.NotFound || kind == proto.NotDir {
 		err = kind
+	} else if e, ok := errors.AsType[*proto.Error](err); ok && e.Op == "mirror" && e.Detail != "" { // without the path again
+		err = fmt.Errorf("%w: %s", kind, e.Detail)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.Name, err)
@@ -124,7 +126,7 @@ func (s *side) lock(ctx context.Context, waiting func(string)) (unlock func(cont
 		// The first renewal seen is old, and the second may have been on its way when the holder died.
 		if m := s.asTarget(); m.GetRole() == pb.Mirror_TARGET {
 			if renewals[m.HolderRenewedNs] = true; len(renewals) > 3 {
-				return nil, fmt.Errorf("another mirror to %s is running: %q", s.Name, m.Holder)
+				return nil, refuse("another mirror to %s is running: %q", s.Name, m.Holder)
 			}
 		}
 		if waiting("the lock of another client to end"); delays.Wait(ctx) != nil {

@@ -2,8 +2,8 @@ package mirror
 
 import (
 	"context"
+	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/distrifs/distrifs/proto"
@@ -39,6 +39,12 @@ func Promote(ctx context.Context, target End, opts Options) (p Promotion, err er
 	}
 	if p.Before = s.record.Role == pb.Mirror_PROMOTED; !p.Before {
 		p.Undone, err = s.finishPromotion(ctx, &opts)
+	}
+	if isFull(err) {
+		err = fmt.Errorf("%s has no room for its last round, and stays read-only; raise its quota or free some space, and promote again: %w", s.Name, err)
+	}
+	if err != nil && ctx.Err() == nil {
+		_ = s.update(ctx, func(m *pb.Mirror) { m.Fault = err.Error() }) // for status and health
 	}
 	p.Source, p.Time = s.record.Peer, time.Unix(0, s.record.UnixNs)
 	return p, err
@@ -100,7 +106,7 @@ func Forget(ctx context.Context, at End, peer string) (*pb.Mirror, error) {
 	case s.record == nil:
 		return nil, refuse("%s has no mirror", s.Name)
 	case peer == "" && len(peers) > 1, peer != "" && !slices.Contains(peers, peer):
-		return nil, refuse("name one of the mirrors of %s: %.1000q", s.Name, strings.Join(peers, " "))
+		return nil, refuse("name one of the mirrors of %s: %.300q", s.Name, peers)
 	case isReadOnly(s.record) && s.record.Base != 0:
 		return nil, refuse("%s is the target of a mirror; promote it first", s.Name)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/google/uuid"
@@ -60,6 +61,8 @@ func (l *link) round(ctx context.Context) (done Round, err error) {
 	if err == nil {
 		err = l.transfer(ctx, round, base, next, done.Resumed)
 		if err != nil && done.Resumed && (needsRollback(err) || l.curedSince(ctx, next, err)) {
+			l.Meter.Reset()
+			l.Note(fmt.Sprintf("starting afresh, because the round %s cannot get past this: %v", round.Name, err))
 			if err := target.giveUp(ctx); err != nil {
 				return done, err
 			}

@@ -23,10 +23,12 @@ var retryDelay = backoff.Policy{Min: time.Second, Max: 5 * time.Minute}
 
 // Options are all optional.
 type Options struct {
-	Every     time.Duration // from the start of one round to the next; 0: stop when the target is current
-	Keep      uint32        // rounds; 0: as the target has recorded, or else DefaultKeep
-	Rate      int64         // bytes of data per second; 0: no limit
-	SaveEvery time.Duration // of a round's position
+	Every time.Duration // from the start of one round to the next; 0: stop when the target is current
+	Keep  uint32        // rounds; 0: as the target has recorded, or else DefaultKeep
+	Rate  int64         // bytes of data per second; 0: no limit
+	// UndoPromotion lets a promoted target become one again. It applies only when Run begins.
+	UndoPromotion bool
+	SaveEvery     time.Duration // of a round's position
 
 	Meter   *treesync.Meter
 	Waiting func(what string)
@@ -77,7 +79,7 @@ func Run(ctx context.Context, connect Connect, opts Options) error {
 				return err
 			}
 			defer l.close(ctx)
-			opts.found = cmp.Or(opts.found, new(l.target.record.UnixNs))
+			opts.found, opts.UndoPromotion = cmp.Or(opts.found, new(l.target.record.UnixNs)), false
 			return l.noteFault(ctx, l.rounds(ctx, delays.Reset))
 		})
 		if err == nil || opts.Every == 0 || opts.found == nil || IsRefusal(err) || ctx.Err() != nil {
@@ -156,7 +158,7 @@ func (l *link) noteFault(ctx context.Context, cause error) error {
 			_ = s.update(ctx, func(m *pb.Mirror) { m.Fault = cause.Error() })
 		case pb.Mirror_PROMOTING, pb.Mirror_PROMOTED:
 			if s == &l.target && !IsRefusal(cause) {
-				cause = refuse("%s has been promoted, so it is no target any more", s.Name)
+				cause = l.promoted()
 			}
 		}
 	}

@@ -90,6 +90,9 @@ func (p *plan) checkFlags(ctx context.Context, ino proto.InodeID, described bool
 	return nil
 }
 
+// ErrNestedVolume is the refusal of checkNoVolume.
+var ErrNestedVolume = errors.New("this volume would be removed; move it away, or remove it with 'distrifs volume remove'")
+
 // checkNoVolume refuses to remove the root of a nested volume, because no snapshot has its settings
 // or its own snapshots.
 func checkNoVolume(ctx context.Context, c *client.Client, n *staleName) error {
@@ -99,7 +102,7 @@ func checkNoVolume(ctx context.Context, c *client.Client, n *staleName) error {
 	}
 	dir, err := c.GetAttr(ctx, n.inode)
 	if err == nil && dir.Volume != parent.Volume {
-		return errors.New("this volume would be removed; move it away, or remove it with 'distrifs volume remove'")
+		return ErrNestedVolume
 	}
 	return err
 }

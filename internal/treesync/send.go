@@ -3,6 +3,7 @@ package treesync
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"os"
 	"sync"
@@ -18,6 +19,8 @@ const (
 
 	pieceSize = 1 << 20 // read at once
 	blockSize = 4 << 10 // compared at once
+
+	probeTime = 10 * time.Second // of a second look at what could not be read
 )
 
 var pieces = sync.Pool{New: func() any { return new([pieceSize]byte) }}
@@ -36,11 +39,22 @@ func (e *UnreadableError) Persists(ctx context.Context, c *client.Client) bool {
 		return false
 	}
 	defer r.close()
-	_, err = r.read(ctx, e.Offset, min(pieceEnd(e.Offset), r.size))
+	limited, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	_, err = r.read(limited, e.Offset, min(pieceEnd(e.Offset), r.size))
 	return err != nil && ctx.Err() == nil
 }
 
-func (e *UnreadableError) Error() string { return "cannot read it at the source: " + e.Err.Error() }
+// Error gives only the innermost cause. Those around it are about retries.
+func (e *UnreadableError) Error() string {
+	cause := e.Err
+	for inner := cause; inner != nil; inner = errors.Unwrap(inner) {
+		if _, ok := inner.(*proto.Error); ok {
+			cause = inner
+		}
+	}
+	return "cannot read it at the source: " + cause.Error()
+}
 
 func (e *UnreadableError) Unwrap() error { return e.Err }
 

@@ -45,6 +45,8 @@ func MirrorState(m *pb.Mirror) (string, Severity) {
 		return "failing", Warning
 	case MirrorIsLate(m):
 		return "late", Warning
+	case len(m.Round) > 0 && m.Holder == "":
+		return "interrupted", OK
 	case len(m.Round) > 0 || m.Next != 0:
 		return "in a round", OK
 	}
@@ -79,11 +81,15 @@ func (j *judge) mirrors() {
 			"Remove the cause. A mirror that runs tries again by itself, and the target keeps its last complete snapshot.")
 	}
 	if m, others := worst(MirrorIsLate); m != nil {
+		retire := "To retire it, run 'distrifs mirror promote' and then 'distrifs mirror forget' on the target."
+		if m.Role == pb.Mirror_SOURCE {
+			retire = "The source holds a snapshot of that age, until 'distrifs mirror forget' releases it."
+		}
 		j.add(Warning, "mirror_late", fmt.Sprintf("The mirror %s%s is late; its lag: %s.", MirrorName(m), others, MirrorLag(m)),
-			"Check that 'distrifs mirror' runs and keeps up. The source holds a snapshot of that age, until 'distrifs mirror forget' releases it.")
+			"Check that 'distrifs mirror' runs and keeps up. "+retire)
 	}
 	if m, others := worst(func(m *pb.Mirror) bool { return m.Role == pb.Mirror_PROMOTING }); m != nil {
 		j.add(Warning, "mirror_promoting", fmt.Sprintf("The promotion of %.300q%s has not finished, so it is read-only.", m.Path, others),
-			"If 'distrifs mirror promote' was interrupted, run it again.")
+			"'distrifs mirror status' shows why it failed, if it did. Remove the cause, and run 'distrifs mirror promote' again.")
 	}
 }

@@ -166,7 +166,7 @@ func TestOnlyTheMirrorWritesToItsTarget(t *testing.T) {
 			for what, err := range map[string]error{
 				"create": files.WriteFile("/copy/new", nil, 0o666), "overwrite": files.WriteFile("/copy/nested/f", []byte("x"), 0o666),
 				"unlink": files.Remove("/copy/nested/f"), "chmod": files.Chmod("/copy", 0o700), "rename": files.Rename("/copy", "/w"),
-				"rm -r": other.RemoveTree(ctx, "/copy/nested", nil), "lock": second(other.LockVolume(ctx, "/copy")),
+				"volume remove": other.RemoveVolume(ctx, "/copy", nil), "rm -r": other.RemoveTree(ctx, "/copy/nested", nil), "lock": second(other.LockVolume(ctx, "/copy")),
 				"lock inside": second(other.LockVolume(ctx, "/copy/nested")), "restore": second(treesync.Restore(ctx, other, "/copy", b.rounds()[0], nil)),
 			} {
 				b.wantKind(what, err, proto.ReadOnly)
@@ -225,7 +225,7 @@ func TestMirrorRefusesBadInput(t *testing.T) {
 		refused(a.at("/other"), b.at("/copy/new"), "inside the target of another mirror")
 		refused(b, a, "swapped")
 		refused(a, a, "the same directory")
-		refused(a, a.at("/v/new"), "inside its source")
+		refused(a, a.at("/v/new"), "the target a:/v/new is inside its source a:/v")
 		refused(a, a.at("/link"), "inside its source")
 		refused(a.at("/other/empty"), a.at("/other"), "inside its target")
 		refused(a.at("/missing"), b.at("/new"), "a:/missing: not found")
@@ -245,6 +245,25 @@ func TestMirrorRefusesBadInput(t *testing.T) {
 		refused(b, a, "has been promoted") // as a forgotten service would try
 		catchUp(a, b)
 		catchUp(a, a.at("/other/empty"))
+	})
+}
+
+func TestPromotionCanBeUndone(t *testing.T) {
+	twoSites(t, func(a, b *site) {
+		a.put("file", 0, 1<<20)
+		catchUp(a, b)
+		a.must(startPromotion(b, mirror.Options{}).wait())
+		b.put("file", 0, 10)
+		b.put("drill", 0, 10)
+		a.put("orders", 0, 10)
+		var sent uint64
+		running := startMirror(a, b, mirror.Options{UndoPromotion: true, Every: time.Minute, Done: func(r mirror.Round) { sent += r.Sent }})
+		time.Sleep(10 * time.Second)
+		b.wantSameTree("the target", b.tree(""), a.tree(""))
+		a.must(startPromotion(b, mirror.Options{}).wait()) // this one must stand
+		if a.wantError(running.wait(), "has been promoted"); sent != 10 {
+			a.Errorf("sent %d bytes", sent)
+		}
 	})
 }
 
@@ -423,7 +442,7 @@ func TestLostSourceChunkFailsTheRound(t *testing.T) {
 			a.put("large", 0, 3<<20)
 			spoil(name)
 			for range 2 {
-				a.wantError(second(mirrorOnce(a, b, mirror.Options{})), `"`+name+`": cannot read it at the source`)
+				a.wantError(second(mirrorOnce(a, b, mirror.Options{})), `"`+name+`": cannot read it at the source: read chunk`)
 			}
 			if got := b.rounds(); len(got) != round {
 				a.Errorf("the target has %q", got)

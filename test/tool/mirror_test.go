@@ -25,6 +25,7 @@ func TestMirrorCommand(t *testing.T) {
 		fails 1 'feature level 11' mirror $A:/v $B:/copy --once
 		distrifs --master $B feature-level 11 >/dev/null
 		fails 1 'expected: distrifs mirror SOURCE TARGET' mirror $A:/v
+		fails 1 'unknown action' mirror stauts $A:/v
 		fails 1 'exclude each other' mirror $A:/v $B:/copy --once --every 1m
 		fails 1 '--keep must be' mirror $A:/v $B:/copy --keep 0
 		fails 1 '--every must be' mirror $A:/v $B:/copy --every 0
@@ -39,11 +40,14 @@ func TestMirrorCommand(t *testing.T) {
 		(! touch $M/copy/new) 2>&1 | grep -q Read-only
 		fails 2 swapped mirror $B:/copy $A:/v
 		fails 1 swapped mirror verify $B:/copy $A:/v
-		distrifs mirror $A:/v $B:/copy/ --once --json
+		DISTRIFS_EVERY=5m distrifs mirror $A:/v $B:/copy/ --once --json
 		distrifs mirror status --json $A:/v $B:/copy
 		distrifs mirror verify --json v $M/copy
 		distrifs mirror promote $M/copy
 		touch $M/copy/new
+		fails 2 --undo-promotion mirror v $M/copy
+		distrifs mirror v $M/copy --once --undo-promotion
+		test ! -e $M/copy/new -a -e $M/copy/.snapshots/before-failback-*/new
 		distrifs mirror forget v
 		test ! -e v/.snapshots`)
 	for _, want := range []string{"\r[###", "MiB sent", "is now a volume", `"sent_bytes":0`, `"keep": 2`, `"snapshots": 2`, `"different": 0`, "it is writable"} {

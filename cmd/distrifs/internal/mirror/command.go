@@ -3,8 +3,10 @@ package mirror
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"math"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -37,7 +39,10 @@ var actions = []action{
 }
 
 // runFlags apply only to running the mirror.
-var runFlags = []string{"once", "every", "keep", "rate"}
+var runFlags = []string{"once", "every", "keep", "rate", "undo-promotion"}
+
+// The flags that name credentials.
+const sourceFlag, targetFlag = "source-credentials", "target-credentials"
 
 // invocation is one run of an action.
 type invocation struct {
@@ -47,11 +52,12 @@ type invocation struct {
 	out    io.Writer
 	asJSON bool
 
-	once                                 bool
-	every                                string
-	keep                                 uint32
-	rate                                 *cli.Size
-	sourceCredentials, targetCredentials string
+	once  bool
+	every string
+	keep  uint32
+	rate  *cli.Size
+	undo  bool
+	typed []string // the flags of the command line, which override the environment
 }
 
 // Command returns 'distrifs mirror'.
@@ -69,8 +75,9 @@ interrupted round is resumed. Only the mirror can change TARGET until it is prom
   forget PATH [PEER]       ends a mirror at its source, or at a promoted target, and releases
                            the snapshot that it holds there
 
-To fail back, mirror the promoted target to its former source, and then promote that. The
-exit status is 2 if the two must not be mirrored.`,
+To fail back, mirror the promoted target to its former source, and then promote that.
+This undoes what the former source has got since the last round. The exit status is 2 if
+the two must not be mirrored.`,
 		Example: `distrifs mirror main:/projects offsite:/projects --every 5m --keep 30
 distrifs mirror status offsite:/projects
 distrifs mirror promote offsite:/projects`,
@@ -81,8 +88,10 @@ distrifs mirror promote offsite:/projects`,
 	c.Flags().StringVar(&v.every, "every", "5m", "the `interval` between the starts of rounds")
 	c.Flags().Uint32Var(&v.keep, "keep", 0, "the `number` of rounds that the target keeps (default: as before, at first 30)")
 	v.rate = cli.SizeFlag(c.Flags(), "rate", 0, "the most file data to send per second, such as 100M; 0: no limit")
-	c.Flags().StringVar(&v.sourceCredentials, "source-credentials", "", "the `directory` with the credentials for SOURCE (default: as --credentials)")
-	c.Flags().StringVar(&v.targetCredentials, "target-credentials", "", "the `directory` with the credentials for TARGET (default: as --credentials)")
+	c.Flags().String(sourceFlag, "", "the `directory` with the credentials for SOURCE (default: as --credentials)")
+	c.Flags().String(targetFlag, "", "the `directory` with the credentials for TARGET (default: as --credentials)")
+	c.Flags().BoolVar(&v.undo, "undo-promotion", false, "make a promoted TARGET the target again; a snapshot keeps its changes")
+	cli.CommandLineOnly(c.Flags().Lookup("undo-promotion"))
 	var chosen action
 	c.Args = func(c *cobra.Command, args []string) error {
 		if len(args) == 0 {
@@ -91,10 +100,13 @@ distrifs mirror promote offsite:/projects`,
 		chosen, v.args = actions[0], args
 		if i := slices.IndexFunc(actions, func(a action) bool { return a.name == args[0] }); i > 0 {
 			chosen, v.args = actions[i], args[1:]
+		} else if _, err := os.Lstat(args[0]); err != nil && !strings.ContainsAny(args[0], ":/") {
+			return cli.Usagef("unknown action %q: expected a path, or one of status, verify, promote, forget", args[0])
 		}
 		if len(v.args) < chosen.least || len(v.args) > chosen.most {
 			return cli.Usagef("expected: %s", strings.Join(strings.Fields("distrifs mirror "+chosen.name+" "+chosen.operands), " "))
 		}
+		c.Flags().Visit(func(f *pflag.Flag) { v.typed = append(v.typed, f.Name) })
 		for _, name := range runFlags {
 			if chosen.name != "" && c.Flags().Changed(name) {
 				return cli.Usagef("--%s does not apply to 'mirror %s'", name, chosen.name)
@@ -110,15 +122,16 @@ distrifs mirror promote offsite:/projects`,
 }
 
 func (v *invocation) options() (opts mirror.Options, err error) {
-	switch {
-	case v.once && v.flags.Changed("every"):
+	once, every := slices.Contains(v.typed, "once"), slices.Contains(v.typed, "every")
+	switch v.once = v.once && (once || !every); {
+	case v.once && v.flags.Changed("every") && once == every:
 		return opts, cli.Usagef("--once and --every exclude each other")
 	case v.flags.Changed("keep") && (v.keep == 0 || v.keep > mirror.MaxKeep):
 		return opts, cli.Usagef("--keep must be from 1 to %d", mirror.MaxKeep)
 	case *v.rate != 0 && *v.rate < 1<<10:
 		return opts, cli.Usagef("--rate is in bytes per second, and must be at least 1K")
 	}
-	if opts.Keep, opts.Rate = v.keep, int64(*v.rate); v.once {
+	if opts.Keep, opts.Rate, opts.UndoPromotion = v.keep, int64(*v.rate), v.undo; v.once {
 		return opts, nil
 	}
 	if opts.Every, err = cli.ParseDuration(v.every); err != nil {
@@ -132,36 +145,46 @@ func (v *invocation) options() (opts mirror.Options, err error) {
 
 // withEnd calls use with a client of its own for a path. Only one that locks a target has leases:
 // they end the lock of a dead process, but at a source they would delay the writers.
-func (v *invocation) withEnd(ctx context.Context, text, credentials string, locks bool, use func(mirror.End) error) error {
+func (v *invocation) withEnd(ctx context.Context, text, flag string, locks bool, use func(mirror.End) error) error {
 	parsed, err := remote.ParseAll([]string{text}, v.master, remote.Inspect|remote.Follow)
 	if err != nil {
 		return err
 	}
-	user := login.From(ctx)
-	return remote.WithOwnClient(login.With(ctx, cmp.Or(credentials, user.Dir), user.Roles), "mirror", parsed[0],
+	user, connected := login.From(ctx), false
+	err = remote.WithOwnClient(login.With(ctx, cmp.Or(v.credentials(flag), user.Dir), user.Roles), "mirror", parsed[0],
 		func(opts *client.Options) {
 			opts.NoLeases, opts.NamesBehind, opts.Cred = !locks, locks, client.Cred{Umask: 0o077} // root
 		},
 		func(c *client.Client, at remote.Location) error {
+			connected = true
 			err := use(mirror.End{Client: c, Path: at.Path, Name: output.Printable(at.Master + ":" + remote.DisplayPath(at.Path))})
 			return volumepath.ExplainOldMaster("mirror", at, err)
 		})
+	if err != nil && !connected && len(v.args) == 2 { // the advice must not apply to both clusters
+		return errors.New(strings.ReplaceAll(err.Error(), "--credentials", "--"+flag))
+	}
+	return err
 }
+
+func (v *invocation) credentials(flag string) string { return v.flags.Lookup(flag).Value.String() }
 
 // withBoth connects to the ends that the two operands name.
 func (v *invocation) withBoth(ctx context.Context, locks bool, use func(source, target mirror.End) error) error {
 	if _, err := remote.ParseAll(v.args, v.master, remote.Inspect|remote.Follow); err != nil {
 		return err
 	}
-	return v.withEnd(ctx, v.args[0], v.sourceCredentials, false, func(source mirror.End) error {
-		return v.withEnd(ctx, v.args[1], v.targetCredentials, locks, func(target mirror.End) error { return use(source, target) })
+	return v.withEnd(ctx, v.args[0], sourceFlag, false, func(source mirror.End) error {
+		return v.withEnd(ctx, v.args[1], targetFlag, locks, func(target mirror.End) error { return use(source, target) })
 	})
 }
 
 // withOne connects to the first operand, which may be either end.
 func (v *invocation) withOne(ctx context.Context, use func(mirror.End) error) error {
-	if v.sourceCredentials != "" && v.targetCredentials != "" {
-		return cli.Usagef("one path needs only one directory of credentials; give it with --credentials")
+	switch {
+	case v.credentials(targetFlag) == "":
+		return v.withEnd(ctx, v.args[0], sourceFlag, false, use)
+	case v.credentials(sourceFlag) == "":
+		return v.withEnd(ctx, v.args[0], targetFlag, false, use)
 	}
-	return v.withEnd(ctx, v.args[0], cmp.Or(v.sourceCredentials, v.targetCredentials), false, use)
+	return cli.Usagef("one path needs only one directory of credentials; give it with --credentials")
 }

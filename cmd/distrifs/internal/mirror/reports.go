@@ -88,14 +88,14 @@ func statusLines(at mirror.End, s mirror.Status) [][2]string {
 	add(active && s.EverySeconds > 0, "interval", proto.FormatDuration(time.Duration(s.EverySeconds)*time.Second))
 	add(s.Role == pb.Mirror_TARGET, "rounds kept", fmt.Sprintf("%d of at most %d", s.Rounds, s.Keep))
 	add(s.Role == pb.Mirror_TARGET && s.Holder != "", "running on", s.Holder)
-	add(s.Role == pb.Mirror_TARGET && s.Holder == "", "running on", "no host")
+	add(s.Role == pb.Mirror_TARGET && s.Holder == "" && s.Fault == "", "running on", "no host") // after a fault it may be waiting
 	add(s.Fault != "", "last error", s.Fault)
 	return lines
 }
 
 func verify(ctx context.Context, v *invocation) error {
 	return v.withBoth(ctx, false, func(source, target mirror.End) error {
-		bar := startProgress(false)
+		bar := startProgress(false, false)
 		listed, count := []map[string]string{}, uint64(0)
 		snapshot, err := mirror.Verify(ctx, source, target, &bar.meter, func(path, how string) {
 			if count++; count <= maxDifferences {

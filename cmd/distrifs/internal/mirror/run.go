@@ -21,7 +21,7 @@ func run(ctx context.Context, v *invocation) error {
 	if err != nil {
 		return err
 	}
-	bar := startProgress(true)
+	bar := startProgress(true, !v.once)
 	defer bar.stop()
 	bar.attach(&opts)
 	opts.Done = func(r mirror.Round) { bar.above(func() { v.printRound(r) }) }
@@ -59,9 +59,9 @@ func (v *invocation) printRound(r mirror.Round) {
 }
 
 func promote(ctx context.Context, v *invocation) error {
-	return v.withEnd(ctx, v.args[0], v.targetCredentials, true, func(target mirror.End) error {
+	return v.withEnd(ctx, v.args[0], targetFlag, true, func(target mirror.End) error {
 		var opts mirror.Options
-		bar := startProgress(false)
+		bar := startProgress(false, false)
 		bar.attach(&opts)
 		p, err := mirror.Promote(ctx, target, opts)
 		switch bar.stop(); {

@@ -14,6 +14,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -85,7 +86,9 @@ func list(ctx context.Context, v *invocation) error {
 	fmt.Fprintln(table, "NAME\tTAKEN\tFREES\tSCHEDULE")
 	for _, s := range reply.Snapshots {
 		by := "-"
-		if s.Schedule != "" {
+		if s.Schedule == proto.MirrorSchedule {
+			by = s.Schedule
+		} else if s.Schedule != "" {
 			by = "every " + output.Printable(s.Schedule)
 		}
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", output.Printable(s.Name), time.Unix(0, s.UnixNs).Format(time.DateTime), humanize.IBytes(s.ExclusiveBytes), by)
