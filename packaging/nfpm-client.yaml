@@ -16,6 +16,8 @@ recommends: [fuse3]
 conflicts: [distrifs]
 deb: {compression: "gzip:6"}
 rpm: {compression: "gzip:6"}
+scripts:
+  postinstall: scripts/postinstall-client
 contents:
   - {src: tree/bin/distrifs, dst: /usr/bin/}
   - {src: tree/bin/distrifs-mount, dst: /usr/bin/}

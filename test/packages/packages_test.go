@@ -139,11 +139,16 @@ func checkUpgrade(t *testing.T, hosts []*host) {
 	h.run(t, `dpkg-deb -R distrifs_*.deb next
 		sed -i 's/^Version:.*/Version: 7.8.9/' next/DEBIAN/control
 		dpkg-deb -Znone -b next next.deb
-		dpkg -i next.deb
+		dpkg -i next.deb >said
+		grep -A1 -e --restart said | grep -x '  /mnt/distrifs'
 		rm -r next next.deb
 		echo upgraded >/mnt/distrifs/note`)
 	h.expect(t, "dpkg-query -W -f '${Version}' distrifs", "7.8.9")
 	h.expect(t, state, before)
+
+	h.expect(t, `exec 3</mnt/distrifs/note; distrifs-mount --restart /mnt/distrifs >/dev/null
+		process=$(getfattr --absolute-names --only-values -n system.distrifs.process /mnt/distrifs)
+		readlink /proc/${process%% *}/exe; cat <&3`, "/usr/bin/distrifs-mount\nupgraded")
 }
 
 func checkUnmountedDisk(t *testing.T, hosts []*host) {
