@@ -19,7 +19,7 @@ import (
 	"github.com/distrifs/distrifs/internal/mounts"
 )
 
-// With auto_unmount, a second process waits for the end of a pipe from the mount's process, and then
+// With auto_unmount, a second process waits for the end of a pipe from the keeper, and then
 // removes the mount if it is dead. fusermount3 can do that too, but root does not need it installed.
 
 // unmounterName is the name under which this program is that process.
@@ -35,6 +35,7 @@ func (s *settings) startUnmounter(mountpoint string) (dismiss func(), err error)
 		return nil, fmt.Errorf("auto_unmount: %w", err)
 	}
 	cmd := &exec.Cmd{Path: self, Args: []string{unmounterName, mountpoint}, Dir: "/", SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH")} // it has no role in the mount
 	if _, err = cmd.StdinPipe(); err == nil { // cmd keeps the pipe open until Wait
 		err = cmd.Start()
 	}
@@ -60,12 +61,14 @@ func newUnmounter() *cobra.Command {
 	}
 }
 
-// deathWait bounds how long the FUSE connection may outlive the mount's process.
-const deathWait = 30 * time.Second
+// maxPause ends the wait for a FUSE connection that outlives its keeper.
+const maxPause = 20 * time.Second
 
-// removeIfDead leaves a mount that answers alone, because it may be a new one in the same place.
+// removeIfDead leaves a mount that answers alone: it has a new keeper, or is a new mount in the same
+// place. It asks ever less often, because each request makes the mount busy.
 func removeIfDead(mountpoint string) error {
-	for end := time.Now().Add(deathWait); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+	for pause := 10 * time.Millisecond; pause < maxPause; pause *= 2 {
+		time.Sleep(pause)
 		entry, mounted, err := mounts.At(mountpoint)
 		if err != nil || !mounted || !strings.HasPrefix(entry.Type, "fuse.") {
 			return err

@@ -30,12 +30,13 @@ func TestTheMountLeavesTheCallersSessionLast(t *testing.T) {
 	s.Master.Pause()
 	job := s.start(`/sbin/mount.distrifs $master $dir -o dial-timeout=100s,log-file=$work/background.log & helper=$!
 		until [ -e $work/background.log ]; do sleep 0.02; done
-		pid=$(cat /proc/$helper/task/*/children | xargs)
+		keeper=$(pgrep -P $helper)
+		until worker=$(pgrep -P $keeper); do sleep 0.02; done
 		group() { cut -d' ' -f5,6 /proc/$1/stat; }
-		test "$(group $pid)" = "$(group $$)"
+		for pid in $keeper $worker; do test "$(group $pid)" = "$(group $$)"; done
 		echo dialing
 		wait $helper
-		test "$(group $pid)" = "$pid $pid"
+		for pid in $keeper $worker; do test "$(group $pid)" = "$pid $pid"; done
 		umount $dir`)
 	awaitOutput(t, job, "dialing")
 	s.Master.Resume()
@@ -122,10 +123,16 @@ func TestAutoUnmount(t *testing.T) {
 	s.run(asUser + `for as in env user; do
 			$as /mnt/distrifs-mount -o auto_unmount $master $dir
 			if [ $as = env ]; then mount -t distrifs none $dir -o remount,auto_unmount,noexec; fi
-			process=$($as getfattr --absolute-names --only-values -n system.distrifs.process $dir)
-			both="${process%% *} $(ps -o ppid= -p ${process%% *})" # either would replace the other
-			kill -STOP $both
-			kill -KILL $both
+			worker=$($as getfattr --absolute-names --only-values -n system.distrifs.process $dir | cut -d' ' -f1)
+			keeper=$(ps -o ppid= -p $worker | xargs)
+			if [ $as = env ]; then # the keeper's replacement takes the job over
+				first=$(pgrep -P $keeper -f auto-unmount)
+				kill -KILL $keeper
+				until keeper=$(pgrep -P $worker) && pgrep -P $keeper -f auto-unmount; do sleep 0.02; done
+				kill -KILL $first; ls $dir
+			fi
+			kill -STOP $worker $keeper # either would replace the other
+			kill -KILL $worker $keeper
 			while findmnt $dir >/dev/null; do sleep 0.02; done
 		done`)
 }

@@ -4,7 +4,25 @@ package packages
 
 import "testing"
 
-// TestAutomounters needs a kernel with autofs.
+// worker expands to the PID of the process that serves a mount.
+func worker(dir string) string {
+	return "$(getfattr --absolute-names --only-values -n system.distrifs.process " + dir + " | cut -d' ' -f1)"
+}
+
+// checkOutOfMemory has the kernel kill the worker of a unit with a limit of 256 MiB.
+func checkOutOfMemory(t *testing.T, h *host, unit, dir string) {
+	h.expect(t, `journalctl -u `+unit+` | grep -c limit=256MiB >/dev/null
+		exec 3<`+dir+`/file
+		old=`+worker(dir)+`
+		echo 1000 >/proc/$old/oom_score_adj
+		hog='echo $$ >"$0/cgroup.procs"; echo 700 >/proc/$$/oom_score_adj; exec tail /dev/zero'
+		sh -c "$hog" /sys/fs/cgroup$(systemctl show --value -p ControlGroup `+unit+`) & wait $! 2>/dev/null || true
+		head -n 1 <&3
+		test $old != `+worker(dir)+`
+		systemctl is-active `+unit, "hello\nactive")
+}
+
+// TestAutomounters needs a kernel with autofs, and cgroup v2 with the memory controller.
 func TestAutomounters(t *testing.T) {
 	h := singleHost(t)
 	h.run(t, "mkdir /mnt/other/projects; echo hello >/mnt/other/projects/file")
@@ -21,6 +39,8 @@ func TestAutomounters(t *testing.T) {
 		}
 		h.await(t, gone("/mnt/auto"))
 		h.expect(t, "cat /mnt/other/log", "more\nmore")
+		h.expect(t, "cd /mnt/auto; distrifs-mount --restart . >/dev/null; kill -KILL "+worker(".")+"; cat projects/file", "hello")
+		h.await(t, gone("/mnt/auto"))
 		// mount(8) by hand covers the trigger.
 		h.expect(t, "mount /mnt/auto; cat /mnt/auto/projects/file", "hello")
 	})
@@ -30,18 +50,21 @@ func TestAutomounters(t *testing.T) {
 			cat >/etc/auto.distrifs <<'END'`+"\n"+codeBlocks(t, "MOUNTING.md", "autofs")[0]+`END
 			mkdir /etc/systemd/system/autofs.service.d
 			cat >/etc/systemd/system/autofs.service.d/override.conf <<END`+"\n"+codeBlocks(t, "MOUNTING.md", "ini")[1]+`END
-			systemctl daemon-reload; systemctl start autofs`)
+			systemctl daemon-reload; systemctl set-property autofs MemoryMax=256M; systemctl start autofs`)
 		h.expect(t, "cat /cluster/projects/file", "hello")
+		checkOutOfMemory(t, h, "autofs.service", "/cluster/projects")
 		h.run(t, "if ls /cluster/absent; then exit 1; fi")
 		h.expect(t, "cd /cluster/projects; systemctl restart autofs; echo again >>file; cat file", "hello\nagain")
 		h.await(t, "kill -USR1 $(systemctl show --value -p MainPID autofs); "+gone("/cluster/projects")) // expires idle mounts
 		h.expect(t, "cat /cluster/projects/file", "hello\nagain")
 	})
 
-	t.Run("immutable mount point", func(t *testing.T) {
+	t.Run("fstab", func(t *testing.T) {
 		h.addToFstab(t, 0)
 		h.run(t, `chattr +i /mnt/distrifs
 			if touch /mnt/distrifs/local; then exit 1; fi
-			systemctl start mnt-distrifs.mount; touch /mnt/distrifs/remote; test -e /mnt/other/remote`)
+			systemctl set-property mnt-distrifs.mount MemoryMax=256M
+			systemctl start mnt-distrifs.mount; echo hello >/mnt/distrifs/file; sync /mnt/distrifs/file; test -e /mnt/other/file`)
+		checkOutOfMemory(t, h, "mnt-distrifs.mount", "/mnt/distrifs")
 	})
 }

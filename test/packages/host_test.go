@@ -76,6 +76,7 @@ func newCgroup(t *testing.T) string {
 	dir, err := os.MkdirTemp(filepath.Join(table[i].Path, path), "distrifs-test-")
 	check(t, err)
 	check(t, os.Chmod(dir, 0o755))
+	_ = os.WriteFile(dir+"/cgroup.subtree_control", []byte("+memory"), 0) // where it is available
 	t.Cleanup(func() { cluster.Until(t, patience, "the cgroup is removed", func() error { return removeCgroup(dir) }) })
 	return dir
 }
