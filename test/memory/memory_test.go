@@ -64,23 +64,35 @@ func limitedCgroup(t *testing.T) string {
 	return ""
 }
 
-// peakSize sums the peak resident sizes of a process and its descendants, and names them.
-func peakSize(t *testing.T, pid string) (bytes int, pids []string) {
-	status, err := os.ReadFile("/proc/" + pid + "/status")
-	_, peak, _ := strings.Cut(string(status), "VmHWM:")
-	if _, scanErr := fmt.Sscan(peak, &bytes); scanErr != nil {
-		t.Fatalf("process %s has ended: %v", pid, err)
-	}
-	bytes, pids = bytes<<10, []string{pid}
+// family returns a process and its descendants.
+func family(pid string) []string {
+	pids := []string{pid}
 	lists, _ := filepath.Glob("/proc/" + pid + "/task/*/children")
 	for _, list := range lists {
 		children, _ := os.ReadFile(list)
 		for child := range strings.FieldsSeq(string(children)) {
-			size, more := peakSize(t, child)
-			bytes, pids = bytes+size, append(pids, more...)
+			pids = append(pids, family(child)...)
 		}
 	}
-	return bytes, pids
+	slices.Sort(pids)
+	return pids
+}
+
+// peakSize sums the peak resident sizes of processes, and counts the program that they share once.
+func peakSize(t *testing.T, pids []string) int {
+	private, program := 0, 0
+	for _, pid := range pids {
+		status, err := os.ReadFile("/proc/" + pid + "/status")
+		field := func(name string) (kib int) {
+			_, value, _ := strings.Cut(string(status), name)
+			if _, scanErr := fmt.Sscan(value, &kib); scanErr != nil {
+				t.Fatalf("process %s has ended: %v", pid, err)
+			}
+			return kib << 10
+		}
+		private, program = private+field("VmHWM:")-field("RssFile:"), max(program, field("RssFile:"))
+	}
+	return private + program
 }
 
 func TestMountUnderAMemoryLimit(t *testing.T) {
@@ -105,7 +117,7 @@ func TestMountUnderAMemoryLimit(t *testing.T) {
 		return err
 	})
 	pid := strings.TrimSpace(c.Shell(c.Dir, "cat pid"))
-	_, processes := peakSize(t, pid)
+	processes := family(pid)
 
 	run := func(name, script string) {
 		t.Helper()
@@ -113,7 +125,8 @@ func TestMountUnderAMemoryLimit(t *testing.T) {
 		if out, err := c.Command(dir, "bash", "-euo", "pipefail", "-c", script).Wait(patience); err != nil {
 			t.Fatalf("%s: %v\n%s\n%s", name, err, out, mount.Output())
 		}
-		peak, now := peakSize(t, pid)
+		now := family(pid)
+		peak := peakSize(t, now)
 		t.Logf("%s: %v; the peak so far is %d MiB", name, time.Since(began).Round(time.Millisecond), peak>>20)
 		if peak >= limit || !slices.Equal(now, processes) {
 			t.Fatalf("%s: a peak of %d MiB; the processes were %v and are %v\n%s", name, peak>>20, processes, now, mount.Output())

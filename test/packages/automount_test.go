@@ -2,7 +2,11 @@
 
 package packages
 
-import "testing"
+import (
+	"slices"
+	"strings"
+	"testing"
+)
 
 // worker expands to the PID of the process that serves a mount.
 func worker(dir string) string {
@@ -46,10 +50,11 @@ func TestAutomounters(t *testing.T) {
 	})
 
 	t.Run("autofs", func(t *testing.T) {
+		override := slices.DeleteFunc(codeBlocks(t, "MOUNTING.md", "ini"), func(b string) bool { return !strings.Contains(b, "KillMode") })
 		h.run(t, `echo '/cluster /etc/auto.distrifs' >/etc/auto.master
 			cat >/etc/auto.distrifs <<'END'`+"\n"+codeBlocks(t, "MOUNTING.md", "autofs")[0]+`END
 			mkdir /etc/systemd/system/autofs.service.d
-			cat >/etc/systemd/system/autofs.service.d/override.conf <<END`+"\n"+codeBlocks(t, "MOUNTING.md", "ini")[1]+`END
+			cat >/etc/systemd/system/autofs.service.d/override.conf <<END`+"\n"+override[0]+`END
 			systemctl daemon-reload; systemctl set-property autofs MemoryMax=256M; systemctl start autofs`)
 		h.expect(t, "cat /cluster/projects/file", "hello")
 		checkOutOfMemory(t, h, "autofs.service", "/cluster/projects")
