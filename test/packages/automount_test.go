@@ -19,7 +19,7 @@ func checkOutOfMemory(t *testing.T, h *host, unit, dir string) {
 		exec 3<`+dir+`/file
 		old=`+worker(dir)+`
 		echo 1000 >/proc/$old/oom_score_adj
-		hog='echo $$ >"$0/cgroup.procs"; echo 700 >/proc/$$/oom_score_adj; exec tail /dev/zero'
+		hog='echo $$ >"$0/cgroup.procs"; exec tail /dev/zero'
 		sh -c "$hog" /sys/fs/cgroup$(systemctl show --value -p ControlGroup `+unit+`) & wait $! 2>/dev/null || true
 		head -n 1 <&3
 		test $old != `+worker(dir)+`
