@@ -145,6 +145,7 @@ func TestKubernetes(t *testing.T) {
 		run     func()
 	}{
 		{"upgrade", false, func() {
+			s.addSnapshots()
 			s.helm("upgrade", "2.0.0", "--reuse-values")
 			s.await("kubectl -n distrifs exec daemonset/distrifs-node -- distrifs-csi --version", "distrifs-csi 2.0.0")
 		}},

@@ -140,8 +140,12 @@ func (l lab) startControlPlane() {
 	l.daemon("kube-controller-manager --leader-elect=false --secure-port 0 --kubeconfig " + config + " --root-ca-file " + ca +
 		" --service-account-private-key-file " + signer + " --flex-volume-plugin-dir /run/lab/flex")
 	l.daemon("kube-scheduler --leader-elect=false --secure-port 0 --kubeconfig " + config)
+}
+
+// addSnapshots installs what a plain Kubernetes lacks for VolumeSnapshots.
+func (l lab) addSnapshots() {
 	l.run("kubectl create -f " + *labDir + "/crds; kubectl wait --for condition=established crd --all")
-	l.daemon(*labDir + "/snapshot-controller --feature-gates CSIVolumeGroupSnapshot=false --kubeconfig " + config)
+	l.daemon(*labDir + "/snapshot-controller --feature-gates CSIVolumeGroupSnapshot=false --kubeconfig " + os.Getenv("KUBECONFIG"))
 }
 
 func (l lab) startNode() {
