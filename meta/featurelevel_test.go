@@ -73,7 +73,7 @@ func TestTruncationReportsOlderClients(t *testing.T) {
 				t.Errorf("client level %d (%v), want %d", reply.GetClientLevel(), err, level)
 			}
 		}
-		want(10)
+		want(11)
 		defer c.connect(&pb.Hello{}).vanish()
 		want(1)
 	})
