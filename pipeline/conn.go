@@ -355,7 +355,7 @@ func (c *clientConn) fail(err error) {
 		c.breakOff(err)
 	}
 	c.mu.Unlock()
-	if first {
+	if first && err != errClosed {
 		c.client.options.Logger.Info("data connection failed", "address", c.address, "error", err)
 	}
 }

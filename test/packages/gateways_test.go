@@ -54,7 +54,7 @@ func TestGatewaySMB(t *testing.T) {
 // TestGatewayNFS needs the kernel's NFS server and client.
 func TestGatewayNFS(t *testing.T) {
 	h, blocks := gateway(t)
-	h.run(t, `printf '[nfsd]\ngrace-time=10\nlease-time=10\n' >>/etc/nfs.conf`+"\n"+blocks[3]+blocks[4])
+	h.run(t, `truncate -s 3M big; printf '[nfsd]\ngrace-time=10\nlease-time=10\n' >>/etc/nfs.conf`+"\n"+blocks[3]+blocks[4])
 	t.Cleanup(func() { _, _ = h.try("umount -f /mnt/nfs; systemctl stop nfs-server") }) // a hard mount would outlive the host
 	h.run(t, "findmnt -no OPTIONS /mnt/nfs | grep vers=4.2; cmp /etc/hosts /mnt/other/nfs/hosts")
 	for _, version := range []string{"4.2", "3"} {
