@@ -175,19 +175,28 @@ func (c *cluster) mount() (*mount, error) {
 
 // visitor starts a client that belongs to one fault, which closes it. Like a hard mount it
 // outwaits every fault, but a hang still ends in an error.
-func (c *cluster) visitor(role string) (*mount, error) {
+func (c *cluster) visitor(role string) (m *mount, err error) {
+	err = c.admitted(func() (*mount, error) {
+		m, err = c.dial(context.Background(), c.uniqueName(role), healTime)
+		return m, err
+	})
+	return m, err
+}
+
+// admitted repeats dial until its client has a session with the true master.
+func (c *cluster) admitted(dial func() (*mount, error)) error {
 	for ; ; time.Sleep(time.Second) {
 		swaps := c.masterSwaps.Load()
 		if swaps%2 == 1 {
 			continue
 		}
 		secured := c.keys.secured.Load()
-		m, err := c.dial(context.Background(), c.uniqueName(role), healTime)
+		m, err := dial()
 		if !secured && proto.KindOf(err) == proto.Unauthenticated {
 			continue // it started before its machine had joined
 		}
 		if err != nil || c.masterSwaps.Load() == swaps {
-			return m, err
+			return err
 		}
 		_ = m.close() // a client that a stale master has welcomed must mount again
 	}

@@ -33,6 +33,8 @@
 //     a conversion; -stride 1 tries them all.
 //   - The cluster makes changes while a minority of the masters is out (failover.go). A lock and an
 //     open, unlinked file survive everything but a blackout (holder.go).
+//   - A mount's successor keeps its acknowledged names and its open files, and unless its predecessor
+//     has crashed, its locks (succession.go).
 //   - Masters with slow disks elect a leader, and one that is slower than the others, or that only
 //     they reach, hands over (slowdisks.go).
 //   - A deposed leader answers nothing stale (partitions.go). No term has two leaders (observer.go).

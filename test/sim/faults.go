@@ -37,6 +37,7 @@ const (
 
 	reserves fault = "reserve" // a client calls fallocate; at the end, all disks are full and it writes
 	trashes  fault = "trash"   // a tree is removed and restored, and a file is made immutable
+	workers  fault = "worker"  // a mount's worker hands over, or crashes and is replaced
 	quotas   fault = "quota"   // two clients race towards a new quota
 
 	snapshots fault = "snapshot" // the operator takes, deletes and restores snapshots while two clients take turns to write
@@ -95,7 +96,7 @@ func (f fault) needsSecurity() bool { return f == conversions || slices.Contains
 var allFaults = slices.Concat([]fault{
 	breaks, slows, parts, mtus, kills, powers, flips, sick, blackouts,
 	remounts, crowds, pauses, fullLogs, staleMasters, clones, rollbacks, descriptors, rebalances, policies, racks,
-	quotas, reserves, trashes, slowDisks, snapshots,
+	quotas, reserves, trashes, slowDisks, snapshots, workers,
 }, masterFaults, groupFaults, securityFaults, []fault{conversions})
 
 // parseFaults reads a list of faults; "all" is all of them, "none" none.
@@ -270,6 +271,8 @@ func (r *round) happen(f fault) {
 		r.episode(f, r.moveReplicas)
 	case quotas:
 		r.episode(f, r.fillQuota)
+	case workers:
+		r.episode(f, r.replaceWorkers)
 	case trashes:
 		r.episode(f, r.useTrash)
 	case reserves:
