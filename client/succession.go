@@ -92,13 +92,7 @@ func (s *Succession) Inherit(from *succession.Handover) (err error) {
 		return c.sessions.Replace(w, pending)
 	}
 	c.queue.Continue(from.Sequence)
-	for _, held := range from.Locks {
-		l := Lock{Owner: held.Owner.ID, Flock: held.Owner.Flock, Mode: LockShared, Start: held.Start, End: held.End, Process: held.Process}
-		if held.Exclusive {
-			l.Mode = LockExclusive
-		}
-		c.locks.Inherit(proto.InodeID(held.Inode), l)
-	}
+	c.locks.Import(from)
 	return c.sessions.Continue(w, s.store.FirstNumber())
 }
 
@@ -176,16 +170,12 @@ func (s *Succession) HandOver(ctx context.Context, to *succession.Handover) erro
 	if err := c.files.Settle(ctx); err != nil {
 		return err
 	}
-	locks := c.locks.All()
-	for _, l := range locks {
+	for _, l := range c.locks.All() {
 		if err := c.cache.HandOverLocks(ctx, proto.InodeID(l.Inode)); err != nil {
 			return err
 		}
-		to.Locks = append(to.Locks, succession.Lock{
-			Inode: l.Inode, Owner: succession.Owner{ID: l.Owner, Flock: l.Flock},
-			Exclusive: l.Mode == pb.LockMode_LOCK_EXCLUSIVE, Start: l.Start, End: l.End, Process: l.Process,
-		})
 	}
+	c.locks.Export(to)
 	if err := c.queue.Drain(ctx); err != nil {
 		return err
 	}
@@ -195,8 +185,12 @@ func (s *Succession) HandOver(ctx context.Context, to *succession.Handover) erro
 	switch {
 	case ctx.Err() != nil:
 		return wire.Interrupted(ctx, "release closed files")
-	case !drained || c.sessions.AnyClosed() || c.locker.Busy() || !c.locks.Certain() || current.Expired():
-		return proto.E(proto.Busy, "hand over the session", "", "the master has not answered all requests")
+	case current.Expired():
+		return proto.E(proto.Busy, "hand over the session", "", "it has just expired")
+	case c.locker.Busy():
+		return proto.E(proto.Busy, "hand over the session", "", "the master has not answered a lock request")
+	case !drained || c.sessions.AnyClosed():
+		return proto.E(proto.Busy, "hand over the session", "", "the master has not confirmed all changes and closes")
 	}
 	return nil
 }

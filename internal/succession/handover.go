@@ -5,6 +5,7 @@ package succession
 type Handover struct {
 	Sequence uint64 // of the last metadata operation of the session
 	Locks    []Lock
+	Unsure   []Lock // whose owners may hold more at the master, because a request went unanswered
 
 	Owners  map[uint64][]Owner  // by handle: who has requested locks through it
 	Offsets map[uint64][]Offset // by handle, with inode32: those of the last listing

@@ -73,6 +73,7 @@ func TestCellKeepsItsValueUntilAStoreIsComplete(t *testing.T) {
 var sample = Handover{
 	Sequence: 7,
 	Locks:    []Lock{{Inode: 1, Owner: Owner{2, true}, Exclusive: true, Start: 3, End: 4, Process: 5}},
+	Unsure:   []Lock{{Inode: 24}},
 	Owners:   map[uint64][]Owner{6: {{2, true}}},
 	Offsets:  map[uint64][]Offset{8: {{9, 10}}},
 	Files: []File{{Node: 11, Size: 12, MaxSize: 13, Change: 14, Mode: 15, UID: 16, GID: 17, Mapped: true,

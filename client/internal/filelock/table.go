@@ -106,27 +106,6 @@ func (t *Table) All() (list []*pb.Lock) {
 	return list
 }
 
-// Certain reports whether All is what the master has: no request went unanswered.
-func (t *Table) Certain() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, owners := range t.files {
-		for _, h := range owners {
-			if h.unsure {
-				return false
-			}
-		}
-	}
-	return t.lost == nil
-}
-
-// Inherit records a lock that the session holds already.
-func (t *Table) Inherit(ino proto.InodeID, l fstypes.Lock) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.apply(ino, l, false, nil)
-}
-
 // Of lists the locks on one file.
 func (t *Table) Of(ino proto.InodeID) []*pb.Lock {
 	t.mu.Lock()
