@@ -94,7 +94,7 @@ func (s *fileSystem) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Sta
 
 // sync makes everything durable that was written through the mount.
 func (s *fileSystem) sync(ctx context.Context) error {
-	return cmp.Or(s.backend.Sync(ctx), s.marker.takeLosses())
+	return cmp.Or(s.backend.Sync(ctx), s.marker.losses.takeAll())
 }
 
 // ReadDirPlus implements fuse.RawFileSystem; the kernel sends no plain READDIR. It fills the reply

@@ -112,8 +112,8 @@ func (s *fileSystem) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (
 	if !ok {
 		return nil, fuse.EBADF
 	}
-	if err := s.marker.check(h); err != nil {
-		return nil, s.status(err)
+	if h.marks.broken { // not check: nobody sees the failure of a read-ahead
+		return nil, s.status(errBroken)
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
@@ -159,6 +159,9 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	n, err := s.caches.Write(&ctx.req, h.caches, in, data,
 		func() error { return s.beforeWrite(ctx, h, in, len(data)) },
 		func() error { return s.afterWrite(ctx, h, in) })
+	if err != nil && in.WriteFlags&fuse.WRITE_CACHE != 0 && s.restart.crashed {
+		s.marker.losses.add(in.NodeId, true)
+	}
 	s.changes.Add(1)
 	return uint32(n), s.status(err)
 }
@@ -187,7 +190,13 @@ func (s *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status
 		s.beforeUnlock(ctx, h)
 		err := s.marker.saving(h, func() error { return h.file.FlushFor(ctx, in.LockOwner) })
 		s.closedBy(ctx, h, in.LockOwner)
-		return cmp.Or(s.marker.check(h), err)
+		switch {
+		case !h.marks.broken:
+			return err
+		case s.threads.InClose(ctx.Thread()):
+			return s.marker.check(h)
+		}
+		return errBroken // for exit or execve, which ignore it
 	})
 }
 
@@ -199,7 +208,7 @@ func (s *fileSystem) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status
 	}
 	return s.write(cancel, &in.InHeader, in.Fh, func(ctx *call, h *fileHandle) error {
 		err := s.marker.saving(h, func() error { return h.file.SyncAs(ctx, how) })
-		return cmp.Or(s.marker.takeLoss(h.node), err)
+		return cmp.Or(s.marker.losses.take(h.node), err)
 	})
 }
 

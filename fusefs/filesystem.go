@@ -71,6 +71,7 @@ type threads interface {
 	Status(thread uint32) (procfs.Status, error)
 	Dying(thread uint32) bool
 	InPathCall(thread uint32) bool
+	InClose(thread uint32) bool
 }
 
 // requests schedules and orders the handlers; see package transport.

@@ -42,10 +42,11 @@ type marker struct {
 	handles *succession.Table
 	client  *client.Succession
 
+	losses losses
+
 	mu      sync.Mutex
 	unsaved map[*fileHandle]struct{}
-	armed   bool                     // recheck will run
-	unseen  map[uint64][]*fileHandle // by node: broken ones whose loss of data nobody has been told
+	armed   bool // recheck will run
 }
 
 // markCrash records what the handles have lost. It may be interrupted by another crash and repeated.
@@ -190,51 +191,18 @@ func (m *marker) mayLackSync(h *fileHandle) (may bool) {
 // remove forgets a handle once its data is saved.
 func (m *marker) remove(h *fileHandle) {
 	m.with(h, func() { m.set(h, succession.MarkUnsaved, false) })
-	_ = m.check(h)
 	h.marks.mu.Lock()
 	defer h.marks.mu.Unlock()
 	m.handles.Free(h.marks.record)
 	h.marks.record = 0
 }
 
-// takeLoss reports, once, that a crash has lost data of a file. As on a local filesystem, the first
-// sync through any descriptor learns of that, because the writer may never sync.
-func (m *marker) takeLoss(node uint64) error {
-	m.mu.Lock()
-	handles := m.unseen[node]
-	delete(m.unseen, node)
-	m.mu.Unlock()
-	for _, h := range handles {
-		h.marks.mu.Lock()
-		h.marks.bits &^= succession.MarkUnsaved
-		m.handles.Set(h.marks.record, succession.HandleMarks, h.marks.bits)
-		h.marks.mu.Unlock()
-	}
-	if len(handles) == 0 {
-		return nil
-	}
-	return proto.E(proto.IO, "sync", "an open file", "the mount crashed, and data that was written to it was lost")
-}
-
-// takeLosses is takeLoss for all files.
-func (m *marker) takeLosses() (err error) {
-	m.mu.Lock()
-	nodes := slices.Collect(maps.Keys(m.unseen))
-	m.mu.Unlock()
-	for _, node := range nodes {
-		if lost := m.takeLoss(node); lost != nil {
-			err = lost
-		}
-	}
-	return err
-}
-
-// check fails for a broken handle.
+// check fails for a broken handle. The caller's program gets the error, which stands for the loss.
 func (m *marker) check(h *fileHandle) error {
 	if !h.marks.broken {
 		return nil
 	}
-	_ = m.takeLoss(h.node) // this error stands for it
+	_ = m.losses.take(h.node)
 	return errBroken
 }
 

@@ -1,6 +1,7 @@
 package fusefs
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -25,13 +26,13 @@ const (
 
 // restarter answers such requests. Its fields are set before the first.
 type restarter struct {
-	start      func() error // nil: the mount has no keeper
+	start      func(context.Context) error // nil: the mount has no keeper
 	program    string
 	unanswered map[uint64]bool // the requests of the predecessor
 	crashed    bool
 }
 
-func (s *fileSystem) restartMount(in *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
+func (s *fileSystem) restartMount(cancel <-chan struct{}, in *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
 	r, outcome := &s.restart, ""
 	switch {
 	case !s.mayRestart(&in.Caller):
@@ -45,7 +46,9 @@ func (s *fileSystem) restartMount(in *fuse.InHeader, dest []byte) (uint32, fuse.
 	case r.unanswered[in.Unique]:
 		outcome = restartOK + r.program
 	default:
-		s.requests.SetAside(in.Unique, func() { outcome = fmt.Sprintf("%v; the mount goes on as before", r.start()) })
+		ctx := s.begin(cancel, in)
+		defer ctx.end()
+		s.requests.SetAside(in.Unique, func() { outcome = fmt.Sprintf("%v; the mount goes on as before", r.start(ctx)) })
 	}
 	return uint32(copy(dest[:maxRestart], outcome)), fuse.OK
 }
@@ -61,7 +64,8 @@ func (s *fileSystem) mayRestart(caller *fuse.Caller) bool {
 
 // Restart makes the mount at dir switch to the program that is now installed where it was started
 // from, and describes the new process. Open files, mappings and locks stay. If it fails, the old
-// process goes on. Only mounts of distrifs-mount can restart.
+// process goes on. Only the end of the calling process interrupts it. A mount made by the function Mount
+// cannot restart.
 func Restart(dir string) (program string, err error) {
 	path, err := mountpoint.Locate(dir)
 	if err != nil {

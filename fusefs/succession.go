@@ -20,7 +20,7 @@ type Succession struct {
 	Client *client.Succession
 	Store  *succession.Store
 	// Restart starts a successor, and returns only if that fails.
-	Restart func() error
+	Restart func(context.Context) error
 	// Program describes this process to whoever asked its predecessor to restart.
 	Program string
 
@@ -98,7 +98,8 @@ func (k *Succession) keep(s *Server, from *succession.Handover) {
 	k.fs, k.device = fs, s.kernel
 	fs.caches.Keep(k.Store, from)
 	fs.files.last, fs.dirs.last = k.Store.FirstNumber(), k.Store.FirstNumber()
-	fs.marker = marker{handles: k.Store.Handles, client: k.Client, unsaved: map[*fileHandle]struct{}{}, unseen: map[uint64][]*fileHandle{}}
+	fs.marker = marker{handles: k.Store.Handles, client: k.Client, unsaved: map[*fileHandle]struct{}{}}
+	fs.marker.losses.keep(k.Store.Lost, fs.log)
 	fs.restart = restarter{start: k.Restart, program: k.Program}
 }
 
@@ -128,12 +129,12 @@ func (k *Succession) inheritFile(r succession.Ref, owners []succession.Owner) *f
 	s, table := k.fs, k.Store.Handles
 	h := &fileHandle{node: table.Get(r, succession.HandleNode), flags: uint32(table.Get(r, succession.HandleFlags))}
 	bits := table.Get(r, succession.HandleMarks)
-	if bits&(succession.MarkUnsaved|succession.MarkLockLost) != 0 {
-		bits |= succession.MarkBroken
-		table.Set(r, succession.HandleMarks, bits)
-	}
 	if bits&succession.MarkUnsaved != 0 {
-		s.marker.unseen[h.node] = append(s.marker.unseen[h.node], h)
+		s.marker.losses.add(h.node, false)
+	}
+	if bits&(succession.MarkUnsaved|succession.MarkLockLost) != 0 {
+		bits = bits&^succession.MarkUnsaved | succession.MarkBroken
+		table.Set(r, succession.HandleMarks, bits)
 	}
 	h.marks.record, h.marks.bits, h.marks.broken = r, bits, bits&succession.MarkBroken != 0
 	h.marks.unloaded.Store(true)
@@ -148,7 +149,7 @@ func (k *Succession) inheritFile(r succession.Ref, owners []succession.Owner) *f
 }
 
 // Losses reports data that a crash has taken, if no program has been told. Call it after the unmount.
-func (k *Succession) Losses() error { return k.fs.marker.takeLosses() }
+func (k *Succession) Losses() error { return k.fs.marker.losses.takeAll() }
 
 // A handover is tried in pauses of firstPause. If requests or the write-back take longer every time,
 // the pauses grow, so that a slow mount can be restarted too.
@@ -176,7 +177,7 @@ func (k *Succession) handOver(ctx context.Context, commit func(*succession.Hando
 	limited, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
 	if err := k.Client.Leave(limited); err != nil {
-		return fmt.Errorf("cannot prepare the handover: %w", err)
+		return fmt.Errorf("cannot write back before the handover; check that the servers are running: %w", err)
 	}
 	for try, pause := 1, firstPause; ; try++ {
 		resume := k.device.Pause()

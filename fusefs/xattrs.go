@@ -33,7 +33,7 @@ func (s *fileSystem) GetXAttr(cancel <-chan struct{}, in *fuse.InHeader, name st
 		return fill(dest, describeProcess())
 	}
 	if name == restartXattr && in.NodeId == fuse.FUSE_ROOT_ID {
-		return s.restartMount(in, dest)
+		return s.restartMount(cancel, in, dest)
 	}
 	if name == mounts.SyncXattr && in.NodeId == fuse.FUSE_ROOT_ID {
 		return 0, s.syncAll(cancel, in)

@@ -36,7 +36,7 @@ func (s *settings) startUnmounter(mountpoint string) (dismiss func(), err error)
 	}
 	cmd := &exec.Cmd{Path: self, Args: []string{unmounterName, mountpoint}, Dir: "/", SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH")} // it has no role in the mount
-	if _, err = cmd.StdinPipe(); err == nil { // cmd keeps the pipe open until Wait
+	if _, err = cmd.StdinPipe(); err == nil {       // cmd keeps the pipe open until Wait
 		err = cmd.Start()
 	}
 	if err != nil {

@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -12,12 +10,9 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/fusefs"
 	"github.com/distrifs/distrifs/internal/keeper"
 )
 
@@ -155,25 +150,4 @@ func (s *settings) standIn(ctx context.Context, w *keeper.Worker, mountpoint str
 	}
 	w.Report(nil)
 	return supervise(ctx, w.Mount, workerCommand(os.Args[1:], log))
-}
-
-// checkRestart refuses settings, which a restart would not apply.
-func checkRestart(cmd *cobra.Command, names []string) (err error) {
-	if len(names) != 1 {
-		return cli.Usagef("--restart takes one argument, the mount point")
-	}
-	cmd.Flags().Visit(func(f *pflag.Flag) {
-		if f.Name != "restart" {
-			err = cli.Usagef("--restart keeps the mount's settings and takes no --%s; to change them, unmount and mount again", f.Name)
-		}
-	})
-	return err
-}
-
-func restart(out io.Writer, mountpoint string) error {
-	program, err := fusefs.Restart(mountpoint)
-	if err == nil {
-		_, err = fmt.Fprintf(out, "%s now runs %s\n", cli.OneLine(mountpoint), cli.OneLine(program))
-	}
-	return err
 }

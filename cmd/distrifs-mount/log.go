@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	runtimedebug "runtime/debug"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/service"
@@ -20,6 +21,7 @@ func (s *settings) openLog(debug, background bool, mountpoint string) (log *slog
 		if out, err = os.OpenFile(*s.logFile, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644); err != nil {
 			return nil, nil, fmt.Errorf("log file: %w", err)
 		}
+		_ = runtimedebug.SetCrashOutput(out, runtimedebug.CrashOptions{}) // standard error may lead nowhere
 	}
 	log = s.logging.DaemonLogger(out) // also keeps SIGHUP from ending the process
 	if background && *s.logFile == "" {

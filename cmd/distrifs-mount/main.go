@@ -89,7 +89,7 @@ umount /mnt/distrifs`,
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return failBackground(s.loadConfig(cmd)) }
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
 		if *s.restart {
-			return restart(cmd.OutOrStdout(), names[0])
+			return restart(cmd, names[0])
 		}
 		p, err := s.plan(names[0], names[1])
 		if err != nil {

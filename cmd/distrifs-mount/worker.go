@@ -141,8 +141,8 @@ func (w *worker) start(ctx context.Context) (server *fusefs.Server, err error) {
 	cmd := workerCommand(os.Args[1:], w.log)
 	w.mount = fusefs.Succession{
 		Store: store, Program: fmt.Sprintf("%s %s (pid %d)", cmd.Program, version.Current().ID(), os.Getpid()),
-		Restart: func() error {
-			err := cmp.Or(w.keeper.Replace(context.Background(), cmd), errors.New(cmd.Program+" did not take the mount"))
+		Restart: func(ctx context.Context) error {
+			err := cmp.Or(w.keeper.Replace(ctx, cmd), errors.New(cmd.Program+" did not take the mount"))
 			w.log.Error("the restart has failed", "error", err)
 			return err
 		},

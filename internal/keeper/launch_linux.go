@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -23,7 +24,7 @@ type Command struct {
 	// SameProgram makes Supervise run the file that the dead worker ran, even if Program has been
 	// replaced since. If that fails, it also tries Program and its own.
 	SameProgram bool
-	Log         *slog.Logger // of Supervise; may be nil
+	Log         *slog.Logger // may be nil, except for Rekeep
 }
 
 // Role is what a process was started for.
@@ -39,14 +40,18 @@ const (
 
 const roleVariable = "_DISTRIFS_MOUNT_ROLE"
 
-// The descriptors of a started process. It writes one line to statusFD: readyLine or its error.
+// The descriptors of a started process. It writes one line to statusFD: statusMark, and then readyLine
+// or its error. Its standard error leads there too until it has joined, to catch the words of a loader
+// or a script that fails.
 const (
 	regionFD = 3 + iota
 	vaultFD
 	statusFD
+	stderrFD
 	depositFD // only for First: the other end of the vault
 
-	readyLine = "serving"
+	statusMark = "\x00"
+	readyLine  = "serving"
 )
 
 // claimWait is how long a new process may take to show that it is a worker.
@@ -59,13 +64,17 @@ func (m *Mount) launch(ctx context.Context, cmd Command, file string, role Role,
 		return err
 	}
 	defer status.Close()
-	child := &exec.Cmd{
-		Path: file, Args: append([]string{cmd.Program}, cmd.Args...), Dir: "/",
-		Env:        append(append(os.Environ(), cmd.Env...), roleVariable+"="+string(role)),
-		ExtraFiles: append(append(m.Files(), theirs), more...),
+	stderr := cmd.Stderr
+	if stderr == nil {
+		if stderr, err = os.OpenFile(os.DevNull, os.O_WRONLY, 0); err != nil {
+			return errors.Join(err, theirs.Close())
+		}
+		defer stderr.Close()
 	}
-	if cmd.Stderr != nil {
-		child.Stderr = cmd.Stderr
+	child := &exec.Cmd{
+		Path: file, Args: append([]string{cmd.Program}, cmd.Args...), Dir: "/", Stderr: theirs,
+		Env:        append(append(os.Environ(), cmd.Env...), roleVariable+"="+string(role)),
+		ExtraFiles: append(append(m.Files(), theirs, stderr), more...),
 	}
 	before, _ := m.current()
 	err = child.Start()
@@ -75,11 +84,14 @@ func (m *Mount) launch(ctx context.Context, cmd Command, file string, role Role,
 	exited, said := make(chan error, 1), make(chan string, 1)
 	go func() {
 		exited <- child.Wait()
+		cmd.logEnd(child.ProcessState)
 		_ = status.SetReadDeadline(time.Now().Add(time.Second)) // a child of its own may hold the pipe
 	}()
+	var words string
 	go func() {
-		line, _ := bufio.NewReader(status).ReadString('\n')
-		said <- strings.TrimSuffix(line, "\n")
+		var line string
+		line, words = readStatus(status)
+		said <- line
 	}()
 	var again <-chan time.Time
 	for done, unclaimed := ctx.Done(), time.After(claimWait); ; {
@@ -89,11 +101,11 @@ func (m *Mount) launch(ctx context.Context, cmd Command, file string, role Role,
 			case readyLine:
 				return nil
 			case "":
-				return fmt.Errorf("%s ended before it served the mount (%s)", cmd.Program, endOf(exited))
+				return fmt.Errorf("%s ended before it served the mount (%s%s)", cmd.Program, endOf(exited), words)
 			}
 			return errors.New(line)
 		case <-done:
-			done, again = nil, time.Tick(haltPoll / 4)
+			done, again = nil, time.Tick(haltPoll/4)
 		case <-again: // it may not be listening yet. It says how that went.
 			_ = child.Process.Signal(giveUp)
 		case <-unclaimed:
@@ -102,6 +114,27 @@ func (m *Mount) launch(ctx context.Context, cmd Command, file string, role Role,
 				return fmt.Errorf("%s did not take the mount within %v", cmd.Program, claimWait)
 			}
 		}
+	}
+}
+
+// readStatus returns the status line, if one comes, and quotes the first other one.
+func readStatus(status io.Reader) (line, words string) {
+	for lines := bufio.NewScanner(status); lines.Scan(); {
+		before, line, found := strings.Cut(lines.Text(), statusMark)
+		if found {
+			return line, words
+		}
+		if words == "" && before != "" {
+			words = fmt.Sprintf(": %.300q", before)
+		}
+	}
+	return "", words
+}
+
+// logEnd tells a kill from a panic, whose exit status is 2. state is nil if another call has it.
+func (cmd Command) logEnd(state *os.ProcessState) {
+	if state != nil && state.ExitCode() != 0 && state.ExitCode() != 1 && cmd.Log != nil {
+		cmd.Log.Error("a process of the mount has died", "pid", state.Pid(), "cause", state.String())
 	}
 }
 

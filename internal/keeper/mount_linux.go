@@ -147,7 +147,7 @@ func (m *Mount) Supervise(ctx context.Context, cmd Command) error {
 	for failures, quick := 0, 0; ; {
 		began := time.Now()
 		generation, _ := m.current()
-		pid, err := m.awaitHalt(ctx, generation, &program, cmd.SameProgram)
+		pid, err := m.awaitHalt(ctx, generation, &program, cmd)
 		if err != nil {
 			return err
 		}
@@ -160,7 +160,7 @@ func (m *Mount) Supervise(ctx context.Context, cmd Command) error {
 			time.Sleep(handoverPoll)
 			continue
 		case failures == 0 && p == serving && cmd.Log != nil:
-			cmd.Log.Error("the mount's worker has died; starting another", "worker", pid)
+			cmd.Log.Error("the mount has lost its worker; starting another", "worker", pid)
 		}
 		if quick++; time.Since(began) > time.Second {
 			quick = 0
@@ -187,13 +187,17 @@ func (m *Mount) Supervise(ctx context.Context, cmd Command) error {
 }
 
 // awaitHalt waits until a worker has halted, and returns its process.
-func (m *Mount) awaitHalt(ctx context.Context, generation uint64, program *pinnedProgram, pin bool) (pid int, err error) {
+func (m *Mount) awaitHalt(ctx context.Context, generation uint64, program *pinnedProgram, cmd Command) (pid int, err error) {
 	pid, _ = m.holder(generation)
 	exit := []unix.PollFd{{Fd: -1, Events: unix.POLLIN}}
 	if fd, err := unix.PidfdOpen(pid, 0); err == nil {
 		exit[0].Fd = int32(fd)
-		defer func() { go reap(fd) }()
+		defer unix.Close(fd)
+		if process, err := os.FindProcess(pid); err == nil { // the successor of a child can become a child
+			defer func() { go cmd.reap(process) }()
+		}
 	}
+	pin := cmd.SameProgram
 	for ctx.Err() == nil && !m.halted(generation) {
 		m.Continue()
 		if _, p := m.current(); pin && p != handedOver { // it has begun to serve
@@ -211,11 +215,11 @@ func (m *Mount) awaitHalt(ctx context.Context, generation uint64, program *pinne
 	return pid, ctx.Err()
 }
 
-// reap waits for a worker if it is a child, which the successor of a child can become.
-func reap(pidfd int) {
-	for unix.Waitid(unix.P_PIDFD, pidfd, nil, unix.WEXITED, nil) == unix.EINTR {
-	}
-	_ = unix.Close(pidfd)
+// reap waits for a worker if it is a child.
+func (cmd Command) reap(process *os.Process) {
+	state, _ := process.Wait()
+	cmd.logEnd(state)
+	_ = process.Release()
 }
 
 // Continue wakes a worker that has stopped because this process was stopped; see Worker.Follow.

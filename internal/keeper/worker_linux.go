@@ -38,9 +38,11 @@ var ErrServed = errors.New("another worker serves the mount")
 func Join() (*Worker, error) {
 	w := &Worker{role: Started()}
 	os.Unsetenv(roleVariable)
-	for fd := regionFD; fd <= statusFD || fd == depositFD && w.role == First; fd++ {
+	for fd := regionFD; fd < depositFD || fd == depositFD && w.role == First; fd++ {
 		syscall.CloseOnExec(fd)
 	}
+	_ = unix.Dup3(stderrFD, unix.Stderr, 0) // both are open
+	_ = unix.Close(stderrFD)
 	w.status = os.NewFile(statusFD, "status")
 	var err error
 	w.Mount, err = Adopt([]*os.File{os.NewFile(regionFD, "shared memory"), os.NewFile(vaultFD, "vault")})
@@ -139,7 +141,7 @@ func (w *Worker) Report(err error) (reported bool) {
 	if err != nil && !errors.Is(err, ErrServed) {
 		line = strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
-	_, _ = io.WriteString(w.status, line+"\n") // the starter may be the predecessor, which is gone
+	_, _ = io.WriteString(w.status, statusMark+line+"\n") // the starter may be the predecessor, which is gone
 	w.status.Close()
 	w.status = nil
 	return true

@@ -18,6 +18,7 @@ type Store struct {
 	Queued    *Table // metadata operations that are not durable yet, in parts
 	Failed    *Table // key: a directory whose next sync must report a loss
 	Unsynced  *Table // chunks that a sync must cover
+	Lost      *Table // files whose loss of data is still to be reported
 }
 
 // FirstNumber is above all handles and sequence numbers that earlier workers used.
@@ -97,13 +98,20 @@ const (
 	unsyncedWords
 )
 
+// The words of a record in Lost, whose key is the node.
+const (
+	LostMapped = 1 + iota // 1: only stores to mappings
+	lostWords
+)
+
 // The layout: each part's offset in MiB. A part ends where the next begins.
 const (
 	atKernel    = 0
 	atSession   = 1
 	atNotifiers = 2
 	atFailed    = 3
-	atUnsynced  = 4
+	atLost      = 4
+	atUnsynced  = 6
 	atRequests  = 16
 	atQueued    = 64
 	atHandles   = 128
@@ -125,7 +133,8 @@ func Open(memory []byte, generation uint64) *Store {
 		Kernel:     KernelCell(memory),
 		Session:    NewCell[Session](part(memory, atSession, atNotifiers)),
 		Notifiers:  NotifierTable(memory),
-		Failed:     table(atFailed, atUnsynced, 1),
+		Failed:     table(atFailed, atLost, 1),
+		Lost:       table(atLost, atUnsynced, lostWords),
 		Unsynced:   table(atUnsynced, atRequests, unsyncedWords),
 		Requests:   table(atRequests, atQueued, requestWords),
 		Queued:     table(atQueued, atHandles, queuedWords),

@@ -41,6 +41,7 @@ func killWorker(s *stage, f fault) {
 	s.hold(f.hold)
 	s.say("kill -9 the worker of %s", s.crashed.Name)
 	s.load.CrashWorker(s.crashed)
+	_, _ = s.c.Command("/", "sync", s.crashed.Path).Wait(cluster.JobLimit) // reports what the writer left unsaved
 	s.load.Start(s.crashed)
 	s.load.Progress()
 	s.load.Finish()

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -138,6 +139,7 @@ func TestCrashReportsStoresToMappings(t *testing.T) {
 	read[0] = 'O'
 	s.must(unix.Msync(read, unix.MS_SYNC))
 	s.holds(s.b, "read", "Old")
+	s.fails("fsync of the root, since the program might have exited", s.open(s.a, ".", unix.O_RDONLY).Sync(), unix.EIO)
 }
 
 // The worker cannot exit while its invalidation waits for a READ that it has not answered.
@@ -167,6 +169,48 @@ func TestCrashWithAWorkerStuckInTheKernel(t *testing.T) {
 		t.Errorf("the read across the crash gave %q", out)
 	}
 	s.must(<-locked)
+}
+
+// The kernel drops the error of the close at a program's exit.
+func TestLossOutlivesAWriterThatExits(t *testing.T) {
+	s := newScene(t)
+	closed := s.create("closed", "")
+	resume := s.pauseChunkservers()
+	writer := s.Job("write and wait", s.a.Path+"/exited")
+	cluster.Until(t, cluster.StartLimit, "it has written", func() error {
+		if writer.Output() == "" {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	s.write(closed, 0, "lost")
+	s.a.Crash()
+	resume()
+	s.fails("close", closed.Close(), unix.EIO)
+	writer.Kill()
+	s.restart()
+	s.must(s.open(s.a, "closed", unix.O_RDONLY).Sync())
+	s.fails("the first fsync", s.open(s.a, "exited", unix.O_RDONLY).Sync(), unix.EIO)
+	s.must(s.open(s.a, ".", unix.O_RDONLY).Sync())
+}
+
+func init() {
+	cluster.Register("write and wait", func(args []string) error {
+		fd, err := unix.Open(args[0], unix.O_CREAT|unix.O_WRONLY, 0o644)
+		if err == nil {
+			_, err = unix.Write(fd, []byte("lost"))
+		}
+		fmt.Println(err)
+		time.Sleep(time.Hour)
+		return nil
+	})
+}
+
+func TestUnmountAfterACrashNeedsNoServerIfAllIsSaved(t *testing.T) {
+	s := newScene(t, "--hard")
+	s.Master.Kill()
+	s.a.Crash()
+	s.a.Stop()
 }
 
 func TestUnmountReportsALossThatNobodySaw(t *testing.T) {

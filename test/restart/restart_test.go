@@ -194,7 +194,7 @@ func TestFailedRestartLeavesTheOldProcessServing(t *testing.T) {
 	s.Master.Resume()
 	s.must(os.Remove(s.program))
 	refused("no such file")
-	for text, want := range map[string]string{"half a download": "exec format error", "#!/bin/sh\nexit 3": "exit status 3"} {
+	for text, want := range map[string]string{"half a download": "exec format error", "#!/bin/sh\necho no libfoo >&2; exit 3": `exit status 3: "no libfoo"`} {
 		s.must(os.WriteFile(s.program, []byte(text), 0o755))
 		refused(want)
 	}
@@ -211,13 +211,35 @@ func TestFailedRestartLeavesTheOldProcessServing(t *testing.T) {
 	}
 }
 
+func TestRestartSaysThatItWaitsAndCanBeInterrupted(t *testing.T) {
+	s := newScene(t, "--dial-timeout", "1h")
+	worker := s.a.Worker()
+	s.Master.Pause()
+	job := s.Command("/", cluster.Binary(t, "distrifs-mount"), "--restart", s.a.Path)
+	cluster.Until(t, cluster.StartLimit, "it says that it waits", func() error {
+		if out := job.Output(); !strings.Contains(out, "waiting for") {
+			return fmt.Errorf("it has printed %q", out)
+		}
+		return nil
+	})
+	job.Signal(unix.SIGINT)
+	if out, err := job.Wait(cluster.StopLimit); err == nil || !strings.Contains(out, "interrupted") {
+		t.Errorf("%v: %s", err, out)
+	}
+	s.Master.Resume()
+	s.must(s.create("file", "text").Close())
+	if now, _ := fusefs.ServingPID(s.a.Path); now != worker {
+		t.Errorf("process %d serves in place of %d", now, worker)
+	}
+}
+
 func TestRestartRefusesBadInput(t *testing.T) {
 	s := newScene(t)
 	s.must(os.Mkdir(s.a.Path+"/dir", 0o755))
 	program := cluster.Binary(t, "distrifs-mount")
 	for want, args := range map[string][]string{
 		"one argument":        {program, "--restart"},
-		"takes no --hard":     {program, "--restart", "--hard", s.a.Path},
+		"no other flag":       {program, "--restart", "--hard", s.a.Path},
 		"not the mount point": {program, "--restart", s.a.Path + "/dir"},
 		"no such file":        {program, "--restart", s.Dir + "/missing"},
 	} {

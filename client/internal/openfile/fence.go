@@ -122,5 +122,5 @@ func (h *Handle) unfence() {
 func (h *Handle) reportLostLock() error {
 	h.locks.unreported, h.reported = nil, h.ino.failures
 	return proto.E(proto.SessionExpired, "keep a lock on", h.ino.name(),
-		"the session expired, and another client may have the lock; reopen the file or lock it again")
+		"the session expired or the mount crashed, and another client may have the lock; reopen the file or lock it again")
 }

@@ -169,7 +169,9 @@ func (q *Queue) Continue(sequence uint64) {
 func (q *Queue) Inherit(id uint64) (p session.Pending, lost []*pb.ChangeBehind) {
 	q.mu.Lock()
 	bySession := q.journal.read()
-	q.unreported++
+	if q.inheritedNothing = len(bySession) == 0; !q.inheritedNothing {
+		q.unreported++
+	}
 	q.mu.Unlock()
 	p.Changes = map[proto.InodeID]uint64{}
 	for s, entries := range bySession {

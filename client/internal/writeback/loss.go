@@ -134,6 +134,9 @@ func (q *Queue) takeLoss(dir proto.InodeID) error {
 func (q *Queue) Reported(count int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	if q.inheritedNothing {
+		count, q.inheritedNothing = count-1, false
+	}
 	if q.unreported -= count; q.unreported == 0 {
 		q.journal.freeDropped()
 	}

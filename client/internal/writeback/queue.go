@@ -70,6 +70,8 @@ type Queue struct {
 	unreported int                    // losses that Reported has not been called for
 	failed     map[proto.InodeID]loss // for the next sync of each directory
 	journal    journal
+
+	inheritedNothing bool // so no sync waits for the first recovery, which needs the master
 }
 
 // New returns an empty queue. timeout is the client's I/O timeout.

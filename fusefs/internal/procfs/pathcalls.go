@@ -61,13 +61,24 @@ func (f *callFile) read(thread uint32, text []byte) int {
 // inPathCall reports whether a thread is known to be blocked in one of pathCalls, or in a permission
 // check. Reading that takes the right to trace the thread; see proc_pid_syscall(5).
 func (c *callFiles) inPathCall(thread uint32) bool {
+	var buffer [256]byte
+	text := c.blockedIn(thread, buffer[:])
+	return isPathCall(text) || len(text) > 0 && inPermissionCheck(thread)
+}
+
+// inClose reports whether a thread is known to be blocked in close(2).
+func (c *callFiles) inClose(thread uint32) bool {
+	return bytes.HasPrefix(c.blockedIn(thread, make([]byte, 256)), []byte(strconv.Itoa(unix.SYS_CLOSE)+" "))
+}
+
+// blockedIn reads a thread's system call into a buffer. The result is empty if that is unknown.
+func (c *callFiles) blockedIn(thread uint32, buffer []byte) []byte {
 	if c == nil || thread == 0 || checkProc() != nil {
-		return false
+		return nil
 	}
-	var text [256]byte
 	for reads := range maxRunningReads {
-		if n := c[thread%uint32(len(c))].read(thread, text[:]); !bytes.HasPrefix(text[:n], []byte("running")) {
-			return isPathCall(text[:n]) || n > 0 && inPermissionCheck(thread)
+		if text := buffer[:c[thread%uint32(len(c))].read(thread, buffer)]; !bytes.HasPrefix(text, []byte("running")) {
+			return text
 		}
 		if reads < yieldingReads { // it has not gone to sleep yet
 			_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0)
@@ -75,7 +86,7 @@ func (c *callFiles) inPathCall(thread uint32) bool {
 			time.Sleep(runningPause)
 		}
 	}
-	return false
+	return nil
 }
 
 // A caller that was preempted before it went to sleep needs the processor to take the reply too, so

@@ -39,6 +39,9 @@ func (Threads) Dying(thread uint32) bool { return dying(thread) }
 // no attributes, or in the permission check of any call.
 func (t Threads) InPathCall(thread uint32) bool { return t.calls.inPathCall(thread) }
 
+// InClose reports whether a thread is known to be in close(2).
+func (t Threads) InClose(thread uint32) bool { return t.calls.inClose(thread) }
+
 // IsUmount reports whether the thread runs umount(8).
 func (t Threads) IsUmount(thread uint32) bool {
 	if !t.Visible(thread) {
