@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"bytes"
 	"os"
 	"strconv"
 	"strings"
@@ -12,7 +13,8 @@ import (
 
 // A killed worker does not exit while one of its notifications waits in the kernel for a request that
 // only a successor can answer. But a thread with SIGKILL pending never returns from its system call.
-// So the worker has halted once every thread is dead or is such a notifier, and reads no more requests.
+// So the worker has halted once every thread has begun to exit or is such a notifier. The exit itself
+// is not waited for, because freeing a large heap takes long.
 
 // halted reports whether a worker will never again change the store or use the FUSE device.
 func (r *region) halted(generation uint64) bool {
@@ -57,7 +59,19 @@ type thread struct {
 	dead, killed bool
 }
 
+// readStat returns the fields of a thread from its state on (proc_pid_stat(5)).
+func readStat(dir string) []string {
+	stat, _ := os.ReadFile(dir + "/stat")
+	return strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+}
+
 func readThread(dir string) (t thread) {
+	const flagsField, exiting = 6, 0x4 // PF_EXITING
+	if stat := readStat(dir); len(stat) > flagsField {
+		if flags, _ := strconv.ParseUint(stat[flagsField], 10, 32); flags&exiting != 0 {
+			return thread{dead: true}
+		}
+	}
 	text, _ := os.ReadFile(dir + "/status")
 	for line := range strings.Lines(string(text)) {
 		fields := strings.Fields(line)
@@ -65,8 +79,6 @@ func readThread(dir string) (t thread) {
 			continue
 		}
 		switch fields[0] {
-		case "State:":
-			t.dead = fields[1] == "Z" || fields[1] == "X"
 		case "NSpid:":
 			t.id, _ = strconv.ParseUint(fields[len(fields)-1], 10, 32)
 		case "SigPnd:":

@@ -254,15 +254,10 @@ func (w *Worker) Follow() {
 		if !tied && os.Getppid() == keeper { // this works even while the worker is stopped
 			tied = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0) == nil
 		}
-		if isStopped(dir) {
+		if stat := readStat(dir); len(stat) > 0 && stat[0] == "T" {
 			w.paused.Store(1)
 			_ = unix.Tgkill(os.Getpid(), unix.Gettid(), unix.SIGSTOP)
 			w.paused.Store(0)
 		}
 	}
-}
-
-func isStopped(dir string) bool {
-	stat, _ := os.ReadFile(dir + "/stat")
-	return strings.HasPrefix(string(stat[strings.LastIndexByte(string(stat), ')')+1:]), " T")
 }
