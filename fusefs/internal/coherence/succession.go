@@ -3,6 +3,7 @@ package coherence
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -95,6 +96,25 @@ func (t *nodeTable) noteOldPages(id uint64) {
 			n.oldPages, p.used, p.stale = false, true, p.stale+1
 		}
 	})
+}
+
+// DropOpenFiles drops the pages of open files while requests are served, so that few bases are handed
+// over and the successor has little to drop. That only shortens the pause, so it waits only briefly.
+func (s *Tracker) DropOpenFiles(ctx context.Context) {
+	var open []uint64
+	s.nodes.mu.Lock()
+	for id, n := range s.nodes.nodes {
+		if n.isOpen() && n.inPageCache() {
+			open = append(open, id)
+		}
+	}
+	s.nodes.mu.Unlock()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		syncx.Each(open, parallelDiscards, func(_ int, node uint64) { s.dropAll(node) })
+	}()
+	waitFor(ctx, done, time.Second)
 }
 
 // HandOver describes the kernel's caches to a successor. No request is in progress.

@@ -6,24 +6,30 @@ import (
 	"github.com/distrifs/distrifs/internal/succession"
 )
 
-// Export returns the newest base of each page of a file. The result shares the table's memory.
+// Export returns the newest base of each page of a file, sharing the table's memory. Those of dropped
+// pages are reduced to checksums, because only a late write-back can need them.
 func (t *Table) Export(node uint64) (b succession.Bases) {
+	setSum := func(index uint64, sum uint32) {
+		if b.Sums[index/sumsPerBlock] == nil {
+			b.Sums[index/sumsPerBlock] = make([]uint32, sumsPerBlock)
+		}
+		b.Sums[index/sumsPerBlock][index%sumsPerBlock] = sum
+		delete(b.Copies, index)
+	}
 	t.with(node, func(f *file) {
 		b = succession.Bases{Copies: map[uint64][]byte{}, Sums: map[uint64][]uint32{}, Lost: f.lost}
 		for _, g := range slices.Concat([]*generation{&f.retired}, f.generations) {
 			for block, sums := range g.sums {
-				if b.Sums[block] == nil {
-					b.Sums[block] = make([]uint32, sumsPerBlock)
-				}
 				for i, sum := range sums {
 					if sum != noSum {
-						b.Sums[block][i] = sum
-						delete(b.Copies, block*sumsPerBlock+uint64(i))
+						setSum(block*sumsPerBlock+uint64(i), sum)
 					}
 				}
 			}
 			for index, page := range g.copies {
-				b.Copies[index] = page
+				if b.Copies[index] = page; g.dropped {
+					setSum(index, sumOf(page))
+				}
 			}
 		}
 	})

@@ -14,7 +14,7 @@ import (
 )
 
 // maxRepeats ends a request that has outlived so many crashes, because it may be their cause.
-const maxRepeats = 4
+const maxRepeats = 32
 
 // Keep records requests and notifications in a store. It precedes Init and Inherit.
 func (d *Device) Keep(store *succession.Store) {
