@@ -30,10 +30,12 @@ var programs = map[string]string{
 			"insert into t select $i, randomblob(3000) from generate_series(1, 20)"; then echo $i >>$acked; fi`,
 }
 
+// SQLite calls a database malformed when a read fails with EIO (SQLITE_IOERR_CORRUPTFS), so only the
+// check at the end can tell whether it is.
 const loop = `set -euo pipefail; stop=$1 acked=$2 crashes=$3
 	try() {
 		said=$("$@" 2>&1) && return
-		if [ $crashes = false ] || grep -E 'verify|malformed|corrupt|not connected' <<<$said; then echo "$*: $said"; exit 1; fi
+		if [ $crashes = false ] || grep -E 'verify|corrupt|not connected' <<<$said; then echo "$*: $said"; exit 1; fi
 		return 1
 	}
 	for ((i = 0; ; i++)); do
