@@ -1,4 +1,5 @@
-# The masters of the cluster: HOST[:PORT], separated by commas, or a list. Required.
+# The masters of the cluster, each HOST[:PORT]: --set 'masters={a,b,c}'. Required. Names must resolve
+# on the nodes themselves.
 masters: ""
 
 # A secure cluster needs one of the next two. Create the token with
@@ -21,9 +22,12 @@ sidecars:
   snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.7.1
   registrar: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.17.0
   livenessProbe: registry.k8s.io/sig-storage/livenessprobe:v2.19.0
+  # Of each sidecar.
+  resources: {}
 
 # For a second DistriFS cluster, install a second release with another driverName and
-# storageClass.name.
+# storageClass.name. Do not change the next three while volumes are mounted: new pods would not find
+# the old ones.
 driverName: csi.distrifs.io
 kubeletDir: /var/lib/kubelet
 # Each node keeps its credentials and sockets below this directory.
@@ -70,3 +74,5 @@ node:
 keeper:
   # It serves all mounts while the node plugin is down, so a limit must allow for that.
   resources: {}
+  # A new keeper must run this long before the next nodes are upgraded.
+  minReadySeconds: 10

@@ -26,6 +26,7 @@ parameters:
   {{ quote $key }}: {{ ternary (int64 $value) $value (kindIs "float64" $value) | quote }}
   {{- end }}
 {{- end }}
+{{- end }}
 {{- if include "distrifs.snapshots" $ }}
 ---
 apiVersion: snapshot.storage.k8s.io/v1
@@ -37,6 +38,5 @@ metadata:
     snapshot.storage.kubernetes.io/is-default-class: "true"
 driver: {{ $.Values.driverName }}
 deletionPolicy: {{ .reclaimPolicy }}
-{{- end }}
 {{- end }}
 {{- end }}

@@ -65,6 +65,7 @@ spec:
         - name: {{ $name }}
           image: {{ first $sidecar | quote }}
           args: {{ toJson (last $sidecar) }}
+          resources: {{ toJson $.Values.sidecars.resources }}
           {{- include "distrifs.unprivileged" $ | nindent 10 }}
           volumeMounts:
             - {name: socket, mountPath: /csi}

@@ -8,6 +8,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- $labels | nindent 4 }}
 spec:
+  minReadySeconds: {{ .Values.keeper.minReadySeconds }}
   updateStrategy:
     rollingUpdate:
       maxUnavailable: 10%
@@ -38,6 +39,7 @@ spec:
               mountPropagation: Bidirectional
         - name: registrar
           image: {{ .Values.sidecars.registrar | quote }}
+          resources: {{ toJson .Values.sidecars.resources }}
           args:
             - --csi-address=/csi/csi.sock
             - {{ printf "--kubelet-registration-path=%s/csi.sock" (include "distrifs.socketDir" .) | quote }}

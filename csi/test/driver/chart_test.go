@@ -16,9 +16,11 @@ func TestChart(t *testing.T) {
 		return string(out), err
 	}
 	for values, want := range map[string]string{
-		"masters={a,b:1},token=x":                                    `"--masters=a,b:1"`,
-		"masters=a,tokenSecret=mine,snapshots=true":                  "kind: VolumeSnapshotClass",
-		"masters=a,open=true,storageClass.parameters.inodes=1000000": `"inodes": "1000000"`,
+		"masters={a,b:1},token=x":                                      `"--masters=a,b:1"`,
+		"masters=a,tokenSecret=mine,snapshots=true":                    "kind: VolumeSnapshotClass",
+		"masters=a,open=true,storageClass.parameters.inodes=1000000":   `"inodes": "1000000"`,
+		"masters=a,open=true,snapshots=true,storageClass.create=false": "kind: VolumeSnapshotClass",
+		"masters=a,open=true,sidecars.resources.limits.memory=9Mi":     `{"limits":{"memory":"9Mi"}}`,
 	} {
 		if out, err := helm("lint --strict", values); err != nil {
 			t.Errorf("helm lint with %s: %v\n%s", values, err, out)
@@ -32,7 +34,11 @@ func TestChart(t *testing.T) {
 		"masters=a":                   "exactly one of",
 		"masters=a,token=x,open=true": "exactly one of",
 		"masters=a,tokens=x":          "tokens",
-		"masters=a,token=x,storageClass.parameters.mode=770": "mode",
+		"masters=a,token=x,storageClass.parameters.mode=770":  "mode",
+		"masters=a,token=x,storageClass.parameters.replica=2": "replica",
+		"masters=a,token=x,node.mountMemoryMB=512":            "mountMemoryMB",
+		"masters=a,token=x,image.tag=20261229":                "tag",
+		"masters=a,token=x,imagePullSecrets={mine}":           "imagePullSecrets",
 	} {
 		if out, err := helm("template", values); err == nil || !strings.Contains(out, want) {
 			t.Errorf("helm template with %s: %v; want %q in\n%s", values, err, want, out)
