@@ -57,7 +57,8 @@ func newStage(t *testing.T, seed uint64) *stage {
 		Masters: *masters, SharedHosts: *masters > 1,
 		Chunkservers: servers, Racks: racks, Replicas: replicas, MinReplicas: 2, ChunkSize: chunkSize,
 		ChunkdArgs: []string{"--scrub-period", "16s"},
-		MasterArgs: []string{"--certificate-lifetime", certificateLifetime.String()},
+		// Nobody repairs the uncommitted chunks of a mount that is gone, so damage to them must not last.
+		MasterArgs: []string{"--certificate-lifetime", certificateLifetime.String(), "--reclaim-time", "10s"},
 	}
 	var err error
 	if s.network, err = cluster.NewNetwork(t); err != nil {

@@ -256,9 +256,9 @@ func TestForegroundProcessStandsForTheMount(t *testing.T) {
 func TestBackgroundMountOutlivesEitherProcess(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Memory: true, MasterArgs: longLeases})
 	m := c.NewMount()
-	c.Command(c.Dir, "env", "DISTRIFS_CREDENTIALS_PATH="+m.Credentials, cluster.Binary(t, "distrifs-mount"), "--log-file", "relative.log", c.MasterList(), m.Name).Must()
+	c.Command(c.Dir, "env", "DISTRIFS_CREDENTIALS_PATH="+m.Credentials, cluster.Binary(t, "distrifs-mount"), "--log-file", "relative.log", c.MasterList(), m.Path).Must()
 	keeperOf := func() (pid int) {
-		fmt.Sscan(c.Shell("/", fmt.Sprintf(`for p in $(pgrep -f -- '%s$'); do ! grep -qs 'ROLE=[fsr]' /proc/$p/environ && echo $p || true; done`, m.Name)), &pid)
+		fmt.Sscan(c.Shell("/", fmt.Sprintf(`for p in $(pgrep -f -- ' %s$'); do ! grep -qs 'ROLE=[fsr]' /proc/$p/environ && echo $p || true; done`, m.Path)), &pid)
 		return pid
 	}
 	for round := range 2 {
