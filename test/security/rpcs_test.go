@@ -37,12 +37,14 @@ var rpcTable = map[string]string{
 		Volumes/GetVolume Volumes/ListVolumes Volumes/SetQuota Credit/Borrow Credit/Return
 		Trash/ListTrash Trash/Untrash Trees/RemoveTree Flags/SetFlags
 		SnapshotAdmin/ListSnapshots
-		SnapshotAdmin/LockVolume SnapshotAdmin/UnlockVolume`,
+		SnapshotAdmin/LockVolume SnapshotAdmin/UnlockVolume
+		Mirrors/GetMirrors Mirrors/SetMirror Mirrors/UpdateMirror Mirrors/PinSnapshot`,
 	"admin viewer": `Master/Status Monitor/Activity Monitor/WebLogin`,
 	"admin": `Master/Operate Master/Fsck Masters/Remove Masters/Transfer
 		Backups/Backup Backups/WriteOff Backups/PurgeQuarantine Monitor/EndSession
 		Volumes/MakeVolume Trash/SetTrash Trash/PurgeTrash SnapshotDiff/DiffSnapshots
-		SnapshotAdmin/CreateSnapshot SnapshotAdmin/DeleteSnapshot SnapshotAdmin/SetSchedule`,
+		SnapshotAdmin/CreateSnapshot SnapshotAdmin/DeleteSnapshot SnapshotAdmin/SetSchedule
+		Mirrors/LocatePaths Mirrors/DiffChunks`,
 	"admin master": `Security/CreateToken Security/ListTokens Security/RevokeToken Security/ListIdentities
 		Security/RevokeIdentity Security/RotateCA Security/ContinueSecuring`,
 	"master":                                 `Masters/Join Peers/Exchange Peers/Install Handover/Follow`,
