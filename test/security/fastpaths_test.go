@@ -37,7 +37,7 @@ func TestRootMountKeepsItsFastPathsToAnotherUsersServers(t *testing.T) {
 func usesFastPaths(c *cluster.Cluster, m *cluster.Mount) error {
 	var memory string // the inode number
 	for path, target := range descriptors(m.Worker()) {
-		if strings.HasPrefix(target, "/memfd:distrifs") {
+		if strings.HasPrefix(target, "/memfd:distrifs ") {
 			memory = strings.TrimSpace(c.Shell("/", "stat -L -c %i "+path))
 		}
 	}
