@@ -35,8 +35,9 @@ func TestRootMountKeepsItsFastPathsToAnotherUsersServers(t *testing.T) {
 }
 
 func usesFastPaths(c *cluster.Cluster, m *cluster.Mount) error {
+	worker := m.Worker()
 	var memory string // the inode number
-	for path, target := range descriptors(m.Worker()) {
+	for path, target := range descriptors(worker) {
 		if strings.HasPrefix(target, "/memfd:distrifs ") {
 			memory = strings.TrimSpace(c.Shell("/", "stat -L -c %i "+path))
 		}
@@ -49,7 +50,7 @@ func usesFastPaths(c *cluster.Cluster, m *cluster.Mount) error {
 	borrowed := false
 	for end := time.Now().Add(5 * time.Second); !borrowed && time.Now().Before(end); {
 		c.Shell(m.Path, "dd if=file bs=128k iflag=direct status=none | cmp - ../source")
-		for _, target := range descriptors(m.Worker()) {
+		for _, target := range descriptors(worker) {
 			borrowed = borrowed || strings.HasPrefix(target, c.Chunkservers[0].Dir) && strings.Contains(target, "/chunk-")
 		}
 	}
@@ -57,8 +58,8 @@ func usesFastPaths(c *cluster.Cluster, m *cluster.Mount) error {
 		return errors.New("the mount has opened no chunk file")
 	}
 
-	connections, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/tcp", m.Worker()))
-	for _, target := range descriptors(m.Worker()) {
+	connections, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/tcp", worker))
+	for _, target := range descriptors(worker) {
 		if inode, ok := strings.CutPrefix(target, "socket:["); ok && hasField(connections, 9, strings.TrimSuffix(inode, "]")) {
 			return errors.New("the mount has a TCP connection")
 		}
