@@ -177,10 +177,11 @@ func (r *relay) stop() error {
 	return errors.Join(err, r.close())
 }
 
+// close syncs first, because faults may last longer than Close waits for a chunk.
 func (r *relay) close() (err error) {
 	for _, m := range r.clients {
 		if m != nil {
-			err = errors.Join(err, m.close())
+			err = errors.Join(err, m.client.Sync(context.Background()), m.close())
 		}
 	}
 	return err
