@@ -49,8 +49,11 @@ func usesFastPaths(c *cluster.Cluster, m *cluster.Mount) error {
 
 	borrowed := false
 	for end := time.Now().Add(5 * time.Second); !borrowed && time.Now().Before(end); {
-		c.Shell(m.Path, "dd if=file bs=128k iflag=direct status=none | cmp - ../source")
-		for _, target := range descriptors(worker) {
+		// The mount closes the chunk files with the last descriptor of the file, so one stays open.
+		targets := c.Shell(m.Path, fmt.Sprintf(`exec 3<file
+			dd if=file bs=128k iflag=direct status=none | cmp - ../source || exit
+			readlink /proc/%d/fd/* || true`, worker))
+		for target := range strings.Lines(targets) {
 			borrowed = borrowed || strings.HasPrefix(target, c.Chunkservers[0].Dir) && strings.Contains(target, "/chunk-")
 		}
 	}
