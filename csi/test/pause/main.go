@@ -1,4 +1,3 @@
-// Command pause holds a pod's namespaces in the Kubernetes test, until it is told to stop.
 package main
 
 import (
