@@ -254,7 +254,8 @@ func TestInterruptions(t *testing.T) {
 	for _, args := range [][]string{{"snapshot", "restore", ":/v", "s"}, {"snapshot", "clone", ":/v", "s", ":/copy"}} {
 		cluster.Until(t, cluster.JobLimit, "the killed command's lock has ended", func() error {
 			out, err := s.Tool(args...).Wait(cluster.JobLimit)
-			if err != nil && !strings.Contains(out, "another client is restoring") {
+			if err != nil && !strings.Contains(out, "another client is restoring or cloning the volume") &&
+				!strings.Contains(out, "another client is restoring, cloning or mirroring to it") {
 				t.Fatalf("%q: %v: %s", args, err, out)
 			}
 			return err
