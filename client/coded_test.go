@@ -91,6 +91,7 @@ func TestCodedReadsSurviveTwoFaults(t *testing.T) {
 			reader, began := f.reopen(), time.Now()
 			f.check(reader)
 			f.check(reader) // only now is a slow parity shard waited for
+			synctest.Wait() // its abandoned hedge may still be on the way to the faulty node
 			first, asked := time.Since(began), f.cluster.Nodes[1].Count("read")
 			f.check(reader)
 			if first > time.Second || time.Since(began) != first || f.cluster.Nodes[1].Count("read") != asked {
