@@ -24,6 +24,7 @@ func (s *lookupService) Lookup(ctx context.Context, r *request, req *pb.LookupRe
 	r.EntryIn = parent
 	err := r.AdmitRead(ctx, func(st *state.State) proto.Kind {
 		reply.Attr, reply.First = nil, nil
+		defer r.Cover(parent) // also on failure, which its holder's pending changes may cure
 		attr, kind := st.Lookup(parent, req.Name, r.Cred)
 		if kind == proto.NotFound && req.Snapshots && string(req.Name) == proto.SnapshotDir {
 			attr, kind = st.SnapshotDirOf(parent)
@@ -40,7 +41,6 @@ func (s *lookupService) Lookup(ctx context.Context, r *request, req *pb.LookupRe
 			return kind
 		}
 		reply.ParentChange = changeOf(st, parent)
-		r.Cover(parent)
 		return proto.OK
 	})
 	if err != nil {

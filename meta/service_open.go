@@ -99,6 +99,15 @@ func (s *openService) CreateUnnamed(ctx context.Context, r *request, req *pb.Cre
 	if err := s.checkKnowsQuotas(r, proto.InodeID(req.Parent)); err != nil {
 		return nil, err
 	}
+	// The directory is only read, but its holder may have pending changes of its mode or group.
+	if err := r.AdmitRead(ctx, func(*state.State) proto.Kind {
+		r.Cover(proto.InodeID(req.Parent))
+		return proto.OK // mutate decides, because it knows repeated requests
+	}); err != nil {
+		return nil, err
+	}
+	r.Release()
+	r.Grants = nil // the reply does not describe it
 	c := &state.MakeUnnamed{
 		Header: s.header(r), Parent: proto.InodeID(req.Parent),
 		Mode: req.Mode & posix.PermMask, Umask: req.Caller.GetUmask(), Chain: s.tryPlace(s.policyOf(proto.InodeID(req.Parent))),

@@ -39,7 +39,6 @@ func twoSites(t *testing.T, act func(a, b *site)) {
 		a, b := &site{s, s.mount().client, "/v", "a:/v"}, &site{far, far.mount().client, "/copy", "b:/copy"}
 		s.must(c.healed(c.mounts[0], false))
 		s.must(a.user.MkdirAll(s.Context(), a.path, 0o755))
-		s.must(a.user.SyncDir(s.Context(), a.user.Root()))
 		act(a, b)
 	})
 }
@@ -176,9 +175,6 @@ func (c *command) outlastSession(s *site) {
 
 // mirrorOnce returns the completed rounds.
 func mirrorOnce(from, to *site, opts mirror.Options) (rounds []mirror.Round, err error) {
-	for _, s := range []*site{from, to} { // a client without leases may miss names that are not written back
-		s.must(s.user.SyncDir(s.Context(), s.user.Root()))
-	}
 	opts.Done = func(r mirror.Round) { rounds = append(rounds, r) }
 	err = startMirror(from, to, opts).wait()
 	return rounds, err
