@@ -251,11 +251,7 @@ func (s *fileSystem) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
 // only if a mapping wrote to the file since.
 func (s *fileSystem) release(h *fileHandle) {
 	defer s.marker.remove(h)
-	var err error
-	if s.marker.mayLackSync(h) {
-		err = cmp.Or(s.marker.load(context.Background(), h), h.file.SyncAs(context.Background(), unix.O_DSYNC))
-	}
-	if err = cmp.Or(err, h.file.Close()); err != nil {
+	if err := h.file.Close(); err != nil {
 		s.log.Error("cannot close a file; data may be lost", "inode", h.file.Attr().Inode, "error", err)
 	}
 }

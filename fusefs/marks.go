@@ -67,7 +67,6 @@ func markCrash(handles *succession.Table) {
 	}
 	add(succession.MarkBystander, func(node, _ uint64) bool { return lockedNodes[node] })
 	add(succession.MarkLockLost, func(_, bits uint64) bool { return bits&succession.MarkLocked != 0 })
-	add(succession.MarkUnsynced, func(_, bits uint64) bool { return bits&succession.MarkWritten != 0 })
 }
 
 // addFile records a handle before the reply to the request that has opened it.
@@ -180,12 +179,6 @@ func (m *marker) settle(h *fileHandle) {
 	m.with(h, func() {
 		m.set(h, succession.MarkUnsaved, h.marks.bits&succession.MarkWritten != 0 && m.client.OwesError(h.clientFile()))
 	})
-}
-
-// mayLackSync reports whether only a sync through the handle can find chunks that it has written.
-func (m *marker) mayLackSync(h *fileHandle) (may bool) {
-	m.with(h, func() { may = h.marks.bits&succession.MarkUnsynced != 0 })
-	return may
 }
 
 // remove forgets a handle once its data is saved.

@@ -62,7 +62,6 @@ const (
 	MarkWritten   // at some time
 	MarkUnsaved   // data or an error would be lost with the worker
 	MarkBroken    // data or locks were lost
-	MarkUnsynced  // it was written before a crash, so Unsynced may lack its chunks
 	MarkLocked    // a lock is held through it, or was if it is broken
 	MarkFcntl     // that lock covers the other descriptors of its process
 	MarkLockLost  // it has ended with a session

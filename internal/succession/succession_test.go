@@ -123,7 +123,7 @@ func TestLayoutStays(t *testing.T) {
 	fmt.Fprintln(text, "first number", s.FirstNumber())
 	fmt.Fprintln(text, "words", NodeLookups, HandleNode, HandleFlags, HandleReplyFlags, HandleRequest, HandleMarks, RequestBytes,
 		QueuedSession, QueuedOffset, QueuedLength, QueuedBytes, UnsyncedIndex, UnsyncedChunk, UnsyncedVersion, UnsyncedShared, LostMapped)
-	fmt.Fprintln(text, "marks", MarkDirectory, MarkWritten, MarkUnsaved, MarkBroken, MarkUnsynced, MarkLocked, MarkFcntl, MarkLockLost, MarkBystander)
+	fmt.Fprintln(text, "marks", MarkDirectory, MarkWritten, MarkUnsaved, MarkBroken, MarkLocked, MarkFcntl, MarkLockLost, MarkBystander)
 	if want := golden(t, "layout", text.Bytes()); !bytes.Equal(text.Bytes(), want) {
 		t.Errorf("the layout has changed without a new Version:\n%s\nwant:\n%s", text, want)
 	}

@@ -286,3 +286,35 @@ func TestBackgroundMountOutlivesEitherProcess(t *testing.T) {
 		return nil
 	})
 }
+
+// G1, for a file that stays open while its worker is replaced.
+func TestSuccessorReportsAPowerLossOfTheChain(t *testing.T) {
+	for name, replace := range map[string]func(*scene){"crash": func(s *scene) { s.a.Crash() }, "restart": (*scene).restart} {
+		t.Run(name, func(t *testing.T) {
+			s := newScene(t)
+			unsynced, synced := s.open(s.a, "unsynced", unix.O_CREAT|unix.O_RDWR), s.open(s.a, "synced", unix.O_CREAT|unix.O_RDWR)
+			s.write(synced, 0, "text")
+			s.must(synced.Sync())
+			s.write(unsynced, 0, "text")
+			fd, err := unix.Dup(int(unsynced.Fd()))
+			s.must(err)
+			s.must(unix.Close(fd)) // saves the data
+
+			s.pauseChunkservers() // so that none syncs when another dies
+			for _, p := range s.Chunkservers {
+				p.Kill()
+			}
+			for _, p := range s.Chunkservers {
+				s.must(os.WriteFile(p.Dir+"/boot", []byte("earlier-boot\n"), 0o600))
+				p.Launch()
+			}
+			s.WaitAlive()
+			replace(s)
+			s.reads(unsynced, "text") // waits until the chain has recovered
+
+			s.fails("the first fsync", unsynced.Sync(), unix.EIO)
+			s.must(unsynced.Sync())
+			s.must(synced.Sync())
+		})
+	}
+}

@@ -53,6 +53,8 @@ type stream struct {
 	durableSeq   uint64 // on stable storage of some chain up to here
 	discardedSeq uint64 // no longer wanted up to here
 
+	record unsynced.Record // for a successor, while acknowledged data is not durable
+
 	failure  error             // of a frame; its chain must be replaced
 	failedAt chunkmap.Location // that chain
 	recovery *retry.Budget     // since the last progress; nil: all is well
@@ -127,9 +129,14 @@ func (st *stream) releaseUnsynced() {
 	if i := st.ino; st.isUnsynced() {
 		i.durable = false
 		if st.loc.Committed && st.durableSeq < st.ackedSeq {
-			i.table.unsynced.Add(unsynced.Chunk{Inode: i.id, Index: st.index, Location: st.loc})
+			i.table.unsynced.Add(st.unsyncedChunk())
 		}
 	}
+	st.ino.table.unsynced.Erase(&st.record)
+}
+
+func (st *stream) unsyncedChunk() unsynced.Chunk {
+	return unsynced.Chunk{Inode: st.ino.id, Index: st.index, Location: st.loc}
 }
 
 // sendInline sends small extents from the goroutine that will wait for them, which saves a wake-up.
@@ -180,6 +187,7 @@ func (st *stream) send() {
 		st.failure, st.failedAt = err, loc
 		return
 	}
+	e.sync = e.sync || !i.table.unsynced.CanRecord(&st.record)
 	w := &pipeline.WriteRequest{
 		Chunk: i.Session.ChunkUUID(loc.Chunk), Version: loc.Version, Chain: loc.Chain, Offset: uint64(e.off),
 		Create: st.next == 0 && !st.created && !loc.Committed, Sync: e.sync, Token: loc.ChainToken, Fence: loc.Fence,
@@ -224,6 +232,7 @@ func (st *stream) retire() {
 		st.queue, st.next, st.ackedSeq = st.queue[1:], st.next-1, e.seq
 		st.endRecovery()
 		if e.seq > st.discardedSeq {
+			i.table.unsynced.Record(&st.record, st.unsyncedChunk())
 			if !st.uncommitted {
 				st.uncommitted, st.ackedEnd, st.ackedChange = true, 0, i.attr.Change
 			}
@@ -240,7 +249,14 @@ func (st *stream) retire() {
 }
 
 func (st *stream) markSynced(seq uint64) {
-	st.syncedSeq, st.durableSeq = max(st.syncedSeq, seq), max(st.durableSeq, seq)
+	st.syncedSeq = max(st.syncedSeq, seq)
+	st.markDurable(seq)
+}
+
+func (st *stream) markDurable(seq uint64) {
+	if st.durableSeq = max(st.durableSeq, seq); st.durableSeq >= st.ackedSeq {
+		st.ino.table.unsynced.Erase(&st.record)
+	}
 }
 
 // takeCachedChunk gets the stream a chunk if that needs no RPC.
@@ -401,7 +417,7 @@ func (st *stream) moveTo(loc chunkmap.Location) {
 // data that was never synced may be gone for good. The copy of a shared chunk inherits its age.
 func (st *stream) checkAge(next chunkmap.Location) {
 	if next.Version.Age() > st.loc.Version.Age() && st.ackedSeq > max(st.durableSeq, st.discardedSeq) {
-		st.durableSeq = st.ackedSeq // report it once
+		st.markDurable(st.ackedSeq) // report it once
 		st.ino.content++
 		st.ino.fail(proto.E(proto.IO, "write", st.subject(), powerLoss))
 	}

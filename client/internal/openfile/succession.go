@@ -102,16 +102,12 @@ func (t *Table) FlushAll(ctx context.Context) error {
 	return cmp.Or(errs...)
 }
 
-// Settle is FlushAll while nothing is being written. It also enters the unsynced chunks of open files
-// in the store.
+// Settle is FlushAll while nothing is being written. It fails unless every file ends up clean.
 func (t *Table) Settle(ctx context.Context) error {
 	err := t.FlushAll(ctx)
 	t.acquireAll(func(i *Inode) bool {
 		if i.lost == nil && i.isDirty() || i.reclaiming > 0 || i.reflinkInDoubt.Load() {
 			err = cmp.Or(err, error(proto.E(proto.Busy, "write back", wire.InodeName(i.id), "it has changes that the master has not confirmed")))
-		}
-		for _, st := range i.streams {
-			st.releaseUnsynced()
 		}
 		return false
 	})

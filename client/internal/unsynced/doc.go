@@ -8,5 +8,8 @@
 // A chunk leaves the table only when it was synced, freed, or its failure was reported or kept for
 // the next SyncAll. The table is bounded by Trim.
 //
+// A mount mirrors the table in its succession store, together with a Record for each unsynced chunk
+// of an open file. So its successor knows those versions too.
+//
 // The mutex is a leaf. Methods that take a context block on chunkservers.
 package unsynced

@@ -62,24 +62,6 @@ func New(limit int, sync func(context.Context, Chunk) error, log *slog.Logger) *
 	return t
 }
 
-// Keep mirrors the table in records, and takes over those of a predecessor, which have no chains. It
-// precedes all other calls.
-func (t *Table) Keep(records *succession.Table) {
-	t.records = records
-	for r, ino := range records.All() {
-		c := Chunk{Inode: proto.InodeID(ino), Index: records.Get(r, succession.UnsyncedIndex), record: r}
-		c.Chunk = proto.ChunkID(records.Get(r, succession.UnsyncedChunk))
-		c.Version = proto.Version(records.Get(r, succession.UnsyncedVersion))
-		if c.Chunk == 0 {
-			t.failure, t.failureRecord = proto.E(proto.IO, "sync", "closed files", "it failed before the mount restarted"), r
-			continue
-		}
-		if t.Add(c); records.Get(r, succession.UnsyncedShared) != 0 {
-			t.edit(c.Inode, func(f *file) { f.shared = true })
-		}
-	}
-}
-
 func (f *file) search(id proto.ChunkID) (int, bool) {
 	return slices.BinarySearchFunc(f.chunks, id, func(c Chunk, id proto.ChunkID) int { return cmp.Compare(c.Chunk, id) })
 }
@@ -97,7 +79,7 @@ func (t *Table) Add(c Chunk) {
 	k, found := f.search(c.Chunk)
 	if !found {
 		if c.record == 0 {
-			c.record = t.records.Add(uint64(c.Inode), c.Index, uint64(c.Chunk), uint64(c.Version), 0)
+			c.record = t.addRecord(c)
 		}
 		f.chunks = slices.Insert(f.chunks, k, c)
 		t.count++
