@@ -12,6 +12,11 @@
 // which needs root. Their certificates were issued for one minute: every run takes the path of a
 // cluster that was off for years. Their keys protect nothing else.
 //
+// testdata/levels/N.tar.gz is a cluster at feature level N, from 9 on, with that level's state both in
+// a checkpoint and in the log. For a new level, extend levelScripts and run as root
+//
+//	unshare --uts sh -c 'hostname fixture && go test ./test/upgrade -run EachLevel -record-levels'
+//
 // # Live tests
 //
 // Tests that run a release need the build tag "release" and its programs. 'make test-upgrade'

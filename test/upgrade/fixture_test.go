@@ -79,14 +79,19 @@ func withFixtures(t *testing.T, selected func(fixture) bool, test func(*testing.
 	for _, f := range list {
 		t.Run(f.String(), func(t *testing.T) {
 			t.Parallel()
-			s := blankSite(t, f.layout)
-			s.Command(".", "tar", "-xzf", f.archive(), "-C", s.Dir).Must()
-			for _, p := range s.Chunkservers {
-				adoptOrigin(t, filepath.Join(p.Dir, "origin"))
-			}
-			test(t, f, s)
+			test(t, f, unpackedSite(t, f.layout, f.archive()))
 		})
 	}
+}
+
+// unpackedSite returns a stopped cluster with the directories of an archive.
+func unpackedSite(t *testing.T, l layout, archive string) *site {
+	s := blankSite(t, l)
+	s.Command(".", "tar", "-xzf", archive, "-C", s.Dir).Must()
+	for _, p := range s.Chunkservers {
+		adoptOrigin(t, filepath.Join(p.Dir, "origin"))
+	}
+	return s
 }
 
 // adoptOrigin makes an unpacked directory the original. The origin file of a killed chunkserver

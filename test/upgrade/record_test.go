@@ -35,11 +35,6 @@ func TestRecordFixtures(t *testing.T) {
 	}
 }
 
-func (s *site) write(name, text string) {
-	s.t.Helper()
-	check(s.t, os.WriteFile(s.path(name), []byte(text), 0o644))
-}
-
 func (s *site) record(f fixture) {
 	for _, p := range s.Masters {
 		// Later masters wait out the first two, so short ones keep the tests fast.

@@ -88,6 +88,11 @@ func (s *site) read(name string) string {
 	return string(text)
 }
 
+func (s *site) write(name, text string) {
+	s.t.Helper()
+	check(s.t, os.WriteFile(s.path(name), []byte(text), 0o644))
+}
+
 // credentials returns the directory of an identity's credentials. It is absent in an open cluster.
 func (s *site) credentials(identity string) string {
 	return filepath.Join(filepath.Dir(s.AdminDir()), identity)

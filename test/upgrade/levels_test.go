@@ -1,0 +1,118 @@
+package upgrade
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/test/cluster"
+)
+
+var recordLevels = flag.Bool("record-levels", false, "write the missing fixtures of feature levels to testdata")
+
+// levelScripts store what each level adds, and use it after an upgrade. They run in a directory of
+// the mount whose remote path is $HERE. A fixture has those of its level and of all lower ones.
+var levelScripts = []struct {
+	level      proto.FeatureLevel
+	store, use string
+}{
+	{proto.FeatureLevel9, `fallocate -l 64K reserved; fallocate -n -l 128K reserved`,
+		`echo more >>reserved; sync reserved; test $(stat -c %b reserved) = 256`},
+	{proto.FeatureLevel10, `
+		for v in snapped snapped/nested limited trashed scheduled; do distrifs volume create $HERE/$v; done
+		echo old | tee snapped/{changed,removed,renamed,nested/file} locked log
+		ln snapped/changed snapped/link; setfattr -n user.key -v old snapped/changed
+		distrifs snapshot create $HERE/snapped first
+		echo new 1<>snapped/changed; setfattr -n user.key -v new snapped/changed
+		distrifs snapshot create $HERE/snapped deleted
+		rm snapped/removed snapped/nested/file; mv snapped/renamed snapped/moved
+		distrifs snapshot create $HERE/snapped second
+		distrifs snapshot delete $HERE/snapped deleted
+		distrifs snapshot schedule $HERE/scheduled --every 1d --keep 37
+		distrifs quota set $HERE/limited --bytes 64K
+		distrifs quota set $HERE/limited --user 1234 --inodes 1
+		touch limited/{a,b}; chown 1234 limited/a
+		distrifs trash set $HERE/trashed --keep 3650d
+		mkdir trashed/dir; echo kept >trashed/dir/file; rm -r trashed/dir
+		chattr +i locked; chattr +a log`, `
+		test "$(ls snapped/.snapshots | xargs)" = "first second"
+		test "$(cat snapped/.snapshots/{first,second}/link | xargs)" = "old new"
+		test "$(getfattr --only-values -n user.key snapped/.snapshots/first/link)" = old
+		distrifs snapshot restore $HERE/snapped first
+		test "$(cat snapped/{changed,link,removed,renamed,nested/file} | uniq)" = old
+		distrifs snapshot schedule $HERE/scheduled | grep -w 37
+		refused 'quota exceeded' fallocate -l 68K limited/b
+		refused 'quota exceeded' chown 1234 limited/b
+		if [ "$(find locked -mtime -3649)" ]; then # no trash keeps files for longer
+			distrifs trash restore $HERE/trashed/dir; test $(<trashed/dir/file) = kept
+		fi
+		refused 'not permitted' rm locked
+		refused 'not permitted' truncate -s 0 log; echo more >>log`},
+	{proto.FeatureLevel11, `
+		mkdir source; echo old >source/file; chattr +a source/file
+		distrifs mirror $HERE/source $HERE/target --once
+		echo new >>source/file`, `
+		refused 'Read-only' touch target/new
+		distrifs mirror verify $HERE/source $HERE/target
+		distrifs mirror $HERE/source $HERE/target --once
+		distrifs mirror promote $HERE/target
+		test "$(xargs <target/file)" = "old new"
+		refused 'not permitted' rm target/file`},
+}
+
+func (s *site) runLevelScript(m *cluster.Mount, dir, script string) {
+	s.t.Helper()
+	s.Shell(m.Path, fmt.Sprintf(`export LC_ALL=C PATH=%q:$PATH DISTRIFS_MASTER=%s HERE=:/tree/%s
+		refused() { ("${@:2}" 2>&1 || true) | grep "$1"; }
+		mkdir -p ".${HERE#:}"; cd ".${HERE#:}"; set -x
+		%s`, filepath.Dir(cluster.Binary(s.t, "distrifs")), s.MasterList(), dir, script))
+}
+
+func TestEachLevelOpensWhole(t *testing.T) {
+	cluster.NeedsRoot(t, "to change the fixtures' files")
+	t.Parallel()
+	if last := levelScripts[len(levelScripts)-1].level; last != newestLevel {
+		t.Errorf("the scripts end at level %d, want %d", last, newestLevel)
+	}
+	for i, l := range levelScripts {
+		t.Run(fmt.Sprint(l.level), func(t *testing.T) {
+			t.Parallel()
+			var store, use string
+			for _, l := range levelScripts[:i+1] {
+				store, use = store+l.store+"\n", use+l.use+"\n"
+			}
+			archive := fmt.Sprintf("testdata/levels/%d.tar.gz", l.level)
+			if _, err := os.Stat(archive); os.IsNotExist(err) && *recordLevels {
+				blankSite(t, loopbackLayout).recordLevel(l.level, store, archive)
+			}
+			s := unpackedSite(t, loopbackLayout, archive)
+			s.Restart()
+			s.wantLevel(l.level)
+			m := s.mount("client")
+			s.wantManifest(m, s.read("manifest"))
+			s.raiseLevel(newestLevel)
+			s.runLevelScript(m, "checkpointed", use)
+			s.runLevelScript(m, "logged", use)
+			s.untilSuccess("fsck")
+		})
+	}
+}
+
+// recordLevel runs the script before and after a checkpoint, so that both formats hold its result.
+func (s *site) recordLevel(level proto.FeatureLevel, script, archive string) {
+	s.Master.Args = append(s.Master.Args, "--initial-feature-level", fmt.Sprint(level), "--lease-time", "2s", "--dead-after", "4s")
+	for _, dir := range []string{"checkpointed", "logged"} {
+		s.Restart()
+		m := s.mount("client")
+		s.runLevelScript(m, dir, script)
+		s.write("manifest", s.manifest(m))
+		m.Stop()
+	}
+	s.Master.Kill()
+	s.Stop()
+	s.Shell(s.Dir, "ls master/checkpoint-*; tar --numeric-owner --sort=name -cS manifest master chunkserver-? | gzip -9n >data.tar.gz")
+	s.Command(".", "cp", s.path("data.tar.gz"), archive).Must()
+}
