@@ -123,7 +123,7 @@ func (c *Client) RestoreTrash(ctx context.Context, name string, opts RestoreOpti
 	return r.Restored, cmp.Or(err, r.refusal)
 }
 
-const neverOverwrites = "a restore never overwrites; give it a new name with --to"
+const neverOverwrites = "a restore never overwrites; give it a name that is free with --to"
 
 // restorer is one run of RestoreTrash.
 type restorer struct {
@@ -315,7 +315,7 @@ func restoreError(name string, failure *pb.Failure) error {
 	case proto.OK:
 		return nil
 	case proto.CrossDevice:
-		return proto.E(kind, "restore", name, "it can only return to its own volume; if that was removed, restore it under a free name")
+		return proto.E(kind, "restore", name, "it can only return to its own volume, where its other hard links are; if that volume was removed, restore its root directory with --to")
 	default:
 		return proto.E(kind, "restore", name, failure.Detail)
 	}

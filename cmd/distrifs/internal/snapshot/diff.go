@@ -97,5 +97,16 @@ func differences(changes treesync.Changes) ([]difference, error) {
 	slices.SortFunc(list, func(a, b difference) int { // of one path: renamed or removed, modified, added
 		return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(b.Change, a.Change))
 	})
-	return list, nil
+	return withoutModifiedAdditions(list), nil
+}
+
+// withoutModifiedAdditions lists a new hard link to a modified file only as added. list is sorted.
+func withoutModifiedAdditions(list []difference) []difference {
+	kept := list[:0]
+	for i, d := range list {
+		if d.Change != "modified" || i+1 == len(list) || list[i+1].Path != d.Path || list[i+1].Change != "added" {
+			kept = append(kept, d)
+		}
+	}
+	return kept
 }
