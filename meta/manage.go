@@ -47,5 +47,5 @@ func (t *term) manageVolume(ctx context.Context, r *request, path string) (v sta
 }
 
 func sessionless(r *request) *session.Call {
-	return &session.Call{Op: r.Op, Subject: r.Subject, Cred: r.Cred}
+	return &session.Call{Op: r.Op, Subject: r.Subject, Cred: r.Cred, PartOf: r.SessionID()}
 }

@@ -28,8 +28,16 @@ func (t *term) ensureVolume(ctx context.Context, call *session.Call, top proto.I
 	if err != nil {
 		return v, false, err
 	}
-	if t.store.Read(func(st *state.State) { v, _ = st.VolumeOf(attr.Inode) }); v.Root == attr.Inode {
+	var locked bool
+	t.store.Read(func(st *state.State) {
+		v, _ = st.VolumeOf(attr.Inode)
+		locked = st.LockedAgainst(attr.Inode, call.PartOf)
+	})
+	switch {
+	case v.Root == attr.Inode:
 		return v, false, nil
+	case locked: // the lock's holder may have to link across the new boundary
+		return v, false, call.Fail(proto.ReadOnly, "it cannot become a volume inside a mirror's target, or during a restore; for a mirror, make it one at the source")
 	}
 	c := &state.MakeVolume{Directory: attr.Inode, IfEmpty: attr.Size == 0}
 	result, err := t.makeVolume(ctx, c)

@@ -211,7 +211,7 @@ func (t *term) untrashOne(ctx context.Context, caller *request, item *pb.Untrash
 // session, so that session's leases are recalled like any others. It must be ended.
 func (t *term) subrequest(of *request, subject string) *request {
 	r := &request{Call: *sessionless(of)}
-	r.Subject, r.Peer, r.PartOf = subject, of.Peer, of.SessionID()
+	r.Subject, r.Peer = subject, of.Peer
 	r.Claim = t.leases.NewClaim(&r.Call)
 	return r
 }

@@ -89,6 +89,8 @@ func (l *link) survey(ctx context.Context) error {
 	switch other, role := target.asTarget(), target.record.GetRole(); {
 	case isReadOnly(source.record):
 		return refuse("source and target are swapped: %s is the target of %s; to fail back, promote it first", source.Name, target.Name)
+	case other != nil && other != target.record && other.Peer == source.Name:
+		return refuse("%s is the target of another mirror, from a directory that has since been replaced at %s; name that one, or a new target", target.Name, source.Name)
 	case other != nil && other != target.record:
 		return refuse("%s is the target of another mirror, from %q", target.Name, other.Peer)
 	case l.failsBack:
@@ -248,7 +250,7 @@ func (l *link) takeOver(ctx context.Context, settings func(*pb.Mirror)) error {
 		return err
 	}
 	diverged := false
-	err = treesync.RollBack(ctx, target.Client, target.Path, safety.Name, common.Name, func(changes int) error {
+	err = treesync.RollBack(ctx, target.Client, target.Path, safety.Name, common.Name, l.Note, func(changes int) error {
 		if diverged = changes > 0; diverged {
 			l.Note(fmt.Sprintf("%s has changes that %s never got; its snapshot %s keeps them", target.Name, source.Name, safety.Name))
 		}

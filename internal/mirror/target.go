@@ -81,7 +81,7 @@ func (s *side) rollBack(ctx context.Context, opts *Options) error {
 	if err != nil {
 		return err
 	}
-	err = treesync.RollBack(ctx, s.Client, s.Path, current.Name, byID(list, s.record.Base).GetName(), func(int) error { return nil })
+	err = treesync.RollBack(ctx, s.Client, s.Path, current.Name, byID(list, s.record.Base).GetName(), opts.Note, func(int) error { return nil })
 	if err == nil {
 		err = s.rebase(ctx, opts)
 	}

@@ -2,6 +2,7 @@ package treesync
 
 import (
 	"context"
+	"errors"
 	"path"
 
 	"github.com/google/uuid"
@@ -41,6 +42,8 @@ func (s *syncer) add(ctx context.Context, change *client.SnapshotChange) error {
 		}
 		if want.IsDir() {
 			err = checkNoVolume(ctx, s.c, s.stale.of(existing))
+		} else if !single {
+			s.copiedLinks = append(s.copiedLinks, change)
 		}
 		if err == nil { // another attempt could not tell the copies from the originals
 			err = s.steps.abandon(ctx)
@@ -65,6 +68,23 @@ func (s *syncer) add(ctx context.Context, change *client.SnapshotChange) error {
 	}
 	if s.dirs[made], s.fresh[made] = (directory{change.Path, want}), left == 0; existing != 0 {
 		return s.carryOver(ctx, existing, change)
+	}
+	return nil
+}
+
+// ErrSplitLinks reports a tree that equals the snapshot, except that some hard links are copies.
+var ErrSplitLinks = errors.New("it has become a copy, because a nested volume's boundary lies between its hard links")
+
+// checkLinks fails unless each file that was copied into another volume has all its names there.
+func (s *syncer) checkLinks(ctx context.Context) error {
+	for _, change := range s.copiedLinks {
+		have, err := s.c.GetAttr(ctx, s.inodes[change.New.Inode.FileNumber()])
+		if err == nil && have.Nlink != change.New.Nlink {
+			err = ErrSplitLinks
+		}
+		if err != nil {
+			return about(change.Path, err)
+		}
 	}
 	return nil
 }

@@ -111,19 +111,22 @@ func checkNoVolume(ctx context.Context, c *client.Client, n *staleName) error {
 func (p *plan) names() int { return len(p.additions) + len(p.rewrites) + len(p.stale.all) }
 
 // run changes the tree. What vanishes goes first, to make room under a quota, and so that the trash
-// gets it under its own name.
+// gets it under its own name. Likewise, files shrink before others grow.
 func (p *plan) run(ctx context.Context) error {
 	if err := p.flags.clear(ctx, p.c); err != nil {
 		return err
 	}
 	for _, step := range []func(context.Context) error{
-		p.removeVanishedFiles, p.removeVanishedDirs, p.rewriteFiles, p.addNames, p.removeRest,
+		p.removeVanishedFiles, p.removeVanishedDirs, p.shrinkFiles, p.growFiles, p.addNames, p.removeRest,
 	} {
 		if err := p.phase(ctx, step); err != nil {
 			return err
 		}
 	}
-	return p.finish(ctx)
+	if err := p.finish(ctx); err != nil {
+		return err
+	}
+	return p.checkLinks(ctx)
 }
 
 // RewriteError is the failure to change the data of a file that exists.
@@ -131,8 +134,15 @@ type RewriteError struct{ error }
 
 func (e *RewriteError) Unwrap() error { return e.error }
 
-func (p *plan) rewriteFiles(ctx context.Context) error {
+func (p *plan) shrinkFiles(ctx context.Context) error { return p.rewriteFiles(ctx, true) }
+func (p *plan) growFiles(ctx context.Context) error   { return p.rewriteFiles(ctx, false) }
+
+// rewriteFiles handles either the modified files that lose blocks, or the others.
+func (p *plan) rewriteFiles(ctx context.Context, shrinking bool) error {
 	for _, change := range p.rewrites {
+		if shrinking != (change.New.Blocks < change.Old.Blocks) {
+			continue
+		}
 		st := p.steps.begin()
 		err := p.start(ctx, change.Path, func() error {
 			if st.done {

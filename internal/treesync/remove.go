@@ -119,10 +119,14 @@ func (s *syncer) removeStale(ctx context.Context, n *staleName) error {
 }
 
 func remove(ctx context.Context, c *client.Client, e entry, isDir bool) error {
-	if isDir {
-		return c.Rmdir(ctx, root, e.dir, e.name)
+	if !isDir {
+		return c.Unlink(ctx, root, e.dir, e.name)
 	}
-	return c.Unlink(ctx, root, e.dir, e.name)
+	err := c.Rmdir(ctx, root, e.dir, e.name)
+	if proto.KindOf(err) == proto.Busy {
+		return proto.E(proto.Busy, "remove", "the volume at the target", "delete its snapshots there first")
+	}
+	return err
 }
 
 // Empty removes everything in a directory, such as an unfinished clone, whatever its flags.

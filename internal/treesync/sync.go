@@ -36,6 +36,8 @@ type syncer struct {
 	added  map[entry]bool              // the diff's new names, with directories of the snapshot
 	stale  staleNames
 
+	copiedLinks []*client.SnapshotChange // hard links that a volume's boundary was in the way of
+
 	// Only for a Transfer, by live inode.
 	before map[proto.InodeID]*client.Attr // as in the common snapshot
 	fresh  map[proto.InodeID]bool         // directories that no earlier attempt has filled

@@ -48,6 +48,9 @@ func Restore(ctx context.Context, c *client.Client, dir, name string, progress P
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), CleanupTime)
 	defer cancel()
 	defer unlock(ctx) // else the lock ends with the session
+	if errors.Is(runErr, ErrSplitLinks) {
+		return safety, fmt.Errorf("%w; all else is restored: to join them, move that volume away and restore again; the snapshot %s has the previous state", runErr, safety)
+	}
 	if runErr != nil {
 		return safety, fmt.Errorf("%w; the restore is incomplete: run it again, or restore the snapshot %s to undo it", runErr, safety)
 	}
@@ -59,8 +62,9 @@ func Restore(ctx context.Context, c *client.Client, dir, name string, progress P
 
 // RollBack returns the target of a mirror to the snapshot named base, with its flags. The caller has
 // its lock, and the live tree equals the snapshot named current. begin is called with the number of
-// changes, after all checks and before the first change.
-func RollBack(ctx context.Context, c *client.Client, dir, current, base string, begin func(changes int) error) error {
+// changes, after all checks and before the first change. ErrSplitLinks goes to warn, because a target
+// that cannot be rolled back could never be promoted.
+func RollBack(ctx context.Context, c *client.Client, dir, current, base string, warn func(string), begin func(changes int) error) error {
 	s := newSyncer(c, func() {})
 	s.flags = newFlagSet()
 	p, err := newPlan(ctx, s, c.MirrorEnd(dir).Diff(ctx, current, base))
@@ -70,7 +74,11 @@ func RollBack(ctx context.Context, c *client.Client, dir, current, base string, 
 	if err != nil {
 		return err
 	}
-	return p.run(ctx)
+	if err = p.run(ctx); errors.Is(err, ErrSplitLinks) {
+		warn(err.Error())
+		return nil
+	}
+	return err
 }
 
 func takeSafety(ctx context.Context, c *client.Client, dir string, progress Progress) (string, error) {

@@ -132,6 +132,19 @@ func TestRestoreAcrossANewVolume(t *testing.T) {
 	s.Tool("fsck").Must()
 }
 
+func TestRestoreReportsHardLinksThatAVolumeSplits(t *testing.T) {
+	s := start(t, 1)
+	s.Shell(s.mount, `mkdir -p v/inner; echo 1 >v/f; ln v/f v/inner/f`)
+	want := s.describe("v")
+	s.snapshot("create", ":/v", "s")
+	s.Shell(s.mount, `rm v/f`)
+	s.Tool("volume", "create", ":/v/inner").Must()
+	s.refuses(`"f": it has become a copy`, "restore", ":/v", "s")
+	s.Shell(s.mount, `cmp v/f v/inner/f; mv v/inner away`)
+	s.snapshot("restore", ":/v", "s")
+	s.expect("v", want, "restored without the volume")
+}
+
 func TestRestoreRespectsVolumesAndQuotas(t *testing.T) {
 	s := start(t, 1)
 	s.Shell(s.mount, `mkdir v; head -c 1M /dev/urandom >v/big`)
@@ -171,9 +184,10 @@ func TestDiff(t *testing.T) {
 	s := start(t, 1)
 	s.Shell(s.mount, `mkdir -p v/{dir,gone,quiet}; cd v; touch dir/inside gone/f quiet/{same,written} replaced linked`)
 	s.snapshot("create", ":/v", "old")
-	s.Shell(s.mount, `cd v; mv dir moved; rm -r gone; echo x >quiet/written; touch t; mv t replaced; ln linked $'two\nlines'`)
+	s.Shell(s.mount, `cd v; mv dir moved; rm -r gone; echo x >quiet/written; ln quiet/written also; touch t; mv t replaced; ln linked $'two\nlines'`)
 	s.snapshot("create", ":/v", "new")
 	const want = `M ./
++ also
 - gone/
 - gone/f
 R dir/ -> moved/

@@ -139,7 +139,7 @@ func TestMirrorResumes(t *testing.T) {
 	}
 }
 
-// A quota on a directory of the target makes that a volume, which the source does not have.
+// After a failback or an undone promotion, the target can have volumes that the source does not.
 func TestMirrorCopiesAcrossTheTargetsOwnVolumes(t *testing.T) {
 	twoSites(t, func(a, b *site) {
 		a.must(cmp.Or(a.files().MkdirAll("/v/in/dir/sub", 0o755), a.files().Mkdir("/v/out", 0o755)))
@@ -147,10 +147,50 @@ func TestMirrorCopiesAcrossTheTargetsOwnVolumes(t *testing.T) {
 		a.put("in/file", 0, 100)
 		a.must(a.files().Link("/v/in/file", "/v/in/dir/link"))
 		catchUp(a, b)
+		a.must(startPromotion(b, mirror.Options{}).wait())
 		a.must(second(b.user.MakeVolume(a.Context(), "/copy/in")))
+		a.must(second(mirrorOnce(a, b, mirror.Options{UndoPromotion: true})))
 		a.must(cmp.Or(a.files().Rename("/v/in/dir", "/v/out/dir"), a.files().Rename("/v/in/file", "/v/file")))
 		killAfter(a, b, 1<<20)
 		catchUp(a, b)
+
+		good := b.rounds()
+		a.must(a.files().Link("/v/file", "/v/in/across"))
+		if a.wantError(second(mirrorOnce(a, b, mirror.Options{})), "between its hard links"); !slices.Equal(b.rounds(), good) {
+			a.Errorf("an unequal round was kept: %q", b.rounds())
+		}
+		a.must(a.files().Remove("/v/in/across"))
+		catchUp(a, b)
+
+		a.must(cmp.Or(second(b.user.CreateSnapshot(a.Context(), "/copy/in", "own", nil)), a.files().Remove("/v/in")))
+		a.wantError(second(mirrorOnce(a, b, mirror.Options{})), "delete its snapshots there")
+		a.must(b.user.DeleteSnapshot(a.Context(), "/copy/in", "own"))
+		catchUp(a, b)
+	})
+}
+
+func TestRoundsAndRestoresFitAQuotaThatBothTreesFit(t *testing.T) {
+	twoSites(t, func(a, b *site) {
+		const files, size = 40, 8192
+		ctx, trees := a.Context(), map[string]string{}
+		a.must(b.files().Mkdir(b.path, 0o755))
+		for _, s := range []*site{a, b} {
+			a.must(second(s.user.SetQuota(ctx, s.path, client.Quota{Bytes: new(uint64(files * size))})))
+		}
+		a.must(cmp.Or(a.files().Mkdir("/v/0", 0o755), a.files().Mkdir("/v/1", 0o755)))
+		for round := range 3 { // the data moves from one directory to the other
+			for i := range files {
+				a.must(a.files().WriteFile(fmt.Sprintf("/v/%d/%d", round%2, i), nil, 0o644))
+				a.put(fmt.Sprintf("%d/%d", 1-round%2, i), 0, size)
+			}
+			catchUp(a, b)
+			trees[fmt.Sprint(round)] = a.tree("")
+			a.must(second(a.user.CreateSnapshot(ctx, a.path, fmt.Sprint(round), nil)))
+		}
+		for _, name := range []string{"1", "0"} {
+			a.must(second(treesync.Restore(ctx, a.user, a.path, name, nil)))
+			a.wantSameTree("the restored tree", a.tree(""), trees[name])
+		}
 	})
 }
 
@@ -159,6 +199,7 @@ func TestOnlyTheMirrorWritesToItsTarget(t *testing.T) {
 		ctx := a.Context()
 		a.must(cmp.Or(a.files().Mkdir("/v/nested", 0o777), second(a.user.MakeVolume(ctx, "/v/nested"))))
 		a.put("nested/f", 0, 1000)
+		a.must(a.files().Mkdir("/v/plain", 0o777))
 		catchUp(a, b)
 		want := b.tree("")
 		for _, other := range []*client.Client{b.user, b.unleased().client} {
@@ -168,6 +209,7 @@ func TestOnlyTheMirrorWritesToItsTarget(t *testing.T) {
 				"unlink": files.Remove("/copy/nested/f"), "chmod": files.Chmod("/copy", 0o700), "rename": files.Rename("/copy", "/w"),
 				"volume remove": other.RemoveVolume(ctx, "/copy", nil), "rm -r": other.RemoveTree(ctx, "/copy/nested", nil), "lock": second(other.LockVolume(ctx, "/copy")),
 				"lock inside": second(other.LockVolume(ctx, "/copy/nested")), "restore": second(treesync.Restore(ctx, other, "/copy", b.rounds()[0], nil)),
+				"a new volume": second(other.SetQuota(ctx, "/copy/plain", client.Quota{Bytes: new(uint64(1 << 20))})),
 			} {
 				b.wantKind(what, err, proto.ReadOnly)
 			}
@@ -297,7 +339,7 @@ func TestSourceCannotRemoveTheTargetsHistory(t *testing.T) {
 		a.must(second(a.user.CreateSnapshot(ctx, a.path, held, nil)))
 		a.wantError(second(mirrorOnce(a, b, mirror.Options{})), "no snapshot in common")
 		a.must(cmp.Or(a.files().Rename("/v", "/old"), a.files().Mkdir("/v", 0o755)))
-		a.wantError(second(mirrorOnce(a, b, mirror.Options{})), "the target of another mirror")
+		a.wantError(second(mirrorOnce(a, b, mirror.Options{})), "the target of another mirror, from a directory that has since been replaced")
 		if got := b.rounds(); !slices.Equal(got, history) || len(got) != 4 {
 			a.Errorf("the target has %q, after %q", got, history)
 		}
