@@ -207,7 +207,10 @@ func (s *State) Costs(c Command) []Cost {
 	case *CopyChunks:
 		from, fromKind := s.readableFile(c.From)
 		if to, kind := s.regularFile(c.To); kind == proto.OK && fromKind == proto.OK && s.checkCopy(from, to, c) == proto.OK {
-			costs := s.costOfBlocks(to, s.reflinkedBlocks(from, c), s.copiedBlocks(c))
+			replaced := s.copiedBlocks(c) // except for those that stay reserved beyond the end
+			end := blockset.Beyond(max(c.Size, s.size(s.inodes.get(to)))).Start
+			replaced.End = max(replaced.Start, min(replaced.End, end))
+			costs := s.costOfBlocks(to, s.reflinkedBlocks(from, c), replaced)
 			if now := s.chargeOf(to); costs == nil && now.Bytes == 0 { // any chunk makes a file count a block
 				costs = []Cost{{Payer: now.Payer, Usage: Usage{Bytes: proto.BlockSize}}}
 			}

@@ -122,6 +122,20 @@ func TestAuditFindsAWrongCounter(t *testing.T) {
 	}
 }
 
+func TestReflinkGetsNoCreditForBlocksThatStayReserved(t *testing.T) {
+	f := withQuotas(t)
+	from, to := f.make(root, top, "from", typeFile|0o666), f.make(root, top, "to", typeFile|0o666)
+	const size = 2 * proto.BlockSize
+	f.ok(f.commitOf(from, 0, size))
+	f.ok(&Fallocate{Header: f.header(root), Inode: to, Allocated: blockset.Run{Start: 1, End: 9}})
+	c := &CopyChunks{Header: f.header(root), From: from, FromChange: f.attr(from).Change, To: to, Count: 1, Size: size}
+	costs, before := f.Costs(c), f.Usage(Account{}).Bytes
+	f.ok(c)
+	if added := f.Usage(Account{}).Bytes - before; added != proto.BlockSize || len(costs) != 1 || costs[0].Bytes != added {
+		t.Errorf("it has added %d bytes, and announced %v", added, costs)
+	}
+}
+
 // usageHistory applies random commands to a few directories, many of which fail.
 type usageHistory struct {
 	*fixture
@@ -154,7 +168,7 @@ func (h *usageHistory) command() Command {
 	case 8:
 		return &SetAttr{Header: header, Inode: file(), Set: SetSize, Size: off}
 	case 9:
-		return &Fallocate{Header: header, Inode: file(), Size: end, Allocated: blockset.Covering(off, end)}
+		return &Fallocate{Header: header, Inode: file(), Size: end * r.Uint64N(2), Allocated: blockset.Covering(off, end)}
 	case 10:
 		return &Fallocate{Header: header, Inode: file(), Offset: off, Length: end - off}
 	case 11:
