@@ -218,14 +218,9 @@ func (t *Table) enter(it *item) {
 // upgrade is before the other claims of one inode that wait, unless its session has been
 // asked for what it has: else it would have its turn again and again. Neither ever comes to wait
 // for a claim of several inodes that came later, so no circle of waits is made.
-//
-// A change of several inodes is first too if its session holds them all exclusively. The others are
-// waiting for those leases, which a reflink keeps until it is answered.
 func (t *Table) place(p *point, it *item) *item {
 	l := t.find(it.claim.Session, it.inode)
 	switch {
-	case it.claim.count > 1 && t.changesOwn(it.claim):
-		return nil
 	case it.want == Read || it.claim.count > 1 || l == nil || l.has(bitPartial):
 		return p.last
 	case it.want == Write:
@@ -347,7 +342,9 @@ func (t *Table) blocked(p *point, it *item, exceptWriteBack bool) bool {
 	if !p.mixed {
 		return false
 	}
-	ahead := true
+	// An exclusive holder's change passes the claims that wait for its leases, even if it was queued
+	// before it had them: the client may keep them until that change is answered.
+	ahead := !t.changesOwn(it.claim)
 	for other := p.first; other != nil; other = other.next {
 		ahead = ahead && other != it
 		if exceptWriteBack && other.scope == Data && t.HoldsRanges(other.claim.Session, it.inode) {

@@ -88,6 +88,25 @@ func TestAnswerCountsForWhatWasRecalled(t *testing.T) {
 	}
 }
 
+// One thread of a client truncates while another acquires the lease and then waits for the first.
+func TestChangePassesOnceItsSessionHoldsTheLease(t *testing.T) {
+	x := newTable(2)
+	acquire := claims(x, 1, Own, 7)
+	rival := claims(x, 2, Own, 7)
+	change := claims(x, 1, Write, 7)
+	x.Acquire(acquire)
+	x.Release(acquire)
+	if !change.IsGranted() || rival.IsGranted() {
+		t.Fatalf("change %v, rival %v", change.IsGranted(), rival.IsGranted())
+	}
+	if answers(x, 1); rival.IsGranted() {
+		t.Error("the rival was granted during the change")
+	}
+	if x.Release(change); !rival.IsGranted() {
+		t.Error("the rival still waits")
+	}
+}
+
 // Who upgrades is before one who has nothing; who changes what it holds before all.
 func TestUpgradeGoesFirst(t *testing.T) {
 	x := newTable(3)
