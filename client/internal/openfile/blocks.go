@@ -20,6 +20,7 @@ func (i *Inode) noteBlocks(off, end int64) {
 func (i *Inode) markBlocksCommitted(p *plan) {
 	if len(p.Written) > 0 {
 		i.written = i.written.Minus(p.Written).Bounded()
+		i.broadcast()
 	}
 }
 

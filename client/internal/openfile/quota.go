@@ -101,7 +101,7 @@ func (t *Table) CommitNewBlocks(ctx context.Context, limited func(credit.Payer) 
 		group.Go(func() error {
 			defer i.Release()
 			failures := i.failureCount()
-			if err := i.flush(ctx, commit.Flush); err != nil {
+			if err := i.flushNewBlocks(ctx); err != nil {
 				return err
 			}
 			i.mu.Lock()
@@ -113,4 +113,25 @@ func (t *Table) CommitNewBlocks(ctx context.Context, limited func(credit.Payer) 
 		})
 	}
 	return group.Wait()
+}
+
+// flushNewBlocks is flush, but stops waiting for the committing token once another call has committed
+// the new blocks. That call may keep the token while the master waits for this client's credit.
+func (i *Inode) flushNewBlocks(ctx context.Context) error {
+	if err := i.drain(ctx, false); err != nil {
+		return err
+	}
+	needed, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		defer cancel()
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		_ = i.wait(needed, "flush", func() bool { return len(i.written) == 0 })
+	}()
+	if i.committing.acquire(needed, "flush") != nil {
+		return ctx.Err()
+	}
+	defer i.committing.release()
+	return i.commit(ctx, commit.Flush)
 }
