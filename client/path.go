@@ -36,12 +36,17 @@ func (c *Client) Create(ctx context.Context, name string) (*File, error) {
 
 // OpenFile opens a file with the flags of open(2), such as os.O_RDWR. A file that O_CREAT creates
 // gets mode, before the umask. Directories cannot be opened: use [Client.List].
-func (c *Client) OpenFile(ctx context.Context, name string, flags int, mode uint32) (*File, error) {
-	at, err := c.resolve(ctx, name, openMode(flags))
-	if err != nil {
-		return nil, pathError("open", name, err)
+func (c *Client) OpenFile(ctx context.Context, name string, flags int, mode uint32) (f *File, err error) {
+	for range staleRetries { // another client may remove the file between the two steps
+		var at resolved
+		if at, err = c.resolve(ctx, name, openMode(flags)); err != nil {
+			return nil, pathError("open", name, err)
+		}
+		if f, err = c.openResolved(ctx, name, at, flags, mode); proto.KindOf(err) != proto.Stale {
+			break
+		}
 	}
-	return c.openResolved(ctx, name, at, flags, mode)
+	return f, err
 }
 
 const createNew = unix.O_CREAT | unix.O_EXCL

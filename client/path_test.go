@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -254,4 +255,20 @@ func TestSequentialFileInterface(t *testing.T) {
 	}
 	_, err := f.Seek(-1, 0)
 	wantKind(t, "seek before the start", err, proto.Invalid)
+}
+
+func TestOpenFileResolvesAgainAfterAStaleInode(t *testing.T) {
+	cluster := clienttest.New(t, clienttest.Options{})
+	must(t, create(t, connect(t, cluster), "/f").Close())
+	c := connect(t, cluster)
+	var failed atomic.Bool
+	cluster.Hook(func(method string, _ any, _ bool) error {
+		if method == "Open" && !failed.Swap(true) {
+			return proto.Stale
+		}
+		return nil
+	})
+	if _, err := c.Create(t.Context(), "/f"); err != nil || !failed.Load() {
+		t.Errorf("got %v; the first attempt has failed: %v", err, failed.Load())
+	}
 }
