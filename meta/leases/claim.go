@@ -235,10 +235,10 @@ func (t *Table) place(p *point, it *item) *item {
 	return behind
 }
 
-// changesOwn reports whether a claim only changes inodes that its session holds exclusively.
-func (t *Table) changesOwn(c *Claim) bool {
+// usesOwn reports whether a claim only reads or changes inodes that its session holds exclusively.
+func (t *Table) usesOwn(c *Claim) bool {
 	for i := range c.items[:c.count] {
-		if it := &c.items[i]; it.want != Write || t.Holds(c.Session, it.inode) != Exclusive {
+		if it := &c.items[i]; it.want != Read && it.want != Write || t.Holds(c.Session, it.inode) != Exclusive {
 			return false
 		}
 	}
@@ -342,9 +342,9 @@ func (t *Table) blocked(p *point, it *item, exceptWriteBack bool) bool {
 	if !p.mixed {
 		return false
 	}
-	// An exclusive holder's change passes the claims that wait for its leases, even if it was queued
-	// before it had them: the client may keep them until that change is answered.
-	ahead := !t.changesOwn(it.claim)
+	// An exclusive holder's request passes the claims that wait for its leases, even if it was queued
+	// before it had them: the client may keep them until that request is answered.
+	ahead := !t.usesOwn(it.claim)
 	for other := p.first; other != nil; other = other.next {
 		ahead = ahead && other != it
 		if exceptWriteBack && other.scope == Data && t.HoldsRanges(other.claim.Session, it.inode) {

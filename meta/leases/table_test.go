@@ -107,6 +107,18 @@ func TestChangePassesOnceItsSessionHoldsTheLease(t *testing.T) {
 	}
 }
 
+// The same for an fsync that locates chunks, while the other thread calls fallocate.
+func TestReadPassesOnceItsSessionHoldsTheLease(t *testing.T) {
+	x := newTable(2)
+	acquire := claims(x, 1, Own, 7)
+	rival := claims(x, 2, Own, 7)
+	read := claims(x, 1, Read, 7)
+	x.Acquire(acquire)
+	if x.Release(acquire); !read.IsGranted() || rival.IsGranted() {
+		t.Errorf("read %v, rival %v", read.IsGranted(), rival.IsGranted())
+	}
+}
+
 // Who upgrades is before one who has nothing; who changes what it holds before all.
 func TestUpgradeGoesFirst(t *testing.T) {
 	x := newTable(3)
