@@ -95,7 +95,7 @@ func (l *link) survey(ctx context.Context) error {
 		return refuse("%s is the target of another mirror, from %q", target.Name, other.Peer)
 	case l.failsBack:
 	case role == pb.Mirror_PROMOTING:
-		return refuse("%s is being promoted; run 'distrifs mirror promote' again to finish that", target.Name)
+		return refuse("%s has been promoted, but is not writable yet; if 'distrifs mirror promote' was interrupted, run it again", target.Name)
 	case role == pb.Mirror_PROMOTED && !l.UndoPromotion:
 		return l.promoted()
 	case role == pb.Mirror_SOURCE:
