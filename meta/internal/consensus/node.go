@@ -58,9 +58,10 @@ type Node struct {
 	ticks   uint64
 
 	members    Membership
-	term, vote uint64 // as last given out to be stored
-	voting     bool   // they are being stored
-	last       uint64 // index of the newest record, durable or not
+	promoted   map[uint64]uint64 // by member, the change that gave it a vote, if this node saw that
+	term, vote uint64            // as last given out to be stored
+	voting     bool              // they are being stored
+	last       uint64            // index of the newest record, durable or not
 	applied    uint64
 	retention  int64
 	writes     []*raftpb.Message

@@ -399,6 +399,35 @@ func TestLastVoterFinishesARemovalAlone(t *testing.T) {
 	}
 }
 
+// An operator who sees three voters may switch the leader off.
+func TestMemberIsJoiningUntilTheVotersCountIt(t *testing.T) {
+	g := newGroup(t, 3)
+	leader := g.settled()
+	voter := g.after(leader)
+	joiner := g.after(voter)
+	apply := func(index uint64, learner bool, on ...*member) {
+		member, _ := leader.members.Find(joiner.id)
+		member.Learner = learner
+		change := ChangeTo(leader.members.With(member), joiner.id)
+		change.Index = index
+		for _, m := range on {
+			m.ApplyChange(change)
+		}
+		g.exchange()
+	}
+	apply(1, true, g.members...)
+	for _, m := range []*member{leader, joiner, voter} {
+		apply(2, false, m)
+		for _, state := range leader.View().Members {
+			if want := state.ID == joiner.id && m != voter; state.Joining != want {
+				t.Errorf("after member %d has applied the promotion, Joining of %d is %t", m.id, state.ID, state.Joining)
+			}
+		}
+	}
+	g.isolate(leader)
+	g.await(leader)
+}
+
 func TestOnlyAMajorityDisqualifiesAState(t *testing.T) {
 	g := newGroup(t, 3)
 	g.settled()

@@ -129,7 +129,14 @@ func (n *Node) dropPeer(id uint64) {
 
 func (n *Node) setMembers(m Membership) {
 	m = n.cfg.Renumbering.Apply(m)
-	n.members = m
+	promoted := map[uint64]uint64{}
+	for _, id := range m.Voters() {
+		promoted[id] = n.promoted[id]
+		if before, _ := n.members.Find(id); before.Learner {
+			promoted[id] = m.Index
+		}
+	}
+	n.members, n.promoted = m, promoted
 	for id, p := range n.peers {
 		if member, ok := m.Find(id); !ok || member.Address != p.link.Address {
 			n.dropPeer(id)

@@ -37,6 +37,9 @@ type MemberState struct {
 	Report    *pb.MemberReport // nil before its first one; must not be modified
 	ReportAge time.Duration
 	Differs   bool // its latest state hash is not this member's
+	// Joining is set for a learner, and for a new voter until every working voter has stored its
+	// promotion. If the leader is lost before that, they do not count its vote.
+	Joining bool
 }
 
 // View describes the group.
@@ -72,6 +75,7 @@ func (n *Node) view() View {
 		v.Members = append(v.Members, m)
 	}
 	for i, m := range v.Members {
+		v.Members[i].Joining = m.Learner || !v.stored(n.promoted[m.ID])
 		if m.ID != v.Leader || m.ID == v.Self {
 			v.Members[i].Lag = newest - min(newest, m.Match)
 		}
@@ -118,8 +122,11 @@ func (v View) WhyNotServing() string {
 
 // Settled reports whether every working voter has stored the membership. Until then, the loss of the
 // leader would leave some of them counting a removed member towards their quorum.
-func (v View) Settled() bool {
+func (v View) Settled() bool { return v.stored(v.Membership.Index) }
+
+// stored reports whether every working voter has stored the membership change at index.
+func (v View) stored(index uint64) bool {
 	return !slices.ContainsFunc(v.Members, func(m MemberState) bool {
-		return !m.Learner && m.Reachable && m.Report.GetFault() == "" && m.Report.GetMembershipIndex() < v.Membership.Index
+		return !m.Learner && m.Reachable && m.Report.GetFault() == "" && m.Report.GetMembershipIndex() < index
 	})
 }

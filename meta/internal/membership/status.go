@@ -47,10 +47,10 @@ func Status(view consensus.View, own string) (masters []*pb.MasterStatus) {
 		if m.Report.GetSlow() {
 			status.SlowSyncMs = uint64(m.Sync().Milliseconds())
 		}
-		if m.Learner {
-			status.Role = "learner"
-		} else if m.ID == view.Leader {
+		if m.ID == view.Leader {
 			status.Role = "leader"
+		} else if m.Joining {
+			status.Role = "learner"
 		}
 		if m.Deaf && status.Fault == "" {
 			status.Fault = "it runs, but is not reached at this address; check the firewall, and that every master got all pairs of --renumber"
