@@ -42,12 +42,8 @@ func (o OS) usable() error {
 	return nil
 }
 
-// staleRetries bounds how often a call resolves its paths again because another client removed or
-// replaced a file between the lookup and the operation.
-const staleRetries = 16
-
 // try validates the paths of an operation and runs it.
-func (o OS) try(op func() error, paths ...string) (err error) {
+func (o OS) try(op func() error, paths ...string) error {
 	if slices.ContainsFunc(paths, func(name string) bool { return strings.Contains(name, "\x00") }) {
 		return proto.Invalid
 	}
@@ -59,15 +55,12 @@ func (o OS) try(op func() error, paths ...string) (err error) {
 			return proto.NameTooLong
 		}
 	}
-	for range staleRetries {
+	return retryStale(func() error {
 		if err := o.usable(); err != nil {
 			return err
 		}
-		if err = op(); proto.KindOf(err) != proto.Stale {
-			break
-		}
-	}
-	return err
+		return op()
+	})
 }
 
 // withFile runs an operation on the existing file that name leads to.

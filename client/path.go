@@ -37,15 +37,14 @@ func (c *Client) Create(ctx context.Context, name string) (*File, error) {
 // OpenFile opens a file with the flags of open(2), such as os.O_RDWR. A file that O_CREAT creates
 // gets mode, before the umask. Directories cannot be opened: use [Client.List].
 func (c *Client) OpenFile(ctx context.Context, name string, flags int, mode uint32) (f *File, err error) {
-	for range staleRetries { // another client may remove the file between the two steps
-		var at resolved
-		if at, err = c.resolve(ctx, name, openMode(flags)); err != nil {
-			return nil, pathError("open", name, err)
+	err = retryStale(func() error {
+		at, err := c.resolve(ctx, name, openMode(flags))
+		if err != nil {
+			return pathError("open", name, err)
 		}
-		if f, err = c.openResolved(ctx, name, at, flags, mode); proto.KindOf(err) != proto.Stale {
-			break
-		}
-	}
+		f, err = c.openResolved(ctx, name, at, flags, mode)
+		return err
+	})
 	return f, err
 }
 
@@ -86,26 +85,32 @@ func (c *Client) openResolved(ctx context.Context, name string, at resolved, fla
 
 // Stat returns the attributes of a file, following symlinks. The empty path is the root.
 func (c *Client) Stat(ctx context.Context, name string) (Attr, error) {
-	at, err := c.find(ctx, name, followLast)
-	return at.attr, pathError("stat", name, err)
+	return c.stat(ctx, "stat", name, followLast)
 }
 
 // Lstat is Stat, but describes a symlink at the end of the path unless a slash follows it.
 func (c *Client) Lstat(ctx context.Context, name string) (Attr, error) {
-	at, err := c.find(ctx, name, followIfSlash(name))
-	return at.attr, pathError("stat", name, err)
+	return c.stat(ctx, "stat", name, followIfSlash(name))
+}
+
+func (c *Client) stat(ctx context.Context, op, name string, mode pathMode) (attr Attr, err error) {
+	err = c.withEntry(ctx, name, mode, func(at resolved) error {
+		attr = at.attr
+		return nil
+	})
+	return attr, pathError(op, name, err)
 }
 
 // List returns all entries of a directory with their attributes, sorted by name.
 func (c *Client) List(ctx context.Context, name string) ([]DirEntry, error) {
-	at, err := c.find(ctx, name, followLast)
-	if err != nil {
-		return nil, pathError("list", name, err)
-	}
-	if !at.attr.IsDir() {
-		return nil, proto.E(proto.NotDir, "list", name, "")
-	}
-	entries, err := c.listInode(ctx, at.attr.Inode)
+	var entries []DirEntry
+	err := c.withEntry(ctx, name, followLast, func(at resolved) (err error) {
+		if !at.attr.IsDir() {
+			return proto.NotDir
+		}
+		entries, err = c.listInode(ctx, at.attr.Inode)
+		return err
+	})
 	return entries, pathError("list", name, err)
 }
 
@@ -157,13 +162,19 @@ func (c *Client) MkdirAll(ctx context.Context, name string, mode uint32) error {
 	if name == "" {
 		return pathError("mkdir", name, proto.NotFound)
 	}
+	return retryStale(func() error { return c.mkdirAll(ctx, name, mode) })
+}
+
+func (c *Client) mkdirAll(ctx context.Context, name string, mode uint32) error {
 	trimmed := strings.TrimRight(name, "/")
 	at, err := c.resolve(ctx, trimmed, noFollow)
 	if parent, _ := path.Split(trimmed); proto.KindOf(err) == proto.NotFound && parent != "" {
-		if err := c.MkdirAll(ctx, parent, mode); err != nil {
+		if err := c.mkdirAll(ctx, parent, mode); err != nil {
 			return err
 		}
-		at, err = c.resolve(ctx, trimmed, noFollow)
+		if at, err = c.resolve(ctx, trimmed, noFollow); proto.KindOf(err) == proto.NotFound {
+			err = proto.Stale // another client has removed the parent again
+		}
 	}
 	switch {
 	case err != nil || at.attr.IsDir():
@@ -174,7 +185,7 @@ func (c *Client) MkdirAll(ctx context.Context, name string, mode uint32) error {
 	default:
 		_, err = c.Mkdir(ctx, c.creator(), at.parent, at.name, mode)
 		if proto.KindOf(err) == proto.Exists {
-			return c.MkdirAll(ctx, name, mode) // lost a race with another creator
+			return c.mkdirAll(ctx, name, mode) // lost a race with another creator
 		}
 	}
 	return pathError("mkdir", name, err)
@@ -185,10 +196,7 @@ func (c *Client) Remove(ctx context.Context, name string) error {
 	if name == "" {
 		return pathError("remove", name, proto.NotFound)
 	}
-	at, err := c.find(ctx, name, noFollow)
-	if err == nil {
-		err = c.removeAt(ctx, at)
-	}
+	err := c.withEntry(ctx, name, noFollow, func(at resolved) error { return c.removeAt(ctx, at) })
 	return pathError("remove", name, err)
 }
 
@@ -214,14 +222,17 @@ func (c *Client) RemoveAll(ctx context.Context, name string) error {
 	case last == "/":
 		return proto.E(proto.Busy, "remove", name, "the root cannot be removed; remove its entries instead")
 	}
-	at, err := c.resolve(ctx, name, noFollow)
-	if proto.KindOf(err) == proto.NotFound || err == nil && !at.exists {
+	err := retryStale(func() error {
+		at, err := c.find(ctx, name, noFollow)
+		if err != nil {
+			return pathError("remove", name, err)
+		}
+		return c.removeTree(ctx, name, at)
+	})
+	if proto.KindOf(err) == proto.NotFound {
 		return nil
 	}
-	if err != nil {
-		return pathError("remove", name, err)
-	}
-	return c.removeTree(ctx, name, at)
+	return err
 }
 
 func (c *Client) removeTree(ctx context.Context, name string, at resolved) error {
@@ -240,7 +251,7 @@ func (c *Client) removeTree(ctx context.Context, name string, at resolved) error
 		for _, entry := range entries {
 			below := resolved{parent: at.attr.Inode, name: entry.Name, attr: Attr{Inode: entry.Inode, Mode: entry.Type}, exists: true}
 			switch err := c.removeTree(ctx, strings.TrimRight(name, "/")+"/"+entry.Name, below); proto.KindOf(err) {
-			case proto.OK, proto.NotFound:
+			case proto.OK, proto.NotFound, proto.Stale: // removed here, or by another client
 			case proto.Access, proto.NotPermitted, proto.Busy:
 				refused = cmp.Or(refused, err)
 			default:
@@ -261,6 +272,10 @@ func (c *Client) removeTree(ctx context.Context, name string, at resolved) error
 
 // RenamePath moves a file or directory, replacing the destination, as rename(2) does.
 func (c *Client) RenamePath(ctx context.Context, from, to string) error {
+	return retryStale(func() error { return c.renamePath(ctx, from, to) })
+}
+
+func (c *Client) renamePath(ctx context.Context, from, to string) error {
 	src, err := c.find(ctx, from, noFollow)
 	if err != nil {
 		return pathError("rename", from, err)
@@ -284,11 +299,11 @@ func (c *Client) RenamePath(ctx context.Context, from, to string) error {
 
 // Walk visits a file tree in lexical order without following symlinks.
 func (c *Client) Walk(ctx context.Context, name string, fn WalkFunc) error {
-	at, err := c.find(ctx, name, followIfSlash(name))
+	attr, err := c.stat(ctx, "walk", name, followIfSlash(name))
 	if err != nil {
-		return pathError("walk", name, err)
+		return err
 	}
-	if err := c.walk(ctx, name, at.attr, fn); !errors.Is(err, SkipDir) {
+	if err := c.walk(ctx, name, attr, fn); !errors.Is(err, SkipDir) {
 		return err
 	}
 	return nil

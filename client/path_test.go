@@ -257,18 +257,43 @@ func TestSequentialFileInterface(t *testing.T) {
 	wantKind(t, "seek before the start", err, proto.Invalid)
 }
 
-func TestOpenFileResolvesAgainAfterAStaleInode(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
-	must(t, create(t, connect(t, cluster), "/f").Close())
-	c := connect(t, cluster)
-	var failed atomic.Bool
-	cluster.Hook(func(method string, _ any, _ bool) error {
-		if method == "Open" && !failed.Swap(true) {
-			return proto.Stale
+// Another client removes the tree before each request of a call in turn.
+func TestPathCallsBesideARemovalAreNeverStale(t *testing.T) {
+	ctx := t.Context()
+	for name, call := range map[string]struct {
+		run  func(*Client) error
+		want proto.Kind
+	}{
+		"Stat":       {func(c *Client) error { _, err := c.Stat(ctx, "/a/b/f"); return err }, proto.NotFound},
+		"List":       {func(c *Client) error { _, err := c.List(ctx, "/a/b"); return err }, proto.NotFound},
+		"Create":     {func(c *Client) error { _, err := c.Create(ctx, "/a/b/f"); return err }, proto.NotFound},
+		"Remove":     {func(c *Client) error { return c.Remove(ctx, "/a/b/f") }, proto.NotFound},
+		"RenamePath": {func(c *Client) error { return c.RenamePath(ctx, "/a/b/f", "/g") }, proto.NotFound},
+		"RemoveAll":  {func(c *Client) error { return c.RemoveAll(ctx, "/a") }, proto.OK},
+		"MkdirAll":   {func(c *Client) error { return c.MkdirAll(ctx, "/a/b/c/d", 0o755) }, proto.OK},
+	} {
+		for step := int32(1); ; step++ {
+			cluster := clienttest.New(t, clienttest.Options{})
+			c, other := connect(t, cluster), connect(t, cluster)
+			must(t, other.MkdirAll(ctx, "/a/b", 0o755))
+			creator := connect(t, cluster)
+			must(t, create(t, creator, "/a/b/f").Close())
+			must(t, creator.Close()) // an open file would outlive its name
+			var requests atomic.Int32
+			cluster.Hook(func(_ string, _ any, after bool) error {
+				if !after && requests.Add(1) == step {
+					return other.RemoveAll(ctx, "/a")
+				}
+				return nil
+			})
+			err := call.run(c)
+			if cluster.Hook(nil); requests.Load() < step {
+				must(t, err)
+				break
+			}
+			if proto.KindOf(err) != call.want {
+				t.Errorf("%s with a removal before request %d: got %v, want %v", name, step, err, call.want)
+			}
 		}
-		return nil
-	})
-	if _, err := c.Create(t.Context(), "/f"); err != nil || !failed.Load() {
-		t.Errorf("got %v; the first attempt has failed: %v", err, failed.Load())
 	}
 }

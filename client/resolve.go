@@ -191,6 +191,31 @@ func (c *Client) find(ctx context.Context, name string, mode pathMode) (resolved
 	return at, err
 }
 
+// staleRetries bounds the attempts of retryStale.
+const staleRetries = 16
+
+// retryStale repeats an operation on paths if another client removes one of their inodes between
+// the lookup and its use.
+func retryStale(op func() error) (err error) {
+	for range staleRetries {
+		if err = op(); proto.KindOf(err) != proto.Stale {
+			break
+		}
+	}
+	return err
+}
+
+// withEntry runs fn on the existing entry that a path leads to, under retryStale.
+func (c *Client) withEntry(ctx context.Context, name string, mode pathMode, fn func(resolved) error) error {
+	return retryStale(func() error {
+		at, err := c.find(ctx, name, mode)
+		if err != nil {
+			return err
+		}
+		return fn(at)
+	})
+}
+
 // pathError restates an error in terms of a path. Ordinary results such as NotFound drop their
 // cause, which names inodes; cluster failures and use after Close keep it.
 func pathError(op, name string, err error) error {
