@@ -153,6 +153,7 @@ func TestMessagesNameTheCause(t *testing.T) {
 		distrifs trash set plain --keep 0; ln file plain/still-no-volume
 		distrifs trash set w --keep 1h; rm -r w; test "$(distrifs trash list w 2>&1 >/dev/null)" = "2 names"
 		fails "nothing of it is in the trash" distrifs trash list nope
+		fails "nothing of it is in the trash" distrifs trash purge nope
 		distrifs snapshot create p/v one
 		fails "remove /p: " distrifs rm -r p; fails "snapshots first" distrifs rm -r p/v; test -e p/v/f
 		fails "snapshot delete" distrifs rm -r p/v/.snapshots/one

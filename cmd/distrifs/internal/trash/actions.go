@@ -107,7 +107,7 @@ func list(ctx context.Context, v *invocation) error {
 	_, missing := v.client.Lstat(ctx, v.path.Path)
 	switch summary := output.Counted(count, "name"); {
 	case missing != nil && count == 0 && len(rows) == 0:
-		return fmt.Errorf("%w, and nothing of it is in the trash", missing)
+		return notInTrash(missing)
 	case v.asJSON:
 		return output.WriteJSON(v.out, rows)
 	case missing != nil: // the setting is that of a directory above
@@ -116,6 +116,11 @@ func list(ctx context.Context, v *invocation) error {
 		fmt.Fprintf(os.Stderr, "%s; %s\n", summary, v.describe(time.Duration(setting.GetKeepNs()), setting.GetMaxBytes()))
 	}
 	return nil
+}
+
+// notInTrash is the error for a path that is probably mistyped.
+func notInTrash(missing error) error {
+	return fmt.Errorf("%w, and nothing of it is in the trash", missing)
 }
 
 func restore(ctx context.Context, v *invocation) error {
@@ -141,6 +146,11 @@ func purge(ctx context.Context, v *invocation) error {
 	purged, err := v.client.PurgeTrash(ctx, v.path.Path, progress.Counting("purged"))
 	if progress.End(); err != nil {
 		return err
+	}
+	if purged == 0 {
+		if _, missing := v.client.Lstat(ctx, v.path.Path); missing != nil {
+			return notInTrash(missing)
+		}
 	}
 	return v.report("purged "+output.Counted(purged, "name"), map[string]any{"purged": purged})
 }
