@@ -20,11 +20,14 @@ func TestSnapshotsAreTakenListedAndScheduled(t *testing.T) {
 	l.refused([]string{"whole number of seconds"}, "snapshot", "schedule", ":/v", "--every", "1500ms", "--keep", "1")
 	l.refused([]string{"at most 4095"}, "snapshot", "schedule", ":/v", "--every", "1h", "--keep", "5000")
 	l.refused([]string{"no schedule"}, "snapshot", "schedule", ":/v", "--every", "1h", "--remove")
-	if out := l.must("snapshot", "create", l.mount+"/v", "one"); !strings.Contains(out, "is now a volume") {
+	if out := l.must("snapshot", "create", l.mount+"/v", "one"); !strings.Contains(out, "is now a volume") || strings.Contains(out, "warning") {
 		t.Errorf("a refused command has made the volume, or this one does not say so:\n%s", out)
 	}
 	l.refused([]string{"already has a snapshot"}, "snapshot", "create", ":/v", "one")
-	l.Shell(l.mount, "rm v/file")
+	l.Shell(l.mount, "rm v/file; mkdir -p w/.snapshots")
+	if out := l.must("snapshot", "create", ":/w", "hidden"); !strings.Contains(out, "hides the snapshots") {
+		t.Errorf("no warning of the ordinary .snapshots:\n%s", out)
+	}
 
 	var rows []struct {
 		Name, Path, Schedule string

@@ -36,6 +36,10 @@ func create(ctx context.Context, v *invocation) error {
 	if err != nil {
 		return err
 	}
+	if dir, err := v.client.Lstat(ctx, remote.Join(v.at.Path, proto.SnapshotDir)); err == nil && !dir.Inode.IsSnapshotDir() {
+		fmt.Fprintf(os.Stderr, "warning: an ordinary entry named %s hides the snapshots of %s; rename it to see them\n",
+			proto.SnapshotDir, volumepath.Name(v.at))
+	}
 	if v.asJSON {
 		return output.WriteJSON(v.out, row(v.at, s))
 	}
