@@ -28,12 +28,14 @@ type Config struct {
 	Go       func(func()) // starts a goroutine that the client's Close waits for
 }
 
-// Run recovers each session that expires, until ctx ends.
+// Run recovers each session that expires, until ctx ends or the client closes.
 func Run(ctx context.Context, cfg Config) {
 	for e := cfg.Sessions.NextExpiry(ctx); e != nil; e = cfg.Sessions.NextExpiry(ctx) {
 		r := &recovery{Config: cfg, expiry: e, files: cfg.Files.Expire()}
 		cfg.Locks.ForgetLost() // Files.Expire has fenced their handles
-		r.run(ctx)
+		if !r.run(ctx) {
+			return
+		}
 	}
 }
 
@@ -47,7 +49,8 @@ type recovery struct {
 	attempts []uint64         // sessions that expired during the recovery
 }
 
-func (r *recovery) run(ctx context.Context) {
+// run returns false if there will be no session to recover in.
+func (r *recovery) run(ctx context.Context) bool {
 	var v verdict
 	for replayed := false; !replayed; {
 		var err error
@@ -56,14 +59,14 @@ func (r *recovery) run(ctx context.Context) {
 			continue // credentials may still appear
 		}
 		if err != nil {
-			return
+			return false
 		}
 		r.attempts = nil
 		for _, later := range r.Sessions.Expiries()[1:] {
 			r.attempts = append(r.attempts, uint64(later.Session))
 		}
 		if v = r.reclaim(ctx); ctx.Err() != nil {
-			return
+			return false
 		}
 		replayed = r.Sessions.WhileCurrent(r.session, func() {
 			for _, op := range v.replay {
@@ -78,6 +81,7 @@ func (r *recovery) run(ctx context.Context) {
 	r.Queue.Reported(1 + len(r.attempts))
 	r.Go(func() { r.finish(ctx) })
 	r.Go(func() { r.reopen(ctx) })
+	return true
 }
 
 // reclaim claims every inode with dirty data or an operation that the master has not applied.

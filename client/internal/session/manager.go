@@ -220,11 +220,12 @@ func (m *Manager) await(ctx context.Context, ready func() bool) (*Session, error
 	}
 }
 
-// refused reports whether waiting for a session is futile. A client that has had one outwaits a
-// stranger at the master's address, or a wrong clock. It needs m.mu.
+// refused reports whether waiting for a session is futile. A client that knows its cluster, from a
+// session of its own or a predecessor's, outwaits a stranger at the master's address or a wrong
+// clock. It needs m.mu.
 func (m *Manager) refused() bool {
 	kind := proto.KindOf(m.lastErr)
-	return kind == proto.Unauthenticated || m.welcomes == 0 && (kind == proto.WrongCluster || kind == proto.Invalid || m.isNotMaster())
+	return kind == proto.Unauthenticated || m.cluster == "" && (kind == proto.WrongCluster || kind == proto.Invalid || m.isNotMaster())
 }
 
 // isNotMaster needs m.mu.

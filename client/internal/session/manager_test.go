@@ -50,6 +50,29 @@ func TestMutationIsAppliedOnce(t *testing.T) {
 	})
 }
 
+func TestSuccessorOutwaitsAStranger(t *testing.T) {
+	run(t, func(t *testing.T, cluster *clienttest.Cluster, first *session.Manager, s *session.Session) {
+		first.Goodbye()
+		leaves := time.Now().Add(5 * time.Second)
+		stranger := grpc.WithChainStreamInterceptor(func(
+			ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
+		) (grpc.ClientStream, error) {
+			if method == pb.Master_Session_FullMethodName && time.Now().Before(leaves) {
+				return nil, proto.ToStatus(proto.WrongCluster)
+			}
+			return open(ctx, desc, conn, method, opts...)
+		})
+		next := session.New(sessiontest.Config(t, cluster, stranger))
+		if err := next.Replace(s.Welcome(), session.Pending{}); err != nil {
+			t.Fatal(err)
+		}
+		next.Recovered(1)
+		if sessiontest.Run(t, next, session.Handler{}); time.Now().Before(leaves) {
+			t.Error("it has a session while the stranger is there")
+		}
+	})
+}
+
 func TestCallsWaitForTheRecovery(t *testing.T) {
 	run(t, func(t *testing.T, cluster *clienttest.Cluster, m *session.Manager, first *session.Session) {
 		cluster.Expire()
