@@ -297,3 +297,19 @@ func TestPathCallsBesideARemovalAreNeverStale(t *testing.T) {
 		}
 	}
 }
+
+func TestOpenFileResolvesAgainAfterAStaleInode(t *testing.T) {
+	cluster := clienttest.New(t, clienttest.Options{})
+	must(t, create(t, connect(t, cluster), "/f").Close())
+	c := connect(t, cluster)
+	var failed atomic.Bool
+	cluster.Hook(func(method string, _ any, _ bool) error {
+		if method == "Open" && !failed.Swap(true) {
+			return proto.Stale
+		}
+		return nil
+	})
+	if _, err := c.Create(t.Context(), "/f"); err != nil || !failed.Load() {
+		t.Errorf("got %v; the first attempt has failed: %v", err, failed.Load())
+	}
+}
