@@ -172,7 +172,7 @@ func TestIdleStrangersAreBoundedAndLockNobodyOut(t *testing.T) {
 		if _, err := gate.Admit(far); err != nil {
 			t.Error(err)
 		}
-		time.Sleep(handshakeTimeout + time.Second)
+		time.Sleep(HandshakeTimeout + time.Second)
 		synctest.Wait()
 		if len(ended) != 2*MaxPendingPerHost || len(gate.pending) != 0 {
 			t.Errorf("%d connections are still pending", len(gate.pending))

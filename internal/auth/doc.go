@@ -25,6 +25,6 @@
 //
 // # What blocks
 //
-// Handshakes, until their context or handshakeTimeout ends. Join, renewals and adoption also read
+// Handshakes, until their context or HandshakeTimeout ends. Join, renewals and adoption also read
 // and write the credentials directory.
 package auth

@@ -18,7 +18,8 @@ import (
 
 // Limits of a Gate. docs/SECURITY.md lists them.
 const (
-	handshakeTimeout = 5 * time.Second
+	// HandshakeTimeout bounds a TLS handshake.
+	HandshakeTimeout = 5 * time.Second
 	// MaxPending bounds the connections that are not admitted, and MaxPendingPerHost those of one
 	// address. The oldest makes room, so idle connections cannot lock others out.
 	MaxPending        = 1024
@@ -133,7 +134,7 @@ func (g *Gate) examine(conn net.Conn, local *net.UnixConn) (*Entry, error) {
 	own := g.cfg.Source.Credentials()
 	err := g.enter(e)
 	if err == nil && own != nil {
-		_ = conn.SetDeadline(time.Now().Add(handshakeTimeout)) // if it is closed, the read fails
+		_ = conn.SetDeadline(time.Now().Add(HandshakeTimeout)) // if it is closed, the read fails
 		err = e.handshake(own, local)
 	}
 	if err == nil {

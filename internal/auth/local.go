@@ -54,7 +54,7 @@ func checkBinding(c *Conn, socket *net.UnixConn) error {
 // HandshakeLocal authenticates a server on this host and leaves conn in plaintext. The caller must
 // be the next to send. It closes conn on failure.
 func (s *Source) HandshakeLocal(ctx context.Context, conn *net.UnixConn, role Role) (Peer, error) {
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
 	defer cancel()
 	c, err := s.Handshake(ctx, conn, role)
 	if err != nil {

@@ -14,6 +14,8 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
+const handOverInterval = time.Second
+
 // Run hands the leadership to a master with credentials while this one has none, because the
 // administrator reaches only those.
 func (s *Service) Run(ctx context.Context) {
@@ -25,23 +27,11 @@ func (s *Service) Run(ctx context.Context) {
 			s.cfg.HandOver(address)
 		}
 		select {
-		case <-time.After(probeTimeout):
+		case <-time.After(handOverInterval):
 		case <-ctx.Done():
 			return
 		}
 	}
-}
-
-func (s *Service) masterWithCredentials(ctx context.Context) string {
-	for _, address := range s.keeper.cfg.Others() {
-		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-		conn, err := s.keeper.cfg.Dial(ctx, address)
-		found := err == nil && auth.SpeaksTLS(ctx, conn)
-		if cancel(); found {
-			return address
-		}
-	}
-	return ""
 }
 
 // BeginSecuring creates the CA of an open cluster. It starts over if no running master has the CA.

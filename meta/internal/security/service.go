@@ -4,9 +4,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"fmt"
-	"time"
 
-	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -63,27 +61,4 @@ func (s *Service) update(ctx context.Context, decide func(*Policy, *change) erro
 
 func refusal(kind proto.Kind, format string, args ...any) error {
 	return proto.E(kind, "", "", fmt.Sprintf(format, args...))
-}
-
-const probeTimeout = time.Second
-
-// probeMasters returns the identities of the other masters, and the addresses that presented none.
-func (s *Service) probeMasters(ctx context.Context) (identities map[uint64]string, lacking []string) {
-	cfg := &s.keeper.cfg
-	identities = map[uint64]string{}
-	for _, address := range cfg.Others() {
-		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-		var conn *auth.Conn
-		raw, err := cfg.Dial(ctx, address)
-		if err == nil {
-			conn, err = cfg.Source.Handshake(ctx, raw, auth.RoleMaster)
-		}
-		if cancel(); err != nil {
-			lacking = append(lacking, address)
-			continue
-		}
-		identities[conn.Peer.ID] = address
-		conn.Close()
-	}
-	return identities, lacking
 }

@@ -108,7 +108,7 @@ func continueSecuring(ctx context.Context, c control.SecurityClient, force bool)
 		}
 		if last == nil || reply.Phase != last.Phase || !slices.EqualFunc(reply.Waiting, last.Waiting, samePeer) {
 			if local != nil {
-				if err := local.EnrollWaiting(ctx, c, reply.Waiting); err != nil {
+				if err := enrollLocal(ctx, c, local, reply.Waiting); err != nil {
 					return err
 				}
 			}
@@ -127,6 +127,17 @@ func continueSecuring(ctx context.Context, c control.SecurityClient, force bool)
 			request.Force = true
 		}
 		if err := delays.Wait(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// enrollLocal retries while the leader is Busy: it probes the other masters again for each
+// chunkserver's token, and one that has answered before may miss that probe.
+func enrollLocal(ctx context.Context, c control.SecurityClient, local localConversion, waiting []*pb.UnsecuredPeer) error {
+	for start, delays := time.Now(), progressPoll.Start(); ; {
+		err := local.EnrollWaiting(ctx, c, waiting)
+		if proto.KindOf(err) != proto.Busy || time.Since(start) > localAdoptionLimit || delays.Wait(ctx) != nil {
 			return err
 		}
 	}
