@@ -67,11 +67,4 @@ func (p *passedDirs) forget(keys ...metacache.Key) {
 	})
 }
 
-// forgetAll reports whether anything was remembered.
-func (p *passedDirs) forgetAll() (any bool) {
-	p.with(func() {
-		any = p.dirs.Len() > 0
-		p.dirs.Purge()
-	})
-	return any
-}
+func (p *passedDirs) forgetAll() { p.with(func() { p.dirs.Purge() }) }

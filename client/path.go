@@ -235,6 +235,15 @@ func (c *Client) RemoveAll(ctx context.Context, name string) error {
 	return err
 }
 
+// ensureRemoved is removeTree, and also succeeds if another client has removed the entry.
+func (c *Client) ensureRemoved(ctx context.Context, name string, at resolved) error {
+	err := c.removeTree(ctx, name, at)
+	if kind := proto.KindOf(err); kind == proto.NotFound || kind == proto.Stale {
+		return nil
+	}
+	return err
+}
+
 func (c *Client) removeTree(ctx context.Context, name string, at resolved) error {
 	if ctx.Err() != nil {
 		return pathError("remove", name, wire.Interrupted(ctx, "remove"))
@@ -250,8 +259,8 @@ func (c *Client) removeTree(ctx context.Context, name string, at resolved) error
 		var refused error
 		for _, entry := range entries {
 			below := resolved{parent: at.attr.Inode, name: entry.Name, attr: Attr{Inode: entry.Inode, Mode: entry.Type}, exists: true}
-			switch err := c.removeTree(ctx, strings.TrimRight(name, "/")+"/"+entry.Name, below); proto.KindOf(err) {
-			case proto.OK, proto.NotFound, proto.Stale: // removed here, or by another client
+			switch err := c.ensureRemoved(ctx, strings.TrimRight(name, "/")+"/"+entry.Name, below); proto.KindOf(err) {
+			case proto.OK:
 			case proto.Access, proto.NotPermitted, proto.Busy:
 				refused = cmp.Or(refused, err)
 			default:

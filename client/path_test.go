@@ -269,6 +269,8 @@ func TestPathCallsBesideARemovalAreNeverStale(t *testing.T) {
 		"Create":     {func(c *Client) error { _, err := c.Create(ctx, "/a/b/f"); return err }, proto.NotFound},
 		"Remove":     {func(c *Client) error { return c.Remove(ctx, "/a/b/f") }, proto.NotFound},
 		"RenamePath": {func(c *Client) error { return c.RenamePath(ctx, "/a/b/f", "/g") }, proto.NotFound},
+		"Copy":       {func(c *Client) error { return c.Copy(ctx, "/source", c, "/a/b/f", TransferOptions{}) }, proto.NotFound},
+		"walkPath":   {func(c *Client) error { _, err := c.find(ctx, "/a/b/f", noFollow); return err }, proto.NotFound},
 		"RemoveAll":  {func(c *Client) error { return c.RemoveAll(ctx, "/a") }, proto.OK},
 		"MkdirAll":   {func(c *Client) error { return c.MkdirAll(ctx, "/a/b/c/d", 0o755) }, proto.OK},
 	} {
@@ -278,6 +280,7 @@ func TestPathCallsBesideARemovalAreNeverStale(t *testing.T) {
 			must(t, other.MkdirAll(ctx, "/a/b", 0o755))
 			creator := connect(t, cluster)
 			must(t, create(t, creator, "/a/b/f").Close())
+			must(t, create(t, creator, "/source").Close())
 			must(t, creator.Close()) // an open file would outlive its name
 			var requests atomic.Int32
 			cluster.Hook(func(_ string, _ any, after bool) error {

@@ -56,7 +56,7 @@ func (c *Client) removeAtMaster(ctx context.Context, name string, at resolved, v
 		case reply.Gone:
 			return nil
 		case reply.Removed == 0: // this finds out why, and removes what lies beyond the refusals
-			return c.removeTree(ctx, name, at)
+			return c.ensureRemoved(ctx, name, at)
 		}
 	}
 }

@@ -80,11 +80,14 @@ func followIfSlash(name string) pathMode {
 
 // walkPath follows a path from the client's root as Linux does: ".." leads to the parent of the
 // directory reached, not to the previous component. The last component need not exist.
-func (c *Client) walkPath(ctx context.Context, name string, mode pathMode) (resolved, error) {
-	at, err := c.walkFromRoot(ctx, name, mode)
-	if proto.KindOf(err) == proto.Stale && c.passed.forgetAll() { // one of them is gone
-		return c.walkFromRoot(ctx, name, mode)
-	}
+// It starts again if another client removes a directory on the way.
+func (c *Client) walkPath(ctx context.Context, name string, mode pathMode) (at resolved, err error) {
+	err = retryStale(func() (err error) {
+		if at, err = c.walkFromRoot(ctx, name, mode); proto.KindOf(err) == proto.Stale {
+			c.passed.forgetAll()
+		}
+		return err
+	})
 	return at, err
 }
 

@@ -218,17 +218,21 @@ func errSameFile(name string) error {
 }
 
 // openDestination creates or truncates a file, unless it is the source of the copy.
-func (c *Client) openDestination(ctx context.Context, name string, mode uint32, source fileid.ID) (*File, error) {
-	at, err := c.resolve(ctx, name, followLast)
-	switch {
-	case err != nil:
-		return nil, pathError("open", name, err)
-	case at.exists && fileid.Same(source, c.fileID(at.attr)):
-		return nil, errSameFile(name)
-	case ctx.Err() != nil:
-		return nil, wire.Interrupted(ctx, "copy")
-	}
-	return c.openResolved(ctx, name, at, unix.O_WRONLY|unix.O_CREAT|unix.O_TRUNC, mode)
+func (c *Client) openDestination(ctx context.Context, name string, mode uint32, source fileid.ID) (f *File, err error) {
+	err = retryStale(func() error {
+		at, err := c.resolve(ctx, name, followLast)
+		switch {
+		case err != nil:
+			return pathError("open", name, err)
+		case at.exists && fileid.Same(source, c.fileID(at.attr)):
+			return errSameFile(name)
+		case ctx.Err() != nil:
+			return wire.Interrupted(ctx, "copy")
+		}
+		f, err = c.openResolved(ctx, name, at, unix.O_WRONLY|unix.O_CREAT|unix.O_TRUNC, mode)
+		return err
+	})
+	return f, err
 }
 
 func openLocal(local string) (*os.File, os.FileInfo, error) {
