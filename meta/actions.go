@@ -23,7 +23,7 @@ type action struct{ verb, past, object string }
 
 // recordAction makes an event of an audited call, also in an open cluster.
 func (m *Master) recordAction(ctx context.Context, method string, req, reply any, err error) {
-	a := m.describe(method, req, reply)
+	a := m.describe(ctx, method, req, reply)
 	if a.verb == "" {
 		return
 	}
@@ -39,7 +39,7 @@ func (m *Master) recordAction(ctx context.Context, method string, req, reply any
 }
 
 // describe returns no verb for a call that changes nothing, or that has an event of its own.
-func (m *Master) describe(method string, req, reply any) action {
+func (m *Master) describe(ctx context.Context, method string, req, reply any) action {
 	switch req := req.(type) {
 	case *pb.JoinMasterRequest:
 		return action{}
@@ -49,27 +49,29 @@ func (m *Master) describe(method string, req, reply any) action {
 		}
 		return action{"start", "started", "fsck --repair"}
 	case *pb.VolumeRequest:
-		return action{"create", "created", fmt.Sprintf("the volume %.300s", req.Path)}
+		return action{"create", "created", fmt.Sprintf("the volume %.300s", clusterPath(ctx, req))}
 	case *pb.SetQuotaRequest:
-		return action{"change", "changed", fmt.Sprintf("the quota of %.300s (%s)", req.Path, verdict.QuotaSubject(&pb.Account{Scope: req.Scope, Id: req.Id}))}
+		return action{"change", "changed", fmt.Sprintf("the quota of %.300s (%s)", clusterPath(ctx, req), verdict.QuotaSubject(&pb.Account{Scope: req.Scope, Id: req.Id}))}
+	case *pb.SetTrashRequest:
+		return action{"change", "changed", fmt.Sprintf("the trash of %.300s", clusterPath(ctx, req))}
 	case *pb.SetPolicyRequest:
-		return describePolicy(req, reply)
+		return describePolicy(ctx, req, reply)
 	case *pb.CreateSnapshotRequest:
 		if created, _ := reply.(*pb.CreateSnapshotReply); created != nil && created.Snapshot == nil {
 			return action{} // the request will be repeated
 		}
-		return action{"take", "took", fmt.Sprintf("the snapshot %.300q of %.300s", req.Name, req.Path)}
+		return action{"take", "took", fmt.Sprintf("the snapshot %.300q of %.300s", req.Name, clusterPath(ctx, req))}
 	case *pb.DeleteSnapshotRequest:
-		return action{"delete", "deleted", fmt.Sprintf("snapshot %d of %.300s", req.Id, req.Path)}
+		return action{"delete", "deleted", fmt.Sprintf("snapshot %d of %.300s", req.Id, clusterPath(ctx, req))}
 	case *pb.LockVolumeRequest:
-		return action{"lock", "locked", fmt.Sprintf("the volume %.300s", req.Path)}
+		return action{"lock", "locked", fmt.Sprintf("the volume %.300s", clusterPath(ctx, req))}
 	case *pb.UnlockVolumeRequest:
 		return action{"unlock", "unlocked", fmt.Sprint("volume ", req.Volume)}
 	case *pb.SetMirrorRequest:
 		role := strings.ToLower(req.Mirror.GetRole().String())
-		return action{"set", "set", fmt.Sprintf("the role of %.300s in the mirror with %.300q to %s", req.Path, req.Mirror.GetPeer(), role)}
+		return action{"set", "set", fmt.Sprintf("the role of %.300s in the mirror with %.300q to %s", clusterPath(ctx, req), req.Mirror.GetPeer(), role)}
 	case *pb.SetScheduleRequest:
-		return action{"change", "changed", fmt.Sprintf("the snapshot schedule of %.300s", req.Path)}
+		return action{"change", "changed", fmt.Sprintf("the snapshot schedule of %.300s", clusterPath(ctx, req))}
 	case *pb.OperateRequest:
 		return m.describeOperation(req)
 	case *pb.EndSessionRequest:
@@ -104,8 +106,8 @@ func (m *Master) describe(method string, req, reply any) action {
 	return action{"call", "called", object}
 }
 
-func describePolicy(req *pb.SetPolicyRequest, reply any) action {
-	object := fmt.Sprintf("the policy of %.300s", req.Path)
+func describePolicy(ctx context.Context, req *pb.SetPolicyRequest, reply any) action {
+	object := fmt.Sprintf("the policy of %.300s", clusterPath(ctx, req))
 	if req.Recursive {
 		object += " and everything below it"
 	}

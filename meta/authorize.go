@@ -70,9 +70,9 @@ func (m *Master) auditCall(ctx context.Context, method string, req, reply any, e
 		return
 	}
 	details := []any{"request", withoutBytes(req.(protobuf.Message))}
-	if named, ok := req.(interface{ GetPath() []byte }); ok {
-		path := named.GetPath()
-		details = append(details, "path", auth.RedactTokens(string(path[:min(len(path), 1024)])))
+	if named, ok := req.(pathRequest); ok {
+		path := clusterPath(ctx, named)
+		details = append(details, "path", auth.RedactTokens(path[:min(len(path), 1024)]))
 	}
 	if token, ok := reply.(*pb.TokenInfo); ok && err == nil {
 		details = append(details, "token", token.Id)

@@ -2,7 +2,10 @@ package meta
 
 import (
 	"context"
+	"fmt"
+	"path"
 
+	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -10,6 +13,23 @@ import (
 
 // These are the first steps of the RPCs about volumes. A path is absolute within the caller's
 // export. It is looked up outside the caller's session, which is therefore granted no lease.
+
+// pathRequest is a request with such a path.
+type pathRequest interface{ GetPath() []byte }
+
+// clusterPath returns a request's path from the root of the cluster, for people to read.
+func clusterPath(ctx context.Context, req pathRequest) string {
+	export, below := access.From(ctx).Export.GetPath(), string(req.GetPath())
+	if export == "" {
+		return below
+	}
+	return path.Join(export, below)
+}
+
+// pathSubject names a request's path in errors.
+func pathSubject(ctx context.Context, req pathRequest) string {
+	return fmt.Sprintf("%.300q", clusterPath(ctx, req))
+}
 
 // mayManage refuses a caller that may not change the settings of volumes, and a cluster whose
 // feature level has none.

@@ -2,7 +2,6 @@ package meta
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/distrifs/distrifs/internal/posix"
 	"github.com/distrifs/distrifs/meta/internal/policy"
@@ -18,12 +17,12 @@ type policyServer struct {
 
 // SetPolicy sets the storage policy of a file or directory.
 func (s policyServer) SetPolicy(ctx context.Context, req *pb.SetPolicyRequest) (*pb.SetPolicyReply, error) {
-	return serve(ctx, s.master, req, anonymous, "set policy of", fmt.Sprintf("%.300q", req.Path), (*term).setPolicy)
+	return serve(ctx, s.master, req, anonymous, "set policy of", pathSubject(ctx, req), (*term).setPolicy)
 }
 
 // GetPolicy returns the storage policy of a file or directory, and how much of its data meets it.
 func (s policyServer) GetPolicy(ctx context.Context, req *pb.GetPolicyRequest) (*pb.GetPolicyReply, error) {
-	return serve(ctx, s.master, req, anonymous, "get policy of", fmt.Sprintf("%.300q", req.Path), (*term).getPolicy)
+	return serve(ctx, s.master, req, anonymous, "get policy of", pathSubject(ctx, req), (*term).getPolicy)
 }
 
 func (t *term) setPolicy(ctx context.Context, r *request, req *pb.SetPolicyRequest) (*pb.SetPolicyReply, error) {

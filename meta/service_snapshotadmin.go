@@ -20,22 +20,22 @@ type snapshotAdminServer struct {
 
 // CreateSnapshot takes a snapshot of a volume.
 func (s snapshotAdminServer) CreateSnapshot(ctx context.Context, req *pb.CreateSnapshotRequest) (*pb.CreateSnapshotReply, error) {
-	return serve(ctx, s.master, req, anonymous, "take a snapshot of", fmt.Sprintf("%.300q", req.Path), (*term).createSnapshot)
+	return serve(ctx, s.master, req, anonymous, "take a snapshot of", pathSubject(ctx, req), (*term).createSnapshot)
 }
 
 // DeleteSnapshot deletes one.
 func (s snapshotAdminServer) DeleteSnapshot(ctx context.Context, req *pb.DeleteSnapshotRequest) (*pb.DeleteSnapshotReply, error) {
-	return serve(ctx, s.master, req, anonymous, "delete a snapshot of", fmt.Sprintf("%.300q", req.Path), (*term).deleteSnapshot)
+	return serve(ctx, s.master, req, anonymous, "delete a snapshot of", pathSubject(ctx, req), (*term).deleteSnapshot)
 }
 
 // ListSnapshots describes the snapshots and schedules of a volume.
 func (s snapshotAdminServer) ListSnapshots(ctx context.Context, req *pb.ListSnapshotsRequest) (*pb.ListSnapshotsReply, error) {
-	return serve(ctx, s.master, req, anonymous, "list the snapshots of", fmt.Sprintf("%.300q", req.Path), (*term).listSnapshots)
+	return serve(ctx, s.master, req, anonymous, "list the snapshots of", pathSubject(ctx, req), (*term).listSnapshots)
 }
 
 // SetSchedule changes the schedules of a volume.
 func (s snapshotAdminServer) SetSchedule(ctx context.Context, req *pb.SetScheduleRequest) (*pb.SetScheduleReply, error) {
-	return serve(ctx, s.master, req, anonymous, "schedule snapshots of", fmt.Sprintf("%.300q", req.Path), (*term).setSchedule)
+	return serve(ctx, s.master, req, anonymous, "schedule snapshots of", pathSubject(ctx, req), (*term).setSchedule)
 }
 
 func (t *term) buildSnapshots(cfg *Config) {

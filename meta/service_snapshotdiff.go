@@ -25,7 +25,7 @@ type snapshotDiffServer struct {
 
 // DiffSnapshots returns a page of the changes between two snapshots.
 func (s snapshotDiffServer) DiffSnapshots(ctx context.Context, req *pb.DiffSnapshotsRequest) (*pb.DiffSnapshotsReply, error) {
-	return serve(ctx, s.master, req, anonymous, "compare snapshots of", fmt.Sprintf("%.300q", req.Path), (*term).diffSnapshots)
+	return serve(ctx, s.master, req, anonymous, "compare snapshots of", pathSubject(ctx, req), (*term).diffSnapshots)
 }
 
 func (t *term) diffSnapshots(ctx context.Context, r *request, req *pb.DiffSnapshotsRequest) (*pb.DiffSnapshotsReply, error) {

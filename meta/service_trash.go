@@ -33,7 +33,7 @@ type trashServer struct {
 
 // SetTrash turns the trash of a volume on or off.
 func (s trashServer) SetTrash(ctx context.Context, req *pb.SetTrashRequest) (*pb.SetTrashReply, error) {
-	return serve(ctx, s.master, req, anonymous, "set the trash of", fmt.Sprintf("%.300q", req.Path), (*term).setTrash)
+	return serve(ctx, s.master, req, anonymous, "set the trash of", pathSubject(ctx, req), (*term).setTrash)
 }
 
 // ListTrash returns a page of entries.

@@ -14,7 +14,7 @@ import (
 
 // LockVolume makes a volume read-only for all other sessions.
 func (s snapshotAdminServer) LockVolume(ctx context.Context, req *pb.LockVolumeRequest) (*pb.LockVolumeReply, error) {
-	return serve(ctx, s.master, req, inSession, "lock", fmt.Sprintf("%.300q", req.Path), (*term).lockVolume)
+	return serve(ctx, s.master, req, inSession, "lock", pathSubject(ctx, req), (*term).lockVolume)
 }
 
 // UnlockVolume ends that.

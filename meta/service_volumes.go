@@ -17,22 +17,22 @@ type volumeServer struct {
 
 // MakeVolume makes a directory a volume.
 func (s volumeServer) MakeVolume(ctx context.Context, req *pb.VolumeRequest) (*pb.VolumeReply, error) {
-	return serve(ctx, s.master, req, anonymous, "make a volume of", fmt.Sprintf("%.300q", req.Path), (*term).createVolume)
+	return serve(ctx, s.master, req, anonymous, "make a volume of", pathSubject(ctx, req), (*term).createVolume)
 }
 
 // GetVolume describes the volume of a directory.
 func (s volumeServer) GetVolume(ctx context.Context, req *pb.VolumeRequest) (*pb.VolumeReply, error) {
-	return serve(ctx, s.master, req, anonymous, "get the volume of", fmt.Sprintf("%.300q", req.Path), (*term).getVolume)
+	return serve(ctx, s.master, req, anonymous, "get the volume of", pathSubject(ctx, req), (*term).getVolume)
 }
 
 // ListVolumes returns a page of volumes.
 func (s volumeServer) ListVolumes(ctx context.Context, req *pb.ListVolumesRequest) (*pb.ListVolumesReply, error) {
-	return serve(ctx, s.master, req, anonymous, "list the volumes in", fmt.Sprintf("%.300q", req.Path), (*term).listVolumes)
+	return serve(ctx, s.master, req, anonymous, "list the volumes in", pathSubject(ctx, req), (*term).listVolumes)
 }
 
 // SetQuota sets the limits of a volume, or of a user or group in it.
 func (s volumeServer) SetQuota(ctx context.Context, req *pb.SetQuotaRequest) (*pb.VolumeReply, error) {
-	return serve(ctx, s.master, req, anonymous, "set a quota on", fmt.Sprintf("%.300q", req.Path), (*term).setQuota)
+	return serve(ctx, s.master, req, anonymous, "set a quota on", pathSubject(ctx, req), (*term).setQuota)
 }
 
 func (t *term) createVolume(ctx context.Context, r *request, req *pb.VolumeRequest) (*pb.VolumeReply, error) {
@@ -107,7 +107,7 @@ func (t *term) setQuota(ctx context.Context, r *request, req *pb.SetQuotaRequest
 		} else if err != nil {
 			return nil, r.Wrap(err)
 		}
-		t.sessionService.cfg.Logger.Info("quota set", "path", string(req.Path), "scope", req.Scope.String(), "id", req.Id,
+		t.sessionService.cfg.Logger.Info("quota set", "path", clusterPath(ctx, req), "scope", req.Scope.String(), "id", req.Id,
 			"bytes", c.After(old).Bytes, "inodes", c.After(old).Inodes)
 	}
 	if err := t.quotas.AwaitSettled(ctx, &r.Call); err != nil {

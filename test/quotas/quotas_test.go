@@ -191,11 +191,15 @@ func TestBadInputMakesNoVolume(t *testing.T) {
 	user, manager := as("user", false), as("manager", true)
 	s.refuses("volume create :/tenant/v"+user, "--manage")
 	s.refuses("quota set :/tenant --bytes 1G"+user, "--manage")
+	s.refuses("snapshot create :/tenant s"+user, `snapshot of "/tenant"`)
 	s.refuses("quota set :/d --bytes 1G"+manager, `limited to "/tenant"`)
 	s.says("quota set :/tenant --bytes 1G" + manager)
 	s.says("volume create :/tenant/v" + manager)
 	s.says("quota set :/tenant/v --inodes 1.5k"+manager, "1,500 /tenant/v")
 	s.says("quota get :/tenant/v"+user, "1,500 /tenant/v", "1.0 GiB 2 - /tenant")
+	s.says("volume list"+user, "/tenant/v")
+	s.says("quota list"+user, "/tenant/v")
+	s.says("events", "created the volume /tenant/v")
 	var volumes []struct{ Path string }
 	if err := json.Unmarshal([]byte(s.says("volume list --json")), &volumes); err != nil || fmt.Sprint(volumes) != "[{/} {/tenant} {/tenant/v}]" {
 		t.Errorf("volumes %v: %v", volumes, err)

@@ -17,7 +17,7 @@ func (s *Service) Lock(ctx context.Context, volume uint32, holder proto.SessionI
 		held, conflict = st.HoldsVolumeLock(volume, holder), st.LockConflict(volume, holder)
 	})
 	if conflict {
-		return proto.E(proto.Busy, "", "", "another client is restoring, cloning or mirroring to it, or a volume around or inside it; the lock of a killed one ends with its lease")
+		return proto.E(proto.Busy, "", "", "another client is restoring, cloning or mirroring to it, or a volume around or inside it; the lock of a killed one ends with its lease, by default within 30 s")
 	}
 	if volumes := (state.VolumeSet{volume: true}); !held {
 		if err = s.prepare(ctx, volumes, func(string) {}); err == nil {
