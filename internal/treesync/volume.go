@@ -52,7 +52,11 @@ func Restore(ctx context.Context, c *client.Client, dir, name string, progress P
 		return safety, fmt.Errorf("%w; all else is restored: to join them, move that volume away and restore again; the snapshot %s has the previous state", runErr, safety)
 	}
 	if runErr != nil {
-		return safety, fmt.Errorf("%w; the restore is incomplete: run it again, or restore the snapshot %s to undo it", runErr, safety)
+		advice := "run it again"
+		if proto.KindOf(runErr) == proto.QuotaExceeded {
+			advice = "raise the quota and " + advice
+		}
+		return safety, fmt.Errorf("%w; the restore is incomplete: %s, or restore the snapshot %s to undo it", runErr, advice, safety)
 	}
 	if err = fmt.Errorf("nothing was restored: %w", err); safety != "" {
 		err = errors.Join(err, c.DeleteSnapshot(ctx, dir, safety))

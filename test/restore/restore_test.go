@@ -158,7 +158,7 @@ func TestRestoreRespectsVolumesAndQuotas(t *testing.T) {
 
 	s.Tool("volume", "remove", ":/v/inner").Must()
 	s.Tool("quota", "set", ":/v", "--bytes", "100K").Must()
-	s.refuses("quota", "restore", ":/v", "s")
+	s.refuses("raise the quota", "restore", ":/v", "s")
 	s.refuses("quota", "clone", ":/v", "s", ":/v/copy")
 	if out := s.Shell(s.mount, `! cp v/.snapshots/s/big v/cp 2>&1`); !strings.Contains(out, "quota exceeded") {
 		t.Errorf("cp out of a snapshot, beyond the quota: %q", out)

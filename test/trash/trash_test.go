@@ -190,6 +190,19 @@ func TestRestoreIsChargedToTheQuota(t *testing.T) {
 		distrifs fsck`)
 }
 
+func TestALowerLimitSaysWhatItDeletes(t *testing.T) {
+	s := newScene(t, cluster.Options{})
+	s.sh(`
+		mkdir v; distrifs trash set v --keep 1h
+		head -c 2M /dev/zero >v/large; rm v/large; sync v
+		fails "give a unit" distrifs trash set v --keep 1h --max 10; says large distrifs trash list v
+		test -z "$(distrifs trash set v --keep 1h --max 2M 2>&1 >/dev/null)"
+		says "warning: the trash had 2.0 MiB" distrifs trash set v --keep 1h --max 1M
+		mkdir w; distrifs trash set w --keep 1h; touch w/f; rm w/f; sync w
+		says "warning: the trash had 1 name" distrifs trash set w --keep 0
+		says "changed the trash of /w" distrifs events`)
+}
+
 func TestVolumeRemove(t *testing.T) {
 	s := newScene(t, cluster.Options{})
 	s.sh(`
@@ -198,7 +211,7 @@ func TestVolumeRemove(t *testing.T) {
 		distrifs volume create tree; distrifs snapshot create tree/empty s
 		fails "snapshots first" distrifs volume remove tree; same tree $LOCAL/copy
 		distrifs snapshot delete tree/empty s
-		distrifs volume remove tree; test ! -e tree; test ! -e $OTHER/tree
+		says "removed the volume /tree and everything in it" distrifs volume remove tree; test ! -e tree; test ! -e $OTHER/tree
 		distrifs trash restore tree; same tree $LOCAL/copy; says /tree/empty distrifs volume list
 		distrifs fsck`)
 }

@@ -31,9 +31,17 @@ func (v *invocation) report(text string, object map[string]any) error {
 }
 
 func set(ctx context.Context, v *invocation) error {
+	before, _ := v.client.Volume(ctx, v.path.Path) // SetTrash reports what is wrong with the path
 	reply, err := v.client.SetTrash(ctx, v.path.Path, v.keep, uint64(v.max))
 	if err != nil {
 		return err
+	}
+	switch held := before.GetVolume(); {
+	case !before.GetIsRoot():
+	case v.keep == 0 && held.TrashNames > 0:
+		fmt.Fprintf(os.Stderr, "warning: the trash had %s, now deleted for good\n", output.Counted(held.TrashNames, "name"))
+	case v.max > 0 && held.TrashBytes > uint64(v.max):
+		fmt.Fprintf(os.Stderr, "warning: the trash had %s, so its oldest files are deleted for good\n", humanize.IBytes(held.TrashBytes))
 	}
 	volumepath.Announce(v.path, reply.Made)
 	return v.report(v.describe(v.keep, uint64(v.max)), map[string]any{"keep_seconds": v.keep.Seconds(), "max_bytes": uint64(v.max)})

@@ -2,6 +2,7 @@ package trash
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/proto"
 )
 
 // action is a subcommand. Its only operand is PATH.
@@ -143,7 +145,9 @@ func (v *invocation) parse(flags *pflag.FlagSet, now time.Time) (err error) {
 		case "keep":
 			v.keep, bad = cli.ParseDuration(text)
 		case "max":
-			v.max, bad = cli.ParseSize(text)
+			if v.max, bad = cli.ParseSize(text); v.max > 0 && v.max < proto.BlockSize {
+				bad = fmt.Errorf("%q is less than one block, so the trash would be emptied; give a unit, as in 10G", text)
+			}
 		case "at":
 			v.at, bad = parseTime(text, now)
 		}

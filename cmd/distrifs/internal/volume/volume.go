@@ -62,6 +62,9 @@ func dispatch(c *cobra.Command, master *string, actions []action, check func(act
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
 		a, path := actions[slices.Index(names, args[0])], cli.OrDefault(args[1:], ":/")[0]
 		return volumepath.With(ctx, c.Name(), path, *master, a.use, func(open *client.Client, at remote.Location) error {
+			if len(args) == 1 {
+				at.Path = open.Export().Path
+			}
 			return a.run(ctx, &invocation{open, at, output.Stdout(ctx), *asJSON})
 		})
 	})
@@ -134,7 +137,11 @@ func remove(ctx context.Context, v *invocation) error {
 		removed = n
 		progress.Counting("removed")(n)
 	})
-	if progress.End(); err != nil || !v.asJSON {
+	if progress.End(); err != nil {
+		return err
+	}
+	if !v.asJSON {
+		_, err = fmt.Fprintf(v.out, "removed the volume %s and everything in it: %s\n", volumepath.Name(v.at), output.Counted(removed, "name"))
 		return err
 	}
 	return output.WriteJSON(v.out, map[string]any{"path": remote.DisplayPath(v.at.Path), "removed": removed})
