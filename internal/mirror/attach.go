@@ -76,6 +76,9 @@ func (l *link) survey(ctx context.Context) error {
 	if err == nil {
 		err = checkApart(ctx, source, nearest, nearest == target)
 	}
+	if err == nil {
+		err = checkNoLoop(ctx, source, nearest, nearest == target)
+	}
 	if err != nil {
 		return err
 	}
