@@ -63,7 +63,7 @@ func (s *side) describe(ctx context.Context, records ...*pb.Mirror) (all []Statu
 	for _, m := range records {
 		status := Status{Mirror: m, Snapshot: byID(list, m.Base).GetName()}
 		for _, entry := range list {
-			if isRound(entry) && isReadOnly(m) {
+			if isRound(entry) && m.Role != pb.Mirror_SOURCE {
 				status.Snapshot, status.Rounds = entry.Name, status.Rounds+1
 			}
 		}

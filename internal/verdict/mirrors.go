@@ -78,7 +78,8 @@ func (j *judge) mirrors() {
 	}
 	if m, others := worst(func(m *pb.Mirror) bool { return MirrorIsActive(m) && m.Fault != "" }); m != nil {
 		j.add(Warning, "mirror_failed", fmt.Sprintf("The last round of the mirror %s%s has failed: %.300s", MirrorName(m), others, m.Fault),
-			"Remove the cause. A mirror that runs tries again by itself, and the target keeps its last complete snapshot.")
+			"Remove the cause. A mirror that runs tries again by itself, and the target keeps its last complete snapshot. "+
+				"If the target has been promoted, fail back or run 'distrifs mirror forget'.")
 	}
 	if m, others := worst(MirrorIsLate); m != nil {
 		retire := "To retire it, run 'distrifs mirror promote' and then 'distrifs mirror forget' on the target."

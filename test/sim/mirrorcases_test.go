@@ -269,6 +269,9 @@ func TestMirrorRefusesBadInput(t *testing.T) {
 		refused(a, a, "the same directory")
 		refused(a, a.at("/v/new"), "the target a:/v/new is inside its source a:/v")
 		refused(a, a.at("/link"), "inside its source")
+		refused(b, a.at("/v/back"), "copy each other without end")
+		refused(b.at("/copy/sub"), a.at("/link"), "copy each other without end")
+		refused(b.at("/"), a.at("/v/sub/new"), "copy each other without end")
 		refused(a.at("/other/empty"), a.at("/other"), "inside its target")
 		refused(a.at("/missing"), b.at("/new"), "a:/missing: not found")
 		refused(a.at("/v/file"), b.at("/new"), "not a directory")
@@ -287,6 +290,29 @@ func TestMirrorRefusesBadInput(t *testing.T) {
 		refused(b, a, "has been promoted") // as a forgotten service would try
 		catchUp(a, b)
 		catchUp(a, a.at("/other/empty"))
+	})
+}
+
+func TestMirrorsMayCrossWithoutALoop(t *testing.T) {
+	twoSites(t, func(a, b *site) {
+		a.must(b.files().MkdirAll("/own/dir", 0o755))
+		catchUp(a, b)
+		catchUp(b.at("/own"), a.at("/v/theirs"))
+		catchUp(b, a.at("/restored"))
+	})
+}
+
+func TestStatusNamesTheLastRoundAfterARollback(t *testing.T) {
+	twoSites(t, func(a, b *site) {
+		catchUp(a, b)
+		want := b.rounds()[0]
+		a.put("large", 0, 2<<20)
+		killAfter(a, b, 1)
+		a.must(startPromotion(b, mirror.Options{}).wait())
+		list, err := mirror.StatusOf(b.Context(), b.end())
+		if a.must(err); list[0].Snapshot != want {
+			a.Errorf("the last round is %s, want %s", list[0].Snapshot, want)
+		}
 	})
 }
 

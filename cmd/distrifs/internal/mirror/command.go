@@ -160,7 +160,8 @@ func (v *invocation) withEnd(ctx context.Context, text, flag string, locks bool,
 			err := use(mirror.End{Client: c, Path: at.Path, Name: output.Printable(at.Master + ":" + remote.DisplayPath(at.Path))})
 			return volumepath.ExplainOldMaster("mirror", at, err)
 		})
-	if err != nil && !connected && len(v.args) == 2 { // the advice must not apply to both clusters
+	// The advice must name the flag that is in effect, and not apply to both clusters.
+	if err != nil && !connected && (len(v.args) == 2 || v.credentials(flag) != "") {
 		return errors.New(strings.ReplaceAll(err.Error(), "--credentials", "--"+flag))
 	}
 	return err

@@ -87,7 +87,7 @@ func forget(ctx context.Context, v *invocation) error {
 		case v.asJSON:
 			return output.WriteJSON(v.out, map[string]any{"path": at.Name, "peer": m.Peer})
 		}
-		_, err = fmt.Fprintf(v.out, "%s has forgotten its mirror with %s\n", at.Name, output.Printable(m.Peer))
+		_, err = fmt.Fprintf(v.out, "%s has forgotten its mirror with %s; that end keeps its own record until you run 'forget' there\n", at.Name, output.Printable(m.Peer))
 		return err
 	})
 }
