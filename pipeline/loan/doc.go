@@ -21,7 +21,7 @@
 // Every byte is verified against the file's table of checksums (G5), and the seal after
 // the bytes were read. Whatever does not fit is a doubt, no error: the reader then asks the
 // chunkserver, which knows better, in the ordinary way. A block that is just being written
-// is such a doubt.
+// is such a doubt. A chunkserver that recovers the file from a crash leaves its table as it is.
 //
 // # Who may borrow
 //

@@ -96,9 +96,12 @@ func borrowed(m *cluster.Mount) (paths []string) {
 	return paths
 }
 
-func awaitBorrowed(t *testing.T, m *cluster.Mount) (path string) {
+func awaitBorrowed(t *testing.T, m *cluster.Mount, reader *cluster.Job) (path string) {
 	t.Helper()
 	cluster.Until(t, cluster.StartLimit, "a chunk is borrowed", func() error {
+		if failure := reader.Output(); failure != "" {
+			t.Fatal("the reader has failed: ", failure)
+		}
 		paths := borrowed(m)
 		if len(paths) == 0 {
 			return errors.New("none is")
@@ -129,7 +132,7 @@ func TestShortCircuitReads(t *testing.T) { // G3, G5
 		c.Job("compare", filepath.Join(other.Path, "file"), local, stop),
 	}
 
-	path := awaitBorrowed(t, m)
+	path := awaitBorrowed(t, m, jobs[0])
 	lender := c.Chunkservers[slices.IndexFunc(c.Chunkservers, func(p *cluster.Process) bool { return strings.HasPrefix(path, p.Dir) })]
 	rot(t, path)
 	cluster.Until(t, cluster.StartLimit, "the chunkserver hears of its rotten replica", func() error {
@@ -141,7 +144,7 @@ func TestShortCircuitReads(t *testing.T) { // G3, G5
 	lender.Kill()
 	lender.Launch()
 	c.WaitAlive()
-	awaitBorrowed(t, m)
+	awaitBorrowed(t, m, jobs[0])
 
 	if err := os.WriteFile(stop, nil, 0o644); err != nil {
 		t.Fatal(err)

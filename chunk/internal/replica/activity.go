@@ -27,6 +27,7 @@ type activity struct {
 	file      disk.File               // nil: not open
 	replaced  disk.File               // its compact file after an expansion, while that is pinned
 	table     chunkfile.ChecksumTable // while open; correct even when stale
+	withheld  chunkfile.ChecksumTable // not nil: the file lacks entries from recovery; the table while closed
 	charged   int64                   // bytes of the table that the cache counts
 	verifiers int                     // verifications and moves, which rely on writes never being reset
 

@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"slices"
+
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/pipeline"
 )
@@ -9,8 +11,11 @@ import (
 // (invariants 2 and 3). A block that does not match its entry gets a new one: its bytes belong to a
 // write that was never acknowledged or, after a power loss, never synced. The flag "being written"
 // stays until the next sync. Needs mu for writing, and an open file.
+//
+// Such a block may also have rotted, and a short-circuit reader may still have the file from the last
+// process. So the file gets the new entries only when the replica is resynced or gets a version (G5).
 func (r *Replica) recover() error {
-	r.unclean, r.fresh = true, true
+	r.unclean, r.fresh, r.withheld = true, true, nil
 	r.set.dirty.add(r)
 	kept := r.keptWrites()
 	cacheOnly := !kept && !r.volume.Rebooted() // a failed write-back leaves pages that look stored
@@ -38,6 +43,9 @@ func (r *Replica) recover() error {
 		r.set.log.Warn("chunk has torn writes from the unclean shutdown; keeping the data on disk", "chunk", r.id, "version", r.version, "dir", r.volume.Path(), "blocks", torn)
 	} else if !cacheOnly {
 		return nil
+	}
+	if torn > 0 && !r.volume.Rebooted() {
+		r.withheld = slices.Clone(r.table)
 	}
 	r.length = max(r.length, end)
 	return r.rewrite()

@@ -181,6 +181,9 @@ func (r *Replica) open() error {
 		_ = file.Close() // nothing was written
 		return err
 	}
+	if r.withheld != nil {
+		t = r.withheld
+	}
 	file.SetMark(true) // it was synced when it was closed, or has been recovered
 	r.activate()
 	r.file, r.table = file, t
@@ -227,6 +230,9 @@ func (r *Replica) close() {
 	}
 	if err := r.file.Close(); err != nil {
 		r.set.log.Warn("cannot close a chunk file", "chunk", r.id, "error", err)
+	}
+	if r.withheld != nil {
+		r.withheld = r.table
 	}
 	r.file, r.table = nil, nil
 	r.set.cache.charge(r)

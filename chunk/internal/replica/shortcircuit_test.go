@@ -9,6 +9,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
+	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/pipeline/loan"
 	"github.com/distrifs/distrifs/proto"
@@ -79,6 +80,38 @@ func TestALentChunkThatRots(t *testing.T) { // G5
 	WantKind(t, "an ordinary read", err, proto.DataCorrupt)
 	_, err = loan.Borrow(address, Chunk(1), 1)
 	WantKind(t, "to borrow it again", err, proto.Unavailable)
+}
+
+// Recovery takes a rotten block of an unsynced replica for a torn write.
+func TestRecoveryValidatesNoRotForAnEarlierReader(t *testing.T) { // G5
+	s, dir, address := ShortCircuitStore(t)
+	content := bytes.Repeat([]byte{7}, 5*chunkfile.BlockSize)
+	Must(t, Write(s, Chunk(1), 1, 0, content, true))
+	r := borrow(t, address, Chunk(1), 1)
+	file, err := os.OpenFile(OnlyChunkFile(t, dir), os.O_WRONLY, 0)
+	Must(t, err)
+	defer file.Close()
+	content[2*chunkfile.BlockSize] = 8
+	_, err = file.WriteAt(content, 0)
+	Must(t, err)
+	restart := func() {
+		Abandon(s)
+		s, err = store.Open(DirOptions(disk.OS, dir))
+		Must(t, err)
+	}
+	defer func() { Abandon(s) }()
+	for range 2 {
+		restart()
+		Must(t, s.Replicas().AdoptUnclean(1, 1))
+		WantKind(t, "after a recovery", r.Read(make([]byte, len(content)), 0), proto.DataCorrupt)
+	}
+
+	// As the last replica, it is kept with the bytes that it has.
+	Must(t, s.MakeAuthoritative(1, 2))
+	WantKind(t, "at the old version", r.Read(make([]byte, len(content)), 0), proto.WrongVersion)
+	address = uuid.NewString()
+	ServeShortCircuits(t, s, address)
+	expect(t, "at the new version", borrow(t, address, Chunk(1), 2), content)
 }
 
 func TestALentChunkThatIsDeleted(t *testing.T) {

@@ -108,7 +108,7 @@ func (r *Replica) durable(at syncPoint) {
 // others keeps the flag, so that a later start knows. Needs mu for writing, and an open file.
 func (r *Replica) endInterval() error {
 	differs := r.unclean && !r.incomplete || r.broken == r.version
-	if r.flags&chunkfile.FlagWriting == 0 || r.stale || differs {
+	if r.flags&chunkfile.FlagWriting == 0 || r.stale || r.withheld != nil || differs {
 		return nil
 	}
 	if err := r.writeFooter(r.ownFlags()); datadir.IsShortage(err) {
@@ -130,8 +130,10 @@ func (r *Replica) unsynced() bool {
 // rewrite writes the table and the footer from memory again, after a write of them has failed.
 // Needs mu for writing, and an open file.
 func (r *Replica) rewrite() error {
-	if _, err := r.file.WriteAt(chunkfile.EncodeEntries(nil, r.table), r.layout().TableAt()); err != nil {
-		return r.volume.Failed("write checksum table of", r.subject(), err)
+	if r.withheld == nil {
+		if _, err := r.file.WriteAt(chunkfile.EncodeEntries(nil, r.table), r.layout().TableAt()); err != nil {
+			return r.volume.Failed("write checksum table of", r.subject(), err)
+		}
 	}
 	if err := r.writeFooter(r.flags); err != nil {
 		return err

@@ -85,6 +85,9 @@ func (r *Replica) setVersion(v proto.Version, authoritative bool) error {
 			return err
 		}
 	}
+	if r.withheld != nil { // the caller's sync writes the table
+		r.withheld, r.stale = nil, true
+	}
 	r.inherited = r.inherited && v == before
 	if footerOnly {
 		r.durableVersion = v
