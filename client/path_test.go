@@ -274,29 +274,32 @@ func TestPathCallsBesideARemovalAreNeverStale(t *testing.T) {
 		"RemoveAll":  {func(c *Client) error { return c.RemoveAll(ctx, "/a") }, proto.OK},
 		"MkdirAll":   {func(c *Client) error { return c.MkdirAll(ctx, "/a/b/c/d", 0o755) }, proto.OK},
 	} {
-		for step := int32(1); ; step++ {
-			cluster := clienttest.New(t, clienttest.Options{})
-			c, other := connect(t, cluster), connect(t, cluster)
-			must(t, other.MkdirAll(ctx, "/a/b", 0o755))
-			creator := connect(t, cluster)
-			must(t, create(t, creator, "/a/b/f").Close())
-			must(t, create(t, creator, "/source").Close())
-			must(t, creator.Close()) // an open file would outlive its name
-			var requests atomic.Int32
-			cluster.Hook(func(_ string, _ any, after bool) error {
-				if !after && requests.Add(1) == step {
-					return other.RemoveAll(ctx, "/a")
+		// Each step is a subtest, so that its cluster ends with it.
+		for step, more := int32(1), true; more; step++ {
+			more = false
+			t.Run(fmt.Sprint(name, "/", step), func(t *testing.T) {
+				cluster := clienttest.New(t, clienttest.Options{})
+				c, other := connect(t, cluster), connect(t, cluster)
+				must(t, other.MkdirAll(ctx, "/a/b", 0o755))
+				creator := connect(t, cluster)
+				must(t, create(t, creator, "/a/b/f").Close())
+				must(t, create(t, creator, "/source").Close())
+				must(t, creator.Close()) // an open file would outlive its name
+				var requests atomic.Int32
+				cluster.Hook(func(_ string, _ any, after bool) error {
+					if !after && requests.Add(1) == step {
+						return other.RemoveAll(ctx, "/a")
+					}
+					return nil
+				})
+				err := call.run(c)
+				cluster.Hook(nil)
+				if more = requests.Load() >= step; !more {
+					must(t, err)
+				} else if proto.KindOf(err) != call.want {
+					t.Errorf("got %v, want %v", err, call.want)
 				}
-				return nil
 			})
-			err := call.run(c)
-			if cluster.Hook(nil); requests.Load() < step {
-				must(t, err)
-				break
-			}
-			if proto.KindOf(err) != call.want {
-				t.Errorf("%s with a removal before request %d: got %v, want %v", name, step, err, call.want)
-			}
 		}
 	}
 }
