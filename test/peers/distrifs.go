@@ -21,6 +21,31 @@ func distrifs(name string, masters int, secure bool) *system {
 	}
 }
 
+// baseline is the reference set-up of the build in a directory.
+func baseline(bin string) *system {
+	s := distrifs("baseline", 1, false)
+	s.baseline, s.version = bin, []string{filepath.Join(bin, "distrifs"), "--version"}
+	return s
+}
+
+// distrifsWithQuota is the reference set-up with a quota and the trash on. It runs only if named.
+func distrifsWithQuota() *system {
+	s := distrifs(reference+"-quota", 1, false)
+	start := s.start
+	s.start = func(l *lab) error {
+		if err := start(l); err != nil {
+			return err
+		}
+		c := distrifsCluster{lab: l}
+		_, err := c.run(c.meta[0], c.tool(admin, "quota", "set", ":/", "--bytes", "1T", "--inodes", "100M")...)
+		if err == nil { // --max bounds the memory that the stores take
+			_, err = c.run(c.meta[0], c.tool(admin, "trash", "set", ":/", "--keep", "24h", "--max", "1G")...)
+		}
+		return err
+	}
+	return s
+}
+
 type distrifsCluster struct {
 	*lab
 	secure bool

@@ -12,6 +12,9 @@
 // figure is the median of the rounds. Nothing is measured twice in a round, and a workload that
 // fails in any round has no figure.
 //
+// With -baseline, another build of DistriFS stands for the peers. All systems then run at once, and
+// take turns in each workload.
+//
 // A full run in memory is followed by a run of sequential I/O on links of 1 Gbit/s, which compares
 // DistriFS with the link and not with the peers. The option -rate starts only that run.
 //

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,7 +47,7 @@ type lab struct {
 
 // startLab starts a system with one client. The caller must call stop, even after an error.
 func startLab(ctx context.Context, s *system, o *options, dir string) (l *lab, err error) {
-	l = &lab{system: s, dir: dir, bin: o.bin, delay: o.delay, rate: o.rate, killed: make(chan struct{})}
+	l = &lab{system: s, dir: dir, bin: cmp.Or(s.baseline, o.bin), delay: o.delay, rate: o.rate, killed: make(chan struct{})}
 	l.ctx, l.cancel = context.WithCancelCause(ctx)
 	context.AfterFunc(l.ctx, func() {
 		l.kill()

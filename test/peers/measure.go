@@ -95,25 +95,44 @@ func measureAll(ctx context.Context, o *options, dir string) error {
 	}
 	fmt.Fprintln(os.Stderr, "Saving the results in", o.out)
 	for r.round = 1; r.round <= o.rounds; r.round++ {
-		for _, s := range orderOf(o.systems, r.round-1, o.rounds) {
-			if err := r.measureSystem(ctx, s); err != nil {
-				return fmt.Errorf("%s: %w; print the results so far with -render %s", s.name, err, o.out)
-			}
+		if err := r.measureRound(ctx); err != nil {
+			return fmt.Errorf("%w; print the results so far with -render %s", err, o.out)
 		}
 	}
 	r.results.Complete = true
 	return r.results.save(o.out)
 }
 
+// measureRound runs the systems one after another. Builds of DistriFS differ by less than a machine's
+// speed does within a minute, so beside a baseline they take turns in each workload.
+func (r *runner) measureRound(ctx context.Context) error {
+	var jobs []job
+	for _, s := range orderOf(r.systems, r.round-1, r.rounds) {
+		jobs = append(jobs, func(endTurn func() bool) error {
+			if r.baseline == "" {
+				endTurn = func() bool { return true }
+			}
+			if err := r.measureSystem(ctx, s, endTurn); err != nil {
+				return fmt.Errorf("%s: %w", s.name, err)
+			}
+			return nil
+		})
+	}
+	return takeTurns(jobs)
+}
+
 // measureSystem runs one round on a system. If a workload hangs or a server dies, that workload has
 // failed, and the rest run on a new cluster.
-func (r *runner) measureSystem(ctx context.Context, s *system) error {
+func (r *runner) measureSystem(ctx context.Context, s *system, endTurn func() bool) error {
 	for tasks, first := tasksFor(s, r.workloads), true; len(tasks) > 0; first = false {
 		l, err := startLab(ctx, s, r.options, filepath.Join(r.dir, s.name))
 		if err == nil && first && s.external == nil && r.kind != kindLink {
 			err = r.probe(l)
 		}
 		for healthy := true; err == nil && healthy && len(tasks) > 0; tasks = tasks[1:] {
+			if !endTurn() {
+				return l.stop()
+			}
 			result, failure := r.measure(l, tasks[0])
 			if ctx.Err() == nil {
 				err = r.record(l, tasks[0].row(), tasks[0].Unit, result, failure)

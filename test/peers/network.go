@@ -19,10 +19,11 @@ const subnet = "10.79.0."
 // host is a network namespace. Its name is visible only in the sandbox.
 type host struct {
 	name, address string
+	netns         string       // unique among all labs
 	mayExit       *atomic.Bool // set it to excuse the exit status of the host's latest daemon
 }
 
-func (h *host) namespace() string { return "/run/netns/" + h.name }
+func (h *host) namespace() string { return "/run/netns/" + h.netns }
 
 // ip runs commands of ip(8) on a host.
 func (l *lab) ip(h *host, commands ...string) error {
@@ -34,7 +35,8 @@ func (l *lab) ip(h *host, commands ...string) error {
 }
 
 func (l *lab) newNamespace(h *host) error {
-	if _, err := l.run(nil, "ip", "netns", "add", h.name); err != nil {
+	h.netns = l.system.name + "-" + h.name
+	if _, err := l.run(nil, "ip", "netns", "add", h.netns); err != nil {
 		return err
 	}
 	l.mu.Lock()
@@ -58,7 +60,7 @@ func (l *lab) newHost(name string) (*host, error) {
 	if err := l.newNamespace(h); err != nil {
 		return nil, err
 	}
-	if err := l.ip(l.bridge, fmt.Sprintf("link add name %s up master lan type veth peer name eth0 netns %[1]s", name)); err != nil {
+	if err := l.ip(l.bridge, fmt.Sprintf("link add name %s up master lan type veth peer name eth0 netns %s", name, h.netns)); err != nil {
 		return nil, err
 	}
 	if l.rate > 0 {

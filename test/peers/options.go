@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -41,6 +42,7 @@ var presets = map[string]struct {
 
 type options struct {
 	store, bin, out string
+	baseline        string // directory of the build to compare with, if any
 	delay           time.Duration
 	rate            int // of every link in Mbit/s, or 0 for no limit
 	rounds          int
@@ -63,6 +65,7 @@ func parseOptions(args []string, output io.Writer) (*options, error) {
 	flags.DurationVar(&o.delay, "delay", 0, "one-way delay of each client's link, in whole milliseconds")
 	flags.IntVar(&o.rate, "rate", 0, "limit every link to this many `Mbit/s`, and measure only sequential I/O on DistriFS")
 	flags.StringVar(&o.bin, "bin", "bin", "`directory` of the DistriFS programs")
+	flags.StringVar(&o.baseline, "baseline", "", "compare with the build of DistriFS in this `directory` instead of the peers, taking turns in each workload")
 	flags.IntVar(&o.rounds, "rounds", 3, "number of rounds; the tables have medians")
 	names := flags.String("systems", "", "comma-separated `list` of systems (default: all; no peers with -rate)")
 	only := flags.String("only", "", "comma-separated `list` of workload groups and name prefixes (default: by kind of run)")
@@ -89,7 +92,7 @@ func parseOptions(args []string, output io.Writer) (*options, error) {
 	}
 	given := map[string]bool{}
 	flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
-	full := !slices.ContainsFunc([]string{"systems", "only", "rounds", "seconds", "scale", "dir", "bin"}, func(name string) bool { return given[name] })
+	full := !slices.ContainsFunc([]string{"systems", "only", "rounds", "seconds", "scale", "dir", "bin", "baseline"}, func(name string) bool { return given[name] })
 	if !given["publish"] {
 		o.publish = full
 	}
@@ -101,6 +104,9 @@ func parseOptions(args []string, output io.Writer) (*options, error) {
 	preset := presets[o.kind]
 	if !given["systems"] {
 		*names = preset.systems
+		if o.baseline != "" {
+			*names = reference
+		}
 	}
 	if !given["only"] {
 		*only = preset.only
@@ -122,6 +128,10 @@ func parseOptions(args []string, output io.Writer) (*options, error) {
 		return nil, errors.New("-rate must be positive")
 	case o.rate > 0 && (o.delay > 0 || len(external) > 0):
 		return nil, errors.New("-rate cannot be combined with -delay or -dir")
+	case o.baseline != "" && (o.publish || len(external) > 0):
+		return nil, errors.New("-baseline cannot be combined with -publish or -dir")
+	case o.baseline != "" && !exists(filepath.Join(o.baseline, "distrifs-master")):
+		return nil, fmt.Errorf("-baseline: %s has no distrifs-master", o.baseline)
 	}
 	o.config = workload.Config{Duration: time.Duration(*seconds * float64(time.Second)), Size: int64(*scale) * 1024 / 100 << 20}
 	if o.workloads, err = workload.Select(workload.All(o.config), *only); err != nil {
@@ -132,6 +142,12 @@ func parseOptions(args []string, output io.Writer) (*options, error) {
 	}
 	if o.systems, err = selectSystems(*names, external); err != nil {
 		return nil, err
+	}
+	if o.baseline != "" {
+		if i := slices.IndexFunc(o.systems, func(s *system) bool { return !s.ours }); i >= 0 {
+			return nil, fmt.Errorf("-baseline cannot be combined with the peer %s", o.systems[i].name)
+		}
+		o.systems = append(o.systems, baseline(o.baseline))
 	}
 	if o.kind == kindMemory && full {
 		o.next, err = parseOptions([]string{"-store", o.store, fmt.Sprint("-rate=", defaultRate), fmt.Sprint("-publish=", o.publish)}, output)
@@ -162,7 +178,7 @@ func isTmpfs(dir string) (bool, error) {
 
 // paths returns the files and directories that a run must be able to reach.
 func (o *options) paths() []string {
-	paths := []string{".", o.store, o.bin, o.out}
+	paths := []string{".", o.store, o.bin, o.baseline, o.out}
 	for _, s := range o.systems {
 		paths = append(paths, s.external...)
 	}

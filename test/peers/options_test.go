@@ -2,6 +2,8 @@ package main
 
 import (
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -23,6 +25,8 @@ func TestInvalidOptions(t *testing.T) {
 		"-rate -1":                    "must be positive",
 		"-rate 1000 -delay 1ms":       "cannot be combined",
 		"-rate 1000 -dir nfs=/mnt":    "cannot be combined",
+		"-baseline /absent":           "has no distrifs-master",
+		"-baseline . -publish":        "cannot be combined",
 		"-store /absent":              "no such file",
 		"results.json":                "unexpected argument",
 	} {
@@ -66,6 +70,27 @@ func TestTheLinkRunNeedsNoPeers(t *testing.T) {
 	}
 	if got := namesOf(o.systems); !slices.Equal(got, []string{reference, production}) || len(o.workloads) != 4 {
 		t.Errorf("it runs %d workloads on %v", len(o.workloads), got)
+	}
+}
+
+func TestABaselineStandsForThePeers(t *testing.T) {
+	bin := t.TempDir()
+	if err := os.WriteFile(filepath.Join(bin, "distrifs-master"), nil, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	o, err := parse("-baseline " + bin)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := newResults(o).Systems
+	if len(got) != 2 || !got[0].Ours || got[1].Ours || o.publish || o.next != nil {
+		t.Errorf("columns %+v, options %+v", got, o)
+	}
+	if a, b := tasksFor(o.systems[0], o.workloads), tasksFor(o.systems[1], o.workloads); !slices.Equal(a, b) {
+		t.Errorf("%d tasks take turns with %d", len(a), len(b))
+	}
+	if _, err := parse("-systems moosefs -baseline " + bin); err == nil || !strings.Contains(err.Error(), "the peer moosefs") {
+		t.Errorf("beside a peer: %v", err)
 	}
 }
 

@@ -73,7 +73,7 @@ func newResults(o *options) *results {
 		RateMbit: o.rate,
 	}
 	for _, s := range o.systems {
-		c := column{Name: s.name, Ours: s.ours}
+		c := column{Name: s.name, Ours: s.ours && s.baseline == ""}
 		if s.version != nil {
 			out, _ := exec.Command(s.version[0], s.version[1:]...).Output() // the version is optional
 			c.Version = versionNumber.FindString(string(bytes.TrimSpace(out)))

@@ -10,6 +10,7 @@ import (
 type system struct {
 	name     string
 	ours     bool     // DistriFS, and not a peer
+	baseline string   // directory of another build of DistriFS, which the tables show as the peer
 	programs []string // that must be installed
 	version  []string // command that prints it
 
@@ -45,7 +46,7 @@ func selectSystems(names string, external []*system) ([]*system, error) {
 	all := allSystems()
 	selected := all
 	if names != "" {
-		selected = nil
+		all, selected = append(all, distrifsWithQuota()), nil
 		for name := range strings.SplitSeq(names, ",") {
 			i := slices.IndexFunc(all, func(s *system) bool { return s.name == name })
 			if advice, ok := retired[name]; ok {
