@@ -14,7 +14,7 @@ import (
 // A checkpoint is the whole state in a stream of bytes. Parts are written as in
 // codec.go (little-endian, nothing padded); name is u8 length and so many bytes.
 //
-//	header  8 bytes "DFSCHECK", u32 format (15), u64 log index applied last,
+//	header  8 bytes "DFSCHECK", u32 format (16), u64 log index applied last,
 //	        u32 CRC-32C of the 20 bytes before
 //	block   u8 section, u32 length (1 to 2^20), u32 CRC-32C of the 5 bytes before and
 //	        the payload, payload
@@ -76,7 +76,8 @@ import (
 // can be derived (tries, parents, orphans, counters, which chunks a file has) is not
 // written, so it cannot contradict.
 //
-// Format 14, of level 10, is the same without section 56.
+// Format 15, of level 11, is the same without the sections from 57 on.
+// Format 14, of level 10, also lacks section 56.
 // Format 13, of level 9, also lacks the sections from 29 on.
 // Format 12, of level 8, also lacks sections 27 and 28.
 // Format 11, of levels 6 and 7, also lacks sections 25 and 26.
@@ -87,7 +88,7 @@ import (
 // without forms 3 and 4 of chunks.
 const (
 	checkpointMagic  = "DFSCHECK"
-	checkpointFormat = 15
+	checkpointFormat = 16
 	checkpointHead   = 8 + 4 + 8 + 4
 	blockHeader      = 1 + 4 + 4
 	maxBlockPayload  = 1 << 20
@@ -104,6 +105,7 @@ const (
 	checkpointFormatLevel8  = 12
 	checkpointFormatLevel9  = 13
 	checkpointFormatLevel10 = 14
+	checkpointFormatLevel11 = 15
 )
 
 const (

@@ -60,6 +60,8 @@ func checkpointFormatAt(level proto.FeatureLevel) uint32 {
 		return checkpointFormatLevel9
 	case proto.FeatureLevel10:
 		return checkpointFormatLevel10
+	case proto.FeatureLevel11:
+		return checkpointFormatLevel11
 	}
 	return checkpointFormat
 }

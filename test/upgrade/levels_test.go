@@ -61,6 +61,9 @@ var levelScripts = []struct {
 		distrifs mirror promote $HERE/target
 		test "$(xargs <target/file)" = "old new"
 		refused 'not permitted' rm target/file`},
+	{proto.FeatureLevel12, `
+		`, `
+		`},
 }
 
 func (s *site) runLevelScript(m *cluster.Mount, dir, script string) {
