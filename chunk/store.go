@@ -8,6 +8,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/store"
+	"github.com/distrifs/distrifs/internal/blockhash"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/pipeline/loan"
 	"github.com/distrifs/distrifs/proto"
@@ -41,6 +42,13 @@ type Source interface {
 	// Read fills dst with verified bytes from the block boundary off, and sums with the CRC-32C of
 	// each of their blocks. n < len(dst) means that the replica ends there.
 	Read(ctx context.Context, off uint64, dst []byte, sums []uint32) (n int, err error)
+}
+
+// unhashed is a Source whose blocks must be read to be compared.
+type unhashed struct{ Source }
+
+func (unhashed) Hashes(context.Context, uint64, int) ([]blockhash.Hash, error) {
+	return nil, proto.NotSupported
 }
 
 // pieceReader is Source.Read.
@@ -144,14 +152,15 @@ func (s *Store) Copy(ctx context.Context, id proto.ChunkID, v proto.Version, rea
 }
 
 // Resync durably makes the replica equal to a good one of version v, and gives it that version. It
-// fetches only the blocks that differ; a corrupt, lost or absent replica is replaced by a copy. A
+// reads the whole source, because equal checksums do not prove equal bytes, and writes only the
+// blocks that differ. A corrupt, lost or absent replica is replaced by a copy. A
 // good replica of version v is equal already, and a newer one is never touched (L1).
 //
 // The replica is fenced first, so no write of an older version gets in, even if the rest fails. It
 // keeps its own version until it is equal. Meanwhile its bytes are a mixture of its own and the
 // source's, which holds everything that both have acknowledged.
 func (s *Store) Resync(ctx context.Context, id proto.ChunkID, v proto.Version, from Source) error {
-	return s.inner.Resync(ctx, id, v, from)
+	return s.inner.Resync(ctx, id, v, unhashed{from})
 }
 
 // Mend replaces the damaged blocks of a replica of version v with blocks from others that match its
@@ -160,7 +169,7 @@ func (s *Store) Resync(ctx context.Context, id proto.ChunkID, v proto.Version, f
 func (s *Store) Mend(ctx context.Context, id proto.ChunkID, v proto.Version, others []Source) error {
 	sources := make([]replica.Source, len(others))
 	for i, other := range others {
-		sources[i] = other
+		sources[i] = unhashed{other}
 	}
 	return s.inner.Repair(ctx, id, v, sources)
 }

@@ -19,8 +19,8 @@ func sumsSize(length uint64) int {
 }
 
 // Sums gives the length of a replica in bytes, and the CRC-32C of each of its blocks, zeros
-// understood behind its end. So two replicas are compared without their bytes. It
-// waits for the writes that are under way.
+// understood behind its end. Blocks with different sums differ, but only Hashes shows that
+// blocks are equal. It waits for the writes that are under way.
 func (c *Client) Sums(ctx context.Context, chunk uuid.UUID, version proto.Version, from Hop) (length uint64, sums []uint32, err error) {
 	if err := checkChain([]Hop{from}); err != nil {
 		return 0, nil, err

@@ -458,6 +458,7 @@ func (c *call) started(err error) error {
 	switch err {
 	case context.Canceled, context.DeadlineExceeded:
 		err = c.ended(err)
+	case errNoHashes:
 	default:
 		err = c.failure(err)
 	}

@@ -45,7 +45,8 @@ type clientConn struct {
 	reading sync.WaitGroup
 
 	retiring   atomic.Bool
-	unanswered atomic.Int64 // pending calls, and one whose answer is being delivered
+	unanswered atomic.Int64  // pending calls, and one whose answer is being delivered
+	peerLevel  atomic.Uint32 // the highest feature level of the server; 0: not stated yet
 
 	mu      sync.Mutex
 	conn    net.Conn // nil while dialling
@@ -112,6 +113,9 @@ func (c *clientConn) enqueue(call *call, h *header) error {
 	defer c.mu.Unlock()
 	if c.err != nil {
 		return c.err
+	}
+	if h.kind == kindHashes && proto.FeatureLevel(c.peerLevel.Load()) < hashesLevel {
+		return errNoHashes // an older server would close the connection
 	}
 	c.lastID++
 	h.id = c.lastID

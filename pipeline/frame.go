@@ -8,7 +8,7 @@ package pipeline
 //
 //	 0  3  magic "DFP"
 //	 3  1  format version, 1
-//	 4  1  kind: 1 write, 2 zero, 3 read, 4 sync, 5 reply, 6 alive, 7 extent, 8 sums
+//	 4  1  kind: 1 write, 2 zero, 3 read, 4 sync, 5 reply, 6 alive, 7 extent, 8 sums, 9 hashes
 //	 5  1  flags: 1 create, 2 sync, 4 shared, 8 token, 16 forwarded
 //	 6  2  hops: replicas of the chain behind the receiver, 0 to 15
 //	 8  8  request id, chosen by the sender of the request; its reply repeats it
@@ -32,7 +32,7 @@ package pipeline
 //	zero   chunk, version, offset, length, node; create, sync   meta = hops
 //	read   chunk, version, offset, length 1..MaxPayload, node   no hops, no meta
 //	sync   chunk, version, node                                 meta = hops
-//	reply  id; if failure is 0: offset, and for a read, extent or sums length 0..MaxPayload, meta = a
+//	reply  id; if failure is 0: offset, and for a request that reads length 0..MaxPayload, meta = a
 //	       CRC for each piece, data = length bytes; else node, and meta = a
 //	       text of at most 1024 bytes that says why
 //	alive  nothing. From server to client: the requests in flight are being worked on
@@ -45,6 +45,10 @@ package pipeline
 //	       The data of its reply are the replica's length, 8 bytes, and for each block
 //	       that begins within offset..offset+length and before that length, the CRC of
 //	       its 4 KiB, zeros understood behind the length
+//
+//	hashes chunk, version, offset (of a block), length (whole blocks, 1..MaxPayload), node
+//	       no hops, no meta. The data of its reply are the SHA-256 of each block that a read
+//	       would return, padded with zeros. Only to servers whose handshake states level 12
 //
 //	hop    = node (4 bytes) | bytes of address (1 byte, not 0) | address
 //	pieces = what the borders of 4 KiB blocks cut offset..offset+length into
@@ -99,14 +103,17 @@ const (
 	kindAlive
 	kindExtent
 	kindSums
+	kindHashes
 )
 
-var kindNames = [...]string{"", "write", "zero", "read", "sync", "reply", "alive", "extent", "sums"}
+var kindNames = [...]string{"", "write", "zero", "read", "sync", "reply", "alive", "extent", "sums", "hashes"}
 
 func (k kind) String() string { return kindNames[k] }
 
 // onlyReads tells whether a request changes nothing.
-func (k kind) onlyReads() bool { return k == kindRead || k == kindExtent || k == kindSums }
+func (k kind) onlyReads() bool {
+	return k == kindRead || k == kindExtent || k == kindSums || k == kindHashes
+}
 
 const (
 	flagCreate = 1 << iota
@@ -173,7 +180,7 @@ func parseHeader(b []byte) (h header, err error) {
 		return h, proto.E(proto.NewerFormat, "read frame", "", fmt.Sprintf("unsupported format version %d (expected %d)", b[3], formatVersion))
 	case le.Uint32(b[76:]) != checksum(b[:76]):
 		return h, malformed("header checksum mismatch")
-	case b[4] < byte(kindWrite) || b[4] > byte(kindSums):
+	case b[4] < byte(kindWrite) || b[4] > byte(kindHashes):
 		return h, malformed("kind")
 	case b[5]&^knownFlags != 0:
 		return h, malformed("invalid flags")
@@ -215,6 +222,8 @@ func (h *header) check() error {
 		ok = h.length > 0 && h.offset%proto.BlockSize == 0 && bare
 	case kindSums:
 		ok = h.length > 0 && h.length <= maxSumsRange && h.offset%proto.BlockSize == 0 && bare
+	case kindHashes:
+		ok = h.length > 0 && h.length <= MaxPayload && (h.offset|h.length)%proto.BlockSize == 0 && bare
 	case kindSync:
 		ok = h.offset == 0 && h.length == 0 && h.flags&^flagToken == 0 && h.failure == 0 && h.metaFits(0)
 	case kindReply:

@@ -56,6 +56,7 @@ func samples() []sample {
 		{name: "alive", h: header{kind: kindAlive}},
 		{name: "extent", h: header{kind: kindExtent, id: 5, chunk: chunk, version: 5, offset: 8192, length: 1 << 26, node: 1}},
 		{name: "sums", h: header{kind: kindSums, id: 6, chunk: chunk, version: 5, length: 1 << 29, node: 1}},
+		{name: "hashes", h: header{kind: kindHashes, id: 7, chunk: chunk, version: 5, offset: 8192, length: 1 << 19, node: 1}},
 	}
 	for _, s := range all {
 		if s.h.kind != kindReply && s.h.kind != kindAlive {
@@ -161,11 +162,11 @@ func TestHeadersOverALimitAreMalformed(t *testing.T) {
 	}{
 		{"kind 0", 0, func(h *header) { h.kind = 0 }},
 		{"kind 7", 0, func(h *header) { h.kind = 7 }},
-		{"kind 9", 9, func(h *header) { h.kind = 9 }},
+		{"kind 10", 9, func(h *header) { h.kind = 10 }},
 		{"unknown flag", 0, func(h *header) { h.flags = 32 }},
 		{"token missing", 2, func(h *header) { h.flags = flagToken }},
 		{"token in place of hops", 3, func(h *header) { h.flags = flagToken }},
-		{"token without its flag", 12, func(h *header) { h.flags = 0 }},
+		{"token without its flag", 13, func(h *header) { h.flags = 0 }},
 		{"reply with a token", 6, func(h *header) { h.flags = flagToken }},
 		{"zeros in shared memory", 1, func(h *header) { h.flags = flagShared }},
 		{"empty write", 0, func(h *header) { h.length = 0 }},
@@ -182,6 +183,8 @@ func TestHeadersOverALimitAreMalformed(t *testing.T) {
 		{"failure with data", 6, func(h *header) { h.length = 1 }},
 		{"sums of too much", 9, func(h *header) { h.length++ }},
 		{"sums within a block", 9, func(h *header) { h.offset, h.length = 1, 1 }},
+		{"hashes of too much", 10, func(h *header) { h.length = 2 * MaxPayload }},
+		{"hashes within a block", 10, func(h *header) { h.length++ }},
 		{"alive with an id", 7, func(h *header) { h.id = 1 }},
 	} {
 		t.Run(c.name, func(t *testing.T) {

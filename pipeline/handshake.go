@@ -62,10 +62,12 @@ func (c *clientConn) finishHandshake(h *header) error {
 		return errUnasked
 	}
 	c.handshaking = false
-	if h.failure != proto.OK {
-		return checkLevels(c.client.options.Levels, proto.LevelRangeOf(nil))
+	levels := proto.LevelRangeOf(nil)
+	if h.failure == proto.OK {
+		levels = unpackLevels(h.offset)
 	}
-	return checkLevels(c.client.options.Levels, unpackLevels(h.offset))
+	c.peerLevel.Store(uint32(levels.Max))
+	return checkLevels(c.client.options.Levels, levels)
 }
 
 // negotiate answers r if it is the handshake or follows a failed one, and reports whether it did.

@@ -41,7 +41,7 @@ func newRequest(c *serverConn, h *header) *request {
 	r.header, r.conn = *h, c
 	r.cost = requestCost + int64(h.dataLen())
 	switch h.kind {
-	case kindRead:
+	case kindRead, kindHashes:
 		r.cost += int64(h.length)
 	case kindSums:
 		r.cost += int64(sumsSize(h.length))

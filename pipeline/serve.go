@@ -81,6 +81,9 @@ func (s *Server) serve(r *request) {
 	case kindSums:
 		n, err := s.sums(r)
 		r.answer(err, n)
+	case kindHashes:
+		n, err := s.hashes(r)
+		r.answer(err, n)
 	case kindSync:
 		r.conn.passOn(r.ticket)
 		s.localDone(r, s.store.Sync(r.chunk, r.version))

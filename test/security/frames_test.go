@@ -47,6 +47,7 @@ var frameTable = []frameRow{
 	{"alive", 6, "----------------"},
 	{"extent", 7, "-----TTTTSSSSTSS"},
 	{"sums", 8, "-----TTTTSSSSTSS"},
+	{"hashes", 9, "-----TTTTSSSSTSS"},
 	{"loan", 0, "-----TTTTSSSSTSS"},
 }
 
@@ -94,7 +95,11 @@ func TestEveryFrameAgainstEveryRole(t *testing.T) {
 		}
 		for _, service := range services {
 			for column, p := range peers {
-				got, _ := p.try(t, service, head, row, offset, 1)
+				length := uint64(1)
+				if row.name == "hashes" {
+					length = proto.BlockSize
+				}
+				got, _ := p.try(t, service, head, row, offset, length)
 				if got != row.want[column] {
 					t.Errorf("%s over %q from %s: got %c, want %c", row.name, service, p.name, got, row.want[column])
 				}

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/chunk/internal/store"
+	"github.com/distrifs/distrifs/internal/blockhash"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/pipeline/loan"
@@ -27,6 +28,10 @@ func (f FakePeers) Read(ctx context.Context, r pipeline.ReadRequest, dst []byte)
 
 func (f FakePeers) Sums(context.Context, uuid.UUID, proto.Version, pipeline.Hop) (uint64, []uint32, error) {
 	return 0, nil, proto.E(proto.NotSupported, "sums", "", "")
+}
+
+func (f FakePeers) Hashes(context.Context, uuid.UUID, proto.Version, pipeline.Hop, uint64, int) ([]blockhash.Hash, error) {
+	return nil, proto.E(proto.NotSupported, "hashes", "", "")
 }
 
 // ShortCircuitStore opens a store on real files that serves short-circuit reads at an address.

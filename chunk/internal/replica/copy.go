@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
+	"github.com/distrifs/distrifs/internal/blockhash"
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -14,6 +15,9 @@ import (
 type Source interface {
 	// Sums returns the length in bytes and the CRC-32C of each block. The last is padded with zeros.
 	Sums(ctx context.Context) (length uint64, sums []uint32, err error)
+	// Hashes returns the hash of each block that a Read of n bytes from off would return. off and n
+	// are whole blocks, and n is at most CopyPiece. NotSupported: the bytes must be read instead.
+	Hashes(ctx context.Context, off uint64, n int) ([]blockhash.Hash, error)
 	// Read fills dst with verified bytes from the block boundary off, and sums with the CRC-32C of
 	// each of their blocks. n < len(dst) means that the replica ends there.
 	Read(ctx context.Context, off uint64, dst []byte, sums []uint32) (n int, err error)

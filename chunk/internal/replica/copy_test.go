@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
+	"github.com/distrifs/distrifs/internal/blockhash"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -108,6 +109,10 @@ func TestBytesChangedOnTheirWayIntoACopy(t *testing.T) {
 type resyncSource struct {
 	*sliced
 	sums []uint32
+}
+
+func (r resyncSource) Hashes(context.Context, uint64, int) ([]blockhash.Hash, error) {
+	return nil, proto.NotSupported
 }
 
 func (r resyncSource) Sums(context.Context) (uint64, []uint32, error) {

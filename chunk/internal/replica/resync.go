@@ -9,7 +9,8 @@ import (
 )
 
 // Resync durably makes the replica equal to a good one of version v, and gives it that version.
-// It fetches only the blocks that differ; a corrupt, lost or absent replica is replaced by a copy.
+// It writes only the blocks that differ (compare.go). A corrupt, lost or absent replica is replaced
+// by a copy.
 //
 // The replica is fenced first, so no write of an older version gets in, even if the rest fails. It
 // keeps its own version until it is equal. Meanwhile its bytes are a mixture of its own and the
@@ -38,7 +39,7 @@ func (s *Set) resyncInPlace(ctx context.Context, r *Replica, v proto.Version, fr
 	if err := r.adoptReservation(from); err != nil {
 		return err
 	}
-	if err := r.fetchDifferences(ctx, from); err != nil {
+	if err := r.fetchDifferences(ctx, v, from); err != nil {
 		return err
 	}
 	r.mu.Lock()
@@ -75,7 +76,7 @@ func (r *Replica) beginResync(v proto.Version) (equal, usable bool, err error) {
 }
 
 // fetchDifferences gives the replica the length and the bytes of the source.
-func (r *Replica) fetchDifferences(ctx context.Context, from Source) error {
+func (r *Replica) fetchDifferences(ctx context.Context, v proto.Version, from Source) error {
 	length, sums, err := from.Sums(ctx)
 	if err != nil {
 		return fmt.Errorf("compare %s: %w", r.subject(), err)
@@ -83,7 +84,7 @@ func (r *Replica) fetchDifferences(ctx context.Context, from Source) error {
 	if length > uint64(r.layout()) || int64(len(sums)) != chunkfile.BlocksOf(int64(length)) {
 		return r.fail(proto.Malformed, "compare", fmt.Sprintf("%d checksums for %d bytes", len(sums), length), nil)
 	}
-	differ, err := r.compare(int64(length), sums)
+	differ, err := r.compare(ctx, from, v, int64(length), sums)
 	if err != nil {
 		return err
 	}
@@ -112,29 +113,6 @@ func (r *Replica) fetchDifferences(ctx context.Context, from Source) error {
 		return nil
 	}
 	return r.setLength(int64(length))
-}
-
-// compare truncates the replica to length if it is longer, and lists the blocks that differ.
-func (r *Replica) compare(length int64, sums []uint32) (differ []int64, err error) {
-	if r.end() > length {
-		if err := r.setLength(length); err != nil {
-			return nil, err
-		}
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if err := r.exists("compare"); err != nil {
-		return nil, err
-	}
-	if err := r.open(); err != nil {
-		return nil, err
-	}
-	for block, sum := range sums {
-		if r.table.Entry(int64(block)) != chunkfile.EntryOf(sum) {
-			differ = append(differ, int64(block))
-		}
-	}
-	return differ, nil
 }
 
 // resyncWrite locks the replica and runs one write of a resync. Unlike a client's write, it is

@@ -10,6 +10,8 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
 	"github.com/distrifs/distrifs/chunk/internal/store"
+	"github.com/distrifs/distrifs/internal/blockhash"
+	"github.com/distrifs/distrifs/internal/blockhash/crctest"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -22,10 +24,20 @@ type twin struct {
 	fetched int   // bytes
 	fail    error // of the next read
 	before  func()
+	old     bool // it cannot hash
 }
 
 func (w *twin) Sums(context.Context) (uint64, []uint32, error) {
 	return w.store.Sums(Chunk(w.id), w.version, 0, Capacity, nil)
+}
+
+func (w *twin) Hashes(_ context.Context, off uint64, n int) ([]blockhash.Hash, error) {
+	if w.old {
+		return nil, proto.NotSupported
+	}
+	data := make([]byte, n)
+	n, err := w.store.Read(Chunk(w.id), w.version, off, data, make([]uint32, n/chunkfile.BlockSize))
+	return blockhash.Of(data[:n]), err
 }
 
 func (w *twin) Read(_ context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
@@ -82,6 +94,42 @@ func TestResync(t *testing.T) { // G3
 			}
 			Must(t, s.Close())
 		})
+	}
+}
+
+func TestResyncComparesMoreThanChecksums(t *testing.T) { // G3
+	for _, old := range []bool{false, true} {
+		s, other := OpenJoined(t, DirOptions(disk.NewMem(), "/data")), OpenJoined(t, DirOptions(disk.NewMem(), "/data"))
+		content := crctest.Blocks('O', 200)
+		Must(t, Write(s, Chunk(1), 1, 0, content, true))
+		copy(content[127*chunkfile.BlockSize:], crctest.Blocks('N', 3)) // in two pieces
+		Must(t, Write(other, Chunk(1), 3, 0, content, true))
+		from := &twin{store: other, id: 1, version: 3, old: old}
+		Must(t, s.Resync(t.Context(), 1, 3, from))
+		if !bytes.Equal(MustRead(t, s, 3), content) {
+			t.Errorf("old source %t: the replica kept its old blocks", old)
+		}
+		if !old && from.fetched != 3*chunkfile.BlockSize {
+			t.Errorf("%d bytes were fetched for three blocks", from.fetched)
+		}
+	}
+}
+
+// A survivor may have the only good copy of a block that has rotted on its source. A replica that
+// has missed writes cannot know that.
+func TestResyncFromRottenSource(t *testing.T) {
+	for v, want := range map[proto.Version]proto.Kind{2: proto.OK, 3: proto.DataCorrupt} {
+		s, other := OpenJoined(t, DirOptions(disk.NewMem(), "/data")), OpenJoined(t, DirOptions(disk.NewMem(), "/data"))
+		content := crctest.Blocks('O', 4)
+		Must(t, Write(s, Chunk(1), 1, 0, content, true))
+		copy(content, crctest.Blocks('N', 1))
+		Must(t, Write(other, Chunk(1), v, 0, content, true))
+		_, err := other.Replicas().Find(1).File().WriteAt([]byte("x"), 5000)
+		Must(t, err)
+		err = s.Resync(t.Context(), 1, v, &twin{store: other, id: 1, version: v})
+		if proto.KindOf(err) != want || err == nil && !bytes.Equal(MustRead(t, s, v), content) {
+			t.Errorf("version %d: %v; want %v and the source's intact bytes", v, err, want)
+		}
 	}
 }
 

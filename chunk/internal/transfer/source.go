@@ -7,6 +7,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/distrifs/distrifs/chunk/internal/replica"
+	"github.com/distrifs/distrifs/internal/blockhash"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/pipeline/loan"
 	"github.com/distrifs/distrifs/proto"
@@ -51,6 +52,11 @@ func (l *local) Sums(context.Context) (length uint64, sums []uint32, err error) 
 	return l.store.Sums(l.chunk, l.version, 0, uint64(l.store.Identity().Layout()), nil)
 }
 
+// Hashes leaves the hashing to the caller, which is in the same process.
+func (l *local) Hashes(context.Context, uint64, int) ([]blockhash.Hash, error) {
+	return nil, proto.NotSupported
+}
+
 func (l *local) Read(_ context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
 	return l.store.Read(l.chunk, l.version, off, dst, sums)
 }
@@ -70,6 +76,10 @@ type remote struct {
 
 func (r *remote) Sums(ctx context.Context) (length uint64, sums []uint32, err error) {
 	return r.Peers.Sums(ctx, r.chunk, r.version, r.from)
+}
+
+func (r *remote) Hashes(ctx context.Context, off uint64, n int) ([]blockhash.Hash, error) {
+	return r.Peers.Hashes(ctx, r.chunk, r.version, r.from, off, n)
 }
 
 func (r *remote) Read(ctx context.Context, off uint64, dst []byte, sums []uint32) (int, error) {

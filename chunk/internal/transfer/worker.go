@@ -9,6 +9,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/identity"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
+	"github.com/distrifs/distrifs/internal/blockhash"
 	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/pipeline/loan"
@@ -40,6 +41,7 @@ type Network struct {
 type Peers interface {
 	Read(ctx context.Context, r pipeline.ReadRequest, dst []byte) (int, error)
 	Sums(ctx context.Context, chunk uuid.UUID, version proto.Version, from pipeline.Hop) (uint64, []uint32, error)
+	Hashes(ctx context.Context, chunk uuid.UUID, version proto.Version, from pipeline.Hop, off uint64, n int) ([]blockhash.Hash, error)
 }
 
 // ShardWriter is the write side of pipeline.Client.

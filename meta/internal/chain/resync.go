@@ -16,7 +16,7 @@ import (
 // version that no client writes at yet:
 //
 //  1. The source adopts the version. It then refuses older ones, so its contents are final.
-//  2. The others refuse older versions too, fetch the blocks whose checksums differ from the
+//  2. The others refuse older versions too, fetch the blocks whose hashes differ from the
 //     source's, and adopt the version.
 //
 // The chunk's location is hidden in between. Otherwise a client could read an unacknowledged byte

@@ -1,0 +1,141 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
+	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/blockhash"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Different checksums prove that two blocks differ, but equal ones prove nothing (package
+// blockhash). So a resync reads the blocks on both sides and compares their hashes.
+
+const pieceBlocks = CopyPiece / chunkfile.BlockSize
+
+// comparison is the state of one call of compare.
+type comparison struct {
+	replica *Replica
+	source  Source
+	differs []bool // by block
+	// complete says that the replica has every acknowledged byte. It then keeps a block that the
+	// source cannot read, because it may have the only good copy.
+	complete bool
+}
+
+// compare truncates the replica to length if it is longer, and lists the blocks that differ from
+// those of a source of version v with these checksums.
+func (r *Replica) compare(ctx context.Context, from Source, v proto.Version, length int64, sums []uint32) (differ []int64, err error) {
+	if r.end() > length {
+		if err := r.setLength(length); err != nil {
+			return nil, err
+		}
+	}
+	c := comparison{replica: r, source: from}
+	if err := c.compareChecksums(v, sums); err != nil {
+		return nil, err
+	}
+	for first := 0; first < len(sums); first += pieceBlocks {
+		if err := c.compareHashes(ctx, first, min(pieceBlocks, len(sums)-first)); err != nil {
+			return nil, fmt.Errorf("compare %s: %w", r.subject(), err)
+		}
+	}
+	for block, differs := range c.differs {
+		if differs {
+			differ = append(differ, int64(block))
+		}
+	}
+	return differ, nil
+}
+
+func (c *comparison) compareChecksums(v proto.Version, sums []uint32) error {
+	r := c.replica
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.exists("compare"); err != nil {
+		return err
+	}
+	if err := r.open(); err != nil {
+		return err
+	}
+	c.complete = r.version+1 >= v && !(r.unclean && r.incomplete)
+	for block, sum := range sums {
+		c.differs = append(c.differs, r.table.Entry(int64(block)) != chunkfile.EntryOf(sum))
+	}
+	return nil
+}
+
+// compareHashes compares at most a piece. Both sides read and hash at the same time.
+func (c *comparison) compareHashes(ctx context.Context, first, blocks int) error {
+	differs := c.differs[first : first+blocks]
+	if !slices.Contains(differs, false) {
+		return nil
+	}
+	off, n := int64(first)*chunkfile.BlockSize, blocks*chunkfile.BlockSize
+	var ours []blockhash.Hash
+	local := make(chan error, 1)
+	go func() {
+		var err error
+		ours, err = c.replica.rawHashes(off, n)
+		local <- err
+	}()
+	theirs, err := hashesOf(ctx, c.source, uint64(off), n)
+	if localErr := <-local; localErr != nil {
+		return localErr
+	}
+	if kind := proto.KindOf(err); c.complete && (kind == proto.DataCorrupt || kind == proto.IO) {
+		for i := 0; blocks > 1 && i < blocks; i++ {
+			if err := c.compareHashes(ctx, first+i, 1); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	for i := range differs {
+		differs[i] = differs[i] || i >= len(ours) || i >= len(theirs) || ours[i] != theirs[i]
+	}
+	return nil
+}
+
+// hashesOf is Source.Hashes, which it computes here if the source cannot.
+func hashesOf(ctx context.Context, from Source, off uint64, n int) ([]blockhash.Hash, error) {
+	hashes, err := from.Hashes(ctx, off, n)
+	if proto.KindOf(err) != proto.NotSupported {
+		return hashes, err
+	}
+	p := piecePool.Get().(*piece)
+	defer piecePool.Put(p)
+	if n, err = from.Read(ctx, off, p.data[:n], p.sums[:]); err != nil {
+		return nil, err
+	}
+	return blockhash.Of(p.data[:n]), nil
+}
+
+// rawHashes hashes the blocks in n bytes from off without verifying them, so a damaged block
+// differs from the source's. It returns no hashes if the disk cannot read the range.
+func (r *Replica) rawHashes(off int64, n int) ([]blockhash.Hash, error) {
+	p := piecePool.Get().(*piece)
+	defer piecePool.Put(p)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.exists("compare"); err != nil {
+		return nil, err
+	}
+	if err := r.open(); err != nil {
+		return nil, err
+	}
+	stored := int(max(0, min(int64(n), r.length-off)))
+	clear(p.data[stored:n])
+	if err := r.readBlocks(p.data[:stored], off); datadir.IsShortage(err) {
+		return nil, err
+	} else if err != nil {
+		return nil, r.exists("compare")
+	}
+	return blockhash.Of(p.data[:n]), nil
+}
