@@ -260,6 +260,11 @@ func (s *dataService) Commit(ctx context.Context, r *request, req *pb.CommitRequ
 		r.Cover(c.Inode)
 		return s.mayWrite(st, r, c.Inode)
 	})
+	for proto.KindOf(err) == proto.NotFound && s.chains.FollowClones(c) {
+		c.Origin.Sequence = 0 // the slot keeps the refusal, so a retransmission comes here too
+		result, err = s.store.Propose(c)
+		err = r.Wrap(err)
+	}
 	if s.leases.Committed(c.Inode, req.Modified, &result, err); err != nil {
 		return nil, err
 	}

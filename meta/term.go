@@ -288,7 +288,7 @@ func (t *term) buildCoherence(cfg *Config) {
 	t.footprints = coherence.NewFootprints(t.leases, t.locks)
 	t.quotas = quota.New(quota.Config{Store: t.store, Sessions: t.sessions, AwaitDeletions: t.settleUsage, Stopping: t.tasks.Done()})
 	t.volumes = quota.NewReporter(t.store)
-	t.writeback = writeback.New(t.store, t.sessions, t.leases, t.quotas.CheckPrepaid, t.tasks.Done())
+	t.writeback = writeback.New(t.store, t.sessions, t.leases, t.quotas.CheckPrepaid, t.chains.TouchAt, t.tasks.Done())
 }
 
 func (t *term) buildMaintenance(cfg *Config) {

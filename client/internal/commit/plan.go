@@ -144,6 +144,8 @@ func (s *State) request() Request {
 }
 
 // early plans the commit of an overwrite's time. It applies to writes within one committed chunk.
+// The request does not name that chunk: no replica has accepted the write yet, and after a snapshot
+// the write goes to a copy that replaces the chunk.
 func (s *State) early() Plan {
 	p := Plan{Syncs: s.Growth.Syncs}
 	if s.MtimeDirty && len(s.Chunks) == 1 && s.Chunks[0].Committed {
@@ -153,9 +155,6 @@ func (s *State) early() Plan {
 			Written:   s.Written.Without(blockset.Beyond(uint64(s.End))),
 			chunkSize: uint64(s.ChunkSize), allCommitted: true,
 		}
-		c := s.Chunks[0]
-		c.Stale = false // the request adds no data, so it cannot add a chunk
-		p.add(c)
 	}
 	return p
 }

@@ -98,7 +98,7 @@ func TestDecide(t *testing.T) {
 
 func TestEarlyCommitAppliesWithinTheFile(t *testing.T) {
 	p := Decide(overwritten(appended, inFlight), BeforeSync)
-	if p.Within != 9000 || !p.Mtime.Equal(written) || !slices.Equal(p.Chunks, []uint64{7}) {
+	if p.Within != 9000 || !p.Mtime.Equal(written) || len(p.Chunks) != 0 {
 		t.Errorf("%+v", p)
 	}
 }

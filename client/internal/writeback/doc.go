@@ -9,8 +9,9 @@
 //   - Operations reach the master in the order of Append. The cache appends under its own lock, so
 //     this is the order in which the cache changed.
 //   - An operation stays queued until it is durable, and is sent again to a restarted master.
-//   - Operations leave the queue early only if the master rejects one or the session expires. No
-//     wait ends before the affected files and directories are set to report the loss (L10).
+//   - An operation leaves the queue early only if the master rejects it or one that it depends on,
+//     or if the session expires. No wait ends before the affected files and directories are set to
+//     report the loss (L10).
 //   - HasRoom bounds the queue.
 //   - In a mount, an operation is in the journal from Append until it is durable or reported as lost,
 //     so the successor of a crashed process can recover it.

@@ -33,19 +33,24 @@ type Files interface {
 	Fail(ino proto.InodeID, err error) (open bool)
 }
 
-// reject drops the whole queue after the master rejected an operation, because the later ones may
-// depend on it.
+// reject drops the first pending operation, which the master has rejected, and those that depend on
+// it. The others take the freed sequence numbers and are sent again.
 func (q *Queue) reject(round uint64, cache Cache, files Files, err error) {
-	var lost []*pb.ChangeBehind
+	var kept, lost []*pb.ChangeBehind
 	aborted := false
 	cache.DiscardExclusive(func() bool {
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		if aborted = q.round == round; aborted {
-			q.journal.reject()
-			lost = q.drop(q.acked[durable])
+		if aborted = q.round == round; !aborted {
+			return false
 		}
-		return aborted
+		q.journal.reject()
+		kept, lost = withoutFirst(q.drop(q.acked[durable]))
+		for _, op := range kept {
+			q.push(op, Changes{}) // the predicted counters included the lost operations
+		}
+		q.resent = q.last().sequence
+		return true
 	})
 	if aborted {
 		q.ReportLost(files, lost, err)
@@ -68,7 +73,7 @@ func (q *Queue) Expire() (ops []*pb.ChangeBehind, lastDurable uint64) {
 func (q *Queue) drop(sequence uint64) (ops []*pb.ChangeBehind) {
 	ops, q.pending = q.pending, nil
 	q.journal.drop()
-	q.acked, q.sent = [2]uint64{sequence, sequence}, sequence
+	q.acked, q.sent, q.resent = [2]uint64{sequence, sequence}, sequence, 0
 	q.stream = nil
 	q.round++
 	q.unreported++

@@ -39,7 +39,7 @@ func (o *owner) Fail(ino proto.InodeID, _ error) bool {
 func TestRejectionIsReportedOnce(t *testing.T) {
 	q, o := newQueue(), &owner{}
 	q.Append(&pb.ChangeBehind{Inode: 7, Parent: 2}, Changes{})
-	q.Append(&pb.ChangeBehind{Inode: 8}, Changes{})
+	q.Append(&pb.ChangeBehind{Inode: 7}, Changes{})
 	q.reject(0, o, o, proto.NoSpace)
 	q.reject(0, o, o, proto.IO) // from a stream of the dropped queue
 	if o.discards != 1 || len(o.failed) != 2 {

@@ -20,6 +20,7 @@ import (
 const (
 	maxPending = 1 << 13          // operations; further ones go to the master synchronously
 	maxBatch   = 512              // operations in one message
+	maxResent  = 64               // operations in flight after a rejection, as another may follow
 	batchDelay = time.Millisecond // before an operation that nobody waits for is sent
 )
 
@@ -55,6 +56,7 @@ type Queue struct {
 	pending []*pb.ChangeBehind // pending[0] has the sequence number acked[durable]+1
 	acked   [2]uint64          // the last sequence number that has reached each stage
 	round   uint64             // incremented when pending is dropped
+	resent  uint64             // the last sequence number of those that outlived a rejection
 	waiters []*waiter
 	refusal error // why the master does not admit this client; nobody waits meanwhile
 
@@ -105,8 +107,7 @@ func (q *Queue) Append(op *pb.ChangeBehind, after Changes) Mark {
 	if len(q.unsent()) == 0 {
 		q.timer.Reset(batchDelay)
 	}
-	q.pending = append(q.pending, op)
-	q.journal.add(q.last().sequence, op, after)
+	q.push(op, after)
 	if !syncx.IsClosed(q.used) {
 		close(q.used)
 	}
@@ -189,11 +190,19 @@ func (q *Queue) isReceived(m Mark) bool {
 
 func (q *Queue) last() Mark { return Mark{q.round, q.acked[durable] + uint64(len(q.pending))} }
 
+func (q *Queue) push(op *pb.ChangeBehind, after Changes) {
+	q.pending = append(q.pending, op)
+	q.journal.add(q.last().sequence, op, after)
+}
+
+func (q *Queue) resending() bool { return q.acked[durable] < q.resent }
+
 func (q *Queue) unsent() []*pb.ChangeBehind { return q.pending[q.sent-q.acked[durable]:] }
 
-// reached reports whether the operation at m has reached a stage or is reported as lost.
+// reached reports whether the operation at m has reached a stage or is reported as lost. A
+// rejection renumbers the operations, so no mark counts until those that it has left are durable.
 func (q *Queue) reached(m Mark, s stage) bool {
-	return q.unreported == 0 && (q.round != m.round || q.acked[s] >= m.sequence)
+	return q.unreported == 0 && !q.resending() && (q.round != m.round || q.acked[s] >= m.sequence)
 }
 
 // await releases q.mu while it waits.
@@ -256,15 +265,18 @@ func (q *Queue) flush() {
 }
 
 func (q *Queue) nextMessage() *pb.ChangesBehind {
-	unsent := q.unsent()
-	if len(unsent) == 0 && q.request == [2]bool{} {
+	unsent, limit := q.unsent(), maxBatch
+	if len(unsent) == 0 && q.request == [2]bool{} || q.resending() && q.sent > q.acked[durable] {
 		return nil
 	}
-	message := &pb.ChangesBehind{First: q.sent + 1, Changes: slices.Clone(unsent[:min(len(unsent), maxBatch)])}
+	if q.resending() {
+		limit = maxResent
+	}
+	message := &pb.ChangesBehind{First: q.sent + 1, Changes: slices.Clone(unsent[:min(len(unsent), limit)]), TellDurable: q.resending()}
 	q.sent += uint64(len(message.Changes))
 	if len(message.Changes) == len(unsent) {
 		q.timer.Stop()
-		message.TellReceived, message.TellDurable = q.request[received], q.request[durable]
+		message.TellReceived, message.TellDurable = q.request[received], q.request[durable] || q.resending()
 		for s, wanted := range q.request {
 			if wanted {
 				q.requested[s] = q.sent
@@ -277,6 +289,9 @@ func (q *Queue) nextMessage() *pb.ChangesBehind {
 
 // acknowledge applies a reply of the master.
 func (q *Queue) acknowledge(reply *pb.DurableBehind) {
+	if q.resending() {
+		q.timer.Reset(0) // for the next batch; the receiver must not block on the stream
+	}
 	if more := reply.Durable - q.acked[durable]; reply.Durable > q.acked[durable] && more <= uint64(len(q.pending)) {
 		q.pending, q.acked[durable] = q.pending[more:], reply.Durable
 		q.journal.trim(reply.Durable)

@@ -17,6 +17,8 @@ const healthyAfter = time.Second
 
 const op = "write back metadata"
 
+var errRejected = proto.E(proto.Unavailable, op, "", "the master rejected an operation")
+
 // stream is the part of pb.Master_ChangeBehindClient that the queue uses.
 type stream interface {
 	Send(*pb.ChangesBehind) error
@@ -45,6 +47,9 @@ func (q *Queue) Run(ctx context.Context, sessions *session.Manager, cache Cache,
 		q.setRefusal(nil)
 		rerouted := sessions.Rerouted()
 		err = q.serve(ctx, sessions.Master(), s, cache, files)
+		if err == errRejected { // the queue is shorter, so this cannot spin
+			continue
+		}
 		if ctx.Err() != nil || sessions.Closing() { // a goodbye ends this stream too
 			return
 		}
@@ -101,7 +106,7 @@ func (q *Queue) serve(ctx context.Context, master pb.MasterClient, s *session.Se
 			return proto.E(proto.SessionExpired, op, "", "")
 		default:
 			q.reject(round, cache, files, &proto.Error{Kind: proto.Kind(reply.Kind), Op: op, Detail: reply.Detail})
-			return proto.E(proto.Unavailable, op, "", "the master rejected an operation")
+			return errRejected
 		}
 	}
 }

@@ -112,6 +112,17 @@ func (m *Manager) othersHaveNoData(c state.Chunk) bool {
 	return m.writersKnown(c) && !slices.ContainsFunc(m.writers.get(c.ID).sessions, mayHaveData)
 }
 
+// TouchAt marks the chunk at an offset of a file as recently written, so that repair and rebalancing
+// spare its writer.
+func (m *Manager) TouchAt(ino proto.InodeID, offset uint64) {
+	m.cfg.Store.Read(func(st *state.State) {
+		st.FileChunks(ino, offset/m.chunkSize, 1, func(c state.Chunk) bool {
+			m.cfg.Nodes.Touch(c.ID)
+			return false
+		})
+	})
+}
+
 // Applied keeps the writers and the registry in step with the log. It must run inside Apply, so
 // that no reader sees a chain without its replicas. before is as for a store.Observer.
 func (m *Manager) Applied(c state.Command, before []state.Chunk, r *state.Result) {

@@ -42,6 +42,7 @@ type Service struct {
 	sessions *session.Table
 	leases   Leases
 	admit    func(state.Command) error
+	touch    func(ino proto.InodeID, offset uint64)
 	stopping <-chan struct{}
 
 	mu     sync.Mutex
@@ -49,9 +50,10 @@ type Service struct {
 }
 
 // New returns a service whose streams end when stopping is closed. admit may refuse an operation that
-// no correct client sends.
-func New(st *store.Store, sessions *session.Table, leases Leases, admit func(state.Command) error, stopping <-chan struct{}) *Service {
-	return &Service{store: st, sessions: sessions, leases: leases, admit: admit, stopping: stopping, queues: map[proto.SessionID]*queue{}}
+// no correct client sends. touch is told where a file is being overwritten, if a commit names no chunk.
+func New(st *store.Store, sessions *session.Table, leases Leases, admit func(state.Command) error,
+	touch func(ino proto.InodeID, offset uint64), stopping <-chan struct{}) *Service {
+	return &Service{store: st, sessions: sessions, leases: leases, admit: admit, touch: touch, stopping: stopping, queues: map[proto.SessionID]*queue{}}
 }
 
 // Serve handles one stream. The goroutine that receives operations also submits and acknowledges
@@ -218,6 +220,9 @@ func (w *Service) submit(s *stream, sequence uint64, change *pb.ChangeBehind) er
 	}
 	if err != nil {
 		return err
+	}
+	if change.Kind == pb.ChangeBehind_COMMIT && len(change.Chunks) == 0 {
+		w.touch(proto.InodeID(change.Inode), change.Modified.GetStart())
 	}
 	return w.store.Submit(c, func(r state.Result, err error) {
 		if change.Kind == pb.ChangeBehind_COMMIT {
