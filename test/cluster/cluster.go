@@ -39,6 +39,10 @@ type Options struct {
 	Open         bool     // never secure, whatever SecureEvery and the environment say
 	MasterArgs   []string
 	ChunkdArgs   []string
+
+	// Background is the pause between the commands of the background activity. With 0, it is that of
+	// DISTRIFS_TEST_BACKGROUND, if any. A test that counts requests or waits turns it off with -1.
+	Background time.Duration
 }
 
 // Cluster is a running cluster. The exported processes may be killed, stopped,
@@ -53,6 +57,8 @@ type Cluster struct {
 	t     testing.TB
 	o     Options
 	disks []string // that are file systems of their own
+
+	background *background // nil: there is no such activity
 }
 
 // Start runs masters and chunkservers and returns when all of them answer.
@@ -74,6 +80,9 @@ func Start(t testing.TB, o Options) *Cluster {
 	o.Secure = o.Secure || !o.Open && secureByDefault(t)
 	c := &Cluster{Dir: folder(t, o.Memory), t: t, o: o}
 	t.Cleanup(c.cleanUp)
+	if pause, on := backgroundPause(t, o); on {
+		c.background = newBackground(c, pause)
+	}
 
 	args := []string{"--replicas", strconv.Itoa(o.Replicas), "--min-replicas", strconv.Itoa(o.MinReplicas)}
 	if o.ChunkSize != 0 {
@@ -94,6 +103,9 @@ func Start(t testing.TB, o Options) *Cluster {
 		c.AddChunkserver()
 	}
 	c.WaitAlive()
+	if c.background != nil {
+		c.background.start()
+	}
 	return c
 }
 
@@ -152,6 +164,8 @@ func (c *Cluster) AddChunkserver() *Process {
 	p := c.server(name, "distrifs-chunkd", host, port, append([]string{"--master", c.MasterList()}, c.o.ChunkdArgs...)...)
 	if c.o.Racks != 0 {
 		p.Args = append(p.Args, "--host", name, "--rack", fmt.Sprintf("rack-%d", len(c.Chunkservers)%c.o.Racks))
+	} else if c.background != nil && c.o.Network == nil { // each shard needs a host
+		p.Args = append([]string{"--host", name}, p.Args...)
 	}
 	if c.o.DiskBytes != 0 {
 		c.OwnDisk(p.Dir, c.o.DiskBytes)
@@ -184,7 +198,7 @@ func (c *Cluster) process(name, program string) *Process {
 	if built := os.Getenv(binariesVariable); built != "" && c.o.Plain {
 		path = filepath.Join(built, "plain", program)
 	}
-	return &Process{Name: name, Log: filepath.Join(c.Dir, name+".log"), Credentials: c.credentialsDir(name), t: c.t, program: path}
+	return &Process{Name: name, Log: filepath.Join(c.Dir, name+".log"), Credentials: c.credentialsDir(name), t: c.t, program: path, background: c.background}
 }
 
 // Restart stops the servers that run, then starts masters and chunkservers, and
@@ -302,6 +316,9 @@ type ChunkFile struct {
 // Unfinished and quarantined ones are left out.
 func (c *Cluster) ChunkFiles() map[string][]ChunkFile {
 	c.t.Helper()
+	if c.background != nil {
+		c.background.retireServer()
+	}
 	found := map[string][]ChunkFile{}
 	for _, server := range c.Chunkservers {
 		err := filepath.WalkDir(server.Dir, func(path string, d os.DirEntry, err error) error {
@@ -328,10 +345,13 @@ func (c *Cluster) ChunkFiles() map[string][]ChunkFile {
 
 // cleanUp ends everything, mounts first, and prints the logs of a test that failed.
 func (c *Cluster) cleanUp() {
+	if c.background != nil {
+		c.background.stop()
+	}
 	for _, m := range c.Mounts {
 		m.cleanUp()
 	}
-	processes := slices.Concat(c.Chunkservers, c.Masters)
+	processes := slices.Concat(c.Chunkservers, c.background.spareProcesses(), c.Masters)
 	for _, p := range processes {
 		p.cleanUp()
 	}
@@ -343,6 +363,9 @@ func (c *Cluster) cleanUp() {
 		if err := p.complaints(); err != nil {
 			c.t.Error(err)
 		}
+	}
+	if c.background != nil {
+		c.background.judge(processes)
 	}
 	if c.t.Failed() {
 		printLogs(c.t, processes)

@@ -33,6 +33,15 @@
 //
 // No process reads or writes the machine's default credentials: each has a location of its own.
 //
+// # Background activity
+//
+// With DISTRIFS_TEST_BACKGROUND=100ms, every cluster has a quota and the trash on its root, and an
+// administrator takes snapshots, clones them, mirrors them to a second cluster, changes the storage
+// policy, rebalances, takes backups, transfers the leadership and restarts the mounts, with that pause
+// between commands. None of this is a fault. So the test must pass as it is, each command must
+// succeed, and no log may report a loss. A test's own faults suspend the last two checks, and end the
+// activities that would change their effect (spares.go).
+//
 // # Concurrency
 //
 // Cluster's own methods are for the test's goroutine. Methods of Process and Job may

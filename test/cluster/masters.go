@@ -24,12 +24,16 @@ func (c *Cluster) NewMaster() *Process {
 }
 
 func (c *Cluster) newMaster(name string, args ...string) *Process {
-	if WithoutLeases() {
-		args = append(args, "--lease-time", "0")
-	}
-	p := c.server(name, "distrifs-master", name, 9420, append(args, c.o.MasterArgs...)...)
+	p := c.server(name, "distrifs-master", name, 9420, append(args, c.masterArgs()...)...)
 	c.Masters = append(c.Masters, p)
 	return p
+}
+
+func (c *Cluster) masterArgs() []string {
+	if WithoutLeases() {
+		return append([]string{"--lease-time", "0"}, c.o.MasterArgs...)
+	}
+	return c.o.MasterArgs
 }
 
 // MasterList is the addresses of all Masters, separated by commas.
@@ -37,6 +41,9 @@ func (c *Cluster) MasterList() string {
 	var addresses []string
 	for _, p := range c.Masters {
 		addresses = append(addresses, p.Address)
+	}
+	if b := c.background; b != nil && b.spareMaster != nil && !b.masterGone.Load() {
+		addresses = append(addresses, b.spareMaster.Address)
 	}
 	return strings.Join(addresses, ",")
 }
@@ -56,6 +63,9 @@ func (c *Cluster) dialLeader(ctx context.Context) (*leader.Conn, error) {
 // the leadership may move again at any time.
 func (c *Cluster) Leader(except ...*Process) (found *Process) {
 	c.t.Helper()
+	if c.background != nil {
+		c.background.retireMaster()
+	}
 	Until(c.t, StartLimit, "there is a leader", func() error {
 		status, err := c.Status()
 		for _, p := range c.Masters {

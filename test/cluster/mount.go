@@ -85,6 +85,9 @@ func (m *Mount) Remount() {
 	}
 	m.Launch()
 	m.WaitReady()
+	if m.background != nil {
+		m.keepRestarting()
+	}
 }
 
 // DropCaches empties the kernel's caches. Needs root; without it, it remounts.

@@ -33,8 +33,11 @@ type Process struct {
 	program string
 	user    *syscall.Credential // nil: that of the test
 
-	mu  sync.Mutex // protects what follows
-	run *run       // under way, or the last; nil before the first
+	background *background // of its cluster, or nil
+
+	mu       sync.Mutex // protects what follows
+	run      *run       // under way, or the last; nil before the first
+	restarts func()     // ends the background restarts of a mount; nil: there are none
 }
 
 // run is one life of a process.
@@ -152,6 +155,7 @@ func (p *Process) ProcessorTime() time.Duration {
 // Kill ends the process as a crash would (SIGKILL), and returns when it is gone.
 func (p *Process) Kill() {
 	p.t.Helper()
+	p.stopRestarts()
 	worker := p.Worker()
 	p.Signal(syscall.SIGKILL)
 	defer Until(p.t, StopLimit, p.Name+" is gone", func() error { return hasEnded(worker) })
@@ -204,6 +208,7 @@ func (p *Process) Resume() { p.t.Helper(); p.Signal(syscall.SIGCONT) }
 // Signal fails the test when the process does not run.
 func (p *Process) Signal(sig syscall.Signal) {
 	p.t.Helper()
+	p.background.disturb(p, sig)
 	p.mu.Lock()
 	r := p.run
 	p.mu.Unlock()

@@ -40,12 +40,14 @@ func hasEnded(pid int) error {
 
 // Restart runs distrifs-mount --restart, and returns what that has printed.
 func (m *Mount) Restart() (output string, err error) {
+	m.stopRestarts()
 	return m.c.Command("/", Binary(m.t, "distrifs-mount"), "--restart", m.Path).Wait(2 * StartLimit)
 }
 
 // Crash kills the mount's worker, and returns when another has started.
 func (m *Mount) Crash() {
 	m.t.Helper()
+	m.background.disturb(m.Process, syscall.SIGKILL)
 	victim := m.awaitWorker(0)
 	if err := syscall.Kill(victim, syscall.SIGKILL); err != nil {
 		m.t.Fatalf("kill the worker of %s: %v", m.Name, err)
@@ -75,9 +77,24 @@ func (m *Mount) Install() (path string) {
 	return path
 }
 
-// keepRestarting restarts the mount as often as DISTRIFS_TEST_RESTARTS says, until the test ends. No
-// test may notice that, unless it counts requests or signals the worker.
+func (p *Process) stopRestarts() {
+	p.mu.Lock()
+	stop := p.restarts
+	p.mu.Unlock()
+	if stop != nil {
+		stop()
+	}
+}
+
+// keepRestarting restarts the mount amid background activity, or as often as DISTRIFS_TEST_RESTARTS
+// says. No test may notice that, unless it counts requests or signals the worker.
 func (m *Mount) keepRestarting() {
+	if m.background != nil {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.restarts = m.background.restarts(m)
+		return
+	}
 	pause, err := time.ParseDuration(os.Getenv("DISTRIFS_TEST_RESTARTS"))
 	if err != nil {
 		return
