@@ -165,7 +165,8 @@ func (s *Store) Resync(ctx context.Context, id proto.ChunkID, v proto.Version, f
 
 // Mend replaces the damaged blocks of a replica of version v with blocks from others that match its
 // checksum table. On success the replica is durably sound. DataCorrupt means that no source has one
-// of the blocks; those that were found stay. Concurrent writes continue.
+// of the blocks; those that were found stay. Concurrent writes continue. The others must have every
+// acknowledged write, because an older block may match the checksum too.
 func (s *Store) Mend(ctx context.Context, id proto.ChunkID, v proto.Version, others []Source) error {
 	sources := make([]replica.Source, len(others))
 	for i, other := range others {

@@ -1,18 +1,39 @@
 package replica
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"hash/crc32"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/proto"
 )
 
-// A chunk is not lost yet when every replica is damaged: the damage may be in different blocks, or
-// a chunkserver that was given up long ago may still have what is missing. The checksum table says
-// what each block was, so a block that matches its entry is the right one, whatever its source and
-// whatever else that source holds.
+// A chunk is not lost yet when every replica is damaged: the damage may be in different blocks. A
+// block of an up-to-date replica is the right one if it matches its entry in the checksum table.
+//
+// A chunkserver that was given up long ago may have the block too. But it may have missed an
+// overwrite that kept the checksum, so its block must also equal the damaged one, apart from one
+// spot that is too short to hold such an overwrite.
+
+// outdatedSource is a Source that may have missed writes.
+type outdatedSource struct{ Source }
+
+// Outdated tells Repair that a source may have missed writes.
+func Outdated(from Source) Source { return outdatedSource{from} }
+
+// differInOneSpot reports whether two blocks differ only within four adjacent bytes. No change of
+// that size keeps a block's CRC-32C.
+func differInOneSpot(a, b *[chunkfile.BlockSize]byte) bool {
+	first := 0
+	for first < len(a) && a[first] == b[first] {
+		first++
+	}
+	rest := min(first+crc32.Size, len(a))
+	return bytes.Equal(a[rest:], b[rest:])
+}
 
 // Repair replaces the damaged blocks of a replica of version v with blocks from others that match
 // its checksum table. On success the replica is durably sound. DataCorrupt means that no source
@@ -98,6 +119,18 @@ func (r *Replica) takeFrom(ctx context.Context, other Source, block int64) error
 	clear(s.block[max(0, min(int64(n), r.length-block*chunkfile.BlockSize)):])
 	if _, ok := r.table.Verify(block, s.block[:]); !ok {
 		return r.fail(proto.DataCorrupt, "repair", fmt.Sprintf("block %d differs on the source replica", block), nil)
+	}
+	ours := getScratch()
+	defer ours.release()
+	err = r.readBlocks(ours.block[:], block*chunkfile.BlockSize)
+	if datadir.IsShortage(err) {
+		return err
+	}
+	if _, sound := r.table.Verify(block, ours.block[:]); err == nil && sound {
+		return nil // a write has replaced it meanwhile, and may have kept the checksum
+	}
+	if _, outdated := other.(outdatedSource); outdated && (err != nil || !differInOneSpot(&ours.block, &s.block)) {
+		return r.fail(proto.DataCorrupt, "repair", fmt.Sprintf("block %d of the source replica may be out of date", block), nil)
 	}
 	r.writes++ // there is something to sync
 	if _, err := r.file.WriteAt(s.block[:], block*chunkfile.BlockSize); err != nil {

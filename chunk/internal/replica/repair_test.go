@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"bytes"
+	"context"
 	"math/rand/v2"
 	"testing"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
+	"github.com/distrifs/distrifs/internal/blockhash/crctest"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -31,7 +33,13 @@ func newHolder(t *testing.T, v proto.Version, content []byte, flips ...int64) *h
 	return h
 }
 
-func (h *holder) source() replica.Source { return transfer.LocalSource(h.Store, Chunk(1), h.version) }
+func (h *holder) source() replica.Source {
+	from := transfer.LocalSource(h.Store, Chunk(1), h.version)
+	if h.version < 3 {
+		return replica.Outdated(from)
+	}
+	return from
+}
 
 // G1: damaged blocks are taken from replicas whose damage is elsewhere or whose version is older,
 // but never from one with other bytes there.
@@ -77,4 +85,30 @@ func TestMend(t *testing.T) {
 	h := newHolder(t, 3, content)
 	WantKind(t, "another version", h.Repair(t.Context(), 1, 2, nil), proto.WrongVersion)
 	WantKind(t, "another chunk", h.Repair(t.Context(), 2, 3, nil), proto.NoReplica)
+}
+
+func TestMendRefusesAnOlderBlockWithTheSameChecksum(t *testing.T) { // G3
+	h, older := newHolder(t, 3, crctest.Blocks('N', 2), 5), newHolder(t, 2, crctest.Blocks('O', 2))
+	WantKind(t, "mend", h.Repair(t.Context(), 1, 3, []replica.Source{older.source()}), proto.DataCorrupt)
+}
+
+// overtakenSource runs a function after each read.
+type overtakenSource struct {
+	replica.Source
+	after func()
+}
+
+func (s overtakenSource) Read(ctx context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
+	defer s.after()
+	return s.Source.Read(ctx, off, dst, sums)
+}
+
+func TestMendKeepsAConcurrentWriteWithTheSameChecksum(t *testing.T) { // G3
+	before, after := crctest.Blocks('O', 2), crctest.Blocks('N', 2)
+	h := newHolder(t, 3, before, 5)
+	from := overtakenSource{newHolder(t, 3, before).source(), func() { Must(t, Write(h.Store, Chunk(1), 3, 0, after, false)) }}
+	Must(t, h.Repair(t.Context(), 1, 3, []replica.Source{from}))
+	if !bytes.Equal(MustRead(t, h.Store, 3), after) {
+		t.Error("the repair undid the write")
+	}
 }

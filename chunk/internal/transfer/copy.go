@@ -86,7 +86,11 @@ func (w *Worker) Repair(ctx context.Context, id proto.ChunkID, cmd *pb.MendChunk
 		}
 		if other := w.sourceOf(holder.Replica, id, &pb.CopyChunk{Version: holder.Version}); other != nil {
 			defer other.Close()
-			others = append(others, other)
+			if holder.Version < cmd.Version {
+				others = append(others, replica.Outdated(other))
+			} else {
+				others = append(others, other)
+			}
 		}
 	}
 	return w.store.Repair(ctx, id, proto.Version(cmd.Version), others)

@@ -14,8 +14,9 @@ import (
 )
 
 // Patch is block-level repair for a chunk whose replicas are all corrupt. The chunk survives if
-// each block is intact somewhere, even in a dropped replica of an older version. The members try in
-// turn to fetch blocks that match their own checksums; ordinary repair then copies the result.
+// each block is intact somewhere. A dropped replica of an older version helps only against damage
+// of a few bytes, because the rest of the block must show that it missed no write. The members try
+// in turn to fetch blocks that match their own checksums; ordinary repair then copies the result.
 // Nothing is logged, because contents and version stay. The caller holds the chunk's lock.
 func (m *Manager) Patch(ctx context.Context, c state.Chunk, members []proto.NodeID) {
 	holders := m.cfg.Nodes.StraysOf(c.ID)
