@@ -46,5 +46,6 @@ type File struct {
 type Bases struct {
 	Copies map[uint64][]byte
 	Sums   map[uint64][]uint32 // CRC-32C, in blocks of 512 pages; 0 is none and 1 unknown
+	Hashes map[uint64][]uint32 // the high half of each such page's XXH64; 0.3.0 has none
 	Lost   bool                // a crash has taken those of the other pages
 }

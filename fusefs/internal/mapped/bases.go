@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/distrifs/distrifs/client"
 )
 
@@ -16,10 +18,11 @@ const (
 	smallFilePages = 256   // larger files leave half of maxCopies to the others
 	maxGenerations = 16    // per file, before dropped ones are retired
 	sumsPerBlock   = 512
-	maxSumBlocks   = 32768 // of 2 KiB each, for 64 GiB of pages
+	maxSumBlocks   = 32768 // of 4 KiB each, for 64 GiB of pages
 )
 
-// A sum is a page's checksum, or one of these.
+// A sum has a hash of the page in its high half, because different pages often share a CRC-32C. The
+// low half has that CRC, which is all that older programs exchange in a restart, or one of these.
 const (
 	noSum = iota
 	unknownSum
@@ -50,7 +53,7 @@ type file struct {
 type generation struct {
 	lease   client.LeaseGeneration // 0: its pages must be merged under any lease
 	copies  map[uint64][]byte      // by page index
-	sums    map[uint64]*[sumsPerBlock]uint32
+	sums    map[uint64]*[sumsPerBlock]uint64
 	holds   int  // by write-backs in progress
 	sealed  bool // a drop has begun
 	dropped bool // and ended
@@ -60,7 +63,7 @@ type generation struct {
 type base struct {
 	gen  *generation
 	copy []byte
-	sum  *uint32
+	sum  *uint64
 }
 
 // Open counts a handle that can be mapped for writing. For the first one, the caller must drop the
@@ -225,20 +228,29 @@ func (t *Table) set(f *file, off uint64, page []byte, lease client.LeaseGenerati
 	return true
 }
 
-func (t *Table) setSum(g *generation, index uint64, sum uint32) {
+func (t *Table) setSum(g *generation, index uint64, sum uint64) {
 	if g.sums == nil {
-		g.sums = map[uint64]*[sumsPerBlock]uint32{}
+		g.sums = map[uint64]*[sumsPerBlock]uint64{}
 	}
 	if g.sums[index/sumsPerBlock] == nil {
-		g.sums[index/sumsPerBlock] = new([sumsPerBlock]uint32)
+		g.sums[index/sumsPerBlock] = new([sumsPerBlock]uint64)
 		t.blocks++
 	}
 	g.sums[index/sumsPerBlock][index%sumsPerBlock] = sum
 }
 
 // sumOf returns the checksum of a page that holds data and then zeros.
-func sumOf(data []byte) uint32 {
-	return max(crc32.Update(crc32.Checksum(data, castagnoli), castagnoli, zeroPage[len(data):]), unknownSum+1)
+func sumOf(data []byte) uint64 {
+	if len(data) < len(zeroPage) {
+		data = slices.Concat(data, zeroPage[len(data):])
+	}
+	return max(xxhash.Sum64(data)>>32, 1)<<32 | uint64(max(crc32.Checksum(data, castagnoli), unknownSum+1))
+}
+
+// matches reports whether a page has this sum. One that an older program handed over has no hash.
+func matches(sum uint64, page []byte) bool {
+	actual := sumOf(page)
+	return sum == actual || sum == uint64(uint32(actual))
 }
 
 func (f *file) find(off uint64) base {
@@ -365,7 +377,7 @@ func (t *Table) Merge(node, off uint64, data, current []byte, lease client.Lease
 						theirs[i] = c
 					}
 				}
-			case !b.outlived(lease), b.sum != nil && *b.sum == sumOf(theirs):
+			case !b.outlived(lease), b.sum != nil && matches(*b.sum, theirs):
 				before := slices.Clone(theirs)
 				copy(theirs, ours)
 				for _, r := range written {

@@ -1,6 +1,12 @@
 package mapped
 
-import "testing"
+import (
+	"bytes"
+	"testing"
+
+	"github.com/distrifs/distrifs/internal/blockhash/crctest"
+	"github.com/distrifs/distrifs/proto"
+)
 
 func page(text string) []byte { return append([]byte(text), zeroPage[len(text):]...) }
 
@@ -119,5 +125,23 @@ func TestGenerationsAreBounded(t *testing.T) {
 	}
 	if n := len(b.files[1].generations); n > maxGenerations {
 		t.Errorf("%d generations", n)
+	}
+}
+
+func TestMergeSeesAChangeThatKeepsTheCRC(t *testing.T) { // G3
+	blocks := int(pageSize) / proto.BlockSize
+	first, successor := &Table{copies: maxCopies}, new(Table)
+	first.Open(1)
+	first.Fill(1, 0, crctest.Blocks('O', blocks), 5, true)
+	successor.Open(1)
+	successor.Import(1, first.Export(1))
+	for _, b := range []*Table{first, successor} {
+		ours, current := crctest.Blocks('S', blocks), crctest.Blocks('N', blocks)
+		if !b.Merge(1, 0, ours, current, 6, nil) || !bytes.Equal(current, crctest.Blocks('N', blocks)) {
+			t.Error("the page replaced another client's write")
+		}
+		if current = crctest.Blocks('O', blocks); b.Merge(1, 0, ours, current, 6, nil) || !bytes.Equal(current, ours) {
+			t.Error("the stores to an unchanged page were left out")
+		}
 	}
 }

@@ -9,15 +9,17 @@ import (
 // Export returns the newest base of each page of a file, sharing the table's memory. Those of dropped
 // pages are reduced to checksums, because only a late write-back can need them.
 func (t *Table) Export(node uint64) (b succession.Bases) {
-	setSum := func(index uint64, sum uint32) {
+	setSum := func(index uint64, sum uint64) {
 		if b.Sums[index/sumsPerBlock] == nil {
 			b.Sums[index/sumsPerBlock] = make([]uint32, sumsPerBlock)
+			b.Hashes[index/sumsPerBlock] = make([]uint32, sumsPerBlock)
 		}
-		b.Sums[index/sumsPerBlock][index%sumsPerBlock] = sum
+		b.Sums[index/sumsPerBlock][index%sumsPerBlock] = uint32(sum)
+		b.Hashes[index/sumsPerBlock][index%sumsPerBlock] = uint32(sum >> 32)
 		delete(b.Copies, index)
 	}
 	t.with(node, func(f *file) {
-		b = succession.Bases{Copies: map[uint64][]byte{}, Sums: map[uint64][]uint32{}, Lost: f.lost}
+		b = succession.Bases{Copies: map[uint64][]byte{}, Sums: map[uint64][]uint32{}, Hashes: map[uint64][]uint32{}, Lost: f.lost}
 		for _, g := range slices.Concat([]*generation{&f.retired}, f.generations) {
 			for block, sums := range g.sums {
 				for i, sum := range sums {
@@ -41,7 +43,11 @@ func (t *Table) Import(node uint64, b succession.Bases) {
 	t.with(node, func(f *file) {
 		g := &generation{copies: b.Copies, sealed: true}
 		for block, sums := range b.Sums {
-			for i, sum := range sums {
+			for i, crc := range sums {
+				sum := uint64(crc)
+				if hashes := b.Hashes[block]; i < len(hashes) {
+					sum |= uint64(hashes[i]) << 32
+				}
 				t.setSum(g, block*sumsPerBlock+uint64(i), sum)
 			}
 		}
