@@ -19,6 +19,7 @@ import (
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
+	"github.com/distrifs/distrifs/internal/blockhash/crctest"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/erasure"
 	"github.com/distrifs/distrifs/pipeline"
@@ -237,6 +238,14 @@ func TestEncodingFailsUnlessEveryShardIsRight(t *testing.T) {
 			t.Errorf("%s: the result is %v", name, result)
 		}
 	}
+}
+
+func TestEncodingNoticesAChangeThatKeepsTheChecksums(t *testing.T) {
+	r := newCodingRig(t, 2, 1, crctest.Blocks('O', 4))
+	r.onWrite = func(*pipeline.WriteRequest) error {
+		return Write(r.stores[0], Chunk(1), 3, 0, crctest.Blocks('N', 1), false)
+	}
+	WantKind(t, "encode", proto.FromFailure(r.tryEncode(0).Failure), proto.WrongVersion)
 }
 
 func TestEncodingCanBeRepeatedAfterAnyWrite(t *testing.T) {

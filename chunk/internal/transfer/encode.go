@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -188,6 +189,9 @@ func (e *encoder) verify(ctx context.Context) error {
 		if err := b.Verify(); err != nil {
 			undecodable = err
 		}
+		if undecodable == nil {
+			undecodable = e.compareWithReplica(b)
+		}
 		return nil
 	})
 	if err != nil {
@@ -202,6 +206,23 @@ func (e *encoder) verify(ctx context.Context) error {
 		return undecodable
 	}
 	return e.checkReplica()
+}
+
+// compareWithReplica compares the bytes of the data shards in a batch with the replica's. The
+// checksums of the shards are made of CRCs, so they cannot show that those are equal.
+func (e *encoder) compareWithReplica(b *batch) error {
+	cell := make([]byte, e.coding.Cell)
+	sums := make([]uint32, chunkfile.BlocksOf(int64(len(cell))))
+	for part := range e.layout.Parts(b.from, b.to) {
+		n, err := e.store.Read(e.chunk, e.version, uint64(part.Offset), cell[:part.Length], sums)
+		if err != nil {
+			return err
+		}
+		if !bytes.Equal(cell[:n], b.Part(part)) {
+			return errChanged
+		}
+	}
+	return nil
 }
 
 // checkReplica compares the coding with the replica as it is now, in case it was not sealed.

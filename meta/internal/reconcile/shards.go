@@ -136,9 +136,15 @@ func (r *Reconciler) adoptGroups(generation uint32, replicated func(proto.ChunkI
 func (r *Reconciler) renaming(node proto.NodeID, found *pb.FoundShard, late bool) (*pb.ShardRenaming, error) {
 	s, ok := parseShard(found)
 	c, _ := r.cfg.Store.Chunk(s.chunk)
-	if !ok || !c.Coded() || c.Coding.Version != s.version || c.Coding.Layout != s.Layout || c.Coding.Length != s.length ||
-		c.Coding.Shards[s.index].Checksum != s.checksums[s.index] {
+	if !ok || !c.Coded() || c.Coding.Version != s.version || c.Coding.Layout != s.Layout || c.Coding.Length != s.length {
 		return nil, nil
+	}
+	// The checksums of data shards are made of CRCs, which other contents may share. Those of the
+	// parity then tell the encodings apart.
+	for i, shard := range c.Coding.Shards {
+		if shard.Checksum != s.checksums[i] {
+			return nil, nil
+		}
 	}
 	shard := c.Shard(s.index)
 	if shard.Chain[0] != node {
