@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/internal/erasure"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
+	equal "github.com/distrifs/distrifs/test/internal/replicas"
 )
 
 const archiveDir = "archive"
@@ -159,6 +160,7 @@ func (file *archivedFile) write(f *client.File, random *rand.Rand, off, n int) e
 	file.resize(max(len(file.data), off+n))
 	p := file.data[off : off+n]
 	_, _ = rand.NewChaCha8(seed).Read(p) // never fails
+	equal.EqualizeChecksums(p, int64(off))
 	_, err := f.WriteAtContext(context.Background(), p, int64(off))
 	return err
 }

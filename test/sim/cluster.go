@@ -46,15 +46,18 @@ type cluster struct {
 	mounts  []*mount
 	ghosts  sync.WaitGroup // clients that lost their power
 
-	reserved reservations
+	background *background // nil outside simulate
+	reserved   reservations
 
 	snapshots       []*snapshot // one episode at a time changes it
 	snapshotsOfRoot bool        // rather than of a directory that no other fault uses
 
-	names       atomic.Int32 // see uniqueName
-	logFull     atomic.Bool  // the master may refuse changes with ENOSPC
-	mayRefuse   atomic.Int32 // other faults during which it may
-	masterSwaps atomic.Int32 // odd while a master runs from a stale directory
+	names       atomic.Int32  // see uniqueName
+	logFull     atomic.Bool   // the master may refuse changes with ENOSPC
+	mayRefuse   atomic.Int32  // other faults during which it may
+	masterSwaps atomic.Int32  // odd while a master runs from a stale directory
+	masterHolds chan struct{} // see holdTrueMaster
+	flipped     atomic.Bool   // a bit of a replica
 }
 
 // shape is the configuration that varies between seeds.
@@ -98,6 +101,7 @@ func newCluster(seed uint64, log *slog.Logger) *cluster {
 
 func (s shape) start(seed uint64, log *slog.Logger) *cluster {
 	c := &cluster{shape: s, seed: seed, random: rand.New(rand.NewPCG(seed, 1)), network: newNetwork(seed), history: newHistory(), log: log}
+	c.masterHolds = make(chan struct{}, masterUsers)
 	c.group = c.newGroup()
 	c.master = c.group.all[0].machine
 	c.keys.stopped = make(chan struct{})

@@ -37,6 +37,7 @@ func (r *round) startStaleMaster(random *rand.Rand) error {
 		return err
 	}
 	time.Sleep(upTo(random, 8*time.Second))
+	defer r.excludeMasterUsers()()
 	lasts := time.Second + upTo(random, 14*time.Second)
 	r.history.note("the master runs from the copy, for %v", lasts)
 	master.kill()

@@ -4,11 +4,20 @@
 // share hosts, the pace of the workers, and whether clients use metadata write-back, which three
 // seeds in four do. One seed in four is secure, with certificates that are renewed within the run.
 //
+// Four seeds in five have every feature on. The workers' files are then under a quota and the trash.
+// Throughout the faults, they are snapshotted, cloned, mirrored, converted to other policies and
+// rebalanced, the masters are backed up, and one worker's mount is restarted (background.go).
+//
 // # What is checked
 //
 //   - The workers' history is linearizable (G3, G4) and has no errors (G7, G8), except ENOSPC
 //     from a full master disk. A call refused that way has no effect.
 //     In every other run, the workers contend for files and the directories (sharing.go).
+//   - A snapshot of the workers' files counts as a read in that history. A clone equals its snapshot,
+//     the mirror ends equal to its source, and each backup can be restored (features.go).
+//   - In the end, all replicas of each chunk are equal byte for byte, and shards match their parity
+//     (equality.go). Checksums cannot tell: the blocks of the archive and of one shared file all have
+//     the same, and that file is overwritten while chunkservers are away (pages.go, resident.go).
 //   - Synced data survives a blackout (G1, G2), also in files that were closed before their client
 //     synced (closed.go). Closed files survive a full master disk (fulllog.go).
 //   - A client that was away overwrites nothing newer, cannot write under a lost lock, and loses
@@ -38,6 +47,7 @@
 //   - Masters with slow disks elect a leader, and one that is slower than the others, or that only
 //     they reach, hands over (slowdisks.go).
 //   - A deposed leader answers nothing stale (partitions.go). No term has two leaders (observer.go).
+//   - Masters are added, removed and replaced (membership.go).
 //   - After each round the group is whole and has one leader. The members' state hashes agree, and
 //     none is disqualified unless it was started from an older copy (group.go).
 //   - A revoked client is shut out within a lease time, and a client stays inside its export
@@ -65,6 +75,7 @@
 //	go test ./test/sim -seed 4711             one seed; -log shows what the parts log
 //	go test ./test/sim -masters 3 -v          always start with so many; -v shows totals of events
 //	go test ./test/sim -secure                only secure clusters; -secure=false: none
+//	go test ./test/sim -features              only runs with every feature on; -features=false: none
 //	go test ./test/sim -racks                 only clusters with racks and storage policies
 //	go test ./test/sim -cores 1               in one process, where -cpuprofile shows something
 //	go test ./test/sim -faults pause,full     only these kinds of faults (see faults.go), or none

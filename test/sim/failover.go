@@ -22,7 +22,8 @@ var masterEpisodes = map[fault]func(*round, *rand.Rand) error{
 	crashes: (*round).crashMasters, hosts: (*round).loseHost, restarts: (*round).restartMasters,
 	transfers: (*round).transferLeadership, badDisks: (*round).breakDisk, lags: (*round).letMemberLag,
 	splits: (*round).splitMasters, freezes: (*round).freezeLeader, votes: (*round).splitVote,
-	wipes: (*round).wipeMember, resizes: (*round).resize, slowLogs: (*round).slowMasterDisks, firewalls: (*round).cutLeaderOff,
+	wipes: (*round).wipeMember, resizes: (*round).resize, replaces: (*round).replaceMember,
+	slowLogs: (*round).slowMasterDisks, firewalls: (*round).cutLeaderOff,
 }
 
 // undisturbed reports whether the group has spare members and this round has only one fault that

@@ -58,6 +58,7 @@ const (
 	lags      fault = "lag"      // a member misses so much that it needs a snapshot
 	wipes     fault = "wipe"     // a member loses its disk and joins again
 	resizes   fault = "resize"   // the group grows or shrinks
+	replaces  fault = "replace"  // a member makes way for one at another address
 
 	slowLogs  fault = "slowlog"  // the disks of a minority or of all take long to sync
 	firewalls fault = "firewall" // only the other masters reach the leader
@@ -81,7 +82,7 @@ func (f fault) takesAway() bool {
 
 var (
 	// masterFaults can happen to any number of masters, groupFaults only to several.
-	masterFaults = []fault{crashes, hosts, restarts, resizes, slowLogs}
+	masterFaults = []fault{crashes, hosts, restarts, resizes, replaces, slowLogs}
 	groupFaults  = []fault{transfers, splits, freezes, votes, badDisks, lags, wipes, firewalls}
 
 	securityFaults = []fault{rotations, revocations, strangers, exports}
@@ -150,6 +151,9 @@ func (c *cluster) newRound(load *workload, of []fault) *round {
 	}
 	if slices.Contains(of, snapshots) && (len(r.faults) == 0 || coin(c.random)) {
 		r.faults = append(r.faults, snapshots)
+	}
+	if c.hasFeatures() && slices.Contains(of, rebalances) && !slices.Contains(r.faults, rebalances) && c.random.IntN(4) == 0 {
+		r.faults = append(r.faults, rebalances)
 	}
 	stale := slices.Contains(r.faults, staleMasters)
 	count, kinds := oneOf(c.random, 1, 1, 2, 3), slices.Concat(masterFaults, groupFaults)
@@ -236,6 +240,7 @@ func (r *round) happen(f fault) {
 		r.after(lasts, func() { r.history.note("%s starts", m.name); m.start() })
 	case flips:
 		m = r.victims[r.random.IntN(len(r.victims))]
+		r.flipped.Store(true)
 		r.history.note("a bit flips on %s, in %q", m.name, m.flipBit(r.random))
 	case sick:
 		m = r.victims[r.random.IntN(len(r.victims))]
@@ -326,9 +331,7 @@ func (r *round) link(m *machine) link {
 	for _, other := range r.chunks {
 		peers = append(peers, other.name)
 	}
-	for _, other := range r.mounts {
-		peers = append(peers, other.process.host)
-	}
+	peers = append(peers, r.clientHosts()...)
 	peer := peers[r.random.IntN(len(peers))]
 	if peer == m.name || r.group.has(m.name) && slices.ContainsFunc(r.chunks, func(c *machine) bool { return c.name == peer }) {
 		peer = r.mounts[0].process.host

@@ -75,6 +75,13 @@ func (h *history) end(c *call, output any, err error) {
 	c.output, c.err, c.ended, c.until = output, err, h.clock, time.Since(h.start)
 }
 
+// amend gives a call that has ended a result that became known later.
+func (h *history) amend(c *call, output any, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	c.output, c.err = output, err
+}
+
 // note notes what else happened.
 func (h *history) note(format string, args ...any) {
 	h.mu.Lock()
@@ -84,10 +91,12 @@ func (h *history) note(format string, args ...any) {
 }
 
 // count adds to the totals that show whether the faults have their effect.
-func (h *history) count(what string) {
+func (h *history) count(what string) { h.add(what, 1) }
+
+func (h *history) add(what string, n int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.counts[what]++
+	h.counts[what] += n
 }
 
 // violate records a broken promise.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -45,6 +46,34 @@ func (r *round) resize(random *rand.Rand) error {
 		}
 		time.Sleep(upTo(random, oneOf(random, time.Millisecond, time.Second)))
 		m.kill()
+	}
+	return r.awaitMasters()
+}
+
+// replaceMember adds a master at another address, and then removes one. A full group does it the
+// other way round, at the same address.
+func (r *round) replaceMember(random *rand.Rand) error {
+	defer r.group.takeTurn()()
+	members := r.group.members()
+	old := oneOf(random, r.group.leader(), oneOf(random, members...))
+	if !slices.Contains(members, old) { // it led last, and has been removed
+		old = members[0]
+	}
+	r.history.note("the operator replaces %s", old.name)
+	r.history.count("members replaced")
+	spare := without(r.group.all, members...)
+	if len(spare) > 0 {
+		r.join(random, oneOf(random, spare...))
+		if err := r.awaitMasters(); err != nil {
+			return err
+		}
+	}
+	if err := r.remove(old); err != nil {
+		return err
+	}
+	time.Sleep(upTo(random, oneOf(random, time.Millisecond, time.Second)))
+	if old.kill(); len(spare) == 0 {
+		r.join(random, old)
 	}
 	return r.awaitMasters()
 }

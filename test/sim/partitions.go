@@ -47,9 +47,7 @@ func (r *round) freezeLeader(random *rand.Rand) error {
 	}
 	old := r.group.leader()
 	self, clients := []string{old.name}, append([]string{"witness"}, r.chunkservers[:]...)
-	for _, m := range r.mounts {
-		clients = append(clients, m.process.host)
-	}
+	clients = append(clients, r.clientHosts()...)
 	return r.depose(random, old, func(lasts time.Duration) error {
 		r.history.note("%s is frozen, for %v", old.name, lasts)
 		defer r.history.note("%s has caught up with its timers and peers", old.name)

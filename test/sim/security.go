@@ -190,12 +190,12 @@ func (o *outcast) read(worker int, name string) error {
 // files. A client of that export must find all of those, and nothing else.
 func (r *round) exportDirectory(random *rand.Rand) error {
 	defer r.avoidStaleMaster()()
-	r.history.note("the operator exports /%s", namesDir)
+	r.history.note("the operator exports %s/%s", workPath, namesDir)
 	if err := r.administer(healTime, func(ctx context.Context, conn *leader.Conn) error {
-		_, err := createToken(ctx, conn, auth.RoleClient, &pb.Export{Path: "/" + namesDir})
+		_, err := createToken(ctx, conn, auth.RoleClient, &pb.Export{Path: workPath + "/" + namesDir})
 		return err
 	}); err != nil {
-		return fmt.Errorf("export /%s: %w", namesDir, err)
+		return fmt.Errorf("export %s/%s: %w", workPath, namesDir, err)
 	}
 	owner, err := r.visitor("owner")
 	if err != nil {

@@ -25,24 +25,30 @@ import (
 )
 
 var (
-	seedFlag    = flag.Uint64("seed", 0, "run only this seed; with -seeds, the first seed")
-	seedsFlag   = flag.Int("seeds", 0, fmt.Sprintf("number of seeds; 0: %d, or %d with -short", usualSeeds, shortSeeds))
-	forFlag     = flag.Duration("for", 0, "run new seeds for this long; with -seeds, a time limit")
-	coresFlag   = flag.Int("cores", runtime.NumCPU(), "so many processes share the seeds; a profile shows what one of one core does")
-	callsFlag   = flag.Int("calls", 30, "of each worker")
-	faultsFlag  = flag.String("faults", "all", fmt.Sprintf("comma-separated kinds of faults out of %v, or none, or all", allFaults))
-	mastersFlag = flag.Int("masters", 0, "so many masters at the start, up to 5; 0: the seed chooses 1, 3 or 5")
-	behindFlag  = flag.Bool("behind", false, "in all runs, and not three in four, clients answer changes of names before they are durable")
-	racksFlag   = flag.Bool("racks", false, "all runs, and not one in four, have racks and storage policies")
-	surveyFlag  = flag.Bool("survey", false, "go on after a failing seed, and print no timelines")
-	logFlag     = flag.Bool("log", false, "show what the parts log, and the timeline")
-	secureFlag  *bool // nil: the seed chooses
+	seedFlag     = flag.Uint64("seed", 0, "run only this seed; with -seeds, the first seed")
+	seedsFlag    = flag.Int("seeds", 0, fmt.Sprintf("number of seeds; 0: %d, or %d with -short", usualSeeds, shortSeeds))
+	forFlag      = flag.Duration("for", 0, "run new seeds for this long; with -seeds, a time limit")
+	coresFlag    = flag.Int("cores", runtime.NumCPU(), "so many processes share the seeds; a profile shows what one of one core does")
+	callsFlag    = flag.Int("calls", 30, "of each worker")
+	faultsFlag   = flag.String("faults", "all", fmt.Sprintf("comma-separated kinds of faults out of %v, or none, or all", allFaults))
+	mastersFlag  = flag.Int("masters", 0, "so many masters at the start, up to 5; 0: the seed chooses 1, 3 or 5")
+	behindFlag   = flag.Bool("behind", false, "in all runs, and not three in four, clients answer changes of names before they are durable")
+	racksFlag    = flag.Bool("racks", false, "all runs, and not one in four, have racks and storage policies")
+	surveyFlag   = flag.Bool("survey", false, "go on after a failing seed, and print no timelines")
+	logFlag      = flag.Bool("log", false, "show what the parts log, and the timeline")
+	secureFlag   *bool // nil: the seed chooses
+	featuresFlag *bool // likewise
 )
 
 func init() {
 	flag.BoolFunc("secure", "all seeds are secure, or with -secure=false none; default: one in four", func(text string) error {
 		on, err := strconv.ParseBool(text)
 		secureFlag = &on
+		return err
+	})
+	flag.BoolFunc("features", "all seeds have the features on, or with -features=false none; default: four in five", func(text string) error {
+		on, err := strconv.ParseBool(text)
+		featuresFlag = &on
 		return err
 	})
 }
@@ -94,6 +100,9 @@ func scenarioArgs() (args []string) {
 	}
 	if secureFlag != nil {
 		args = append(args, fmt.Sprintf("-secure=%v", *secureFlag))
+	}
+	if featuresFlag != nil {
+		args = append(args, fmt.Sprintf("-features=%v", *featuresFlag))
 	}
 	return args
 }
@@ -208,7 +217,7 @@ func runSeed(t *testing.T, seed uint64, faults []fault, credentials string, tota
 		}
 		c := shape.start(seed, log)
 		h, c.namesBehind = c.history, *behindFlag || seed%4 != 0
-		if err := simulate(c, *callsFlag, faults); err != nil {
+		if err := simulate(c, *callsFlag, faults, *cmp.Or(featuresFlag, new(seed%5 != 0))); err != nil {
 			wrong = append(wrong, err.Error())
 		}
 		totals["seconds of fake time"] += int(time.Since(h.start).Seconds())

@@ -14,7 +14,7 @@ const mountCount = 3
 // simulate is one run on a new cluster: workers, one at each client, make so many calls, while
 // faults happen; then one of them looks at everything, or
 // all that was promised to be durable is looked at after a blackout.
-func simulate(c *cluster, calls int, faults []fault) error {
+func simulate(c *cluster, calls int, faults []fault, withFeatures bool) error {
 	c.network.throttle(namesOf(c.group.all))
 	for _, m := range c.group.all[1:c.masters] {
 		c.group.add(m)
@@ -54,7 +54,7 @@ func simulate(c *cluster, calls int, faults []fault) error {
 			return fmt.Errorf("make an archive: %w", err)
 		}
 	}
-	if slices.Contains(faults, quotas) && c.random.IntN(3) == 0 {
+	if slices.Contains(faults, quotas) && !withFeatures && c.random.IntN(3) == 0 {
 		if err := c.limitAll(); err != nil {
 			return fmt.Errorf("set a quota: %w", err)
 		}
@@ -62,12 +62,15 @@ func simulate(c *cluster, calls int, faults []fault) error {
 	faults = c.chooseSnapshots(c.apart(faults))
 	blackout := slices.Contains(faults, blackouts) && c.random.IntN(2) == 0
 	faults = slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return f == blackouts })
+	if c.background, err = c.startBackground(load, withFeatures); err != nil {
+		return err
+	}
 	var ended atomic.Bool
 	trouble := make(chan error, 1)
 	go func() { trouble <- c.trouble(operator, load, faults, &ended) }()
 	together(workers, calls)
 	ended.Store(true)
-	if err := <-trouble; err != nil {
+	if err := errors.Join(<-trouble, c.background.stop()); err != nil {
 		return err
 	}
 	if blackout {
@@ -81,7 +84,7 @@ func simulate(c *cluster, calls int, faults []fault) error {
 		if err := c.blackout(load, closed, len(workers)); err != nil {
 			return err
 		}
-		return c.compareStates()
+		return errors.Join(c.compareReplicas(), c.compareStates())
 	}
 	if err := c.checkPlacement(load, slices.Contains(faults, rebalances) && c.random.IntN(4) == 0); err != nil {
 		return fmt.Errorf("placement: %w", err)
@@ -92,7 +95,7 @@ func simulate(c *cluster, calls int, faults []fault) error {
 		}
 	}
 	workers[c.random.IntN(mountCount)].lookAtAll()
-	if err := errors.Join(c.useReservations(operator), c.verifySnapshots()); err != nil {
+	if err := errors.Join(c.compareReplicas(), c.useReservations(operator), c.verifySnapshots()); err != nil {
 		return err
 	}
 	if err := c.archive.finish(c.random, slices.Contains(faults, flips)); err != nil {
@@ -107,7 +110,7 @@ func (c *cluster) usePolicies(operator *mount) (err error) {
 	if c.archive, err = c.newArchive(operator, c.random, oneOf(c.random, choices[0], oneOf(c.random, choices...)), 2); err != nil {
 		return err
 	}
-	if _, err = operator.client.SetPolicy(context.Background(), "/"+dataFiles[0], &choices[0], false); err == nil && coin(c.random) {
+	if _, err = operator.client.SetPolicy(context.Background(), workPath+"/"+dataFiles[0], &choices[0], false); err == nil && coin(c.random) {
 		_, err = c.archive.awaitPolicy(operator)
 	}
 	return err
@@ -128,8 +131,8 @@ func (c *cluster) trouble(operator *mount, load *workload, faults []fault, ended
 	return nil
 }
 
-// chooseSnapshots leaves a third of the runs without snapshots, and so without a write fence. In
-// another third they are of the root, which ends the promises of fallocate.
+// chooseSnapshots leaves the fault out of a third of the runs, which have no write fence unless the
+// features are on. In another third its snapshots are of the root, which ends the promises of fallocate.
 func (c *cluster) chooseSnapshots(faults []fault) []fault {
 	if !slices.Contains(faults, snapshots) {
 		return faults

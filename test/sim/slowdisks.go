@@ -104,10 +104,7 @@ func (r *round) slowMasterDisks(random *rand.Rand) error {
 // cutLeaderOff lets only the other masters reach the leader. If nothing else happens, it must hand
 // over; other faults could keep the clients from the other masters too.
 func (r *round) cutLeaderOff(random *rand.Rand) error {
-	old, peers := r.group.leader(), slices.Clone(r.chunkservers[:])
-	for _, m := range r.mounts {
-		peers = append(peers, m.process.host)
-	}
+	old, peers := r.group.leader(), slices.Concat(r.chunkservers[:], r.clientHosts())
 	r.history.note("only masters reach %s", old.name)
 	defer r.history.note("everybody reaches %s", old.name)
 	defer r.network.cut(bothWays([]string{old.name}, peers)...)()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"maps"
 	"math/rand/v2"
@@ -25,7 +24,7 @@ const keptSnapshots = 2
 // snapshot is one that was taken, with the checksums that its files had when they were first read.
 type snapshot struct {
 	volume, name string
-	sums         map[string]uint32 // by path
+	sums         map[string]uint64 // by path
 }
 
 func (s *snapshot) path() string { return path.Join(s.volume, ".snapshots", s.name) }
@@ -96,7 +95,7 @@ func (c *cluster) restoreSnapshot(volume string) error {
 		}
 		c.history.count("restores of snapshots")
 		live, err := m.checksums(volume)
-		got := map[string]uint32{}
+		got := map[string]uint64{}
 		for name, sum := range live {
 			got[path.Join(s.path(), path.Base(name))] = sum
 		}
@@ -132,27 +131,32 @@ func (c *cluster) takeSnapshot(volume string) (s *snapshot, err error) {
 
 // deleteSnapshot checks a snapshot for the last time, and deletes it.
 func (c *cluster) deleteSnapshot(i int) error {
-	s, repeated := c.snapshots[i], false
+	s := c.snapshots[i]
 	c.snapshots = slices.Delete(c.snapshots, i, i+1)
 	return c.asReader(func(m *mount) error {
 		if err := s.verify(m); err != nil {
 			return err
 		}
-		c.history.note("the operator deletes %s", s.path())
-		if err := c.asOperator(func(operator *client.Client) error {
-			err := operator.DeleteSnapshot(context.Background(), s.volume, s.name)
-			if repeated && proto.KindOf(err) == proto.NotFound {
-				return nil
-			}
-			repeated = true
-			return err
-		}); err != nil {
+		if err := c.dropSnapshot(s.volume, s.name); err != nil {
 			return err
 		}
 		if _, err := m.client.Stat(context.Background(), s.path()); proto.KindOf(err) != proto.NotFound {
 			return fmt.Errorf("stat of the deleted %s: %v", s.path(), err)
 		}
 		return nil
+	})
+}
+
+func (c *cluster) dropSnapshot(volume, name string) error {
+	c.history.note("the operator deletes the snapshot %s of %s", name, volume)
+	repeated := false
+	return c.asOperator(func(operator *client.Client) error {
+		err := operator.DeleteSnapshot(context.Background(), volume, name)
+		if repeated && proto.KindOf(err) == proto.NotFound {
+			return nil
+		}
+		repeated = true
+		return err
 	})
 }
 
@@ -192,10 +196,10 @@ func (s *snapshot) verify(m *mount) error {
 }
 
 // checksums reads the regular files of some directories.
-func (m *mount) checksums(dirs ...string) (map[string]uint32, error) {
-	sums := map[string]uint32{}
+func (m *mount) checksums(dirs ...string) (map[string]uint64, error) {
+	sums := map[string]uint64{}
 	for _, dir := range slices.Compact(slices.Sorted(slices.Values(dirs))) {
-		if err := m.eachFile(dir, func(name string, data []byte) { sums[path.Join(dir, name)] = crc32.ChecksumIEEE(data) }); err != nil {
+		if err := m.eachFile(dir, func(name string, data []byte) { sums[path.Join(dir, name)] = hash(data) }); err != nil {
 			return nil, err
 		}
 	}

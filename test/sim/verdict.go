@@ -113,7 +113,7 @@ func (c *cluster) checkVerdict() error {
 			return fmt.Errorf("%s is %v after the round, but health says %v", code, holds, v)
 		}
 	}
-	if c.archive == nil && problem(v, "policy_conversion") != "" {
+	if c.archive == nil && !c.hasFeatures() && problem(v, "policy_conversion") != "" {
 		return fmt.Errorf("nobody has set a policy, but health says %v", v)
 	}
 	return nil

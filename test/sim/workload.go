@@ -20,11 +20,13 @@ import (
 var root = client.Cred{Groups: []uint32{}}
 
 // dataFiles are those that all write to at places, and logs: one that all append to, and one for each worker.
-var dataFiles = []string{"f0", "f1", "log", "log0", "log1", "log2"}
+var dataFiles = []string{"f0", "f1", pageFile, "log", "log0", "log1", "log2"}
 
 const (
-	placeFiles = 2 // of dataFiles
+	placeFiles = 3 // of dataFiles
 	logFile    = "log"
+	workDir    = "work" // holds all that the workers share
+	workPath   = "/" + workDir
 	namesDir   = "names" // holds the directories in a secure cluster, so that they can be exported
 )
 
@@ -46,7 +48,11 @@ func newWorkload(c *cluster, m *mount) (*workload, error) {
 	w := &workload{cluster: c, inodes: map[string]proto.InodeID{}, numbers: map[string]*atomic.Int32{}}
 	// Fast workers race with each other; slow ones are still at work when long faults end.
 	w.pause = oneOf(c.random, 50*time.Millisecond, 50*time.Millisecond, time.Second)
-	parent := proto.RootInode
+	work, err := m.client.Mkdir(ctx, root, proto.RootInode, workDir, 0o777)
+	if err != nil {
+		return nil, err
+	}
+	parent := work.Inode
 	if c.credentials != "" {
 		attr, err := m.client.Mkdir(ctx, root, parent, namesDir, 0o777)
 		if err != nil {
@@ -62,7 +68,7 @@ func newWorkload(c *cluster, m *mount) (*workload, error) {
 		w.dirs[i] = attr.Inode
 	}
 	for _, name := range dataFiles {
-		f, err := m.client.CreateInode(ctx, root, proto.RootInode, name, 0o666, unix.O_RDWR|unix.O_EXCL)
+		f, err := m.client.CreateInode(ctx, root, work.Inode, name, 0o666, unix.O_RDWR|unix.O_EXCL)
 		if err != nil {
 			return nil, err
 		}
@@ -77,17 +83,20 @@ func newWorkload(c *cluster, m *mount) (*workload, error) {
 // open opens the files at a client.
 func (w *workload) open(m *mount) error {
 	for _, name := range dataFiles {
-		flags := uint32(unix.O_RDWR)
-		if isLog(name) {
-			flags |= unix.O_APPEND
-		}
-		f, err := m.client.OpenInode(context.Background(), root, w.inodes[name], flags)
+		f, err := m.client.OpenInode(context.Background(), root, w.inodes[name], openFlags(name))
 		if err != nil {
 			return err
 		}
 		m.files[name] = f
 	}
 	return nil
+}
+
+func openFlags(name string) uint32 {
+	if isLog(name) {
+		return unix.O_RDWR | unix.O_APPEND
+	}
+	return unix.O_RDWR
 }
 
 // worker is an application at a client.
@@ -114,7 +123,7 @@ func (w *worker) work(calls int) {
 		}
 		switch dice := w.random.IntN(12); {
 		case dice < 4:
-			w.fileCall(dataFiles[w.random.IntN(placeFiles)])
+			w.fileCall(oneOf(w.random, "f0", "f0", "f1", "f1", pageFile))
 		case dice < 5:
 			w.fileCall(dataFiles[placeFiles+w.random.IntN(len(dataFiles)-placeFiles)])
 		case dice < 6:
@@ -219,6 +228,8 @@ func (w *worker) draw(name string) (c fileCall) {
 		c = fileCall{what: "size"}
 	case c.what == "append":
 		c.off = appended
+	case name == pageFile:
+		c = w.toPages(c)
 	}
 	return c
 }
@@ -246,7 +257,7 @@ func (m *mount) file(name string, c fileCall) (output any, err error) {
 	ctx, f := context.Background(), m.files[name]
 	switch c.what {
 	case "write", "append":
-		return nil, m.write(ctx, f, c)
+		return nil, m.write(ctx, name, c)
 	case "truncate":
 		return nil, f.Truncate(ctx, c.n)
 	case "size":
@@ -265,11 +276,18 @@ func (m *mount) file(name string, c fileCall) (output any, err error) {
 	if isLog(name) {
 		return decode(p[:n], appended), err
 	}
+	if name == pageFile {
+		return decodePages(p[:n], c.off), err
+	}
 	return decode(p[:n], c.off), err
 }
 
-func (m *mount) write(ctx context.Context, f *client.File, c fileCall) error {
-	n, err := f.WriteAtContext(ctx, pattern(c.number, c.off, int(c.n)), max(0, c.off))
+func (m *mount) write(ctx context.Context, name string, c fileCall) error {
+	data := pattern
+	if name == pageFile {
+		data = pagePattern
+	}
+	n, err := m.files[name].WriteAtContext(ctx, data(c.number, c.off, int(c.n)), max(0, c.off))
 	if err == nil && int64(n) < c.n {
 		err = fmt.Errorf("%d bytes of %d were written", n, c.n)
 	}
