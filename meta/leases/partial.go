@@ -79,6 +79,7 @@ func (t *Table) GrantSearch(id proto.SessionID, dir proto.InodeID) bool {
 		return false
 	}
 	t.leases.at(t.insert(a, dir, Shared)).who |= bitPartial
+	t.assertCompatible(id, dir)
 	return true
 }
 

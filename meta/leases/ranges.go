@@ -158,6 +158,7 @@ func (t *Table) addRanges(a *account, place uint32, bytes byterange.Set, zeroTai
 	if zeroTail {
 		t.zeroTail[t.leases.at(place).inode] = true
 	}
+	t.assertCompatible(a.id, t.leases.at(place).inode)
 }
 
 // removeRanges is part of remove, once the lease has left its inode's list.

@@ -137,6 +137,7 @@ func (t *Table) grant(a *account, ino proto.InodeID, mode Mode, limits Limits, c
 	if l != nil {
 		l.setMode(mode)
 		l.stamp = a.sent
+		t.assertCompatible(a.id, ino)
 		return mode
 	}
 	if !claimed && (t.contested(a.id, ino, mode) || !t.Free(a.id, ino, Shared)) {
@@ -146,6 +147,7 @@ func (t *Table) grant(a *account, ino proto.InodeID, mode Mode, limits Limits, c
 		return None
 	}
 	t.insert(a, ino, mode)
+	t.assertCompatible(a.id, ino)
 	return mode
 }
 
@@ -232,6 +234,7 @@ func (t *Table) Restore(id proto.SessionID, ino proto.InodeID) bool {
 	}
 	if !ino.InSnapshot() && t.Free(id, ino, None) && !t.contested(id, ino, Exclusive) && t.held < t.limits.Held && a.held < t.limits.HeldBySession {
 		t.insert(a, ino, Exclusive)
+		t.assertCompatible(id, ino)
 		return true
 	}
 	t.refuse(a, ino)

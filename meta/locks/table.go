@@ -241,6 +241,7 @@ func (t *Table) put(f *file, owner Owner, after *holding) {
 
 // give makes the owner hold a lock that conflicts with none.
 func (t *Table) give(f *file, l Lock, limits Limits) proto.Kind {
+	f.assertFree(l)
 	var before ranges.Map[Mode]
 	if h := f.holdings[l.Owner]; h != nil {
 		before = h.ranges

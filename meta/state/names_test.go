@@ -2,6 +2,7 @@ package state
 
 import (
 	"fmt"
+	"math"
 	"strings"
 	"testing"
 
@@ -168,6 +169,7 @@ func TestLink(t *testing.T) {
 	f.want(proto.NotFound, link(file, top, "again")) // an orphan gets no name
 	file = f.make(root, top, "many", typeFile)
 	f.inodes.mut(file.Slot()).nlink = MaxLinks
+	f.auditor.credit = math.MinInt // no audit of the forged count
 	r = f.Apply(0, link(file, dir, "one more"))
 	if r.Kind != proto.TooManyLinks {
 		t.Errorf("link beyond the limit: %v", r.Kind)

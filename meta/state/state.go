@@ -3,6 +3,7 @@ package state
 import (
 	"math/bits"
 
+	"github.com/distrifs/distrifs/internal/invariant"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -10,6 +11,7 @@ import (
 type State struct {
 	tables
 	scratch []byte // for encoding answers
+	auditor auditor
 }
 
 // New gives a state that is empty until Init is applied.
@@ -23,6 +25,9 @@ func (s *State) Apply(index uint64, c Command) Result {
 			return Result{Repeated: true}
 		}
 		s.applied = index
+	}
+	if invariant.Enabled() {
+		defer s.auditAfter(c)
 	}
 	origin := originOf(c)
 	switch {

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/invariant"
 )
 
 var (
@@ -202,6 +203,8 @@ func runSeed(t *testing.T, seed uint64, faults []fault, credentials string, tota
 		panic(fmt.Sprintf("seed %d hangs; replay: %s", seed, replayCommand(seed)))
 	})
 	defer hung.Stop()
+	invariant.SetHint("replay: " + replayCommand(seed))
+	defer invariant.SetHint("")
 	var h *history
 	var wrong []string
 	synctest.Test(t, func(*testing.T) {

@@ -252,6 +252,7 @@ func (l *Lender) lend(st *state.State, h *holder, payer state.Payer, req *pb.Bor
 	}
 	extra.Bytes -= extra.Bytes % proto.BlockSize
 	if loan := sum(need, extra); loan != (state.Usage{}) {
+		l.assertLoan(st, h, accounts, loan)
 		l.addLoan(h, accounts, loan)
 	}
 	reply := &pb.BorrowReply{Volume: payer.Volume, Uid: payer.UID, Gid: payer.GID, ByOwner: byOwner, Inodes: unlimited, Bytes: unlimited}

@@ -1,0 +1,10 @@
+package locks
+
+import "github.com/distrifs/distrifs/internal/invariant"
+
+// assertFree checks a lock that is about to be given against those of other owners.
+func (f *file) assertFree(l Lock) {
+	if invariant.Enabled() && f.held(l) {
+		invariant.Fail("lock %+v conflicts with one that %v holds", l, f.blockers(l))
+	}
+}

@@ -1,0 +1,5 @@
+package sim
+
+import "github.com/distrifs/distrifs/internal/invariant"
+
+func init() { invariant.Enable() }
