@@ -25,6 +25,9 @@ type Stats struct {
 	// EntryWaits counts the calls and recalls that waited for a timer because the kernel had cached
 	// directory entries, and TurnWaits the recalls that were postponed for a busy reader or writer.
 	EntryWaits, TurnWaits uint64
+	// ExpiryWaits counts the waits for entries that were about to time out anyway. EntryWaits does
+	// not include them.
+	ExpiryWaits uint64
 
 	// DirtyBytes is the written data that chunkservers have yet to acknowledge.
 	DirtyBytes int64
@@ -42,7 +45,7 @@ func (c *Client) Stats() Stats {
 		Entries: cache(&c.view.Entries), Attributes: cache(&c.view.Attributes), Listings: cache(&c.view.Listings),
 		Recalls: c.cache.Recalls(), DirtyBytes: c.files.DirtyBytes(),
 	}
-	s.EntryWaits, s.TurnWaits = c.cache.TimerWaits()
+	s.EntryWaits, s.ExpiryWaits, s.TurnWaits = c.cache.TimerWaits()
 	s.LocalReads, s.RemoteReads, s.HedgedReads = c.replicas.Counts()
 	if own := c.opts.source.Credentials(); own != nil {
 		s.CertificateExpires = own.Peer.Expires

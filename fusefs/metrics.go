@@ -27,7 +27,7 @@ func registerClient(r prometheus.Registerer, c *client.Client) {
 		}
 		s.Counter("distrifs_mount_hedged_reads_total", "Reads that also went to a second replica.", stats.HedgedReads)
 		s.Counter("distrifs_mount_lease_recalls_total", "Leases that the master has asked back.", stats.Recalls)
-		for reason, count := range map[string]uint64{"entries": stats.EntryWaits, "turn": stats.TurnWaits} {
+		for reason, count := range map[string]uint64{"entries": stats.EntryWaits, "expiry": stats.ExpiryWaits, "turn": stats.TurnWaits} {
 			s.With("reason", reason).Counter("distrifs_mount_timer_waits_total", "Calls and recalls that waited for a timer.", count)
 		}
 		s.Counter("distrifs_mount_sessions_expired_total", "Sessions that the master has ended.", stats.SessionsExpired)

@@ -191,24 +191,20 @@ func sharedNames(args []string) error {
 	return atOnce[name](a, b)
 }
 
-// An entry that times out by itself just while it is being expired counts as a wait too. That is chance,
-// so a workload may be repeated. A wait that the workload causes is in every run.
+// An entry may time out by itself just while it is being invalidated. The mount counts that apart, and
+// it may happen in one round of ten. A wait that a workload causes would be in every round.
 func TestSharingADirectoryWaitsForNoTimer(t *testing.T) {
-	const runs = 3
 	c, a, b, addresses := measured(t)
 	var last map[string]int
 	run := func(name string) {
-		for range runs {
-			c.Job("shared names", name, a.Path, b.Path).Must()
-			now, err := countsOf("distrifs_mount_timer_waits_total", addresses[:2]...)
-			noError(t)(err)
-			waits := awaited(now, last)
-			if last = now; len(waits) == 0 {
-				return
-			}
-			t.Logf("%s: waits %v", name, waits)
+		c.Job("shared names", name, a.Path, b.Path).Must()
+		now, err := countsOf("distrifs_mount_timer_waits_total", addresses[:2]...)
+		noError(t)(err)
+		waits := awaited(now, last)
+		t.Logf("%s: waits %v", name, waits)
+		if last = now; total(waits) > waits["expiry"] || waits["expiry"] > sharedRounds/10 {
+			t.Errorf("%s has waited for timers in its %d rounds: %v", name, sharedRounds, waits)
 		}
-		t.Errorf("%s has waited for a timer in each of %d runs", name, runs)
 	}
 	for name := range inTurns {
 		run(name)

@@ -38,11 +38,19 @@ type stale struct {
 	names   []string
 	timeout time.Time
 	upTo    uint64 // the number of the last reply that it covers
+	old     bool   // less than half of EntryTTL was left when they became stale
 }
 
 func (s *stale) Names() []string    { return s.names }
 func (s *stale) Timeout() time.Time { return s.timeout }
-func (s *stale) Waited()            { s.t.timerWaits.Add(1) }
+
+func (s *stale) Waited() {
+	if s.old {
+		s.t.naturalExpiries.Add(1)
+	} else {
+		s.t.timerWaits.Add(1)
+	}
+}
 
 func (s *stale) Inode(name string) proto.InodeID {
 	s.t.mu.Lock()
@@ -86,6 +94,7 @@ func (t *Tracker) cached(dir proto.InodeID) *stale {
 		return nil
 	}
 	s := &stale{t: t, dir: dir, timeout: latest.at.Add(entryLifetime), upTo: latest.number}
+	s.old = time.Until(s.timeout) < EntryTTL/2
 	for _, r := range t.log {
 		switch {
 		case r.dir != dir:
@@ -136,7 +145,7 @@ func (t *Tracker) Fences() bool { return t.fencer() != nil }
 // DropMoved returns when the kernel will not use the entry that a rename gives this name, and whose
 // timeout ends after the given time.
 func (t *Tracker) DropMoved(dir proto.InodeID, name string, left time.Duration) {
-	s := &stale{t: t, dir: dir, names: []string{name}, timeout: time.Now().Add(left)}
+	s := &stale{t: t, dir: dir, names: []string{name}, timeout: time.Now().Add(left), old: left < EntryTTL/2}
 	if f := t.fencer(); f != nil {
 		f.ExpireMoved(t.ctx, dir, s)
 		return
@@ -147,3 +156,7 @@ func (t *Tracker) DropMoved(dir proto.InodeID, name string, left time.Duration) 
 
 // TimerWaits counts how often a call or a recall has waited for a timer because of cached entries.
 func (t *Tracker) TimerWaits() uint64 { return t.timerWaits.Load() }
+
+// NaturalExpiries counts the waits that TimerWaits leaves out, because the entries were about to
+// time out anyway. Such a timeout can overtake an invalidation that nothing holds up.
+func (t *Tracker) NaturalExpiries() uint64 { return t.naturalExpiries.Load() }

@@ -26,8 +26,8 @@ const (
 
 // Tracker is the client's record of the kernel's caches. It is safe for concurrent use.
 type Tracker struct {
-	ctx        context.Context // of calls to the kernel
-	timerWaits atomic.Uint64
+	ctx                         context.Context // of calls to the kernel
+	timerWaits, naturalExpiries atomic.Uint64
 
 	mu         sync.Mutex
 	kernel     fstypes.KernelCaches

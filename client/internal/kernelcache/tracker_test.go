@@ -133,3 +133,17 @@ func TestRemaining(t *testing.T) {
 		}
 	})
 }
+
+func TestNaturalExpiryIsCountedApart(t *testing.T) {
+	run(t, func(tracker *Tracker, kernel *fakeKernel) {
+		defer close(kernel.busy)
+		for i, age := range []time.Duration{0, EntryTTL} {
+			tracker.AddEntry(1, "a", 0)
+			time.Sleep(age)
+			tracker.dropEntries(tracker.kernel, 1)
+			if waits, natural := tracker.TimerWaits(), tracker.NaturalExpiries(); waits != 1 || natural != uint64(i) {
+				t.Errorf("after an entry of age %v: %d waits and %d natural expiries", age, waits, natural)
+			}
+		}
+	})
+}

@@ -232,11 +232,12 @@ func (c *Cache) exposeMoved(key Key, ino proto.InodeID) {
 	c.kernel.AddEntry(key.Dir, key.Name, ino)
 }
 
-// TimerWaits counts the waits for a timer: because of the kernel's entries, and for turns.
-func (c *Cache) TimerWaits() (entries, turns uint64) {
+// TimerWaits counts the waits for a timer: because of the kernel's entries, for their natural
+// expiry, and for turns.
+func (c *Cache) TimerWaits() (entries, expiries, turns uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.kernel.TimerWaits(), c.turns
+	return c.kernel.TimerWaits(), c.kernel.NaturalExpiries(), c.turns
 }
 
 // PageGeneration returns the lease under which the kernel may cache pages of a file now.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -154,6 +155,9 @@ func (s *Tracker) ExpireEntries(ctx context.Context, dir proto.InodeID, entries 
 			return
 		case <-time.After(min(stuckTime, e.Timeout().Sub(s.now()))):
 		}
+		if syncx.IsClosed(e.done) || syncx.IsClosed(e.safe) { // the process was slow, and the timer did not help
+			continue
+		}
 		if !s.now().Before(e.Timeout()) {
 			e.Waited()
 			return
@@ -210,7 +214,9 @@ func (s *Tracker) awaitExpiry(ctx *Request, e *expiry) {
 		select {
 		case <-e.done:
 		case <-time.After(left):
-			e.Waited()
+			if !syncx.IsClosed(e.done) {
+				e.Waited()
+			}
 		}
 	}
 }
