@@ -20,6 +20,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
+	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/meta/backup"
@@ -47,7 +48,7 @@ distrifs backup --json /backups/monday.backup`,
 			return cli.Usagef("FILE must name a local file")
 		}
 		return remote.WithClient(ctx, "backup", *master, func(c *client.Client) error {
-			info, err := backup.Save(disk.OS, args[0], func(w io.Writer) error { return c.Backup(ctx, w) })
+			info, err := save(ctx, c, args[0])
 			if err != nil {
 				return err
 			}
@@ -65,6 +66,23 @@ distrifs backup --json /backups/monday.backup`,
 		})
 	})
 	return c
+}
+
+// electionWait is how long a backup waits for a leader after it has lost one.
+const electionWait = time.Minute
+
+// save starts again if the leader changes, because no other master can continue its stream.
+func save(ctx context.Context, c *client.Client, path string) (backup.Info, error) {
+	attempt := func() (backup.Info, error) {
+		return backup.Save(disk.OS, path, func(w io.Writer) error { return c.Backup(ctx, w) })
+	}
+	info, err := attempt()
+	waiting, cancel := context.WithTimeout(ctx, electionWait)
+	defer cancel()
+	for delays := backoff.Reconnect.Start(); proto.KindOf(err) == proto.Unavailable && delays.Wait(waiting) == nil; {
+		info, err = attempt()
+	}
+	return info, err
 }
 
 func isOnDistriFS(path string) bool {
