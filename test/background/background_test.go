@@ -36,7 +36,7 @@ func TestProgramsDoNotNoticeTheBackground(t *testing.T) {
 			t.Fatalf("the program has ended: %s", job.Output())
 		}
 		done := c.BackgroundDone()
-		for _, name := range []string{"snapshots", "clones", "backups", "mirror rounds", "policy changes", "rebalances", "leader transfers", "mount restarts"} {
+		for _, name := range []string{"snapshots", "clones", "backups", "quota changes", "mirror rounds", "policy changes", "rebalances", "leader transfers", "mount restarts"} {
 			if done[name] < 2 {
 				return fmt.Errorf("too few %s: %v", name, done)
 			}

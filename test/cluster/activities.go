@@ -35,6 +35,13 @@ func (b *background) backups(ctx context.Context, n int) {
 	b.count("backups", b.run(ctx, "backup", filepath.Join(b.c.Dir, "background.backup")))
 }
 
+// quotas removes the quota for a moment, because clients begin and end their accounting with it.
+func (b *background) quotas(ctx context.Context, _ int) {
+	for _, limits := range [][2]string{{"2P", "2G"}, {"none", "none"}, {"1P", "1G"}} {
+		b.count("quota changes", b.run(ctx, "quota", "set", ":/", "--bytes", limits[0], "--inodes", limits[1]))
+	}
+}
+
 func (b *background) mirrorTo(far *Cluster) activity {
 	return func(ctx context.Context, _ int) {
 		b.count("mirror rounds", b.run(ctx, "mirror", ":/", far.MasterList()+":/mirror", "--once", "--keep", "2", "--target-credentials", "none"))

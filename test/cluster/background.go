@@ -70,7 +70,7 @@ func (b *background) start() {
 	c.Tool("trash", "set", ":/", "--keep", "1m", "--max", "64M").Must()
 	c.Tool("snapshot", "create", ":/", snapshotName(0)).Must()
 	b.repeat(b.ctx, b.snapshots)
-	b.repeat(b.ctx, b.clones, b.backups)
+	b.repeat(b.ctx, b.clones, b.backups, b.quotas)
 	if c.o.Network == nil {
 		b.repeat(b.ctx, b.mirrorTo(Start(c.t, Options{Chunkservers: 1, Memory: c.o.Memory, Plain: true, Open: true, Background: -1})))
 	}

@@ -36,7 +36,7 @@
 // # Background activity
 //
 // With DISTRIFS_TEST_BACKGROUND=100ms, every cluster has a quota and the trash on its root, and an
-// administrator takes snapshots, clones them, mirrors them to a second cluster, changes the storage
+// administrator takes snapshots, clones them, mirrors them to a second cluster, changes quota and
 // policy, rebalances, takes backups, transfers the leadership and restarts the mounts, with that pause
 // between commands. None of this is a fault. So the test must pass as it is, each command must
 // succeed, and no log may report a loss. A test's own faults suspend the last two checks, and end the
