@@ -30,15 +30,24 @@ func (s *stage) freeBytes(p *cluster.Process) int64 {
 func crowdDisks(s *stage, f fault) {
 	victim, filler := s.c.Chunkservers[f.server], func(p *cluster.Process) string { return filepath.Join(p.Dir, "filler") }
 	s.say("nearly fill all disks, and kill -9 %s", victim.Name)
+	resumePrograms := s.pausePrograms()
 	for _, job := range s.jobs {
 		job.Signal(syscall.SIGSTOP)
 	}
+	resumeFeatures := s.pauseFeatures()
 	mount := s.c.Mounts[0].Path
 	s.c.Shell(mount, fmt.Sprintf("head -c %d /dev/urandom >crowd", 48*chunkSize))
 	for _, m := range s.c.Mounts[:2] {
 		s.c.Shell(s.dir, "sync "+m.Path)
 	}
 	s.until("nothing is being copied", s.repairIs(func(r *pb.RepairStatus) bool { return r.Active+r.Waiting == 0 }))
+	s.until("nothing is being deleted", func() error {
+		reply, err := s.c.Status()
+		if n := reply.GetChunks().GetToDelete(); n > 0 {
+			return fmt.Errorf("%d chunks are to be deleted", n)
+		}
+		return err
+	})
 	for _, p := range s.c.Chunkservers {
 		if err := os.WriteFile(filler(p), make([]byte, max(0, s.freeBytes(p)-reserveBytes-3*chunkSize/2)), 0o600); err != nil {
 			s.t.Fatal(err)
@@ -72,6 +81,8 @@ func crowdDisks(s *stage, f fault) {
 	for _, job := range s.jobs {
 		job.Signal(syscall.SIGCONT)
 	}
+	resumeFeatures()
+	resumePrograms()
 	s.launch(victim)
 }
 

@@ -22,6 +22,16 @@
 // Throughout, snapshots are taken of a directory in which two mounts make a chain of dependent
 // writes. Each must show one point of that chain, and never change (snapshots_test.go).
 //
+// Every feature is on where the workers write: a quota, the trash, snapshots, clones, a mirror,
+// changes of policy, rebalancing and backups (features_test.go). Masters are added and removed.
+//
+// Real programs work there too, through both mounts (programs_test.go): SQLite in WAL mode, git, and
+// ext4 in an image on a loop device. Each must keep all that it has acknowledged, and pass its own
+// consistency check.
+//
+// All whole blocks that the workers write have the same CRC-32C. The run ends by comparing the
+// replicas' files byte for byte, and the shards with their parity (replicas_test.go).
+//
 // # Words
 //
 //   - fault: one thing that goes wrong, from its beginning until it is undone. Of each kind
@@ -36,6 +46,6 @@
 // At most one chunkserver or one rack is faulty at a time, unless nothing is lost by the
 // fault: a killed process leaves what it acknowledged in the page cache of its machine.
 //
-// Each host is a network namespace (test/cluster); without root nobody is parted and no disk is filled,
-// and the timeline says so.
+// Each host is a network namespace (test/cluster); without root nobody is parted, no disk is filled
+// and no image is mounted, and the timeline says so.
 package chaos

@@ -64,6 +64,7 @@ var kinds = []*kind{
 	{"kill a majority of the masters", 0, 5 * time.Second, group, killMajority},
 	{"transfer the leadership", 0, 0, group, transferLeadership},
 	{"wipe the leader", 0, 8 * time.Second, group, wipeLeader},
+	{"replace a master", 0, 8 * time.Second, nothing, replaceMaster},
 	{"part the leader from the other masters", 3 * time.Second, 15 * time.Second, groupOnHosts, partLeader},
 	{"lose the leader's host", 4 * time.Second, 20 * time.Second, groupOnHosts, loseHost},
 	{"lose a rack", 2 * time.Second, 15 * time.Second, policies, loseRack},

@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"errors"
 	"os"
 	"slices"
 
@@ -38,6 +39,47 @@ func wipeLeader(s *stage, f fault) {
 	s.say("%s joins again", p.Name)
 	p.Args = append(p.Args, "--join", s.c.MasterList())
 	p.Launch()
+}
+
+// replaceMaster replaces a master, often the leader, by one on a new host, which leads for a while.
+// Then it changes back, because the other faults and the command lines rely on the first addresses.
+func replaceMaster(s *stage, f fault) {
+	first := slices.Clone(s.c.Masters)
+	old := first[f.server%len(first)]
+	if f.way == bothWays {
+		old = s.c.Leader()
+	}
+	spare := s.c.NewMaster()
+	s.say("replace %s by %s, for %v", old.Name, spare.Name, f.hold)
+	s.exchangeMasters(old, spare)
+	if s.c.Leader() != spare {
+		s.c.Tool("masters", "transfer", spare.Address).Must()
+	}
+	s.hold(f.hold)
+	s.say("replace %s by %s", spare.Name, old.Name)
+	old.Args = append(old.Args, "--join", s.c.MasterList())
+	s.exchangeMasters(spare, old)
+	s.c.Masters = first
+	if err := os.RemoveAll(spare.Credentials); err != nil { // the next spare has its name
+		s.t.Fatal(err)
+	}
+}
+
+// exchangeMasters adds a master with an empty directory, and then removes another.
+func (s *stage) exchangeMasters(out, in *cluster.Process) {
+	in.Launch()
+	s.c.WaitMasters()
+	s.c.Tool("masters", "remove", out.Address).Must()
+	s.until(out.Name+" has exited", func() error {
+		if out.Running() {
+			return errors.New("it still runs")
+		}
+		return nil
+	})
+	s.c.WaitMasters()
+	if err := os.RemoveAll(out.Dir); err != nil {
+		s.t.Fatal(err)
+	}
 }
 
 // partLeader leaves the clients connected to all masters.

@@ -28,15 +28,16 @@ func (s *stage) setPolicy(path, flags string) *cluster.Job {
 // setPolicies creates the directories. Every policy survives the loss of a rack.
 func (s *stage) setPolicies() {
 	s.setPolicy("", fmt.Sprintf("--replicas %d --spread rack", replicas)).Must()
+	s.c.Tool("mkdir", ":/"+workDir, ":/"+programsDir).Must()
 	for i := range workers {
-		s.c.Tool("mkdir", ":/"+workerName(i)).Must()
+		s.c.Tool("mkdir", ":/"+workerDir(i)).Must()
 	}
 	s.c.Shell(s.dir, fmt.Sprintf("head -c %d /dev/urandom >archive", archiveChunks*chunkSize))
 	s.c.Tool("cp", s.dir+"/archive", ":/archive").Must()
-	for _, path := range []string{"archive", workerName(1)} {
+	for _, path := range []string{"archive", workerDir(1)} {
 		s.setPolicy(path, "--erasure 4+2 --after 0s --spread rack").Must()
 	}
-	s.setPolicy(workerName(workers-1), conversions[0]).Must()
+	s.setPolicy(workerDir(workers-1), conversions[0]).Must()
 	if coded := s.c.WaitPolicy(healLimit, "/archive").GetCoded().GetChunks(); coded != archiveChunks {
 		s.t.Fatalf("%d chunks of the archive are coded", coded)
 	}
@@ -53,7 +54,7 @@ func (s *stage) checkArchive() {
 func (s *stage) checkPolicies() {
 	s.t.Helper()
 	for i := range workers {
-		s.c.WaitPolicy(healLimit, "/"+workerName(i))
+		s.c.WaitPolicy(healLimit, "/"+workerDir(i))
 	}
 	if s.mostCoded <= archiveChunks {
 		s.t.Fatal("no chunk was erasure-coded while its worker ran")
@@ -106,7 +107,7 @@ func (s *stage) calls() (calls [workers]int) {
 // convertTree kills the leader at some point of a conversion.
 func convertTree(s *stage, f fault) {
 	s.conversions++
-	path, policy := workerName(workers-1), conversions[s.conversions%len(conversions)]
+	path, policy := workerDir(workers-1), conversions[s.conversions%len(conversions)]
 	s.say("convert %s: %s", path, policy)
 	s.until("the policy is accepted", func() error { // an earlier job may still run
 		if out, err := s.setPolicy(path, policy).Wait(cluster.JobLimit); err != nil {

@@ -229,7 +229,7 @@ func snapshotInFailover(s *stage, f fault) {
 		s.c.Tool("snapshot", "create", ":/", "all").Must()
 	}
 	sums := func(m *cluster.Mount) string {
-		return s.c.Shell(m.Path+"/.snapshots/all", "find worker-* -type f -print0 | sort -z | xargs -0r cksum")
+		return s.c.Shell(m.Path+"/.snapshots/all/"+workDir, "find worker-* -type f -print0 | sort -z | xargs -0r cksum")
 	}
 	before := sums(s.c.Mounts[0])
 	s.hold(time.Second)

@@ -24,7 +24,7 @@ const (
 	workers  = 3
 
 	chunkSize = 1 << 20
-	diskBytes = 192 << 20 // of a chunkserver; the workers keep a third of it
+	diskBytes = 384 << 20 // of a chunkserver; the workers and their copies keep a third of it
 
 	healLimit = 3 * time.Minute // only a fault reaches it
 	healNews  = 5 * time.Second
@@ -32,17 +32,19 @@ const (
 
 // stage is a cluster with workers on it, to which faults happen.
 type stage struct {
-	t       *testing.T
-	c       *cluster.Cluster
-	network *cluster.Network // nil: there are no hosts
-	began   time.Time
-	dir     string // of what the workers and the test tell each other
-	jobs    []*cluster.Job
-	doomed  *cluster.Mount // dies with a host; nil before the first
-	crashed *cluster.Mount // whose workers are killed; nil before the first
-	load    *cluster.Load  // on those, and on mounts that are revoked
-	shots   *snapshots
-	said    time.Time // when a line was printed last
+	t        *testing.T
+	c        *cluster.Cluster
+	network  *cluster.Network // nil: there are no hosts
+	began    time.Time
+	dir      string // of what the workers and the test tell each other
+	jobs     []*cluster.Job
+	doomed   *cluster.Mount // dies with a host; nil before the first
+	crashed  *cluster.Mount // whose workers are killed; nil before the first
+	load     *cluster.Load  // on those, and on mounts that are revoked
+	shots    *snapshots
+	features *features
+	programs map[string]*cluster.Job // by name
+	said     time.Time               // when a line was printed last
 
 	halts       []time.Time // at which the test itself had the workers stopped, which is no stall
 	conversions int         // of the last worker's files so far
@@ -76,18 +78,20 @@ func newStage(t *testing.T, seed uint64) *stage {
 	s.c.Mount()
 	s.c.Mount()
 	s.setPolicies()
+	s.startFeatures()
+	s.startPrograms()
 	for i := range workers {
 		s.work(i, seed)
 	}
 	s.startSnapshots()
-	s.say("masters: %d; %d chunkservers in %d racks, %d mounts, %d programs working on them", *masters, servers, racks, len(s.c.Mounts), workers)
+	s.say("masters: %d; %d chunkservers in %d racks, %d mounts, %d programs working on them", *masters, servers, racks, len(s.c.Mounts), workers+len(s.programs))
 	return s
 }
 
 func (s *stage) work(i int, seed uint64) {
 	var folders []string
 	for _, m := range s.c.Mounts {
-		folders = append(folders, filepath.Join(m.Path, workerName(i)))
+		folders = append(folders, filepath.Join(m.Path, workerDir(i)))
 	}
 	if cluster.WithoutLeases() { // the other mounts see its names late
 		folders = folders[i%len(folders):][:1]
@@ -96,6 +100,8 @@ func (s *stage) work(i int, seed uint64) {
 }
 
 func workerName(i int) string { return fmt.Sprintf("worker-%d", i) }
+
+func workerDir(i int) string { return workDir + "/" + workerName(i) }
 
 // has tells whether there is what a kind of fault needs.
 func (s *stage) has(n need) bool {
@@ -170,6 +176,8 @@ func (s *stage) launch(processes ...*cluster.Process) {
 func (s *stage) watch() {
 	s.t.Helper()
 	s.watchSnapshots()
+	s.watchFeatures()
+	s.watchPrograms()
 	for i, job := range s.jobs {
 		if job.Done() {
 			s.say("FAILED: %s has ended", workerName(i))
@@ -242,6 +250,9 @@ func (s *stage) suffer(f fault) {
 	s.hold(f.pause)
 	s.until("nothing is missing", s.whole)
 	began := time.Now()
+	if f.seed%3 == 0 { // no fault, but like the features it goes on all the time
+		restartMount(s, f)
+	}
 	f.kind.do(s, f)
 	s.hold(time.Second) // what is wrong is reported meanwhile
 	s.c.WaitMasters(s.c.Masters...)
@@ -289,6 +300,8 @@ func (s *stage) progressOf(worker int) (p progress) {
 func (s *stage) finish() {
 	s.t.Helper()
 	s.watch()
+	s.pausePrograms()
+	s.stopFeatures()
 	relay := s.stopSnapshots()
 	if err := os.WriteFile(filepath.Join(s.dir, "stop"), nil, 0o644); err != nil {
 		s.t.Fatal(err)
@@ -311,14 +324,17 @@ func (s *stage) finish() {
 	s.until("all is whole", s.whole)
 	fresh := s.c.Mount() // which has nothing cached
 	for i := range jobs {
-		s.c.Shell(s.dir, fmt.Sprintf("diff -r %s %s", workerName(i), filepath.Join(fresh.Path, workerName(i))))
+		s.c.Shell(s.dir, fmt.Sprintf("diff -r %s %s", workerName(i), filepath.Join(fresh.Path, workerDir(i))))
 	}
 	s.checkArchive()
 	s.checkSnapshots(fresh)
 	if s.load != nil {
 		s.load.Finish()
 	}
+	s.finishPrograms(fresh)
+	s.checkCopies(fresh.Path)
 	s.redundant()
+	s.compareReplicas()
 	s.say("so has everybody after a new start of everything")
 	s.jobs = jobs
 	stall, total := s.progress(s.began)

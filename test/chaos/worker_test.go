@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	equal "github.com/distrifs/distrifs/test/internal/replicas"
 )
 
 const (
@@ -124,10 +125,11 @@ func (w *worker) any() string {
 	return names[w.random.IntN(len(names))]
 }
 
-// bytes that nobody has written before.
-func (w *worker) bytes(n int) []byte {
+// bytes that nobody has written before, for an offset. All their whole blocks have the same checksum.
+func (w *worker) bytes(off, n int) []byte {
 	b := make([]byte, n)
 	w.content.Read(b)
+	equal.EqualizeChecksums(b, int64(off))
 	return b
 }
 
@@ -176,7 +178,7 @@ func (w *worker) upload() error {
 
 // write goes on where the file ends.
 func (w *worker) write(f *os.File, name string, n int) error {
-	b := w.bytes(n)
+	b := w.bytes(len(w.files[name]), n)
 	if err := w.call("write "+f.Name(), func() error { _, err := f.Write(b); return err }); err != nil {
 		return err
 	}
@@ -199,7 +201,7 @@ func (w *worker) overwrite(f *os.File, name string) error {
 			return nil
 		}
 		at := w.random.IntN(len(was))
-		b := w.bytes(min(w.size(pieceMost), len(was)-at))
+		b := w.bytes(at, min(w.size(pieceMost), len(was)-at))
 		if err := w.call("pwrite "+f.Name(), func() error { _, err := f.WriteAt(b, int64(at)); return err }); err != nil {
 			return err
 		}
