@@ -247,6 +247,7 @@ func (t *term) buildPeers(cfg *Config, cluster state.Config) {
 func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 	t.commands = &command.Sender{
 		Nodes: t.nodes, Cluster: cluster, Log: cfg.Logger, Timeout: cfg.OrderTimeout, CopyTimeout: cfg.CopyTimeout,
+		TagOf: t.store.TagOf,
 	}
 	t.safeMode = datanode.NewSafeMode(t.store, t.nodes, cfg.Logger, cfg.Now, cfg.SafeMode)
 	limit := t.timeouts.Current()

@@ -125,7 +125,8 @@ func restoreCommands(st *state.State, now time.Time) (commands []state.Command) 
 		commands = append(commands, &expired)
 	}
 	st.EachChunk(1, func(c state.Chunk) bool {
-		if !c.Committed && !c.IsShard() { // the master ends or adopts an unfinished encoding
+		// The master ends or adopts an unfinished encoding or clone.
+		if !c.Committed && !c.IsShard() && st.TagOf(c.ID).IsZero() {
 			commands = append(commands, &state.DropAssigned{Inode: c.Inode, Chunks: []proto.ChunkID{c.ID}})
 		}
 		return true

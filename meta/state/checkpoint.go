@@ -322,6 +322,7 @@ func (w *checkpointWriter) contents(t *tables) {
 		w.level10(t)
 	}
 	w.mirrors(t)
+	w.cloneTags(t)
 }
 
 func (w *checkpointWriter) inodeSet(section uint8, t *tables, root uint32) {

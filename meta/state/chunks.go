@@ -61,6 +61,7 @@ func (t *tables) freeChunk(slot uint32, freed []Chunk) []Chunk {
 	}
 	freed = t.freeShards(slot, append(freed, t.chunkInfo(slot)))
 	t.setChain(slot, nil)
+	t.dropTag(slot)
 	if !t.chunks.get(slot).committed() {
 		t.counts.assigned--
 	}

@@ -654,6 +654,9 @@ func decodeOfClient(op Op, t *take) Command {
 	if op == OpSetMirror {
 		return &SetMirror{proto.SessionID(t.u64()), t.mirror()}
 	}
+	if op == OpAdoptClone {
+		return t.adoptClone()
+	}
 	return decodeLevel10(op, t)
 }
 

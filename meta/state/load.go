@@ -69,6 +69,9 @@ func Load(r io.Reader) (*State, error) {
 	if l.level >= proto.FeatureLevel11 {
 		l.each(sectionMirrors, l.loadMirror)
 	}
+	if l.level >= proto.FeatureLevel12 {
+		l.loadCloneTags()
+	}
 	l.end()
 	if l.err != nil {
 		return nil, l.err

@@ -198,6 +198,25 @@ func (t *tables) setMirrors(list []Mirror) {
 	}
 }
 
+// restoredRound is an encoded pb.MirrorRound with only the field "restored".
+const restoredRound = "\x78\x01"
+
+// markMirrorsRestored runs once for each restore. Files and deleted snapshots may have bytes from after
+// the backup, so the next round must check the common snapshot, and a target must return to it. To a
+// mirror of any release, the mark is a round that can only be rolled back.
+func (t *tables) markMirrorsRestored() {
+	list := slices.Clone(t.mirrors)
+	for i := range list {
+		m := &list[i]
+		if m.Role != MirrorPromoted || len(m.Round)+len(restoredRound) > MaxMirrorRound {
+			m.Round = ""
+		}
+		m.Round += restoredRound
+		m.Version += 1 << 32 // beyond what a mirror that still runs has read
+	}
+	t.setMirrors(list)
+}
+
 func (t *tables) forgetMirrors(volume uint32) {
 	t.setMirrors(slices.DeleteFunc(slices.Clone(t.mirrors), func(m Mirror) bool { return m.Volume == volume }))
 }

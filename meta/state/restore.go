@@ -70,6 +70,8 @@ func (s *State) applyRestore(c *Restore) Result {
 	if c.Epoch > s.restore.Epoch {
 		s.skipSnapshotIDs()
 		s.skipFences()
+		s.noteRestoredClones()
+		s.markMirrorsRestored()
 	}
 	s.restore = *c
 	s.lastSession = max(s.lastSession, proto.SessionID(c.Epoch.Start()*sessionsPerStart))

@@ -114,6 +114,9 @@ func (t *tables) cloneOf(reference uint32, chain []proto.NodeID) uint32 {
 	if t.level >= proto.FeatureLevel6 { // a client may have yet to learn that the original lost writes
 		t.chunks.mut(clone).version = uint32(original.FirstOfAge())
 	}
+	if t.level >= proto.FeatureLevel12 {
+		t.tagClone(clone)
+	}
 	t.chunks.mut(reference).setClone(clone)
 	return clone
 }

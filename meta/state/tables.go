@@ -28,6 +28,7 @@ type tables struct {
 	usage       usageTable
 	quotas      quotaTable
 	snapshots   snapshotTable
+	tags        cloneTags
 
 	// A change replaces the first three, so a frozen copy can share them. It does not read claims.
 	sites      map[proto.NodeID]proto.Site

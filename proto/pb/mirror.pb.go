@@ -270,6 +270,7 @@ type MirrorRound struct {
 	Steps         uint64                 `protobuf:"varint,5,opt,name=steps,proto3" json:"steps,omitempty"`                                                                                      // so many files are durable, in the order of the diff, except those below
 	Unfinished    map[uint64]uint64      `protobuf:"bytes,6,rep,name=unfinished,proto3" json:"unfinished,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // the durable bytes of these steps
 	Abandoned     bool                   `protobuf:"varint,7,opt,name=abandoned,proto3" json:"abandoned,omitempty"`                                                                              // it cannot be resumed
+	Restored      bool                   `protobuf:"varint,15,opt,name=restored,proto3" json:"restored,omitempty"`                                                                               // at either end: its master has been restored from a backup, and set this
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -349,6 +350,13 @@ func (x *MirrorRound) GetUnfinished() map[uint64]uint64 {
 func (x *MirrorRound) GetAbandoned() bool {
 	if x != nil {
 		return x.Abandoned
+	}
+	return false
+}
+
+func (x *MirrorRound) GetRestored() bool {
+	if x != nil {
+		return x.Restored
 	}
 	return false
 }
@@ -1007,7 +1015,7 @@ const file_mirror_proto_rawDesc = "" +
 	"\n" +
 	"\x06TARGET\x10\x02\x12\r\n" +
 	"\tPROMOTING\x10\x03\x12\f\n" +
-	"\bPROMOTED\x10\x04\"\xa9\x02\n" +
+	"\bPROMOTED\x10\x04\"\xc5\x02\n" +
 	"\vMirrorRound\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\vsource_uuid\x18\x02 \x01(\tR\n" +
@@ -1018,7 +1026,8 @@ const file_mirror_proto_rawDesc = "" +
 	"\n" +
 	"unfinished\x18\x06 \x03(\v2%.distrifs.MirrorRound.UnfinishedEntryR\n" +
 	"unfinished\x12\x1c\n" +
-	"\tabandoned\x18\a \x01(\bR\tabandoned\x1a=\n" +
+	"\tabandoned\x18\a \x01(\bR\tabandoned\x12\x1a\n" +
+	"\brestored\x18\x0f \x01(\bR\brestored\x1a=\n" +
 	"\x0fUnfinishedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"i\n" +

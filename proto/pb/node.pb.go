@@ -639,8 +639,9 @@ type Reconciliation struct {
 	Mark       *RestoreMark           `protobuf:"bytes,5,opt,name=mark,proto3" json:"mark,omitempty"`
 	Doubt      bool                   `protobuf:"varint,6,opt,name=doubt,proto3" json:"doubt,omitempty"` // before storing the mark, flag the remaining replicas as unclean
 	// Only for a chunkserver that supports feature level 6.
-	Describe      []uint64         `protobuf:"varint,7,rep,packed,name=describe,proto3" json:"describe,omitempty"` // shards of the page, to be listed in Inventory.shards later
-	Rename        []*ShardRenaming `protobuf:"bytes,8,rep,name=rename,proto3" json:"rename,omitempty"`             // in step QUARANTINE, to be done before the mark is stored
+	Describe      []uint64         `protobuf:"varint,7,rep,packed,name=describe,proto3" json:"describe,omitempty"`                     // shards of the page, to be listed in Inventory.shards later
+	Rename        []*ShardRenaming `protobuf:"bytes,8,rep,name=rename,proto3" json:"rename,omitempty"`                                 // in step QUARANTINE, to be done before the mark is stored
+	RenameClones  []*CloneRenaming `protobuf:"bytes,9,rep,name=rename_clones,json=renameClones,proto3" json:"rename_clones,omitempty"` // likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -724,19 +725,141 @@ func (x *Reconciliation) GetRename() []*ShardRenaming {
 	return nil
 }
 
+func (x *Reconciliation) GetRenameClones() []*CloneRenaming {
+	if x != nil {
+		return x.RenameClones
+	}
+	return nil
+}
+
+// CloneTag says what a chunk was cloned for. Its replicas and shards store it, from feature level 12.
+type CloneTag struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`   // of the chunk in that file
+	Serial        uint64                 `protobuf:"varint,3,opt,name=serial,proto3" json:"serial,omitempty"` // rises with each clone in the cluster
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloneTag) Reset() {
+	*x = CloneTag{}
+	mi := &file_node_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloneTag) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloneTag) ProtoMessage() {}
+
+func (x *CloneTag) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloneTag.ProtoReflect.Descriptor instead.
+func (*CloneTag) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *CloneTag) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *CloneTag) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *CloneTag) GetSerial() uint64 {
+	if x != nil {
+		return x.Serial
+	}
+	return 0
+}
+
+// CloneRenaming gives a tagged replica the id that the log has for its tag. It keeps its version.
+type CloneRenaming struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          uint64                 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            uint64                 `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloneRenaming) Reset() {
+	*x = CloneRenaming{}
+	mi := &file_node_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloneRenaming) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloneRenaming) ProtoMessage() {}
+
+func (x *CloneRenaming) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloneRenaming.ProtoReflect.Descriptor instead.
+func (*CloneRenaming) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CloneRenaming) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *CloneRenaming) GetTo() uint64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
 // FoundShard is what the trailer of a shard says.
 type FoundShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`  // its own id
 	Coding        *Coding                `protobuf:"bytes,2,opt,name=coding,proto3" json:"coding,omitempty"` // the shards have only checksums; absent: there is no readable trailer
 	Index         uint32                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	Tag           *CloneTag              `protobuf:"bytes,4,opt,name=tag,proto3" json:"tag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FoundShard) Reset() {
 	*x = FoundShard{}
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -748,7 +871,7 @@ func (x *FoundShard) String() string {
 func (*FoundShard) ProtoMessage() {}
 
 func (x *FoundShard) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[7]
+	mi := &file_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -761,7 +884,7 @@ func (x *FoundShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundShard.ProtoReflect.Descriptor instead.
 func (*FoundShard) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{7}
+	return file_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *FoundShard) GetChunk() uint64 {
@@ -785,6 +908,13 @@ func (x *FoundShard) GetIndex() uint32 {
 	return 0
 }
 
+func (x *FoundShard) GetTag() *CloneTag {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
+}
+
 // ShardRenaming gives a shard that was written after the backup the id that the log has for it.
 type ShardRenaming struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -797,7 +927,7 @@ type ShardRenaming struct {
 
 func (x *ShardRenaming) Reset() {
 	*x = ShardRenaming{}
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -809,7 +939,7 @@ func (x *ShardRenaming) String() string {
 func (*ShardRenaming) ProtoMessage() {}
 
 func (x *ShardRenaming) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[8]
+	mi := &file_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -822,7 +952,7 @@ func (x *ShardRenaming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRenaming.ProtoReflect.Descriptor instead.
 func (*ShardRenaming) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{8}
+	return file_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ShardRenaming) GetFrom() uint64 {
@@ -860,7 +990,7 @@ type Inventory struct {
 
 func (x *Inventory) Reset() {
 	*x = Inventory{}
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -872,7 +1002,7 @@ func (x *Inventory) String() string {
 func (*Inventory) ProtoMessage() {}
 
 func (x *Inventory) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[9]
+	mi := &file_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -885,7 +1015,7 @@ func (x *Inventory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inventory.ProtoReflect.Descriptor instead.
 func (*Inventory) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{9}
+	return file_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Inventory) GetStep() Reconciliation_Step {
@@ -943,7 +1073,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -955,7 +1085,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[10]
+	mi := &file_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -968,7 +1098,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{10}
+	return file_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HeartbeatRequest) GetNode() uint32 {
@@ -1067,13 +1197,14 @@ type ReplicaState struct {
 	Broken        bool                   `protobuf:"varint,7,opt,name=broken,proto3" json:"broken,omitempty"`     // a write of this version was applied here and failed elsewhere in the chain
 	Slow          bool                   `protobuf:"varint,8,opt,name=slow,proto3" json:"slow,omitempty"`         // it is on a disk that is far slower than others: it is to move elsewhere
 	Failing       bool                   `protobuf:"varint,9,opt,name=failing,proto3" json:"failing,omitempty"`   // it is on a disk that has failed: nothing can be written to it any more
+	Tag           *CloneTag              `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"`           // only in an Inventory
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaState) Reset() {
 	*x = ReplicaState{}
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1085,7 +1216,7 @@ func (x *ReplicaState) String() string {
 func (*ReplicaState) ProtoMessage() {}
 
 func (x *ReplicaState) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[11]
+	mi := &file_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1098,7 +1229,7 @@ func (x *ReplicaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaState.ProtoReflect.Descriptor instead.
 func (*ReplicaState) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{11}
+	return file_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReplicaState) GetChunk() uint64 {
@@ -1164,6 +1295,13 @@ func (x *ReplicaState) GetFailing() bool {
 	return false
 }
 
+func (x *ReplicaState) GetTag() *CloneTag {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
+}
+
 type NodeCommand struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`       // answered by CommandResult.id
@@ -1197,7 +1335,7 @@ type NodeCommand struct {
 
 func (x *NodeCommand) Reset() {
 	*x = NodeCommand{}
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1209,7 +1347,7 @@ func (x *NodeCommand) String() string {
 func (*NodeCommand) ProtoMessage() {}
 
 func (x *NodeCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[12]
+	mi := &file_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1222,7 +1360,7 @@ func (x *NodeCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCommand.ProtoReflect.Descriptor instead.
 func (*NodeCommand) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{12}
+	return file_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *NodeCommand) GetId() uint64 {
@@ -1514,7 +1652,7 @@ type QueryReplica struct {
 
 func (x *QueryReplica) Reset() {
 	*x = QueryReplica{}
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1526,7 +1664,7 @@ func (x *QueryReplica) String() string {
 func (*QueryReplica) ProtoMessage() {}
 
 func (x *QueryReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[13]
+	mi := &file_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1539,7 +1677,7 @@ func (x *QueryReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryReplica.ProtoReflect.Descriptor instead.
 func (*QueryReplica) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{13}
+	return file_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *QueryReplica) GetChunk() uint64 {
@@ -1561,7 +1699,7 @@ type ProbePeer struct {
 
 func (x *ProbePeer) Reset() {
 	*x = ProbePeer{}
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1573,7 +1711,7 @@ func (x *ProbePeer) String() string {
 func (*ProbePeer) ProtoMessage() {}
 
 func (x *ProbePeer) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[14]
+	mi := &file_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1586,7 +1724,7 @@ func (x *ProbePeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbePeer.ProtoReflect.Descriptor instead.
 func (*ProbePeer) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{14}
+	return file_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ProbePeer) GetPeer() *Replica {
@@ -1613,13 +1751,14 @@ type SetVersion struct {
 	Unclean       bool                   `protobuf:"varint,5,opt,name=unclean,proto3" json:"unclean,omitempty"` // the replica becomes or stays unclean: it may differ from others of the version
 	Verify        bool                   `protobuf:"varint,6,opt,name=verify,proto3" json:"verify,omitempty"`   // only if every block matches its checksum
 	Sync          bool                   `protobuf:"varint,7,opt,name=sync,proto3" json:"sync,omitempty"`       // from feature level 6: all its bytes become durable too
+	Tag           *CloneTag              `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"`         // the replica also gets this tag, durably
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1631,7 +1770,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[15]
+	mi := &file_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1644,7 +1783,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{15}
+	return file_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -1696,6 +1835,13 @@ func (x *SetVersion) GetSync() bool {
 	return false
 }
 
+func (x *SetVersion) GetTag() *CloneTag {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
+}
+
 // CopyChunk makes a replica of `version` that is equal to one of the sources. Of a replica
 // that is there, only the blocks that differ are fetched. The sources hold the same chunk
 // and version, unless it is to be a copy of another: then
@@ -1718,14 +1864,15 @@ type CopyChunk struct {
 	Rebuild bool `protobuf:"varint,9,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
 	// From feature level 9: the blocks that the replica is to have reserved (internal/blockset).
 	// Absent: a replica that is there keeps its own.
-	Reserved      []byte `protobuf:"bytes,20,opt,name=reserved,proto3" json:"reserved,omitempty"`
+	Reserved      []byte    `protobuf:"bytes,20,opt,name=reserved,proto3" json:"reserved,omitempty"`
+	Tag           *CloneTag `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"` // that a new replica is to have
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1737,7 +1884,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[16]
+	mi := &file_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1750,7 +1897,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{16}
+	return file_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -1823,6 +1970,13 @@ func (x *CopyChunk) GetReserved() []byte {
 	return nil
 }
 
+func (x *CopyChunk) GetTag() *CloneTag {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
+}
+
 // ReserveBlocks durably allocates blocks of a replica, which stay allocated until ReleaseBlocks.
 // NoSpace leaves the replica as it was.
 type ReserveBlocks struct {
@@ -1837,7 +1991,7 @@ type ReserveBlocks struct {
 
 func (x *ReserveBlocks) Reset() {
 	*x = ReserveBlocks{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1849,7 +2003,7 @@ func (x *ReserveBlocks) String() string {
 func (*ReserveBlocks) ProtoMessage() {}
 
 func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1862,7 +2016,7 @@ func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveBlocks.ProtoReflect.Descriptor instead.
 func (*ReserveBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{17}
+	return file_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReserveBlocks) GetChunk() uint64 {
@@ -1905,7 +2059,7 @@ type ReleaseBlocks struct {
 
 func (x *ReleaseBlocks) Reset() {
 	*x = ReleaseBlocks{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1917,7 +2071,7 @@ func (x *ReleaseBlocks) String() string {
 func (*ReleaseBlocks) ProtoMessage() {}
 
 func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1930,7 +2084,7 @@ func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseBlocks.ProtoReflect.Descriptor instead.
 func (*ReleaseBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReleaseBlocks) GetChunk() uint64 {
@@ -1963,7 +2117,7 @@ type EncodeChunk struct {
 
 func (x *EncodeChunk) Reset() {
 	*x = EncodeChunk{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1975,7 +2129,7 @@ func (x *EncodeChunk) String() string {
 func (*EncodeChunk) ProtoMessage() {}
 
 func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1988,7 +2142,7 @@ func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncodeChunk.ProtoReflect.Descriptor instead.
 func (*EncodeChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *EncodeChunk) GetChunk() uint64 {
@@ -2032,7 +2186,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2044,7 +2198,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2057,7 +2211,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -2093,7 +2247,7 @@ type DeleteChunk struct {
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2105,7 +2259,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2118,7 +2272,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{21}
+	return file_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -2158,7 +2312,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2170,7 +2324,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2183,7 +2337,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{22}
+	return file_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -2223,7 +2377,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2235,7 +2389,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2248,7 +2402,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{23}
+	return file_node_proto_rawDescGZIP(), []int{25}
 }
 
 // BalanceDisks moves replicas between the chunkserver's own disks, for some seconds. Busy: it has
@@ -2262,7 +2416,7 @@ type BalanceDisks struct {
 
 func (x *BalanceDisks) Reset() {
 	*x = BalanceDisks{}
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2274,7 +2428,7 @@ func (x *BalanceDisks) String() string {
 func (*BalanceDisks) ProtoMessage() {}
 
 func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2287,7 +2441,7 @@ func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BalanceDisks.ProtoReflect.Descriptor instead.
 func (*BalanceDisks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{24}
+	return file_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BalanceDisks) GetRate() uint64 {
@@ -2309,7 +2463,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2321,7 +2475,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2334,7 +2488,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{25}
+	return file_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -2373,7 +2527,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2385,7 +2539,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2398,7 +2552,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{26}
+	return file_node_proto_rawDescGZIP(), []int{28}
 }
 
 type CommandResult struct {
@@ -2416,7 +2570,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2428,7 +2582,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2441,7 +2595,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{27}
+	return file_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -2506,7 +2660,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2518,7 +2672,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2531,7 +2685,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{28}
+	return file_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -2579,7 +2733,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2591,7 +2745,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2604,7 +2758,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{29}
+	return file_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -2630,7 +2784,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2642,7 +2796,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2655,7 +2809,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{30}
+	return file_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -2675,7 +2829,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2687,7 +2841,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2727,7 +2881,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2739,7 +2893,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2752,7 +2906,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20, 0}
+	return file_node_proto_rawDescGZIP(), []int{22, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -2834,7 +2988,7 @@ const file_node_proto_rawDesc = "" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\rR\n" +
-	"generation\"\xbb\x02\n" +
+	"generation\"\xf9\x02\n" +
 	"\x0eReconciliation\x12\x1e\n" +
 	"\n" +
 	"quarantine\x18\x01 \x03(\x04R\n" +
@@ -2844,18 +2998,27 @@ const file_node_proto_rawDesc = "" +
 	"\x04mark\x18\x05 \x01(\v2\x15.distrifs.RestoreMarkR\x04mark\x12\x14\n" +
 	"\x05doubt\x18\x06 \x01(\bR\x05doubt\x12\x1a\n" +
 	"\bdescribe\x18\a \x03(\x04R\bdescribe\x12/\n" +
-	"\x06rename\x18\b \x03(\v2\x17.distrifs.ShardRenamingR\x06rename\",\n" +
+	"\x06rename\x18\b \x03(\v2\x17.distrifs.ShardRenamingR\x06rename\x12<\n" +
+	"\rrename_clones\x18\t \x03(\v2\x17.distrifs.CloneRenamingR\frenameClones\",\n" +
 	"\x04Step\x12\b\n" +
 	"\x04WAIT\x10\x00\x12\n" +
 	"\n" +
 	"\x06REPORT\x10\x01\x12\x0e\n" +
 	"\n" +
-	"QUARANTINE\x10\x02J\x04\b\x02\x10\x03\"b\n" +
+	"QUARANTINE\x10\x02J\x04\b\x02\x10\x03\"N\n" +
+	"\bCloneTag\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x16\n" +
+	"\x06serial\x18\x03 \x01(\x04R\x06serial\"3\n" +
+	"\rCloneRenaming\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\x04R\x02to\"\x88\x01\n" +
 	"\n" +
 	"FoundShard\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12(\n" +
 	"\x06coding\x18\x02 \x01(\v2\x10.distrifs.CodingR\x06coding\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\rR\x05index\"M\n" +
+	"\x05index\x18\x03 \x01(\rR\x05index\x12$\n" +
+	"\x03tag\x18\x04 \x01(\v2\x12.distrifs.CloneTagR\x03tag\"M\n" +
 	"\rShardRenaming\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x04R\x02to\x12\x18\n" +
@@ -2878,7 +3041,7 @@ const file_node_proto_rawDesc = "" +
 	"\aresults\x18\t \x03(\v2\x17.distrifs.CommandResultR\aresults\x12+\n" +
 	"\x11saved_incarnation\x18\x0f \x01(\x04R\x10savedIncarnation\x12\x17\n" +
 	"\aunix_ms\x18\x10 \x01(\x03R\x06unixMs\x12\x16\n" +
-	"\x06probes\x18\x14 \x01(\bR\x06probes\"\xec\x01\n" +
+	"\x06probes\x18\x14 \x01(\bR\x06probes\"\x92\x02\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -2888,7 +3051,8 @@ const file_node_proto_rawDesc = "" +
 	"\bcomplete\x18\x06 \x01(\bR\bcomplete\x12\x16\n" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
-	"\afailing\x18\t \x01(\bR\afailing\"\x88\b\n" +
+	"\afailing\x18\t \x01(\bR\afailing\x12$\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\x88\b\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -2918,7 +3082,7 @@ const file_node_proto_rawDesc = "" +
 	"\tProbePeer\x12%\n" +
 	"\x04peer\x18\x01 \x01(\v2\x11.distrifs.ReplicaR\x04peer\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\x02 \x01(\rR\ttimeoutMs\"\xb2\x01\n" +
+	"timeout_ms\x18\x02 \x01(\rR\ttimeoutMs\"\xd8\x01\n" +
 	"\n" +
 	"SetVersion\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -2927,7 +3091,8 @@ const file_node_proto_rawDesc = "" +
 	"\x06stands\x18\x04 \x01(\bR\x06stands\x12\x18\n" +
 	"\aunclean\x18\x05 \x01(\bR\aunclean\x12\x16\n" +
 	"\x06verify\x18\x06 \x01(\bR\x06verify\x12\x12\n" +
-	"\x04sync\x18\a \x01(\bR\x04sync\"\xac\x02\n" +
+	"\x04sync\x18\a \x01(\bR\x04sync\x12$\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xd2\x02\n" +
 	"\tCopyChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12+\n" +
@@ -2939,7 +3104,8 @@ const file_node_proto_rawDesc = "" +
 	"\x06afresh\x18\a \x01(\bR\x06afresh\x12&\n" +
 	"\x05coded\x18\b \x01(\v2\x10.distrifs.CodingR\x05coded\x12\x18\n" +
 	"\arebuild\x18\t \x01(\bR\arebuild\x12\x1a\n" +
-	"\breserved\x18\x14 \x01(\fR\breserved\"o\n" +
+	"\breserved\x18\x14 \x01(\fR\breserved\x12$\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"o\n" +
 	"\rReserveBlocks\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -3016,7 +3182,7 @@ func file_node_proto_rawDescGZIP() []byte {
 }
 
 var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_node_proto_goTypes = []any{
 	(Reconciliation_Step)(0),        // 0: distrifs.Reconciliation.Step
 	(*RegisterDataNodeRequest)(nil), // 1: distrifs.RegisterDataNodeRequest
@@ -3026,106 +3192,113 @@ var file_node_proto_goTypes = []any{
 	(*NodeSecurity)(nil),            // 5: distrifs.NodeSecurity
 	(*RestoreMark)(nil),             // 6: distrifs.RestoreMark
 	(*Reconciliation)(nil),          // 7: distrifs.Reconciliation
-	(*FoundShard)(nil),              // 8: distrifs.FoundShard
-	(*ShardRenaming)(nil),           // 9: distrifs.ShardRenaming
-	(*Inventory)(nil),               // 10: distrifs.Inventory
-	(*HeartbeatRequest)(nil),        // 11: distrifs.HeartbeatRequest
-	(*ReplicaState)(nil),            // 12: distrifs.ReplicaState
-	(*NodeCommand)(nil),             // 13: distrifs.NodeCommand
-	(*QueryReplica)(nil),            // 14: distrifs.QueryReplica
-	(*ProbePeer)(nil),               // 15: distrifs.ProbePeer
-	(*SetVersion)(nil),              // 16: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 17: distrifs.CopyChunk
-	(*ReserveBlocks)(nil),           // 18: distrifs.ReserveBlocks
-	(*ReleaseBlocks)(nil),           // 19: distrifs.ReleaseBlocks
-	(*EncodeChunk)(nil),             // 20: distrifs.EncodeChunk
-	(*MendChunk)(nil),               // 21: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 22: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 23: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 24: distrifs.DeleteQuarantined
-	(*BalanceDisks)(nil),            // 25: distrifs.BalanceDisks
-	(*Acknowledge)(nil),             // 26: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 27: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 28: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 29: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 30: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 31: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 32: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 33: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 34: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 35: distrifs.LevelRange
-	(*LogPosition)(nil),             // 36: distrifs.LogPosition
-	(*SecurityState)(nil),           // 37: distrifs.SecurityState
-	(*Coding)(nil),                  // 38: distrifs.Coding
-	(SecurityPhase)(0),              // 39: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 40: distrifs.Replica
-	(*Failure)(nil),                 // 41: distrifs.Failure
+	(*CloneTag)(nil),                // 8: distrifs.CloneTag
+	(*CloneRenaming)(nil),           // 9: distrifs.CloneRenaming
+	(*FoundShard)(nil),              // 10: distrifs.FoundShard
+	(*ShardRenaming)(nil),           // 11: distrifs.ShardRenaming
+	(*Inventory)(nil),               // 12: distrifs.Inventory
+	(*HeartbeatRequest)(nil),        // 13: distrifs.HeartbeatRequest
+	(*ReplicaState)(nil),            // 14: distrifs.ReplicaState
+	(*NodeCommand)(nil),             // 15: distrifs.NodeCommand
+	(*QueryReplica)(nil),            // 16: distrifs.QueryReplica
+	(*ProbePeer)(nil),               // 17: distrifs.ProbePeer
+	(*SetVersion)(nil),              // 18: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 19: distrifs.CopyChunk
+	(*ReserveBlocks)(nil),           // 20: distrifs.ReserveBlocks
+	(*ReleaseBlocks)(nil),           // 21: distrifs.ReleaseBlocks
+	(*EncodeChunk)(nil),             // 22: distrifs.EncodeChunk
+	(*MendChunk)(nil),               // 23: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 24: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 25: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 26: distrifs.DeleteQuarantined
+	(*BalanceDisks)(nil),            // 27: distrifs.BalanceDisks
+	(*Acknowledge)(nil),             // 28: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 29: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 30: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 31: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 32: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 33: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 34: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 35: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 36: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 37: distrifs.LevelRange
+	(*LogPosition)(nil),             // 38: distrifs.LogPosition
+	(*SecurityState)(nil),           // 39: distrifs.SecurityState
+	(*Coding)(nil),                  // 40: distrifs.Coding
+	(SecurityPhase)(0),              // 41: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 42: distrifs.Replica
+	(*Failure)(nil),                 // 43: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	34, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	35, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	36, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	36, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	37, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	38, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
 	6,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
-	10, // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
+	12, // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
 	7,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
 	6,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
 	5,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
 	3,  // 8: distrifs.RegisterDataNodeReply.fence:type_name -> distrifs.WriteFence
 	3,  // 9: distrifs.ConfirmFence.fence:type_name -> distrifs.WriteFence
-	37, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	32, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	39, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	34, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
 	0,  // 12: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
 	6,  // 13: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
-	9,  // 14: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
-	38, // 15: distrifs.FoundShard.coding:type_name -> distrifs.Coding
-	0,  // 16: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
-	12, // 17: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
-	8,  // 18: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
-	34, // 19: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
-	12, // 20: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	28, // 21: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	16, // 22: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	17, // 23: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	22, // 24: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	26, // 25: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	27, // 26: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	21, // 27: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	23, // 28: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	36, // 29: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	24, // 30: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
-	14, // 31: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	20, // 32: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	25, // 33: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
-	15, // 34: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
-	18, // 35: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
-	19, // 36: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
-	4,  // 37: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
-	5,  // 38: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	39, // 39: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	40, // 40: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
-	40, // 41: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	38, // 42: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	38, // 43: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	33, // 44: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	3,  // 45: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
-	41, // 46: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	12, // 47: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	38, // 48: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	12, // 49: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
-	30, // 50: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	12, // 51: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	40, // 52: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	1,  // 53: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	11, // 54: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	29, // 55: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	2,  // 56: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	13, // 57: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	31, // 58: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	56, // [56:59] is the sub-list for method output_type
-	53, // [53:56] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	11, // 14: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
+	9,  // 15: distrifs.Reconciliation.rename_clones:type_name -> distrifs.CloneRenaming
+	40, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	8,  // 17: distrifs.FoundShard.tag:type_name -> distrifs.CloneTag
+	0,  // 18: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
+	14, // 19: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
+	10, // 20: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
+	36, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	14, // 22: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
+	30, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	8,  // 24: distrifs.ReplicaState.tag:type_name -> distrifs.CloneTag
+	18, // 25: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	19, // 26: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	24, // 27: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	28, // 28: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	29, // 29: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	23, // 30: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	25, // 31: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	38, // 32: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	26, // 33: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	16, // 34: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
+	22, // 35: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	27, // 36: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
+	17, // 37: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
+	20, // 38: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
+	21, // 39: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
+	4,  // 40: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
+	5,  // 41: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	41, // 42: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	42, // 43: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	8,  // 44: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
+	42, // 45: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	40, // 46: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	8,  // 47: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
+	40, // 48: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	35, // 49: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	3,  // 50: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
+	43, // 51: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	14, // 52: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	40, // 53: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	14, // 54: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
+	32, // 55: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	14, // 56: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	42, // 57: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	1,  // 58: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	13, // 59: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	31, // 60: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	2,  // 61: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	15, // 62: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	33, // 63: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	61, // [61:64] is the sub-list for method output_type
+	58, // [58:61] is the sub-list for method input_type
+	58, // [58:58] is the sub-list for extension type_name
+	58, // [58:58] is the sub-list for extension extendee
+	0,  // [0:58] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -3135,7 +3308,7 @@ func file_node_proto_init() {
 	}
 	file_common_proto_init()
 	file_master_proto_init()
-	file_node_proto_msgTypes[12].OneofWrappers = []any{
+	file_node_proto_msgTypes[14].OneofWrappers = []any{
 		(*NodeCommand_SetVersion)(nil),
 		(*NodeCommand_Copy)(nil),
 		(*NodeCommand_Delete)(nil),
@@ -3159,7 +3332,7 @@ func file_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -31,7 +32,8 @@ type taggedFile struct {
 	ino     proto.InodeID
 	tag     byte
 	data    []byte // when it was created
-	touched bool   // after the backup
+	current []byte // its first len(data) bytes now, unless it was cut
+	cut     bool   // truncated or deleted after the backup
 	deleted bool
 }
 
@@ -43,6 +45,10 @@ type disaster struct {
 	files  []*taggedFile   // in the backup
 	issued map[uint64]bool // inode ids of all histories
 	source *disk.Mem       // has the backup at /source
+
+	snapshots []string // that exist, oldest first
+	taken     int
+	backedUp  []string // the snapshots in the backup
 }
 
 func newDisaster(s *scene, seed uint64) *disaster {
@@ -100,11 +106,13 @@ func (d *disaster) create(m *mount) *taggedFile {
 		file.data = slices.Concat(file.data, make([]byte, off-len(file.data)), bytes.Repeat([]byte{file.tag}, n))
 	}
 	d.must(errors.Join(f.Sync(d.Context()), f.Close(), m.client.SyncDir(d.Context(), proto.RootInode)))
+	file.current = slices.Clone(file.data)
 	return file
 }
 
 func (d *disaster) backUp(m *mount) {
 	d.Helper()
+	d.backedUp = slices.Clone(d.snapshots)
 	if d.random.IntN(2) == 0 {
 		d.copyMaster()
 		return
@@ -125,20 +133,23 @@ func (d *disaster) copyMaster() {
 // change touches a file of the backup.
 func (d *disaster) change(m *mount, file *taggedFile) {
 	d.Helper()
-	if file.touched = true; file.deleted {
+	if file.deleted {
 		return
 	}
 	f := d.open(m, file.ino)
-	switch d.random.IntN(4) {
-	case 0:
-		d.write(f, file.tag+later, 500, 100)
-	case 1:
+	switch d.random.IntN(8) {
+	case 0, 1, 2:
+		off := oneOf(d.random, d.random.IntN(500), len(file.data)-500)
+		d.write(f, file.tag+later, 500, int64(off))
+		copy(file.current[off:], bytes.Repeat([]byte{file.tag + later}, 500))
+	case 3, 4, 5:
 		d.write(f, file.tag+later, 5000, int64(len(file.data)))
-	case 2:
+	case 6:
 		d.truncate(m, f, oneOf[uint64](d.random, 0, 500))
-	case 3:
+		file.cut = true
+	case 7:
 		d.must(m.client.Unlink(d.Context(), root, proto.RootInode, file.name))
-		file.deleted = true
+		file.cut, file.deleted = true, true
 	}
 	d.must(errors.Join(f.Sync(d.Context()), f.Close()))
 }
@@ -184,8 +195,8 @@ func (d *disaster) check(created []*taggedFile) {
 		}
 		for _, file := range slices.Concat(d.files, created) {
 			if lost[file.name] {
-				if !file.touched {
-					d.Errorf("the untouched %s is lost", file.name)
+				if !file.cut {
+					d.Errorf("%s is lost", file.name)
 				}
 				continue
 			}
@@ -198,14 +209,16 @@ func (d *disaster) check(created []*taggedFile) {
 				return nil
 			}))
 			own := bytes.Count(got, []byte{0}) + bytes.Count(got, []byte{file.tag}) + bytes.Count(got, []byte{file.tag + later})
-			if own != len(file.data) || !file.touched && !bytes.Equal(got, file.data) {
-				d.Errorf("%s (touched: %v) has %d bytes, %d of them its own; want %d", file.name, file.touched, len(got), own, len(file.data))
+			if own != len(file.data) || !file.cut && !bytes.Equal(got, file.current) {
+				d.Errorf("%s (cut: %v) has %d bytes, %d of them its own; want %d, and the newest", file.name, file.cut, len(got), own, len(file.data))
 			}
 		}
+		d.checkKeptSnapshots(m)
 	})
 }
 
 // replicaNames adds the replicas in a machine's subdirectories to names, in service or quarantined.
+// A clone goes by its tag, because a restore changes its id.
 func (d *disaster) replicaNames(m *machine, names map[string]bool) {
 	d.Helper()
 	on := m.view(nil).disk
@@ -215,7 +228,7 @@ func (d *disaster) replicaNames(m *machine, names map[string]bool) {
 		files, _ := on.ReadDir("/disk/" + dir.Name()) // some are not directories
 		for _, f := range files {
 			if name, _, suffixed := strings.Cut(f.Name(), "."); !suffixed || dir.Name() == "quarantine" {
-				names[name] = true
+				names[cmp.Or(d.tagIn(on, "/disk/"+dir.Name()+"/"+f.Name()), name)] = true
 			}
 		}
 	}
@@ -237,10 +250,14 @@ func (d *disaster) moveOn(m *mount) {
 	newcomer.start()
 	dead := oneOf(d.random, d.c.chunks[:chunkServers]...)
 	dead.kill()
+	busy := oneOf(d.random, d.files...)
 	for range 6 {
+		d.round(m)
+		d.change(m, busy)
 		d.change(m, oneOf(d.random, d.files...))
 		d.create(m)
 	}
+	d.deleteSnapshots(m, d.random.IntN(2))
 	d.awaitHealed(chunkServers)
 	dead.start()
 	time.Sleep(time.Second)
@@ -262,7 +279,7 @@ func (d *disaster) cutPower(servers []*machine) {
 	}
 }
 
-// G1, G10: a restore keeps untouched files whole, mixes no files and deletes nothing.
+// G1, G10: a restore keeps files whole unless they were cut, mixes no files and deletes nothing.
 func TestRestore(t *testing.T) {
 	for i := range uint64(*restoresFlag) {
 		seed := max(*seedFlag, 1) + i
@@ -274,6 +291,11 @@ func (d *disaster) run() {
 	user := d.mount()
 	for range 12 {
 		d.files = append(d.files, d.create(user))
+	}
+	for range d.random.IntN(3) { // so that some chunks of the backup are clones already
+		d.round(user)
+		file := oneOf(d.random, d.files...)
+		d.overwrite(user, file.ino, file.tag, 0)
 	}
 	d.backUp(user)
 	d.moveOn(user)

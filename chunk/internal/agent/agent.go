@@ -20,6 +20,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/internal/clonetag"
 	"github.com/distrifs/distrifs/internal/dataauth"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/pipeline"
@@ -91,6 +92,7 @@ type inventory interface {
 	TryVolume(id proto.ChunkID) *replica.Volume
 	AcquireSlot(ctx context.Context, id proto.ChunkID) (release func(), err error)
 	MarkAllUnclean(vol *replica.Volume) error
+	SetTag(id proto.ChunkID, v proto.Version, tag clonetag.Tag) error
 }
 
 // agent talks to the master: it registers, keeps a heartbeat stream, reports what the store holds,

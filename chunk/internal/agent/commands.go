@@ -11,6 +11,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/transfer"
 	"github.com/distrifs/distrifs/internal/blockset"
+	"github.com/distrifs/distrifs/internal/clonetag"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -153,6 +154,9 @@ func (s *session) setVersion(ctx context.Context, id proto.ChunkID, cmd *pb.SetV
 	default:
 		err = s.store.SetVersion(id, v, cmd.Create)
 	}
+	if err == nil && cmd.Tag != nil {
+		err = s.replicas.SetTag(id, v, clonetag.FromWire(cmd.Tag))
+	}
 	if err != nil || !cmd.Sync {
 		return err
 	}
@@ -221,7 +225,7 @@ func (s *session) forgetChunk(id proto.ChunkID) {
 }
 
 func (s *session) copy(ctx context.Context, id proto.ChunkID, cmd *pb.CopyChunk) error {
-	copied, err := s.transfers.Copy(ctx, id, cmd)
+	copied, err := s.transfers.Copy(replica.WithTag(ctx, clonetag.FromWire(cmd.Tag)), id, cmd)
 	if err != nil {
 		return err
 	}

@@ -25,14 +25,15 @@ import (
 //
 //	 0   8   magic "DFSCHUNK"
 //	 8   4   format: 1
-//	12   4   flags: bit 0 being written, bit 1 unclean, bit 2 reserved; any other: a newer format
+//	12   4   flags: bit 0 being written, bit 1 unclean, bit 2 reserved, bit 3 tagged; any
+//	         other: a newer format
 //	16  16   chunk UUID, as in the file's name
 //	32   8   version, at least 1
 //	40   8   length: bytes of the chunk that exist, at most C
 //	48   8   C
 //	56   4   zero
 //	60   4   CRC-32C of bytes 0 to 59
-//	64       zeros to the end of the page, but see reservation.go
+//	64       zeros to the end of the page, but see reservation.go and tag.go
 //
 // Later formats keep magic, format and the CRC where they are. Only the first 64
 // bytes are ever rewritten: they lie within one sector, so a crash leaves the old
@@ -48,10 +49,12 @@ const (
 	FooterPageSize = 4096
 	FooterUsed     = 64 // bytes of the page that are in use
 
-	FlagWriting  = 1 << 0 // in a dirty interval: recovered after an unclean stop
-	FlagUnclean  = 1 << 1 // may lack acknowledged writes, until the master resolves that
-	FlagReserved = 1 << 2 // the page has a bitmap of reserved blocks
-	flagsDefined = FlagWriting | FlagUnclean | FlagReserved
+	FlagWriting  = 1 << 0                    // in a dirty interval: recovered after an unclean stop
+	FlagUnclean  = 1 << 1                    // may lack acknowledged writes, until the master resolves that
+	FlagReserved = 1 << 2                    // the page has a bitmap of reserved blocks
+	FlagTagged   = 1 << 3                    // the page has the tag of a clone
+	FlagsOfPage  = FlagReserved | FlagTagged // a file keeps these for life
+	flagsDefined = FlagWriting | FlagUnclean | FlagsOfPage
 
 	BlockSize = proto.BlockSize
 	EntrySize = 4
@@ -147,6 +150,9 @@ func DecodeFooter(page []byte, compact bool) (Footer, error) {
 	padding := page[FooterUsed:]
 	if f.Flags&FlagReserved != 0 {
 		padding = padding[:len(padding)-ReservationSize]
+	}
+	if f.Flags&FlagTagged != 0 {
+		padding = padding[TagSize:]
 	}
 	if f.Version == 0 || !IsZero(page[56:60]) || !IsZero(padding) {
 		return Footer{}, Damaged("footer has invalid version %d or non-zero padding", f.Version)

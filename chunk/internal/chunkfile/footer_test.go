@@ -73,6 +73,9 @@ func FuzzFooter(f *testing.F) {
 		if at := len(page) - chunkfile.ReservationSize; got.Flags&chunkfile.FlagReserved != 0 {
 			copy(encoded[at:], page[at:])
 		}
+		if got.Flags&chunkfile.FlagTagged != 0 {
+			copy(encoded[chunkfile.FooterUsed:][:chunkfile.TagSize], page[chunkfile.FooterUsed:])
+		}
 		if !bytes.Equal(encoded, page) {
 			t.Fatalf("%+v encodes to other bytes than it came from", got)
 		}
@@ -109,7 +112,7 @@ func TestEntryOfZerosIsZero(t *testing.T) {
 }
 
 func TestUnknownFooterFlagIsNewerFormat(t *testing.T) {
-	for bit := 3; bit < 32; bit++ {
+	for bit := 4; bit < 32; bit++ {
 		f, page := goldenFooter, make([]byte, chunkfile.FooterPageSize)
 		f.Flags |= 1 << bit
 		f.Encode(page)

@@ -178,7 +178,7 @@ func (r *Replica) fill(ctx context.Context, read ReadFunc, reserved blockset.Set
 			return fmt.Errorf("copy %s: offset %d: %w", r.subject(), length, p.err)
 		}
 		if length == 0 { // a short first piece is the whole chunk
-			if err := r.prepare(int64(p.n), reserved); err != nil {
+			if err := r.prepare(ctx, int64(p.n), reserved); err != nil {
 				return err
 			}
 		}
@@ -201,7 +201,7 @@ func (r *Replica) fill(ctx context.Context, read ReadFunc, reserved blockset.Set
 
 // finishCopy writes the footer of a filled temporary file, and syncs it. Needs mu for writing.
 func (r *Replica) finishCopy() error {
-	if err := r.writeFooter(r.flags & chunkfile.FlagReserved); err != nil {
+	if err := r.writeFooter(r.flags & chunkfile.FlagsOfPage); err != nil {
 		return err
 	}
 	if err := r.file.Sync(); err != nil {
@@ -211,11 +211,11 @@ func (r *Replica) finishCopy() error {
 }
 
 // prepare is chooseFormat for a copy, which reserves its space before it takes any data.
-func (r *Replica) prepare(length int64, reserved blockset.Set) error {
+func (r *Replica) prepare(ctx context.Context, length int64, reserved blockset.Set) error {
 	if len(reserved) > 0 {
 		length = notCompact
 	}
-	if err := r.chooseFormat(length); err != nil {
+	if err := r.chooseCopyFormat(ctx, length); err != nil {
 		return err
 	}
 	return r.reserve(reserved)

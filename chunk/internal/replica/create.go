@@ -61,7 +61,7 @@ func (s *Set) openTemp(r *Replica) error {
 		return r.volume.Failed("create", r.subject(), err)
 	}
 	file.SetMark(true)
-	r.file, r.table, r.length, r.flags, r.stale = file, nil, 0, chunkfile.FlagWriting|r.ownFlags()&^chunkfile.FlagReserved, false
+	r.file, r.table, r.length, r.flags, r.stale = file, nil, 0, chunkfile.FlagWriting|r.ownFlags()&^chunkfile.FlagsOfPage, false
 	r.lost.Store(nil) // from an attempt in another volume
 	r.corrupt.clear()
 	r.volume.NotePlacement(int64(s.identity.Layout()))

@@ -37,7 +37,11 @@ func (s *Set) Move(ctx context.Context, id proto.ChunkID, from, to *Volume) (mov
 		return false, nil
 	}
 	defer r.endMove()
-	d, err := s.draft(ctx, id, at.version, to, reserved, func(ctx context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
+	tag, err := r.Tag()
+	if err != nil {
+		return false, err
+	}
+	d, err := s.draft(WithTag(ctx, tag), id, at.version, to, reserved, func(ctx context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
 		if err := ctx.Err(); err != nil {
 			return 0, err
 		}
@@ -97,7 +101,11 @@ func (s *Set) moveForWrite(r *Replica, n uint64) *Replica {
 	if err != nil || to == nil {
 		return nil
 	}
-	d, err := s.draft(context.Background(), r.id, r.version, to, reserved, func(_ context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
+	tag, err := r.readTag(r.file)
+	if err != nil {
+		return nil
+	}
+	d, err := s.draft(WithTag(context.Background(), tag), r.id, r.version, to, reserved, func(_ context.Context, off uint64, dst []byte, sums []uint32) (int, error) {
 		if dst = dst[:min(int64(len(dst)), r.length-int64(off))]; len(dst) == 0 {
 			return 0, nil
 		}

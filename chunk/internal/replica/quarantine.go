@@ -5,7 +5,9 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
+	"github.com/distrifs/distrifs/internal/clonetag"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -45,6 +47,7 @@ type Quarantined struct {
 	Folder *Volume
 	Path   string
 	State  *pb.ReplicaState
+	Tag    clonetag.Tag
 }
 
 // Reinstatable finds the newest quarantined replica of each chunk that has none in service. It
@@ -59,30 +62,61 @@ func (s *Set) Reinstatable(volumes []*Volume) map[proto.ChunkID]Quarantined {
 		paths, _ := vol.ListQuarantined() // the probe finds bad disks
 		for _, path := range paths {
 			id, epoch, ok := datadir.ParseQuarantined(s.identity.Membership().Cluster, path)
-			if !ok || epoch <= s.identity.Incarnation() || s.Find(id) != nil {
+			if !ok || epoch <= s.identity.Incarnation() {
 				continue
 			}
-			if state := s.describeFile(vol, id, path); state.GetVersion() > found[id].State.GetVersion() {
-				found[id] = Quarantined{vol, path, state}
+			q := s.describeFile(vol, id, path)
+			if id = proto.ChunkID(q.State.GetChunk()); q.State.GetVersion() > found[id].State.GetVersion() && s.Find(id) == nil {
+				found[id] = q
 			}
 		}
 	}
 	return found
 }
 
-// describeFile returns nil unless the file is a replica of the chunk.
-func (s *Set) describeFile(vol *Volume, id proto.ChunkID, path string) *pb.ReplicaState {
-	r := s.newReplica(id, 0)
+// describeFile returns the zero value unless the file is a replica of the chunk, or of another one to
+// which an interrupted ReinstateAs has given it.
+func (s *Set) describeFile(vol *Volume, id proto.ChunkID, path string) Quarantined {
+	q, r := Quarantined{Folder: vol, Path: path}, s.newReplica(id, 0)
 	r.volume, r.temp, r.state = vol, path, present
 	file, err := vol.OpenFile(path, os.O_RDONLY)
 	if err == nil {
-		err = errors.Join(r.adoptFooter(file), file.Close())
+		f, _ := r.readFooter(file) // adoptFooter reports the error
+		if renamed, ours := s.identity.Membership().Cluster.ChunkOf(f.Chunk); ours && f.Flags&chunkfile.FlagTagged != 0 {
+			r.id = renamed
+		}
+		if err = r.adoptFooter(file); err == nil {
+			q.Tag, err = r.readTag(file)
+		}
+		err = errors.Join(err, file.Close())
 	}
 	if err != nil {
 		vol.Log().Warn("ignoring an unreadable file in quarantine", "file", path, "error", err)
-		return nil
+		return Quarantined{}
 	}
-	return r.describe()
+	q.State = r.describe()
+	return q
+}
+
+// ReinstateAs is Reinstate for a tagged replica that gets another id. The file must be in quarantine
+// durably.
+func (s *Set) ReinstateAs(id proto.ChunkID, q Quarantined) error {
+	file, err := q.Folder.OpenFile(q.Path, os.O_RDWR)
+	if err != nil {
+		return q.Folder.Failed("rename", q.Path, err)
+	}
+	page, at := make([]byte, chunkfile.FooterPageSize), s.identity.Layout().FooterAt()
+	var f chunkfile.Footer
+	if _, err = file.ReadAt(page, at); err == nil {
+		f, err = chunkfile.DecodeFooter(page, false)
+	}
+	if f.Chunk = s.identity.ChunkUUID(id); err == nil {
+		err = file.WriteSynced(f.Encode(page), at)
+	}
+	if err = errors.Join(err, file.Close()); err != nil {
+		return q.Folder.Failed("rename", q.Path, err)
+	}
+	return s.Reinstate(id, q)
 }
 
 // Reinstate puts a quarantined replica back into service; SyncQuarantine makes that durable.

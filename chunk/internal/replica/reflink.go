@@ -48,7 +48,7 @@ func (s *Set) reflink(ctx context.Context, d *Replica, vol *Volume, original *Re
 	if err := s.openTemp(d); err != nil {
 		return err
 	}
-	err := d.chooseFormat(notCompact)
+	err := d.chooseCopyFormat(ctx, notCompact)
 	if err == nil {
 		err = d.shareBlocks(original, v)
 	}

@@ -276,7 +276,7 @@ func (r *Replica) syncFooter() error {
 
 // ownFlags returns the footer flags other than FlagWriting.
 func (r *Replica) ownFlags() uint32 {
-	flags := r.flags & chunkfile.FlagReserved
+	flags := r.flags & chunkfile.FlagsOfPage
 	if r.incomplete {
 		flags |= chunkfile.FlagUnclean
 	}

@@ -49,19 +49,22 @@ func (c *Reconciler) Step(ctx context.Context, cmd *pb.Reconciliation, send Page
 	}
 	var describe []uint64
 	var renamings []*pb.ShardRenaming
+	var clones []*pb.CloneRenaming
 	for last := false; !last; {
 		page := &pb.Inventory{Step: cmd.Step, Epoch: cmd.Epoch}
 		n := min(len(describe), maxDescribed)
 		for _, id := range describe[:n] {
-			page.Shards = append(page.Shards, c.describeShard(proto.ChunkID(id), aside))
-		}
-		describe, n = describe[n:], min(len(rest), maxListed)
-		for _, id := range rest[:n] {
-			if state := cmp.Or(aside[id].State, c.replicas.State(id)); state != nil {
-				page.Replicas = append(page.Replicas, state)
+			found := c.describeShard(proto.ChunkID(id), aside)
+			tag, err := c.tagOf(proto.ChunkID(id), aside)
+			if err != nil {
+				return "", err
 			}
+			found.Tag, page.Shards = tag.Wire(), append(page.Shards, found)
 		}
-		rest = rest[n:]
+		describe = describe[n:]
+		if page.Replicas, rest, err = c.list(rest, aside); err != nil {
+			return "", err
+		}
 		mayAsk := slices.ContainsFunc(page.Replicas, func(r *pb.ReplicaState) bool { return proto.Version(r.Version).OfShard() })
 		last = len(rest)+len(describe) == 0 && !mayAsk
 		page.Last = last
@@ -73,13 +76,13 @@ func (c *Reconciler) Step(ctx context.Context, cmd *pb.Reconciliation, send Page
 			return "reconciliation starts over", nil
 		}
 		describe, renamings = append(describe, answer.Describe...), append(renamings, answer.Rename...)
+		clones = append(clones, answer.RenameClones...)
 		for _, number := range answer.Quarantine {
 			id := proto.ChunkID(number)
 			delete(aside, id)
-			if err := c.replicas.Quarantine(id, cmd.Mark.GetEpoch(), cmd.Doubt); err != nil {
+			if err := c.quarantine(id, cmd); err != nil {
 				return "", err
 			}
-			c.forget(m.Cluster.ChunkUUID(id))
 		}
 	}
 	if cmd.Step != pb.Reconciliation_QUARANTINE {
@@ -89,6 +92,9 @@ func (c *Reconciler) Step(ctx context.Context, cmd *pb.Reconciliation, send Page
 		if err := c.replicas.Reinstate(id, q); err != nil {
 			return "", err
 		}
+	}
+	if err := c.renameClones(clones, volumes, cmd); err != nil {
+		return "", err
 	}
 	for _, renaming := range renamings {
 		if err := c.renameShard(ctx, renaming, cmd.Mark.GetEpoch()); err != nil {
@@ -108,4 +114,33 @@ func (c *Reconciler) Step(ctx context.Context, cmd *pb.Reconciliation, send Page
 	c.store.SetRestoreMark(cmd.Mark)
 	c.replicas.FenceInherited(cmd.Mark)
 	return "the replicas were reconciled", nil
+}
+
+// list describes as many replicas as fit a page, and returns the ids that are left.
+func (c *Reconciler) list(ids []proto.ChunkID, aside map[proto.ChunkID]replica.Quarantined) (page []*pb.ReplicaState, rest []proto.ChunkID, err error) {
+	for tagged := 0; len(ids) > 0 && len(page) < maxListed && tagged < maxDescribed; ids = ids[1:] {
+		state := cmp.Or(aside[ids[0]].State, c.replicas.State(ids[0]))
+		if state == nil {
+			continue
+		}
+		if page = append(page, state); proto.Version(state.Version).OfShard() {
+			continue // the master asks for what it needs to know
+		}
+		tag, err := c.tagOf(ids[0], aside)
+		if err != nil {
+			return nil, nil, err
+		}
+		if state.Tag = tag.Wire(); state.Tag != nil {
+			tagged++
+		}
+	}
+	return page, ids, nil
+}
+
+func (c *Reconciler) quarantine(id proto.ChunkID, cmd *pb.Reconciliation) error {
+	if err := c.replicas.Quarantine(id, cmd.Mark.GetEpoch(), cmd.Doubt); err != nil {
+		return err
+	}
+	c.forget(c.store.Identity().ChunkUUID(id))
+	return nil
 }

@@ -15,8 +15,8 @@ import (
 // A master that was restored from a backup does not know the shards that were written since. It
 // asks for their trailers, and gives those that it needs new ids.
 
-// maxDescribed bounds the trailers in a page. Each costs a seek, and the master takes a long pause
-// for a stopped chunkserver.
+// maxDescribed bounds the trailers in a page, and its tags. Each costs a seek, and the master takes
+// a long pause for a stopped chunkserver.
 const maxDescribed = 256
 
 // describeShard reads the trailer of a shard that is in service or among aside. The result has no
@@ -76,12 +76,15 @@ func (c *Reconciler) renameShard(ctx context.Context, cmd *pb.ShardRenaming, epo
 
 func (c *Reconciler) copyShard(ctx context.Context, r *replica.Replica, version proto.Version, cmd *pb.ShardRenaming) error {
 	found := c.describeShard(r.ID(), nil)
-	err := transfer.VerifyShard(ctx, r, found.Coding, int(found.Index))
+	tag, err := r.Tag()
+	if err == nil {
+		err = transfer.VerifyShard(ctx, r, found.Coding, int(found.Index))
+	}
 	if err == nil {
 		err = c.store.MakeAuthoritative(r.ID(), version)
 	}
 	if err != nil {
 		return err
 	}
-	return c.store.Copy(ctx, proto.ChunkID(cmd.To), proto.Version(cmd.Version), transfer.LocalSource(c.store, r.UUID(), version).Read)
+	return c.store.Copy(replica.WithTag(ctx, tag), proto.ChunkID(cmd.To), proto.Version(cmd.Version), transfer.LocalSource(c.store, r.UUID(), version).Read)
 }

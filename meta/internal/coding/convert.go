@@ -2,6 +2,7 @@ package coding
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -108,9 +109,11 @@ func (m *Manager) encode(ctx context.Context, c state.Chunk, encoder proto.NodeI
 		return err
 	}
 	// Otherwise the shards would look lost until their chunkservers' next heartbeats.
-	syncx.Each(shards, len(shards), func(_ int, s state.Shard) {
-		_ = m.cfg.Commands.Query(ctx, s.Node, s.ID) // the count below shows a failure
-	})
+	errs := make([]error, len(shards))
+	syncx.Each(shards, len(shards), func(i int, s state.Shard) { errs[i] = m.cfg.Commands.ConfirmShard(ctx, s) })
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
 	unlock, err := m.cfg.Locks.Lock(ctx, c.ID)
 	if err != nil {
 		return err

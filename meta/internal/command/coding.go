@@ -18,6 +18,19 @@ func (s *Sender) Encode(ctx context.Context, node proto.NodeID, c state.Chunk, s
 	}})
 }
 
+// ConfirmShard has a node state what it holds of a new shard. If the shard's chunk has a tag, the
+// node first stores that, because the encoder's writes do not carry it.
+func (s *Sender) ConfirmShard(ctx context.Context, shard state.Shard) error {
+	tag := s.TagOf(shard.ID)
+	if tag.IsZero() {
+		return s.Query(ctx, shard.Node, shard.ID)
+	}
+	_, err := s.send(ctx, s.Timeout, shard.Node, shard.ID, &pb.NodeCommand{Command: &pb.NodeCommand_SetVersion{
+		SetVersion: &pb.SetVersion{Chunk: uint64(shard.ID), Version: uint64(shard.Version), Tag: tag.Wire()},
+	}})
+	return err
+}
+
 // Decode has a node create its replica of c, which is a coded chunk or its clone, from shards.
 func (s *Sender) Decode(ctx context.Context, node proto.NodeID, c state.Chunk, shards *pb.Coding, rate uint64) error {
 	return s.copy(ctx, node, nil, &pb.CopyChunk{

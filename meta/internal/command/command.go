@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/clonetag"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -21,6 +22,8 @@ type Sender struct {
 	Log         *slog.Logger
 	Timeout     time.Duration // for a command that moves no data
 	CopyTimeout time.Duration // for one that may read or write a whole chunk
+	// TagOf returns the tag that the replicas or shards of a chunk must have.
+	TagOf func(proto.ChunkID) clonetag.Tag
 }
 
 // Subject names a chunk in errors.
@@ -143,6 +146,7 @@ func (s *Sender) Clone(ctx context.Context, node proto.NodeID, clone, original s
 }
 
 func (s *Sender) copy(ctx context.Context, node proto.NodeID, sources []proto.NodeID, command *pb.CopyChunk) error {
+	command.Tag = s.TagOf(proto.ChunkID(command.Chunk)).Wire()
 	command.Sources = s.Nodes.Sources(proto.ChunkID(cmp.Or(command.OfChunk, command.Chunk)), sources)
 	_, err := s.send(ctx, s.copyTimeout(command.Rate), node, proto.ChunkID(command.Chunk), &pb.NodeCommand{Command: &pb.NodeCommand_Copy{Copy: command}})
 	return err

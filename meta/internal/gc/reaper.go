@@ -79,7 +79,7 @@ func keptForAbsent(sessions Sessions, st *state.State, ino proto.InodeID) bool {
 }
 
 // Run reaps until ctx ends. It drops chunks only when all sessions of earlier terms have resumed or
-// ended.
+// ended, and not during a restore, which may yet adopt an unfinished clone.
 func (r *Reaper) Run(ctx context.Context) {
 	var orphans map[proto.InodeID]time.Time
 	var unused map[proto.ChunkID]time.Time
@@ -87,7 +87,8 @@ func (r *Reaper) Run(ctx context.Context) {
 	task.Every(ctx, reapEvery, r.Hurry, func() {
 		now := r.Now()
 		orphans = r.reapRound(orphans)
-		if r.Sessions.GraceOver() && now.Sub(lastDrop) >= r.Grace/4 { // less often, because it scans every chunk
+		due := now.Sub(lastDrop) >= r.Grace/4 // less often, because it scans every chunk
+		if due && r.Sessions.GraceOver() && !r.Store.LastRestore().Pending {
 			lastDrop, unused = now, r.dropRound(ctx, unused)
 		}
 	})

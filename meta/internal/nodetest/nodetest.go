@@ -63,7 +63,7 @@ func New(t *testing.T, n int) *Cluster {
 	var infos []state.NodeInfo
 	c.Store.Read(func(st *state.State) { infos = st.Nodes() })
 	c.Nodes = registry.New(registry.Options{Now: time.Now, DeadAfter: DeadAfter, Recent: Quiet, MinRoom: 1}, infos)
-	c.Commands = &command.Sender{Nodes: c.Nodes, Cluster: c.Store.Config(), Log: c.Log, Timeout: 5 * time.Second, CopyTimeout: time.Minute}
+	c.Commands = &command.Sender{Nodes: c.Nodes, Cluster: c.Store.Config(), Log: c.Log, Timeout: 5 * time.Second, CopyTimeout: time.Minute, TagOf: c.Store.TagOf}
 	for _, info := range infos {
 		c.connect(info)
 	}

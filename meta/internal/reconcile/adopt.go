@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/distrifs/distrifs/internal/clonetag"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -25,6 +26,7 @@ type report struct {
 	epoch       proto.Epoch                     // the newest that it has seen
 	generation  uint32                          // the highest that it has seen
 	newer       map[proto.ChunkID]proto.Version // also equal ones of chunks that were being encoded
+	clones      map[clonetag.Tag]proto.Version  // that the log lacks
 	shards      []foundShard
 	complete    bool
 }
@@ -44,25 +46,27 @@ func (r *Reconciler) report(req *pb.RegisterDataNodeRequest) pb.Reconciliation_S
 	case page == nil:
 		r.reports[node] = &report{
 			incarnation: req.Incarnation, epoch: seenEpoch(req), generation: req.Restored.GetGeneration(),
-			newer: map[proto.ChunkID]proto.Version{},
+			newer: map[proto.ChunkID]proto.Version{}, clones: map[clonetag.Tag]proto.Version{},
 		}
 		return pb.Reconciliation_REPORT
 	}
 	r.cfg.Store.Read(func(st *state.State) {
 		var c state.Chunk
 		for _, replica := range page.Replicas {
-			id := proto.ChunkID(replica.Chunk)
-			p.generation = max(p.generation, id.Generation())
-			if st.ChunkInto(id, &c) && (isNewer(replica, c) || isBeingEncoded(replica, c)) {
-				p.newer[id] = proto.Version(replica.Version)
+			p.generation = max(p.generation, proto.ChunkID(replica.Chunk).Generation())
+			switch id, tag := resolve(st, proto.ChunkID(replica.Chunk), replica.Tag); {
+			case !tag.IsZero() && isWholeClone(replica):
+				p.clones[tag] = max(p.clones[tag], proto.Version(replica.Version))
+			case st.ChunkInto(id, &c) && (isNewer(replica, c) || isBeingEncoded(replica, c)):
+				p.newer[id] = max(p.newer[id], proto.Version(replica.Version))
+			}
+		}
+		for _, found := range page.Shards {
+			if shard, ok := parseShard(st, found); ok {
+				p.shards = append(p.shards, shard)
 			}
 		}
 	})
-	for _, found := range page.Shards {
-		if shard, ok := parseShard(found); ok {
-			p.shards = append(p.shards, shard)
-		}
-	}
 	if p.complete = page.Last; p.complete {
 		r.cfg.Log.Info("chunkserver has reported for the restore", "node", node, "newer_replicas", len(p.newer))
 	}
@@ -77,38 +81,53 @@ func isBeingEncoded(replica *pb.ReplicaState, c state.Chunk) bool {
 	return c.Coding != nil && !c.Coded() && !replica.Corrupt && replica.Version == uint64(c.Version)
 }
 
+// newest is the highest reported version of a chunk, with the chunkservers that have it.
+type newest struct {
+	version proto.Version
+	holders []proto.NodeID
+}
+
+func (n newest) with(version proto.Version, node proto.NodeID) newest {
+	if version > n.version {
+		return newest{version, []proto.NodeID{node}}
+	} else if version == n.version {
+		n.holders = append(n.holders, node)
+	}
+	return n
+}
+
+// reporters lists the chunkservers that count in step 2.
+func (r *Reconciler) reporters() []proto.NodeID {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.reports)), func(node proto.NodeID) bool { return !r.reports[node].complete })
+}
+
 // finish is step 2. It may be repeated after an error.
 func (r *Reconciler) finish() error {
 	var generation uint32
 	r.cfg.Store.Read(func(st *state.State) { generation = st.HighestGeneration() })
-	type newest struct {
-		version proto.Version
-		holders []proto.NodeID
+	for _, p := range r.reports {
+		generation = max(generation, p.generation)
+	}
+	// The random part separates two restores of one backup that no chunkserver has both seen.
+	next := min(uint64(generation)+generationGap+uint64(r.restored.Epoch.Chance()), maxGeneration)
+	cloned, err := r.adoptClones(&state.Restore{Epoch: r.restored.Epoch, Generation: uint32(next), Pending: true})
+	if err != nil {
+		return err
 	}
 	chunks := map[proto.ChunkID]newest{}
-	for _, node := range slices.Sorted(maps.Keys(r.reports)) {
-		p := r.reports[node]
-		if generation = max(generation, p.generation); !p.complete {
-			continue
-		}
-		for id, version := range p.newer {
-			if best := chunks[id]; version > best.version {
-				chunks[id] = newest{version, []proto.NodeID{node}}
-			} else if version == best.version {
-				chunks[id] = newest{version, append(best.holders, node)}
-			}
+	for _, node := range r.reporters() {
+		for id, version := range r.reports[node].newer {
+			chunks[id] = chunks[id].with(version, node)
 		}
 	}
 	for id, best := range chunks {
-		if c, _ := r.cfg.Store.Chunk(id); best.version > c.Version {
+		if c, live := r.cfg.Store.Chunk(id); live && best.version > c.Version {
 			// If the log fails, so does the proposal below.
 			if err := r.cfg.Store.Submit(r.adoption(c, best.version, best.holders), func(state.Result, error) {}); err != nil {
 				return err
 			}
 		}
 	}
-	// The random part separates two restores of one backup that no chunkserver has both seen.
-	next := min(uint64(generation)+generationGap+uint64(r.restored.Epoch.Chance()), maxGeneration)
 	encoded, err := r.adoptGroups(uint32(next), func(id proto.ChunkID) bool { return chunks[id].version != 0 })
 	if err != nil {
 		return err
@@ -119,23 +138,27 @@ func (r *Reconciler) finish() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, p := range r.reports {
-		p.newer, p.shards = nil, nil
+		p.newer, p.clones, p.shards = nil, nil, nil
 	}
 	r.finished = r.cfg.Now()
 	r.pending.Store(false)
-	r.cfg.Log.Info("the restore is complete; 'distrifs fsck' lists the files that lost data", "adopted_chunks", len(chunks), "adopted_encodings", encoded)
+	r.cfg.Log.Info("the restore is complete; 'distrifs fsck' lists the files that lost data", "adopted_chunks", len(chunks), "adopted_encodings", encoded, "adopted_clones", cloned)
 	return nil
 }
 
-// adoption moves a chunk to a newer version. Former members fill the chain, and repair gives them
-// the data.
+// adoption moves a chunk to a newer version.
 func (r *Reconciler) adoption(c state.Chunk, version proto.Version, holders []proto.NodeID) *state.SetChain {
+	return &state.SetChain{Chunk: c.ID, From: c.Version, To: version, Chain: fillChain(c, holders)}
+}
+
+// fillChain adds former members of a chunk's chain to the holders. Repair gives them the data.
+func fillChain(c state.Chunk, holders []proto.NodeID) []proto.NodeID {
 	size := min(max(len(holders), int(c.Policy.Replicas)), health.MaxReplicas)
 	if c.IsShard() {
 		size = 1
 	}
 	chain := append(holders, health.Without(c.Chain, holders...)...)
-	return &state.SetChain{Chunk: c.ID, From: c.Version, To: version, Chain: chain[:min(len(chain), size)]}
+	return chain[:min(len(chain), size)]
 }
 
 // trusts reports whether a chunkserver's replicas are known to be of the history that step 2 adopted.
@@ -156,8 +179,7 @@ func (r *Reconciler) trusts(req *pb.RegisterDataNodeRequest) bool {
 
 // keeps decides on a replica in step 3. A newer one is adopted only if the chunk cannot have been
 // written since the restore, because this member was absent, and cannot be read without it.
-func (r *Reconciler) keeps(node proto.NodeID, replica *pb.ReplicaState, absent bool) (bool, error) {
-	id := proto.ChunkID(replica.Chunk)
+func (r *Reconciler) keeps(node proto.NodeID, id proto.ChunkID, replica *pb.ReplicaState, absent bool) (bool, error) {
 	c, live := r.cfg.Store.Chunk(id)
 	switch {
 	case !live || !slices.Contains(c.Chain, node):

@@ -12,7 +12,8 @@
 //     those that it does and that an earlier restore has quarantined, stores the restore's mark and
 //     registers. This step may come at any later time.
 //
-// Chunks that were erasure-coded after the backup are adopted in the same steps; see shards.go.
+// Chunks that were erasure-coded or cloned after the backup are adopted in the same steps; see
+// shards.go and clones.go.
 //
 // # Invariants
 //

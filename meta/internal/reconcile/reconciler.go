@@ -256,12 +256,18 @@ func (r *Reconciler) Reconcile(req *pb.RegisterDataNodeRequest, current bool) (*
 		if slices.Contains(next.Describe, replica.Chunk) {
 			continue
 		}
-		keep, err := r.keeps(proto.NodeID(req.Node), replica, absent)
+		keep := false
+		id, err := r.currentID(proto.NodeID(req.Node), replica, absent)
+		if err == nil {
+			keep, err = r.keeps(proto.NodeID(req.Node), id, replica, absent)
+		}
 		if err != nil {
 			return refuse(proto.Unavailable, "cannot adopt chunk %v yet: %v", proto.ChunkID(replica.Chunk), err)
 		}
 		if !keep {
 			next.Quarantine = append(next.Quarantine, replica.Chunk)
+		} else if uint64(id) != replica.Chunk {
+			next.RenameClones = append(next.RenameClones, &pb.CloneRenaming{From: replica.Chunk, To: uint64(id)})
 		}
 	}
 	return next, nil

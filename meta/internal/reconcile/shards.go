@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/distrifs/distrifs/internal/clonetag"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -34,9 +35,15 @@ func (r *Reconciler) undescribed(req *pb.RegisterDataNodeRequest, page *pb.Inven
 	return ids
 }
 
+// owner names the chunk of a shard: by its id, or by its tag if it is a clone that the log lacks.
+type owner struct {
+	chunk proto.ChunkID
+	tag   clonetag.Tag
+}
+
 // group identifies one encoding of a chunk. Attempts with the same result are the same group.
 type group struct {
-	chunk   proto.ChunkID
+	owner
 	version proto.Version
 	state.Layout
 	length    uint64
@@ -50,16 +57,17 @@ type foundShard struct {
 }
 
 // parseShard returns false for a description that is missing or out of range.
-func parseShard(found *pb.FoundShard) (s foundShard, ok bool) {
+func parseShard(st *state.State, found *pb.FoundShard) (s foundShard, ok bool) {
 	c := found.GetCoding()
 	if c.GetData() > proto.MaxDataShards || c.GetParity() > proto.MaxParityShards || c.GetMatrix() > math.MaxUint8 ||
 		len(c.GetShards()) != int(c.GetData()+c.GetParity()) || int(found.Index) >= len(c.GetShards()) {
 		return s, false
 	}
 	s = foundShard{index: int(found.Index), group: group{
-		chunk: proto.ChunkID(c.Chunk), version: proto.Version(c.Version), length: c.Length,
+		version: proto.Version(c.Version), length: c.Length,
 		Layout: state.Layout{Data: uint8(c.Data), Parity: uint8(c.Parity), Matrix: uint8(c.Matrix), Cell: c.Cell},
 	}}
+	s.chunk, s.tag = resolve(st, proto.ChunkID(c.Chunk), found.Tag)
 	for i, shard := range c.Shards {
 		s.checksums[i] = shard.GetChecksum()
 	}
@@ -74,12 +82,9 @@ type foundGroup struct {
 }
 
 // newestGroups returns, for each chunk, the newest group that has enough shards to be decoded.
-func (r *Reconciler) newestGroups() map[proto.ChunkID]*foundGroup {
-	all, newest := map[group]*foundGroup{}, map[proto.ChunkID]*foundGroup{}
-	for _, node := range slices.Sorted(maps.Keys(r.reports)) {
-		if !r.reports[node].complete {
-			continue
-		}
+func (r *Reconciler) newestGroups() map[owner]*foundGroup {
+	all, newest := map[group]*foundGroup{}, map[owner]*foundGroup{}
+	for _, node := range r.reporters() {
 		for _, s := range r.reports[node].shards {
 			g := all[s.group]
 			if g == nil {
@@ -89,9 +94,9 @@ func (r *Reconciler) newestGroups() map[proto.ChunkID]*foundGroup {
 			if g.nodes[s.index] == 0 {
 				g.nodes[s.index], g.count = node, g.count+1
 			}
-			best := newest[g.chunk]
+			best := newest[g.owner]
 			if g.count >= int(g.Data) && (best == nil || cmp.Or(cmp.Compare(g.version, best.version), g.count-best.count) > 0) {
-				newest[g.chunk] = g
+				newest[g.owner] = g
 			}
 		}
 	}
@@ -110,8 +115,8 @@ func (r *Reconciler) adoptGroups(generation uint32, replicated func(proto.ChunkI
 	if _, err := r.cfg.Store.Propose(&state.Restore{Epoch: r.restored.Epoch, Generation: generation, Pending: true}); err != nil {
 		return 0, err
 	}
-	for _, id := range slices.Sorted(maps.Keys(groups)) {
-		g := groups[id]
+	for _, g := range slices.SortedFunc(maps.Values(groups), func(a, b *foundGroup) int { return cmp.Compare(a.chunk, b.chunk) }) {
+		id := g.chunk
 		c, _ := r.cfg.Store.Chunk(id)
 		if !c.Committed || g.version < c.Version || g.version == c.Version && g.count < g.Shards() && replicated(id) {
 			continue
@@ -134,7 +139,9 @@ func (r *Reconciler) adoptGroups(generation uint32, replicated func(proto.ChunkI
 // renaming decides on a described shard in step 3. It returns nil if the log has no use for it. A
 // chunkserver that was late, and so had no say in step 2, gets the shards that are missing.
 func (r *Reconciler) renaming(node proto.NodeID, found *pb.FoundShard, late bool) (*pb.ShardRenaming, error) {
-	s, ok := parseShard(found)
+	var s foundShard
+	var ok bool
+	r.cfg.Store.Read(func(st *state.State) { s, ok = parseShard(st, found) })
 	c, _ := r.cfg.Store.Chunk(s.chunk)
 	if !ok || !c.Coded() || c.Coding.Version != s.version || c.Coding.Layout != s.Layout || c.Coding.Length != s.length {
 		return nil, nil
@@ -161,9 +168,7 @@ func (r *Reconciler) renaming(node proto.NodeID, found *pb.FoundShard, late bool
 
 // sortShards completes the answer to a page of step 3.
 func (r *Reconciler) sortShards(node proto.NodeID, page *pb.Inventory, next *pb.Reconciliation) error {
-	r.mu.Lock()
-	late := !r.reports[node].isComplete()
-	r.mu.Unlock()
+	late := r.isLate(node)
 	for _, found := range page.GetShards() {
 		renaming, err := r.renaming(node, found, late)
 		switch {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/clonetag"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/meta/wal"
@@ -188,6 +189,12 @@ func (s *Store) Attr(ino proto.InodeID) (attr state.Attr) {
 func (s *Store) Chunk(id proto.ChunkID) (c state.Chunk, ok bool) {
 	s.Read(func(st *state.State) { c, ok = st.Chunk(id) })
 	return c, ok
+}
+
+// TagOf is State.TagOf.
+func (s *Store) TagOf(id proto.ChunkID) (tag clonetag.Tag) {
+	s.Read(func(st *state.State) { tag = st.TagOf(id) })
+	return tag
 }
 
 // Fate reports whether a chunk id is live, freed or was never issued.

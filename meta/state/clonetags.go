@@ -1,0 +1,259 @@
+package state
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/distrifs/distrifs/internal/clonetag"
+	"github.com/distrifs/distrifs/proto"
+)
+
+// From feature level 12, each clone gets a tag when it is assigned, and keeps it until it is freed.
+// A tag is a block of the arena, in one trie by the chunk's slot and one by serial number:
+//
+//	u32 slot of the chunk, tag
+//	tag             u64 inode, u64 index, u64 serial
+//	144 AdoptClone  tag, u64 replaced chunk, u64 version, list of u32 (chain)
+//
+// Section 63 of a checkpoint has one record, u64 last and u64 restored of cloneTags, unless both are
+// 0. Section 64 has the blocks, in order of slots.
+const (
+	OpAdoptClone Op = 144
+
+	sectionCloneSerials uint8 = 63
+	sectionCloneTags    uint8 = 64
+
+	tagBlock = 4 + 3*8
+)
+
+type cloneTags struct {
+	bySlot, bySerial uint32
+	last             uint64 // the last serial number that was issued
+	restored         uint64 // what last was in the backup of the latest restore
+}
+
+// firstSerialAfter lies above the serial numbers of all histories that a restore has given up. Its
+// epoch counts milliseconds, and no cluster makes 2^18 clones in each.
+func firstSerialAfter(restore proto.Epoch) uint64 { return restore.Start()<<18 + 1 }
+
+// maxSerial leaves room to count on within the 63 bits of a trie's key.
+const maxSerial = 3 << 61
+
+// AdoptClone repeats, for a restore, a cloning that took place after the backup. It puts a new chunk
+// with the tag in the place that the tag names. Snapshots and other files keep the replaced one.
+// Invalid: see State.ReplacedBy, which must return Replaces.
+type AdoptClone struct {
+	Tag      clonetag.Tag
+	Replaces proto.ChunkID
+	Version  proto.Version
+	Chain    []proto.NodeID
+}
+
+// Op returns the operation code.
+func (*AdoptClone) Op() Op { return OpAdoptClone }
+
+// Encode appends the payload to dst.
+func (c *AdoptClone) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.cloneTag(c.Tag)
+	p.u64(uint64(c.Replaces))
+	p.u64(uint64(c.Version))
+	put32s(p, c.Chain)
+	return dst
+}
+
+func (p *put) cloneTag(tag clonetag.Tag) {
+	p.u64(uint64(tag.Inode))
+	p.u64(tag.Index)
+	p.u64(tag.Serial)
+}
+
+func (t *take) cloneTag() clonetag.Tag {
+	return clonetag.Tag{Inode: t.inode(), Index: t.u64(), Serial: t.u64()}
+}
+
+func (t *take) adoptClone() *AdoptClone {
+	return &AdoptClone{t.cloneTag(), proto.ChunkID(t.u64()), proto.Version(t.u64()), take32s[proto.NodeID](t)}
+}
+
+func (c *AdoptClone) apply(s *State) Result {
+	switch old, ok := s.ReplacedBy(c.Tag); {
+	case s.level < proto.FeatureLevel12 || !ok || old.ID != c.Replaces:
+		return Result{Kind: proto.Invalid}
+	case c.Version == 0 || c.Version.OfShard() || s.checkChain(c.Chain) != proto.OK:
+		return Result{Kind: proto.Invalid}
+	case !s.room(0):
+		return Result{Kind: proto.NoSpace}
+	}
+	file := c.Tag.Inode.Slot()
+	s.preserve(file)
+	place := s.chunkAt(s.inodes.get(file).content, c.Tag.Index)
+	s.detach(file, c.Tag.Index)
+	freed := s.freeChunk(place, nil) // with an unfinished clone, which may have the same tag
+	slot := s.newChunk(file, c.Tag.Index, c.Chain)
+	s.chunks.mut(slot).version = uint32(c.Version)
+	s.setCommitted(slot)
+	s.putTag(slot, c.Tag)
+	return Result{Inode: c.Tag.Inode, Chunks: []Chunk{s.chunkInfo(slot)}, Freed: freed}
+}
+
+// ReplacedBy returns the committed chunk in the place that a tag names. ok is false unless the tag is
+// that of a clone which took the place after the backup of the latest restore, and which is newer
+// than that chunk.
+func (s *State) ReplacedBy(tag clonetag.Tag) (old Chunk, ok bool) {
+	file, kind := s.regularFile(tag.Inode)
+	if kind != proto.OK || tag.Index > s.config.LastChunk() || tag.Serial >= firstSerialAfter(s.restore.Epoch) {
+		return Chunk{}, false
+	}
+	place := s.chunkAt(s.inodes.get(file).content, tag.Index)
+	if place == 0 || !s.chunks.get(place).committed() {
+		return Chunk{}, false
+	}
+	old = s.chunkInfo(place)
+	if known := s.taggedSlot(tag.Serial); known != 0 { // it must have been unfinished in the backup
+		return old, s.chunks.get(place).reference() && s.chunks.get(place).clone() == known
+	}
+	return old, tag.Serial > max(s.tags.restored, s.tagOf(old.ID.Slot()).Serial)
+}
+
+// Reflinked reports whether a chunk has stood in other places than one of a file and its snapshots.
+func (s *State) Reflinked(id proto.ChunkID) bool {
+	slot, live := s.chunk(id)
+	return live && s.chunks.get(slot).shared() && !s.chunks.get(slot).sealed()
+}
+
+// TagOf returns the tag of a live chunk, or of the chunk that a shard belongs to.
+func (s *State) TagOf(id proto.ChunkID) clonetag.Tag {
+	slot, live := s.chunk(id)
+	if !live {
+		return clonetag.Tag{}
+	}
+	if c := s.chunks.get(slot); c.shard() {
+		slot = c.indexLow
+	}
+	return s.tagOf(slot)
+}
+
+// Tagged returns the committed chunk that has a tag, or 0.
+func (s *State) Tagged(tag clonetag.Tag) proto.ChunkID {
+	if slot := s.taggedSlot(tag.Serial); slot != 0 && s.chunks.get(slot).committed() && s.tagOf(slot) == tag {
+		return s.chunkID(slot)
+	}
+	return 0
+}
+
+// UnfinishedClones lists the tagged chunks that have not taken their place.
+func (s *State) UnfinishedClones() (clones []Chunk) {
+	s.tagsBySlot().walk(s.tags.bySlot, 0, func(r ref) bool {
+		if slot, _ := s.readTag(r); !s.chunks.get(slot).committed() {
+			clones = append(clones, s.chunkInfo(slot))
+		}
+		return true
+	})
+	return clones
+}
+
+type (
+	tagSlotKeys   tables
+	tagSerialKeys tables
+)
+
+func (k *tagSlotKeys) key(r ref) uint64 {
+	return uint64(binary.LittleEndian.Uint32(k.arena.block(r))) << indexShift
+}
+
+func (k *tagSerialKeys) key(r ref) uint64 { return binary.LittleEndian.Uint64(k.arena.block(r)[20:]) }
+
+func (t *tables) tagsBySlot() trie   { return trie{&t.arena, (*tagSlotKeys)(t)} }
+func (t *tables) tagsBySerial() trie { return trie{&t.arena, (*tagSerialKeys)(t)} }
+
+func (t *tables) readTag(r ref) (slot uint32, tag clonetag.Tag) {
+	b, le := t.arena.block(r), binary.LittleEndian
+	return le.Uint32(b), clonetag.Tag{Inode: proto.InodeID(le.Uint64(b[4:])), Index: le.Uint64(b[12:]), Serial: le.Uint64(b[20:])}
+}
+
+func (t *tables) tagOf(slot uint32) (tag clonetag.Tag) {
+	if r, key := t.tagsBySlot().ceil(t.tags.bySlot, uint64(slot)<<indexShift); r != 0 && key == uint64(slot)<<indexShift {
+		_, tag = t.readTag(r)
+	}
+	return tag
+}
+
+// taggedSlot returns 0 if no chunk has the serial number.
+func (t *tables) taggedSlot(serial uint64) (slot uint32) {
+	if r, key := t.tagsBySerial().ceil(t.tags.bySerial, min(serial, math.MaxInt64)); r != 0 && key == serial {
+		slot, _ = t.readTag(r)
+	}
+	return slot
+}
+
+func (t *tables) putTag(slot uint32, tag clonetag.Tag) {
+	r := t.arena.alloc(tagBlock)
+	p := put(t.arena.mut(r)[:0])
+	p.u32(slot)
+	p.cloneTag(tag)
+	t.tags.bySlot = t.tagsBySlot().insert(t.tags.bySlot, uint64(slot)<<indexShift, r)
+	t.tags.bySerial = t.tagsBySerial().insert(t.tags.bySerial, tag.Serial, r)
+}
+
+// tagClone gives a new clone the next serial number.
+func (t *tables) tagClone(slot uint32) {
+	c := t.chunks.get(slot)
+	t.tags.last = max(t.tags.last+1, firstSerialAfter(t.restore.Epoch))
+	t.putTag(slot, clonetag.Tag{Inode: t.inodeID(c.inode), Index: c.index(), Serial: t.tags.last})
+}
+
+func (t *tables) dropTag(slot uint32) {
+	if tag := t.tagOf(slot); !tag.IsZero() {
+		var r ref
+		t.tags.bySlot, r = t.tagsBySlot().remove(t.tags.bySlot, uint64(slot)<<indexShift)
+		t.tags.bySerial, _ = t.tagsBySerial().remove(t.tags.bySerial, tag.Serial)
+		t.arena.release(r)
+	}
+}
+
+// noteRestoredClones runs once for each restore, before that is recorded. Clones of a history that
+// an earlier restore has given up are older than this backup, even if it has issued no number since.
+func (t *tables) noteRestoredClones() {
+	if t.level < proto.FeatureLevel12 {
+		return
+	}
+	if t.tags.restored = t.tags.last; !t.restore.Pending {
+		t.tags.restored = max(t.tags.last, firstSerialAfter(t.restore.Epoch)-1)
+	}
+}
+
+func (w *checkpointWriter) cloneTags(t *tables) {
+	w.begin(sectionCloneSerials)
+	if t.tags.last|t.tags.restored != 0 {
+		w.u64(t.tags.last)
+		w.u64(t.tags.restored)
+	}
+	w.begin(sectionCloneTags)
+	t.tagsBySlot().walk(t.tags.bySlot, 0, func(r ref) bool {
+		w.put = append(w.put, t.arena.block(r)[:tagBlock]...)
+		w.next()
+		return true
+	})
+}
+
+func (l *loader) loadCloneTags() {
+	l.each(sectionCloneSerials, func() {
+		last, restored := l.u64(), l.u64()
+		l.check(l.tags == cloneTags{} && last|restored != 0 && max(last, restored) <= maxSerial, "serial numbers of clones out of range")
+		l.tags.last, l.tags.restored = last, restored
+	})
+	previous := uint32(0)
+	l.each(sectionCloneTags, func() {
+		slot, tag := l.u32(), l.cloneTag()
+		issued := tag.Serial <= l.tags.last || tag.Serial < firstSerialAfter(l.restore.Epoch)
+		l.check(slot > previous && slot < l.chunks.length && !tag.IsZero() && issued && l.taggedSlot(tag.Serial) == 0, "a clone's tag out of order or range")
+		if previous = slot; l.err != nil {
+			return
+		}
+		c := l.chunks.get(slot)
+		if l.check(c.live() && !c.reference() && !c.shard(), "a clone's tag without a chunk"); l.err == nil {
+			l.putTag(slot, tag)
+		}
+	})
+}
