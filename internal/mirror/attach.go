@@ -248,6 +248,11 @@ func (l *link) takeOver(ctx context.Context, settings func(*pb.Mirror)) error {
 	if common == nil || equal == nil {
 		return l.noCommonSnapshot()
 	}
+	if l.wasRestored() {
+		if err := l.checkRestored(ctx, equal, common.Id); err != nil {
+			return err
+		}
+	}
 	safety, err := target.takeSnapshot(ctx, newName(ours, failbackPrefix, l.Now()), l.Waiting)
 	if err != nil {
 		return err

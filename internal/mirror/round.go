@@ -42,6 +42,17 @@ func (l *link) round(ctx context.Context) (done Round, err error) {
 	} else if base == nil {
 		return done, l.noCommonSnapshot()
 	}
+	if l.wasRestored() {
+		if err := l.checkRestored(ctx, base, target.record.Base); err != nil {
+			return done, err
+		}
+		if round != nil { // what it has sent may differ from the snapshot that it was sent from
+			if err := target.rollBack(ctx, l.Options); err != nil {
+				return done, err
+			}
+			round = nil
+		}
+	}
 	next := byUUID(theirs, round.GetSourceUuid())
 	var nested []nestedVolume
 	if done.Resumed = next != nil && !round.Abandoned; !done.Resumed {
@@ -108,7 +119,7 @@ func (l *link) hold(ctx context.Context, base, next *pb.SnapshotEntry) error {
 	err := l.source.update(ctx, func(m *pb.Mirror) {
 		of := l.target.record
 		m.Role, m.Peer, m.Base, m.Next, m.SourceUuid = pb.Mirror_SOURCE, l.target.Name, base.GetId(), next.GetId(), ""
-		m.UnixNs, m.EverySeconds, m.Fault = of.UnixNs, of.EverySeconds, of.Fault
+		m.UnixNs, m.EverySeconds, m.Fault, m.Round = of.UnixNs, of.EverySeconds, of.Fault, nil
 	})
 	if err != nil {
 		return err

@@ -64,6 +64,9 @@ func (s *side) giveUp(ctx context.Context) error {
 // rollBack returns the live tree to the base snapshot.
 func (s *side) rollBack(ctx context.Context, opts *Options) error {
 	opts.Waiting("an unfinished round to be undone")
+	if err := s.keepRestored(ctx, opts); err != nil {
+		return err
+	}
 	if err := s.giveUp(ctx); err != nil {
 		return err
 	}
