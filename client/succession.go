@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -28,11 +29,13 @@ type Succession struct {
 	master string
 	store  *succession.Store
 
-	crashed bool               // the previous process
-	lost    []*pb.ChangeBehind // of its operations, those that cannot be recovered
+	crashed  bool               // the previous process
+	complete bool               // see Complete
+	lost     []*pb.ChangeBehind // of its operations, those that cannot be recovered
 
 	mu      sync.Mutex // a leaf
 	session succession.Session
+	fenced  func() // may be nil
 }
 
 // NewSuccession returns the succession of a client that has not started.
@@ -44,7 +47,21 @@ func NewSuccession(master string, opts Options, store *succession.Store) (*Succe
 	}
 	s.c.queue.Keep(store)
 	s.c.files.Keep(store)
+	s.c.locks.Keep(store.Locks, func() {
+		s.mu.Lock()
+		fenced := s.fenced
+		if s.mu.Unlock(); fenced != nil {
+			fenced()
+		}
+	})
 	return s, nil
+}
+
+// OnFenced sets a function to call when lost locks may have changed the result of LockMarks.
+func (s *Succession) OnFenced(fenced func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.fenced = fenced
 }
 
 // Client returns the client.
@@ -52,7 +69,10 @@ func (s *Succession) Client() *Client { return s.c }
 
 func (s *Succession) welcomed(w *pb.Welcome) {
 	s.c.queue.SetSession(w.Session)
-	s.record(func() { s.session.Welcome, _ = protobuf.Marshal(w) }) // it was just decoded
+	s.record(func() {
+		s.session.Welcome, _ = protobuf.Marshal(w) // it was just decoded
+		s.session.Nonce, s.session.Complete = rand.Uint64(), true
+	})
 }
 
 func (s *Succession) record(change func()) {
@@ -74,7 +94,8 @@ func (s *Succession) Connect(ctx context.Context) error {
 }
 
 // Inherit takes over from the previous process, without waiting for the master. With a handover the
-// client continues its session. Without one, it has that session expired and recovers what it can.
+// client continues its session. Without one, it has that session expired, keeps its locks, and
+// recovers what it can.
 func (s *Succession) Inherit(from *succession.Handover) (err error) {
 	c, w := s.c, &pb.Welcome{}
 	if s.session, err = s.store.Session.Load(); err != nil {
@@ -86,15 +107,33 @@ func (s *Succession) Inherit(from *succession.Handover) (err error) {
 	c.root = proto.InodeID(s.session.Root)
 	c.adoptExport(w.Export)
 	c.cache.Established(w, time.Time{}, false) // its settings; no lease is valid
-	if s.crashed = from == nil; s.crashed {
+	if s.crashed, s.complete = from == nil, s.session.Complete; !s.complete {
+		s.store.Owners.Clear()
+		s.store.Bases.Clear()
+	}
+	if !s.complete || !s.crashed {
+		s.store.Locks.Clear()
+	}
+	if s.crashed {
+		c.locks.Recover()
 		var pending session.Pending
 		pending, s.lost = c.queue.Inherit(w.Session)
-		return c.sessions.Replace(w, pending)
+		return c.sessions.Replace(w, pending, s.session.Nonce, s.store.FirstNumber())
 	}
 	c.queue.Continue(from.Sequence)
 	c.locks.Import(from)
 	return c.sessions.Continue(w, s.store.FirstNumber())
 }
+
+// Complete reports whether the previous process kept its locks in the store, as 0.3.0 did not.
+func (s *Succession) Complete() bool { return s.complete }
+
+// Completed is called once the store has all that a handover has brought.
+func (s *Succession) Completed() { s.record(func() { s.session.Complete = true }) }
+
+// WritingBack makes other clients wait for locks on the files that are locked here, until done is
+// called. It precedes Resume.
+func (s *Succession) WritingBack() (done func()) { return s.c.sessions.WritingBack() }
 
 // InheritFile returns a file that the previous process had open. Load precedes all calls on it except
 // reads, flushes and Close.

@@ -2,12 +2,15 @@ package fusefs
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -21,34 +24,50 @@ import (
 // OFD locks look like fcntl locks. So a handle records the owners that locked through it and
 // removes each at its FLUSH. Any that is left at RELEASE is the open file itself.
 
-// lockOwners are the owners of the fcntl locks requested through a handle.
+// lockOwners are the owners of the locks requested through a handle.
 type lockOwners struct {
 	mu     sync.Mutex
-	owners map[uint64]struct{} // nil: none
+	owners map[succession.Owner]succession.Ref // nil: none
 }
 
-func (o *lockOwners) add(owner uint64) {
+// add records an owner, also in a table that may be nil. It fails if that is full.
+func (o *lockOwners) add(records *succession.Table, handle uint64, owner succession.Owner) (ok bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.owners == nil {
-		o.owners = make(map[uint64]struct{})
+	if _, known := o.owners[owner]; known {
+		return true
 	}
-	o.owners[owner] = struct{}{}
+	var flock uint64
+	if owner.Flock {
+		flock = 1
+	}
+	r := records.Add(handle, owner.ID, flock)
+	if ok = r != 0 || records == nil; ok {
+		o.put(owner, r)
+	}
+	return ok
 }
 
-func (o *lockOwners) remove(owner uint64) {
+// put needs o.mu, unless it precedes all requests.
+func (o *lockOwners) put(owner succession.Owner, r succession.Ref) {
+	if o.owners == nil {
+		o.owners = map[succession.Owner]succession.Ref{}
+	}
+	o.owners[owner] = r
+}
+
+// remove follows the release of the owner's locks, which a successor may have to repeat.
+func (o *lockOwners) remove(records *succession.Table, owner succession.Owner) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	records.Free(o.owners[owner])
 	delete(o.owners, owner)
 }
 
-// take empties the set.
-func (o *lockOwners) take() map[uint64]struct{} {
+func (o *lockOwners) list() []succession.Owner {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	owners := o.owners
-	o.owners = nil
-	return owners
+	return slices.Collect(maps.Keys(o.owners))
 }
 
 func lockOf(in *fuse.LkIn) (l client.Lock, ok bool) {
@@ -125,13 +144,15 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 	if !ok || !valid {
 		return fuse.EINVAL
 	}
-	if err := s.marker.ready(ctx, h); err != nil {
-		return s.status(err)
+	if l.Mode != client.LockNone { // a handle that has lost data still has its locks to release
+		if err := s.marker.ready(ctx, h); err != nil {
+			return s.status(err)
+		}
+		if !h.lockers.add(s.marker.owners, in.Fh, succession.Owner{ID: l.Owner, Flock: l.Flock}) {
+			return fuse.Status(unix.ENOLCK)
+		}
 	}
 	defer s.marker.locksChanged(h)
-	if !l.Flock {
-		h.lockers.add(l.Owner)
-	}
 	if l.Mode != client.LockExclusive { // it releases or may downgrade a lock
 		s.beforeUnlock(ctx, h)
 	}
@@ -158,8 +179,8 @@ func (s *fileSystem) beforeUnlock(ctx *call, h *fileHandle) {
 // closedBy releases all fcntl locks that a process holds on a file, through any handle, as POSIX
 // requires at close.
 func (s *fileSystem) closedBy(ctx context.Context, h *fileHandle, owner uint64) {
-	h.lockers.remove(owner)
-	if s.unlock(ctx, h, owner, false); h.lockModes.Load() != 0 {
+	s.unlock(ctx, h, owner, false)
+	if h.lockers.remove(s.marker.owners, succession.Owner{ID: owner}); h.lockModes.Load() != 0 {
 		s.marker.locksChanged(h)
 	}
 }
@@ -182,7 +203,10 @@ func (s *fileSystem) unlockReleased(h *fileHandle, in *fuse.ReleaseIn) {
 	if in.ReleaseFlags&fuse.FUSE_RELEASE_FLOCK_UNLOCK != 0 {
 		s.unlock(context.Background(), h, in.LockOwner, true)
 	}
-	for owner := range h.lockers.take() {
-		s.unlock(context.Background(), h, owner, false)
+	for _, owner := range h.lockers.list() {
+		if !owner.Flock {
+			s.unlock(context.Background(), h, owner.ID, false)
+		}
+		h.lockers.remove(s.marker.owners, owner)
 	}
 }

@@ -13,9 +13,10 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// A crash takes a handle's buffered data and its locks. So before the reply to a write or a lock, the
-// handle gets a mark in the succession.Store, and keeps it until there is nothing to lose. A successor
-// breaks the marked handles: they fail with EIO until they are closed.
+// A crash takes a handle's buffered data. So before the reply to a write, the handle gets a mark in the
+// succession.Store, and keeps it until there is nothing to lose. A successor breaks the marked handles:
+// they fail with EIO until they are closed, but keep their locks. Handles with locks are marked too,
+// because a worker of 0.3.0 neither leaves its locks to a successor nor takes them over.
 
 // recheckDelay is how often handles are checked whose data is being saved in the background.
 const recheckDelay = 250 * time.Millisecond
@@ -40,6 +41,7 @@ type marks struct {
 // marker maintains the marks of all handles. Without a store it does nothing.
 type marker struct {
 	handles *succession.Table
+	owners  *succession.Table // see lockOwners
 	client  *client.Succession
 
 	losses losses
@@ -49,7 +51,7 @@ type marker struct {
 	armed   bool // recheck will run
 }
 
-// markCrash records what the handles have lost. It may be interrupted by another crash and repeated.
+// markCrash records that all locks are lost. It may be interrupted by another crash and repeated.
 func markCrash(handles *succession.Table) {
 	const locks = succession.MarkLocked | succession.MarkLockLost
 	lockedNodes := map[uint64]bool{}

@@ -85,10 +85,12 @@ func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, be
 	}
 	s.adopt(offered, &opts)
 	k.keep(s, from)
-	begin()
 	s.fs.restart.unanswered, s.fs.restart.crashed = unanswered, from == nil
 	k.inheritHandles(from, unanswered)
-	k.Client.Resume(s.fs.caches.InheritFiles(from))
+	invalidate := s.fs.caches.InheritFiles(from)
+	k.Client.Completed()
+	begin() // discards the handover
+	k.Client.Resume(invalidate)
 	s.serve(&opts)
 	return s, nil
 }
@@ -98,16 +100,26 @@ func (k *Succession) keep(s *Server, from *succession.Handover) {
 	k.fs, k.device = fs, s.kernel
 	fs.caches.Keep(k.Store, from)
 	fs.files.last, fs.dirs.last = k.Store.FirstNumber(), k.Store.FirstNumber()
-	fs.marker = marker{handles: k.Store.Handles, client: k.Client, unsaved: map[*fileHandle]struct{}{}}
+	fs.marker = marker{handles: k.Store.Handles, owners: k.Store.Owners, client: k.Client, unsaved: map[*fileHandle]struct{}{}}
 	fs.marker.losses.keep(k.Store.Lost, fs.log)
+	k.Client.OnFenced(func() {
+		for _, h := range fs.files.all() {
+			fs.marker.locksChanged(h)
+		}
+	})
 	fs.restart = restarter{start: k.Restart, program: k.Program}
 }
 
 func (k *Succession) inheritHandles(from *succession.Handover, unanswered map[uint64]bool) {
 	s, table := k.fs, k.Store.Handles
 	if from == nil {
-		markCrash(table)
-		from = &succession.Handover{}
+		if from = (&succession.Handover{}); !k.Client.Complete() {
+			markCrash(table)
+		}
+	}
+	owners := map[uint64][]succession.Ref{}
+	for r, handle := range k.Store.Owners.All() {
+		owners[handle] = append(owners[handle], r)
 	}
 	for r, handle := range table.All() {
 		switch ino := s.inode(table.Get(r, succession.HandleNode)); {
@@ -120,12 +132,12 @@ func (k *Succession) inheritHandles(from *succession.Handover, unanswered map[ui
 			h.offsets.inherit(from.Offsets[handle])
 			s.dirs.put(handle, h)
 		default:
-			s.files.put(handle, k.inheritFile(r, from.Owners[handle]))
+			s.files.put(handle, k.inheritFile(r, owners[handle], from.Owners[handle]))
 		}
 	}
 }
 
-func (k *Succession) inheritFile(r succession.Ref, owners []succession.Owner) *fileHandle {
+func (k *Succession) inheritFile(r succession.Ref, recorded []succession.Ref, handedOver []succession.Owner) *fileHandle {
 	s, table := k.fs, k.Store.Handles
 	h := &fileHandle{node: table.Get(r, succession.HandleNode), flags: uint32(table.Get(r, succession.HandleFlags))}
 	bits := table.Get(r, succession.HandleMarks)
@@ -138,12 +150,18 @@ func (k *Succession) inheritFile(r succession.Ref, owners []succession.Owner) *f
 	}
 	h.marks.record, h.marks.bits, h.marks.broken = r, bits, bits&succession.MarkBroken != 0
 	h.marks.unloaded.Store(true)
+	records := k.Store.Owners
+	for _, o := range recorded {
+		h.lockers.put(succession.Owner{ID: records.Get(o, succession.OwnerID), Flock: records.Get(o, succession.OwnerFlock) != 0}, o)
+	}
+	for _, owner := range handedOver {
+		h.lockers.add(records, table.Get(r, succession.Key), owner)
+	}
+	owners := h.lockers.list()
 	h.file = k.Client.InheritFile(s.inode(h.node), backend.Privileged, h.flags, owners, bits)
 	h.caches = s.caches.InheritHandle(h.node, h.file, h.flags, uint32(table.Get(r, succession.HandleReplyFlags)))
-	for _, owner := range owners {
-		if h.lockModes.Or(1<<client.LockShared | 1<<client.LockExclusive); !owner.Flock {
-			h.lockers.add(owner.ID)
-		}
+	if len(owners) > 0 {
+		h.lockModes.Store(1<<client.LockShared | 1<<client.LockExclusive)
 	}
 	return h
 }

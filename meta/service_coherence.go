@@ -95,9 +95,11 @@ func (s *coherenceService) SetLock(ctx context.Context, r *request, req *pb.SetL
 	if err := r.DowngradeIfReclaimable(ctx, ino); delegated || err != nil {
 		return reply, err
 	}
+	reply.Peers = s.locks.Peers(r.Session, ino)
 	if wantsLease {
-		if reply := s.leaseForLock(ctx, r, ino); reply != nil {
-			return reply, nil
+		if leased := s.leaseForLock(ctx, r, ino); leased != nil {
+			leased.Peers = reply.Peers
+			return leased, nil
 		}
 	}
 	return reply, r.AdmitRead(ctx, r.readAttr(ino, &reply.Attr))

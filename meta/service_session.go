@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -68,7 +69,7 @@ func (s *sessionService) serve(stream sessionStream) error {
 		return err
 	}
 	who := access.From(stream.Context())
-	client, err := s.establish(who, hello)
+	client, keptLocks, err := s.establish(who, hello)
 	if err != nil {
 		return err
 	}
@@ -95,7 +96,7 @@ func (s *sessionService) serve(stream sessionStream) error {
 	if proto.LevelRangeOf(hello.Levels).Max == proto.FeatureLevel1 {
 		fullChanged = nil // it does not know the event
 	}
-	if err = stream.Send(s.welcome(who, client, full)); err == nil {
+	if err = stream.Send(s.welcome(who, client, full, keptLocks)); err == nil {
 		err = s.sendRecalls(stream, client, s.leases.OutstandingRecalls(client))
 	}
 	for err == nil {
@@ -157,67 +158,89 @@ func (s *sessionService) awaitHello(messages <-chan *pb.SessionRequest, broken <
 	}
 }
 
-// establish checks a Hello and opens or resumes its session.
-func (s *sessionService) establish(who *access.Caller, hello *pb.Hello) (*session.Session, error) {
+// establish opens or resumes the session of a Hello.
+func (s *sessionService) establish(who *access.Caller, hello *pb.Hello) (client *session.Session, keptLocks bool, err error) {
+	if err = s.checkHello(who, hello); err != nil {
+		return nil, false, err
+	}
+	if hello.Resume == 0 {
+		return s.open(who, hello)
+	}
+	client, err = s.resume(who, hello)
+	return client, false, err
+}
+
+func (s *sessionService) checkHello(who *access.Caller, hello *pb.Hello) error {
 	cluster, err := proto.ParseClusterID(hello.Cluster)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if cluster != (proto.ClusterID{}) && cluster != s.cluster.Cluster {
-		return nil, proto.E(proto.WrongCluster, "open session", hello.Client,
+		return proto.E(proto.WrongCluster, "open session", hello.Client,
 			fmt.Sprintf("this is the master of cluster %v, not of %v", s.cluster.Cluster, cluster))
 	}
 	if who.Restricted() {
 		if err := s.freshness.CheckRestricted(hello); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	if err := s.freshness.CheckClient(hello); err != nil {
-		return nil, err
+		return err
 	}
-	if err := s.levels.Check("open session", hello.Client, hello.Levels); err != nil {
-		return nil, err
+	return s.levels.Check("open session", hello.Client, hello.Levels)
+}
+
+func (s *sessionService) open(who *access.Caller, hello *pb.Hello) (client *session.Session, keptLocks bool, err error) {
+	predecessors := s.sessions.Predecessors(who, hello)
+	if client, err = s.sessions.OpenFor(who, hello); err != nil {
+		return nil, false, err
 	}
-	if hello.Resume != 0 {
-		return s.resume(who, hello)
-	}
-	client, err := s.sessions.OpenFor(who, hello)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.replace(who, client, hello); err != nil {
-		return nil, err
+	if keptLocks, err = s.replace(who, client, predecessors, hello); err != nil {
+		return nil, false, err
 	}
 	for _, abandoned := range s.sessions.Abandoned(client) {
 		if !s.endSession(abandoned, goodbye) {
-			return nil, proto.E(proto.Unavailable, "end session", wire.SessionName(abandoned.ID), "its end could not be logged")
+			return nil, false, proto.E(proto.Unavailable, "end session", wire.SessionName(abandoned.ID), "its end could not be logged")
 		}
 	}
 	if client.Ended() {
-		return nil, errExpired
+		return nil, false, errExpired
 	}
 	s.cfg.Logger.Info("session opened", "session", client.ID, "client", client.Client)
 	if hello.Leases {
 		s.leases.OpenSession(client, nil)
 	}
-	return client, nil
+	return client, keptLocks, nil
 }
 
-// replace expires the session of a crashed mount, so that nobody waits out its leases. The opens are
-// counted first, because they keep unlinked files.
-func (s *sessionService) replace(who *access.Caller, client *session.Session, hello *pb.Hello) error {
-	id := proto.SessionID(hello.Replaces)
-	if id == 0 || id == client.ID {
-		return nil
+// replace expires the session of a crashed mount, so that nobody waits out its leases. The new one
+// first gets the opens, which keep unlinked files, and the locks, and its footprint covers them.
+func (s *sessionService) replace(who *access.Caller, client *session.Session, predecessors []*session.Session, hello *pb.Hello) (keptLocks bool, err error) {
+	id, stated := proto.SessionID(hello.Replaces), len(hello.Locks)
+	if id == 0 || id == client.ID || slices.Contains(s.sessions.Abandoned(client), client) {
+		return false, nil
 	}
 	if who.Restricted() {
 		s.store.Read(func(st *state.State) { who.ConfineHello(st, hello) })
 	}
 	s.sessions.RestoreOpens(client, hello)
-	if dead := s.sessions.FindFor(who, id); dead != nil && !s.endSession(dead, endReason{text: "its process has crashed"}) {
-		return proto.E(proto.Unavailable, "end session", wire.SessionName(id), "its end could not be logged")
+	if stated > 0 && len(predecessors) > 0 {
+		if keptLocks = len(hello.Locks) == stated && s.locks.Inherit(client, predecessors, hello.Locks); keptLocks {
+			s.locks.NoteWriteBack(client, hello)
+			err = s.footprints.OpenSession(client)
+		} else if slices.ContainsFunc(predecessors, (*session.Session).Ended) {
+			// It ended just now. The next attempt must not take this session for the locks' holder.
+			s.endSession(client, goodbye)
+			err = proto.SessionExpired
+		}
 	}
-	return nil
+	if err != nil {
+		return false, proto.E(proto.Unavailable, "take over the locks of", wire.SessionName(id), err.Error())
+	}
+	if dead := s.sessions.FindFor(who, id); dead != nil && !s.endSession(dead, endReason{text: "its process has crashed"}) {
+		return false, proto.E(proto.Unavailable, "end session", wire.SessionName(id), "its end could not be logged")
+	}
+	return keptLocks, nil
 }
 
 // resume restores a session's opens from its Hello and, on its first stream of this term, also its
@@ -251,6 +274,7 @@ func (s *sessionService) resume(who *access.Caller, hello *pb.Hello) (*session.S
 	if s.sessions.IsAbsent(client) {
 		s.restoreWriter(client)
 	}
+	s.locks.NoteWriteBack(client, hello)
 	if lost := s.locks.Restore(client, hello.Locks); lost > 0 {
 		s.cfg.Logger.Warn("a client reclaimed locks that cannot be granted",
 			"session", client.ID, "client", client.Client, "locks", lost)
@@ -293,13 +317,14 @@ func (s *sessionService) keepAlive(stream sessionStream, client *session.Session
 	return stream.Send(&pb.SessionEvent{Event: &pb.SessionEvent_Alive{Alive: &pb.Alive{UnixNanos: s.cfg.Now().UnixNano()}}})
 }
 
-func (s *sessionService) welcome(who *access.Caller, client *session.Session, full bool) *pb.SessionEvent {
+func (s *sessionService) welcome(who *access.Caller, client *session.Session, full, keptLocks bool) *pb.SessionEvent {
 	return &pb.SessionEvent{Event: &pb.SessionEvent_Welcome{Welcome: &pb.Welcome{
 		Session: uint64(client.ID), Cluster: s.cluster.Cluster.String(), Epoch: uint64(s.cluster.Epoch),
 		TimeoutMs: uint32(s.cfg.SessionTimeout.Milliseconds()), LeaseMs: uint32(s.cfg.LeaseTime.Milliseconds()),
 		ChunkSize: s.cluster.ChunkSize, Replicas: uint32(s.capacity.Default().Replicas), MinReplicas: uint32(s.capacity.Default().MinReplicas),
 		LogIndex: s.store.Applied(), FeatureLevel: uint32(s.store.FeatureLevel()),
 		Slots: session.Slots, Root: uint64(who.Root()), Export: who.Export, Full: full, Quotas: s.quotas.Enabled(),
+		KeptLocks: keptLocks,
 	}}}
 }
 

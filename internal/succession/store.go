@@ -1,5 +1,7 @@
 package succession
 
+import "os"
+
 // Version is the version of the layout.
 const Version = 1
 
@@ -19,6 +21,11 @@ type Store struct {
 	Failed    *Table // key: a directory whose next sync must report a loss
 	Unsynced  *Table // chunks that a sync must cover
 	Lost      *Table // files whose loss of data is still to be reported
+
+	// These are valid only if Session.Complete is set.
+	Locks  *Table // locked ranges
+	Owners *Table // who has requested locks through each handle
+	Bases  *Table // the clean contents of pages that a mapping may have changed
 }
 
 // FirstNumber is above all handles and sequence numbers that earlier workers used.
@@ -38,6 +45,11 @@ type Kernel struct {
 type Session struct {
 	Welcome []byte // a pb.Welcome
 	Root    uint64 // the inode that is mounted
+
+	// Complete says that the tables which 0.3.0 does not know are current. That release drops the
+	// field when it records a Welcome, which is before it can change what they describe.
+	Complete bool
+	Nonce    uint64 // for the Hellos that replace this session
 }
 
 // The words of a record in Nodes, whose key is the node.
@@ -66,6 +78,9 @@ const (
 	MarkFcntl     // that lock covers the other descriptors of its process
 	MarkLockLost  // it has ended with a session
 	MarkBystander // it was open when locks on its file were lost, and has taken none since
+	MarkWALIndex  // it is of an SQLite wal-index; the bits from MarkProcessShift on are its process
+
+	MarkProcessShift = 32
 
 	LockMarks = MarkLocked | MarkFcntl | MarkLockLost | MarkBystander
 )
@@ -103,6 +118,37 @@ const (
 	lostWords
 )
 
+// The words of a record in Locks, whose key is the inode. After a crash in the middle of a change,
+// an owner has the ranges from both before and after it.
+const (
+	LockOwner = 1 + iota
+	LockStart
+	LockEnd
+	LockProcess
+	LockFlags
+	lockWords
+)
+
+// The bits of LockFlags.
+const (
+	LockFlock = 1 << iota
+	LockExclusive
+	LockLost // it has ended with a session
+)
+
+// The words of a record in Owners, whose key is the handle.
+const (
+	OwnerID    = 1 + iota
+	OwnerFlock // 1: of flock(2)
+	ownerWords
+)
+
+// The words of a record in Bases, whose key is the node.
+const (
+	BasePage  = 1 + iota // 1 plus the page's index; 0: the page has a newer base
+	BaseBytes            // one page
+)
+
 // The layout: each part's offset in MiB. A part ends where the next begins.
 const (
 	atKernel    = 0
@@ -115,6 +161,9 @@ const (
 	atQueued    = 64
 	atHandles   = 128
 	atNodes     = 256
+	atLocks     = 400 // in 0.3.0, Nodes reaches from here to atHandover but uses little of it
+	atOwners    = 416
+	atBases     = 432
 	atHandover  = 512
 	atEnd       = 832
 
@@ -138,7 +187,10 @@ func Open(memory []byte, generation uint64) *Store {
 		Requests:   table(atRequests, atQueued, requestWords),
 		Queued:     table(atQueued, atHandles, queuedWords),
 		Handles:    table(atHandles, atNodes, handleWords),
-		Nodes:      table(atNodes, atHandover, nodeWords),
+		Nodes:      table(atNodes, atLocks, nodeWords),
+		Locks:      table(atLocks, atOwners, lockWords),
+		Owners:     table(atOwners, atBases, ownerWords),
+		Bases:      table(atBases, atHandover, BaseBytes+os.Getpagesize()/wordSize),
 	}
 }
 

@@ -82,6 +82,13 @@ func (t *Table) Free(r Ref) {
 	}
 }
 
+// Clear removes all records.
+func (t *Table) Clear() {
+	for r := range t.All() {
+		t.Free(r)
+	}
+}
+
 // Crowded reports whether more than half of the records are in use.
 func (t *Table) Crowded() bool {
 	if t == nil {

@@ -18,6 +18,8 @@ type file struct {
 	key      fileKey
 	holdings map[Owner]*holding // none is empty
 	queue    []*waiter          // in order of arrival
+
+	abandoned proto.SessionID // the last one that ended with an exclusive lock
 }
 
 // holding is what one owner holds of a file.

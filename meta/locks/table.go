@@ -177,26 +177,69 @@ func (t *Table) Holds(l Lock) bool {
 
 // EndSession forgets what a session holds and waits for.
 func (t *Table) EndSession(id proto.SessionID) {
-	a := t.accounts[id]
-	if a == nil {
-		return
+	for where := range t.account(id).holdings {
+		if f := t.files[where.file]; f.holdings[Owner{id, where.owner}].conflict(Lock{Mode: Shared, Range: ranges.All}) != nil {
+			f.abandoned = id
+		}
 	}
-	touched := map[*file]bool{}
+	t.dealAll(t.forget(id))
+}
+
+// Replace forgets what some sessions hold and wait for, and claims the locks of their successor
+// before any waiter has a turn. If one of those cannot be claimed, none is.
+func (t *Table) Replace(old []proto.SessionID, claims []Lock) (ok bool) {
+	var touched []fileKey
+	for _, id := range old {
+		touched = append(touched, t.forget(id)...)
+	}
+	ok = true
+	for _, l := range claims {
+		if ok = t.Claim(l) == proto.OK; !ok {
+			touched = append(touched, t.forget(l.Owner.Session)...)
+			break
+		}
+	}
+	t.dealAll(touched)
+	return ok
+}
+
+// forget removes a session's locks and waiters, and returns the files that need dealAll.
+func (t *Table) forget(id proto.SessionID) (touched []fileKey) {
+	a := t.account(id)
 	for _, w := range a.waiters {
-		f := t.files[w.lock.file()]
-		t.leave(f, w)
-		touched[f] = true
+		t.leave(t.files[w.lock.file()], w)
+		touched = append(touched, w.lock.file())
 	}
 	for where := range a.holdings {
-		f := t.files[where.file]
-		t.put(f, Owner{id, where.owner}, nil)
-		touched[f] = true
+		t.put(t.files[where.file], Owner{id, where.owner}, nil)
+		touched = append(touched, where.file)
 	}
 	delete(t.accounts, id)
-	for f := range touched {
-		t.deal(f)
-		t.tidy(f)
+	return touched
+}
+
+func (t *Table) dealAll(keys []fileKey) {
+	dealt := map[fileKey]bool{}
+	for _, key := range keys {
+		if f := t.files[key]; f != nil && !dealt[key] {
+			dealt[key] = true
+			t.deal(f)
+			t.tidy(f)
+		}
 	}
+}
+
+// Peers lists the sessions that hold Record locks on a file; one may appear more than once.
+// abandoned is the last that ended with an exclusive one, since the file was last without locks.
+func (t *Table) Peers(ino proto.InodeID) (holders []proto.SessionID, abandoned proto.SessionID) {
+	f := t.files[fileKey{ino, Record}]
+	if f == nil {
+		return nil, 0
+	}
+	for owner := range f.holdings {
+		holders = append(holders, owner.Session)
+	}
+	return holders, f.abandoned
 }
 
 // TakeTurns gives the turns since the last call.

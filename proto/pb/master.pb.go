@@ -471,8 +471,12 @@ type Hello struct {
 	ChunkLeases []*ChunkLease          `protobuf:"bytes,14,rep,name=chunk_leases,json=chunkLeases,proto3" json:"chunk_leases,omitempty"` // with resume; like exclusive
 	RangeLeases []*RangeLease          `protobuf:"bytes,50,rep,name=range_leases,json=rangeLeases,proto3" json:"range_leases,omitempty"` // likewise
 	// Without resume: the session of a process that has died, and whose caches are invalidated. The
-	// master counts `open` for the new session, and then expires that one at once.
-	Replaces      uint64 `protobuf:"varint,51,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	// master counts `open` for the new session, gives it `locks`, and then expires that one at once.
+	// All processes that replace one session use the same Opening.nonce.
+	Replaces uint64 `protobuf:"varint,51,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	// The client is still writing back what was stored to mappings before a crash. Until a Hello
+	// without this flag, other sessions wait for locks on the files of `locks`.
+	WritingBack   bool `protobuf:"varint,52,opt,name=writing_back,json=writingBack,proto3" json:"writing_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -617,6 +621,13 @@ func (x *Hello) GetReplaces() uint64 {
 		return x.Replaces
 	}
 	return 0
+}
+
+func (x *Hello) GetWritingBack() bool {
+	if x != nil {
+		return x.WritingBack
+	}
+	return false
 }
 
 // Opening lets the master end the sessions of earlier Hellos whose Welcome was lost.
@@ -1095,6 +1106,7 @@ type Welcome struct {
 	Security      *SecurityState         `protobuf:"bytes,14,opt,name=security,proto3" json:"security,omitempty"`                              // absent in an open cluster
 	Export        *Export                `protobuf:"bytes,15,opt,name=export,proto3" json:"export,omitempty"`                                  // absent: the client is not limited
 	Quotas        bool                   `protobuf:"varint,20,opt,name=quotas,proto3" json:"quotas,omitempty"`                                 // writes and local creations need credit, as after any CreditRecall
+	KeptLocks     bool                   `protobuf:"varint,50,opt,name=kept_locks,json=keptLocks,proto3" json:"kept_locks,omitempty"`          // with Hello.replaces: its locks are held, and were without a gap
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1237,6 +1249,13 @@ func (x *Welcome) GetExport() *Export {
 func (x *Welcome) GetQuotas() bool {
 	if x != nil {
 		return x.Quotas
+	}
+	return false
+}
+
+func (x *Welcome) GetKeptLocks() bool {
+	if x != nil {
+		return x.KeptLocks
 	}
 	return false
 }
@@ -1401,7 +1420,8 @@ type Grants struct {
 	// Those of shared and exclusive that another session has open for writing. The client asks the
 	// master to open them, so that it learns OpenReply.write_shared.
 	WriteShared   []uint64    `protobuf:"varint,7,rep,packed,name=write_shared,json=writeShared,proto3" json:"write_shared,omitempty"`
-	Ranges        *RangeLease `protobuf:"bytes,50,opt,name=ranges,proto3" json:"ranges,omitempty"` // in addition to those that the session holds
+	Ranges        *RangeLease `protobuf:"bytes,50,opt,name=ranges,proto3" json:"ranges,omitempty"`    // in addition to those that the session holds
+	Private       bool        `protobuf:"varint,51,opt,name=private,proto3" json:"private,omitempty"` // no other session has an inode of exclusive open
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1490,6 +1510,13 @@ func (x *Grants) GetRanges() *RangeLease {
 		return x.Ranges
 	}
 	return nil
+}
+
+func (x *Grants) GetPrivate() bool {
+	if x != nil {
+		return x.Private
+	}
+	return false
 }
 
 // ChunkLease is the right to buffer writes to the chunks at first <= index < end of a file that has
@@ -5837,6 +5864,7 @@ type SetLockReply struct {
 	Alone         bool           `protobuf:"varint,3,opt,name=alone,proto3" json:"alone,omitempty"`
 	Grants        *Grants        `protobuf:"bytes,50,opt,name=grants,proto3" json:"grants,omitempty"` // only to lease
 	First         *ChunkLocation `protobuf:"bytes,51,opt,name=first,proto3" json:"first,omitempty"`   // with grants: the file's first chunk, if all its replicas are readable
+	Peers         *LockPeers     `protobuf:"bytes,52,opt,name=peers,proto3" json:"peers,omitempty"`   // with a lock that was granted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5906,6 +5934,66 @@ func (x *SetLockReply) GetFirst() *ChunkLocation {
 	return nil
 }
 
+func (x *SetLockReply) GetPeers() *LockPeers {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
+// LockPeers describes the other sessions that hold or held fcntl locks on a file.
+type LockPeers struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Abandoned     uint64                 `protobuf:"varint,1,opt,name=abandoned,proto3" json:"abandoned,omitempty"`   // the last session that may have ended with an exclusive lock; 0: none
+	Incoherent    bool                   `protobuf:"varint,2,opt,name=incoherent,proto3" json:"incoherent,omitempty"` // another session holds a lock, and it or the caller has no leases
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockPeers) Reset() {
+	*x = LockPeers{}
+	mi := &file_master_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockPeers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockPeers) ProtoMessage() {}
+
+func (x *LockPeers) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockPeers.ProtoReflect.Descriptor instead.
+func (*LockPeers) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *LockPeers) GetAbandoned() uint64 {
+	if x != nil {
+		return x.Abandoned
+	}
+	return 0
+}
+
+func (x *LockPeers) GetIncoherent() bool {
+	if x != nil {
+		return x.Incoherent
+	}
+	return false
+}
+
 // HandLocksRequest gives the master all locks of the session on files whose locks the client
 // has kept. It may be repeated.
 type HandLocksRequest struct {
@@ -5918,7 +6006,7 @@ type HandLocksRequest struct {
 
 func (x *HandLocksRequest) Reset() {
 	*x = HandLocksRequest{}
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5930,7 +6018,7 @@ func (x *HandLocksRequest) String() string {
 func (*HandLocksRequest) ProtoMessage() {}
 
 func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[67]
+	mi := &file_master_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5943,7 +6031,7 @@ func (x *HandLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksRequest.ProtoReflect.Descriptor instead.
 func (*HandLocksRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{67}
+	return file_master_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *HandLocksRequest) GetCaller() *Caller {
@@ -5968,7 +6056,7 @@ type HandLocksReply struct {
 
 func (x *HandLocksReply) Reset() {
 	*x = HandLocksReply{}
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5980,7 +6068,7 @@ func (x *HandLocksReply) String() string {
 func (*HandLocksReply) ProtoMessage() {}
 
 func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[68]
+	mi := &file_master_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5993,7 +6081,7 @@ func (x *HandLocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandLocksReply.ProtoReflect.Descriptor instead.
 func (*HandLocksReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{68}
+	return file_master_proto_rawDescGZIP(), []int{69}
 }
 
 type TestLockRequest struct {
@@ -6006,7 +6094,7 @@ type TestLockRequest struct {
 
 func (x *TestLockRequest) Reset() {
 	*x = TestLockRequest{}
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6018,7 +6106,7 @@ func (x *TestLockRequest) String() string {
 func (*TestLockRequest) ProtoMessage() {}
 
 func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[69]
+	mi := &file_master_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6031,7 +6119,7 @@ func (x *TestLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockRequest.ProtoReflect.Descriptor instead.
 func (*TestLockRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{69}
+	return file_master_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *TestLockRequest) GetCaller() *Caller {
@@ -6053,13 +6141,14 @@ type TestLockReply struct {
 	Conflict      bool                   `protobuf:"varint,1,opt,name=conflict,proto3" json:"conflict,omitempty"`
 	Lock          *Lock                  `protobuf:"bytes,2,opt,name=lock,proto3" json:"lock,omitempty"`        // one that stands in the way
 	Foreign       bool                   `protobuf:"varint,3,opt,name=foreign,proto3" json:"foreign,omitempty"` // it is of another session: owner and process mean nothing here
+	Peers         *LockPeers             `protobuf:"bytes,50,opt,name=peers,proto3" json:"peers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TestLockReply) Reset() {
 	*x = TestLockReply{}
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6071,7 +6160,7 @@ func (x *TestLockReply) String() string {
 func (*TestLockReply) ProtoMessage() {}
 
 func (x *TestLockReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[70]
+	mi := &file_master_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6084,7 +6173,7 @@ func (x *TestLockReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLockReply.ProtoReflect.Descriptor instead.
 func (*TestLockReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{70}
+	return file_master_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *TestLockReply) GetConflict() bool {
@@ -6108,6 +6197,13 @@ func (x *TestLockReply) GetForeign() bool {
 	return false
 }
 
+func (x *TestLockReply) GetPeers() *LockPeers {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
 type GetChunkLocationRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -6122,7 +6218,7 @@ type GetChunkLocationRequest struct {
 
 func (x *GetChunkLocationRequest) Reset() {
 	*x = GetChunkLocationRequest{}
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6134,7 +6230,7 @@ func (x *GetChunkLocationRequest) String() string {
 func (*GetChunkLocationRequest) ProtoMessage() {}
 
 func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[71]
+	mi := &file_master_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6147,7 +6243,7 @@ func (x *GetChunkLocationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetChunkLocationRequest.ProtoReflect.Descriptor instead.
 func (*GetChunkLocationRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{71}
+	return file_master_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *GetChunkLocationRequest) GetCaller() *Caller {
@@ -6203,7 +6299,7 @@ type ChunkLocations struct {
 
 func (x *ChunkLocations) Reset() {
 	*x = ChunkLocations{}
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6215,7 +6311,7 @@ func (x *ChunkLocations) String() string {
 func (*ChunkLocations) ProtoMessage() {}
 
 func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[72]
+	mi := &file_master_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6228,7 +6324,7 @@ func (x *ChunkLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkLocations.ProtoReflect.Descriptor instead.
 func (*ChunkLocations) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{72}
+	return file_master_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ChunkLocations) GetChunks() []*ChunkLocation {
@@ -6260,7 +6356,7 @@ type AssignChunkRequest struct {
 
 func (x *AssignChunkRequest) Reset() {
 	*x = AssignChunkRequest{}
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6272,7 +6368,7 @@ func (x *AssignChunkRequest) String() string {
 func (*AssignChunkRequest) ProtoMessage() {}
 
 func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[73]
+	mi := &file_master_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6285,7 +6381,7 @@ func (x *AssignChunkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignChunkRequest.ProtoReflect.Descriptor instead.
 func (*AssignChunkRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{73}
+	return file_master_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *AssignChunkRequest) GetCaller() *Caller {
@@ -6334,7 +6430,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6346,7 +6442,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[74]
+	mi := &file_master_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6359,7 +6455,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{74}
+	return file_master_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CommitRequest) GetCaller() *Caller {
@@ -6442,7 +6538,7 @@ type FallocateRequest struct {
 
 func (x *FallocateRequest) Reset() {
 	*x = FallocateRequest{}
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6454,7 +6550,7 @@ func (x *FallocateRequest) String() string {
 func (*FallocateRequest) ProtoMessage() {}
 
 func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[75]
+	mi := &file_master_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6467,7 +6563,7 @@ func (x *FallocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FallocateRequest.ProtoReflect.Descriptor instead.
 func (*FallocateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{75}
+	return file_master_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *FallocateRequest) GetCaller() *Caller {
@@ -6558,7 +6654,7 @@ type ReportChainFailureRequest struct {
 
 func (x *ReportChainFailureRequest) Reset() {
 	*x = ReportChainFailureRequest{}
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6570,7 +6666,7 @@ func (x *ReportChainFailureRequest) String() string {
 func (*ReportChainFailureRequest) ProtoMessage() {}
 
 func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[76]
+	mi := &file_master_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6583,7 +6679,7 @@ func (x *ReportChainFailureRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportChainFailureRequest.ProtoReflect.Descriptor instead.
 func (*ReportChainFailureRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{76}
+	return file_master_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ReportChainFailureRequest) GetCaller() *Caller {
@@ -6655,7 +6751,7 @@ type ReportCorruptRequest struct {
 
 func (x *ReportCorruptRequest) Reset() {
 	*x = ReportCorruptRequest{}
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6667,7 +6763,7 @@ func (x *ReportCorruptRequest) String() string {
 func (*ReportCorruptRequest) ProtoMessage() {}
 
 func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[77]
+	mi := &file_master_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6680,7 +6776,7 @@ func (x *ReportCorruptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptRequest.ProtoReflect.Descriptor instead.
 func (*ReportCorruptRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{77}
+	return file_master_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ReportCorruptRequest) GetCaller() *Caller {
@@ -6726,7 +6822,7 @@ type ReportCorruptReply struct {
 
 func (x *ReportCorruptReply) Reset() {
 	*x = ReportCorruptReply{}
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6738,7 +6834,7 @@ func (x *ReportCorruptReply) String() string {
 func (*ReportCorruptReply) ProtoMessage() {}
 
 func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[78]
+	mi := &file_master_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6751,7 +6847,7 @@ func (x *ReportCorruptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportCorruptReply.ProtoReflect.Descriptor instead.
 func (*ReportCorruptReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{78}
+	return file_master_proto_rawDescGZIP(), []int{79}
 }
 
 type StatusRequest struct {
@@ -6762,7 +6858,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6774,7 +6870,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[79]
+	mi := &file_master_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6787,7 +6883,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{79}
+	return file_master_proto_rawDescGZIP(), []int{80}
 }
 
 type StatusReply struct {
@@ -6837,7 +6933,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6849,7 +6945,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[80]
+	mi := &file_master_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6862,7 +6958,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{80}
+	return file_master_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *StatusReply) GetCluster() string {
@@ -7151,7 +7247,7 @@ type SecurityStatus struct {
 
 func (x *SecurityStatus) Reset() {
 	*x = SecurityStatus{}
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7163,7 +7259,7 @@ func (x *SecurityStatus) String() string {
 func (*SecurityStatus) ProtoMessage() {}
 
 func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[81]
+	mi := &file_master_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7176,7 +7272,7 @@ func (x *SecurityStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecurityStatus.ProtoReflect.Descriptor instead.
 func (*SecurityStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{81}
+	return file_master_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SecurityStatus) GetMode() string {
@@ -7229,7 +7325,7 @@ type MasterStatus struct {
 
 func (x *MasterStatus) Reset() {
 	*x = MasterStatus{}
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7241,7 +7337,7 @@ func (x *MasterStatus) String() string {
 func (*MasterStatus) ProtoMessage() {}
 
 func (x *MasterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[82]
+	mi := &file_master_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7254,7 +7350,7 @@ func (x *MasterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterStatus.ProtoReflect.Descriptor instead.
 func (*MasterStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{82}
+	return file_master_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *MasterStatus) GetAddress() string {
@@ -7363,7 +7459,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7375,7 +7471,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[83]
+	mi := &file_master_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7388,7 +7484,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{83}
+	return file_master_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *BackupStatus) GetDir() string {
@@ -7445,7 +7541,7 @@ type RestoreStatus struct {
 
 func (x *RestoreStatus) Reset() {
 	*x = RestoreStatus{}
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7457,7 +7553,7 @@ func (x *RestoreStatus) String() string {
 func (*RestoreStatus) ProtoMessage() {}
 
 func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[84]
+	mi := &file_master_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7470,7 +7566,7 @@ func (x *RestoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStatus.ProtoReflect.Descriptor instead.
 func (*RestoreStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{84}
+	return file_master_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RestoreStatus) GetTime() int64 {
@@ -7505,7 +7601,7 @@ type RefusedNode struct {
 
 func (x *RefusedNode) Reset() {
 	*x = RefusedNode{}
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7517,7 +7613,7 @@ func (x *RefusedNode) String() string {
 func (*RefusedNode) ProtoMessage() {}
 
 func (x *RefusedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[85]
+	mi := &file_master_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7530,7 +7626,7 @@ func (x *RefusedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedNode.ProtoReflect.Descriptor instead.
 func (*RefusedNode) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{85}
+	return file_master_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RefusedNode) GetAddress() string {
@@ -7567,7 +7663,7 @@ type RepairStatus struct {
 
 func (x *RepairStatus) Reset() {
 	*x = RepairStatus{}
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7579,7 +7675,7 @@ func (x *RepairStatus) String() string {
 func (*RepairStatus) ProtoMessage() {}
 
 func (x *RepairStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[86]
+	mi := &file_master_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7592,7 +7688,7 @@ func (x *RepairStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairStatus.ProtoReflect.Descriptor instead.
 func (*RepairStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{86}
+	return file_master_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RepairStatus) GetWaiting() uint64 {
@@ -7699,7 +7795,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7711,7 +7807,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[87]
+	mi := &file_master_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7724,7 +7820,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{87}
+	return file_master_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *NodeStatus) GetNode() uint32 {
@@ -7869,7 +7965,7 @@ type FsckRequest struct {
 
 func (x *FsckRequest) Reset() {
 	*x = FsckRequest{}
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7881,7 +7977,7 @@ func (x *FsckRequest) String() string {
 func (*FsckRequest) ProtoMessage() {}
 
 func (x *FsckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[88]
+	mi := &file_master_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7894,7 +7990,7 @@ func (x *FsckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckRequest.ProtoReflect.Descriptor instead.
 func (*FsckRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{88}
+	return file_master_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *FsckRequest) GetRepair() bool {
@@ -7921,7 +8017,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7933,7 +8029,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[89]
+	mi := &file_master_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7946,7 +8042,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{89}
+	return file_master_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -8022,7 +8118,7 @@ type FsckSummary struct {
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8034,7 +8130,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8047,7 +8143,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -8127,7 +8223,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8139,7 +8235,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8152,7 +8248,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -8201,7 +8297,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8213,7 +8309,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8226,7 +8322,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -8267,7 +8363,7 @@ type ChunkStatus struct {
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8279,7 +8375,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8292,7 +8388,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{93}
+	return file_master_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -8372,7 +8468,7 @@ type CodingStatus struct {
 
 func (x *CodingStatus) Reset() {
 	*x = CodingStatus{}
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8384,7 +8480,7 @@ func (x *CodingStatus) String() string {
 func (*CodingStatus) ProtoMessage() {}
 
 func (x *CodingStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8397,7 +8493,7 @@ func (x *CodingStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
 func (*CodingStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{94}
+	return file_master_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CodingStatus) GetCoded() uint64 {
@@ -8449,7 +8545,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8461,7 +8557,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8474,7 +8570,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{95}
+	return file_master_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -8543,7 +8639,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8555,7 +8651,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8568,7 +8664,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{96}
+	return file_master_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -8705,7 +8801,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8717,7 +8813,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8730,7 +8826,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{97}
+	return file_master_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -8800,7 +8896,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8812,7 +8908,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8825,7 +8921,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{98}
+	return file_master_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -8870,7 +8966,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8882,7 +8978,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8895,7 +8991,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{99}
+	return file_master_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -8984,7 +9080,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8996,7 +9092,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9009,7 +9105,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{100}
+	return file_master_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -9029,7 +9125,7 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"keep_alive\x18\x02 \x01(\v2\x13.distrifs.KeepAliveH\x00R\tkeepAlive\x120\n" +
 	"\breturned\x18\x03 \x01(\v2\x12.distrifs.ReturnedH\x00R\breturnedB\t\n" +
-	"\arequest\"\xad\x04\n" +
+	"\arequest\"\xd0\x04\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -9048,7 +9144,8 @@ const file_master_proto_rawDesc = "" +
 	"\aopening\x18\r \x01(\v2\x11.distrifs.OpeningR\aopening\x127\n" +
 	"\fchunk_leases\x18\x0e \x03(\v2\x14.distrifs.ChunkLeaseR\vchunkLeases\x127\n" +
 	"\frange_leases\x182 \x03(\v2\x14.distrifs.RangeLeaseR\vrangeLeases\x12\x1a\n" +
-	"\breplaces\x183 \x01(\x04R\breplaces\"9\n" +
+	"\breplaces\x183 \x01(\x04R\breplaces\x12!\n" +
+	"\fwriting_back\x184 \x01(\bR\vwritingBack\"9\n" +
 	"\aOpening\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x06R\x05nonce\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x04R\aattempt\"0\n" +
@@ -9077,7 +9174,7 @@ const file_master_proto_rawDesc = "" +
 	"\bposition\x18\x06 \x01(\v2\x15.distrifs.LogPositionH\x00R\bposition\x12\x14\n" +
 	"\x04full\x18\a \x01(\bH\x00R\x04full\x12=\n" +
 	"\rcredit_recall\x18\x14 \x01(\v2\x16.distrifs.CreditRecallH\x00R\fcreditRecallB\a\n" +
-	"\x05event\"\xe2\x03\n" +
+	"\x05event\"\x81\x04\n" +
 	"\aWelcome\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -9097,14 +9194,16 @@ const file_master_proto_rawDesc = "" +
 	"\x04full\x18\r \x01(\bR\x04full\x123\n" +
 	"\bsecurity\x18\x0e \x01(\v2\x17.distrifs.SecurityStateR\bsecurity\x12(\n" +
 	"\x06export\x18\x0f \x01(\v2\x10.distrifs.ExportR\x06export\x12\x16\n" +
-	"\x06quotas\x18\x14 \x01(\bR\x06quotas\"[\n" +
+	"\x06quotas\x18\x14 \x01(\bR\x06quotas\x12\x1d\n" +
+	"\n" +
+	"kept_locks\x182 \x01(\bR\tkeptLocks\"[\n" +
 	"\x05Alive\x12\x1d\n" +
 	"\n" +
 	"unix_nanos\x18\x01 \x01(\x03R\tunixNanos\x123\n" +
 	"\bsecurity\x18\x02 \x01(\v2\x17.distrifs.SecurityStateR\bsecurity\"\t\n" +
 	"\aExpired\"\"\n" +
 	"\bLockTurn\x12\x16\n" +
-	"\x06ticket\x18\x01 \x01(\x04R\x06ticket\"\x85\x02\n" +
+	"\x06ticket\x18\x01 \x01(\x04R\x06ticket\"\x9f\x02\n" +
 	"\x06Grants\x12\x18\n" +
 	"\arecalls\x18\x01 \x01(\x04R\arecalls\x12\x16\n" +
 	"\x06shared\x18\x02 \x03(\x04R\x06shared\x12\x1c\n" +
@@ -9113,7 +9212,8 @@ const file_master_proto_rawDesc = "" +
 	"\x06chunks\x18\x05 \x01(\v2\x14.distrifs.ChunkLeaseR\x06chunks\x12\x14\n" +
 	"\x05entry\x18\x06 \x01(\bR\x05entry\x12!\n" +
 	"\fwrite_shared\x18\a \x03(\x04R\vwriteShared\x12,\n" +
-	"\x06ranges\x182 \x01(\v2\x14.distrifs.RangeLeaseR\x06ranges\"J\n" +
+	"\x06ranges\x182 \x01(\v2\x14.distrifs.RangeLeaseR\x06ranges\x12\x18\n" +
+	"\aprivate\x183 \x01(\bR\aprivate\"J\n" +
 	"\n" +
 	"ChunkLease\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
@@ -9517,24 +9617,31 @@ const file_master_proto_rawDesc = "" +
 	"\x04wait\x18\x03 \x01(\bR\x04wait\x12\x16\n" +
 	"\x06ticket\x18\x04 \x01(\x04R\x06ticket\x12\x12\n" +
 	"\x04keep\x18\x05 \x01(\bR\x04keep\x12\x14\n" +
-	"\x05lease\x182 \x01(\bR\x05lease\"\xb9\x01\n" +
+	"\x05lease\x182 \x01(\bR\x05lease\"\xe4\x01\n" +
 	"\fSetLockReply\x12\x16\n" +
 	"\x06queued\x18\x01 \x01(\bR\x06queued\x12\"\n" +
 	"\x04attr\x18\x02 \x01(\v2\x0e.distrifs.AttrR\x04attr\x12\x14\n" +
 	"\x05alone\x18\x03 \x01(\bR\x05alone\x12(\n" +
 	"\x06grants\x182 \x01(\v2\x10.distrifs.GrantsR\x06grants\x12-\n" +
-	"\x05first\x183 \x01(\v2\x17.distrifs.ChunkLocationR\x05first\"b\n" +
+	"\x05first\x183 \x01(\v2\x17.distrifs.ChunkLocationR\x05first\x12)\n" +
+	"\x05peers\x184 \x01(\v2\x13.distrifs.LockPeersR\x05peers\"I\n" +
+	"\tLockPeers\x12\x1c\n" +
+	"\tabandoned\x18\x01 \x01(\x04R\tabandoned\x12\x1e\n" +
+	"\n" +
+	"incoherent\x18\x02 \x01(\bR\n" +
+	"incoherent\"b\n" +
 	"\x10HandLocksRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12$\n" +
 	"\x05locks\x18\x02 \x03(\v2\x0e.distrifs.LockR\x05locks\"\x10\n" +
 	"\x0eHandLocksReply\"_\n" +
 	"\x0fTestLockRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\"\n" +
-	"\x04lock\x18\x02 \x01(\v2\x0e.distrifs.LockR\x04lock\"i\n" +
+	"\x04lock\x18\x02 \x01(\v2\x0e.distrifs.LockR\x04lock\"\x94\x01\n" +
 	"\rTestLockReply\x12\x1a\n" +
 	"\bconflict\x18\x01 \x01(\bR\bconflict\x12\"\n" +
 	"\x04lock\x18\x02 \x01(\v2\x0e.distrifs.LockR\x04lock\x12\x18\n" +
-	"\aforeign\x18\x03 \x01(\bR\aforeign\"\xbe\x01\n" +
+	"\aforeign\x18\x03 \x01(\bR\aforeign\x12)\n" +
+	"\x05peers\x182 \x01(\v2\x13.distrifs.LockPeersR\x05peers\"\xbe\x01\n" +
 	"\x17GetChunkLocationRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
@@ -9905,7 +10012,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 102)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
 	(LeaseMode)(0),                    // 1: distrifs.LeaseMode
@@ -9980,52 +10087,53 @@ var file_master_proto_goTypes = []any{
 	(*Lock)(nil),                      // 70: distrifs.Lock
 	(*SetLockRequest)(nil),            // 71: distrifs.SetLockRequest
 	(*SetLockReply)(nil),              // 72: distrifs.SetLockReply
-	(*HandLocksRequest)(nil),          // 73: distrifs.HandLocksRequest
-	(*HandLocksReply)(nil),            // 74: distrifs.HandLocksReply
-	(*TestLockRequest)(nil),           // 75: distrifs.TestLockRequest
-	(*TestLockReply)(nil),             // 76: distrifs.TestLockReply
-	(*GetChunkLocationRequest)(nil),   // 77: distrifs.GetChunkLocationRequest
-	(*ChunkLocations)(nil),            // 78: distrifs.ChunkLocations
-	(*AssignChunkRequest)(nil),        // 79: distrifs.AssignChunkRequest
-	(*CommitRequest)(nil),             // 80: distrifs.CommitRequest
-	(*FallocateRequest)(nil),          // 81: distrifs.FallocateRequest
-	(*ReportChainFailureRequest)(nil), // 82: distrifs.ReportChainFailureRequest
-	(*ReportCorruptRequest)(nil),      // 83: distrifs.ReportCorruptRequest
-	(*ReportCorruptReply)(nil),        // 84: distrifs.ReportCorruptReply
-	(*StatusRequest)(nil),             // 85: distrifs.StatusRequest
-	(*StatusReply)(nil),               // 86: distrifs.StatusReply
-	(*SecurityStatus)(nil),            // 87: distrifs.SecurityStatus
-	(*MasterStatus)(nil),              // 88: distrifs.MasterStatus
-	(*BackupStatus)(nil),              // 89: distrifs.BackupStatus
-	(*RestoreStatus)(nil),             // 90: distrifs.RestoreStatus
-	(*RefusedNode)(nil),               // 91: distrifs.RefusedNode
-	(*RepairStatus)(nil),              // 92: distrifs.RepairStatus
-	(*NodeStatus)(nil),                // 93: distrifs.NodeStatus
-	(*FsckRequest)(nil),               // 94: distrifs.FsckRequest
-	(*FsckFinding)(nil),               // 95: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 96: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 97: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 98: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 99: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 100: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 101: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 102: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 103: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 104: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 105: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 106: distrifs.ReclaimReply
-	(*CreditRecall)(nil),              // 107: distrifs.CreditRecall
-	(*SecurityState)(nil),             // 108: distrifs.SecurityState
-	(*Export)(nil),                    // 109: distrifs.Export
-	(*Caller)(nil),                    // 110: distrifs.Caller
-	(*Attr)(nil),                      // 111: distrifs.Attr
-	(*ChunkLocation)(nil),             // 112: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 113: distrifs.Replica
-	(*UsableSpace)(nil),               // 114: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 115: distrifs.PolicyStatus
-	(*QuotaStatus)(nil),               // 116: distrifs.QuotaStatus
-	(*SnapshotSchedule)(nil),          // 117: distrifs.SnapshotSchedule
-	(*Mirror)(nil),                    // 118: distrifs.Mirror
+	(*LockPeers)(nil),                 // 73: distrifs.LockPeers
+	(*HandLocksRequest)(nil),          // 74: distrifs.HandLocksRequest
+	(*HandLocksReply)(nil),            // 75: distrifs.HandLocksReply
+	(*TestLockRequest)(nil),           // 76: distrifs.TestLockRequest
+	(*TestLockReply)(nil),             // 77: distrifs.TestLockReply
+	(*GetChunkLocationRequest)(nil),   // 78: distrifs.GetChunkLocationRequest
+	(*ChunkLocations)(nil),            // 79: distrifs.ChunkLocations
+	(*AssignChunkRequest)(nil),        // 80: distrifs.AssignChunkRequest
+	(*CommitRequest)(nil),             // 81: distrifs.CommitRequest
+	(*FallocateRequest)(nil),          // 82: distrifs.FallocateRequest
+	(*ReportChainFailureRequest)(nil), // 83: distrifs.ReportChainFailureRequest
+	(*ReportCorruptRequest)(nil),      // 84: distrifs.ReportCorruptRequest
+	(*ReportCorruptReply)(nil),        // 85: distrifs.ReportCorruptReply
+	(*StatusRequest)(nil),             // 86: distrifs.StatusRequest
+	(*StatusReply)(nil),               // 87: distrifs.StatusReply
+	(*SecurityStatus)(nil),            // 88: distrifs.SecurityStatus
+	(*MasterStatus)(nil),              // 89: distrifs.MasterStatus
+	(*BackupStatus)(nil),              // 90: distrifs.BackupStatus
+	(*RestoreStatus)(nil),             // 91: distrifs.RestoreStatus
+	(*RefusedNode)(nil),               // 92: distrifs.RefusedNode
+	(*RepairStatus)(nil),              // 93: distrifs.RepairStatus
+	(*NodeStatus)(nil),                // 94: distrifs.NodeStatus
+	(*FsckRequest)(nil),               // 95: distrifs.FsckRequest
+	(*FsckFinding)(nil),               // 96: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 97: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 98: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 99: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 100: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 101: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 102: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 103: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 104: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 105: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 106: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 107: distrifs.ReclaimReply
+	(*CreditRecall)(nil),              // 108: distrifs.CreditRecall
+	(*SecurityState)(nil),             // 109: distrifs.SecurityState
+	(*Export)(nil),                    // 110: distrifs.Export
+	(*Caller)(nil),                    // 111: distrifs.Caller
+	(*Attr)(nil),                      // 112: distrifs.Attr
+	(*ChunkLocation)(nil),             // 113: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 114: distrifs.Replica
+	(*UsableSpace)(nil),               // 115: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 116: distrifs.PolicyStatus
+	(*QuotaStatus)(nil),               // 117: distrifs.QuotaStatus
+	(*SnapshotSchedule)(nil),          // 118: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 119: distrifs.Mirror
 }
 var file_master_proto_depIdxs = []int32{
 	7,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -10044,10 +10152,10 @@ var file_master_proto_depIdxs = []int32{
 	17,  // 13: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
 	25,  // 14: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	10,  // 15: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	107, // 16: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
-	108, // 17: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	109, // 18: distrifs.Welcome.export:type_name -> distrifs.Export
-	108, // 19: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	108, // 16: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
+	109, // 17: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	110, // 18: distrifs.Welcome.export:type_name -> distrifs.Export
+	109, // 19: distrifs.Alive.security:type_name -> distrifs.SecurityState
 	19,  // 20: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
 	20,  // 21: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
 	23,  // 22: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
@@ -10055,201 +10163,203 @@ var file_master_proto_depIdxs = []int32{
 	1,   // 24: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	1,   // 25: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
 	11,  // 26: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	110, // 27: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	111, // 27: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	1,   // 28: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
 	19,  // 29: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
 	23,  // 30: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
 	21,  // 31: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	111, // 32: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	112, // 32: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	18,  // 33: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
 	24,  // 34: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	110, // 35: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	112, // 36: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	111, // 35: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	113, // 36: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	18,  // 37: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	32,  // 38: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	5,   // 39: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
 	39,  // 40: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
 	39,  // 41: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
 	22,  // 42: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	110, // 43: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	110, // 44: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	111, // 45: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	111, // 43: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	111, // 44: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	112, // 45: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	18,  // 46: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	112, // 47: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	111, // 48: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	113, // 47: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	112, // 48: distrifs.AttrReply.parent:type_name -> distrifs.Attr
 	37,  // 49: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
-	110, // 50: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	111, // 50: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
 	39,  // 51: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
 	39,  // 52: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	110, // 53: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	111, // 53: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
 	42,  // 54: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
 	18,  // 55: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
 	43,  // 56: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
 	41,  // 57: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	113, // 58: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	110, // 59: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	114, // 58: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	111, // 59: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
 	18,  // 60: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	110, // 61: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	110, // 62: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	111, // 63: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	112, // 64: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	111, // 61: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	111, // 62: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	112, // 63: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	113, // 64: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
 	18,  // 65: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	111, // 66: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	110, // 67: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	110, // 68: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	110, // 69: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	110, // 70: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	110, // 71: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	111, // 72: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	110, // 73: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	112, // 66: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	111, // 67: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	111, // 68: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	111, // 69: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	111, // 70: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	111, // 71: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	112, // 72: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	111, // 73: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
 	56,  // 74: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	111, // 75: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	111, // 76: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	112, // 75: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	112, // 76: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
 	36,  // 77: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	110, // 78: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	110, // 79: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	110, // 80: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	110, // 81: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	110, // 82: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	111, // 83: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	112, // 84: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	111, // 78: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	111, // 79: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	111, // 80: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	111, // 81: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	111, // 82: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	112, // 83: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	113, // 84: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
 	18,  // 85: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	110, // 86: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	111, // 86: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
 	11,  // 87: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
 	68,  // 88: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
 	2,   // 89: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	110, // 90: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	111, // 90: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
 	70,  // 91: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	111, // 92: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	112, // 92: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
 	18,  // 93: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	112, // 94: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
-	110, // 95: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
-	70,  // 96: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	110, // 97: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
-	70,  // 98: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
-	70,  // 99: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
-	110, // 100: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	112, // 101: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
-	18,  // 102: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	110, // 103: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	110, // 104: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
-	39,  // 105: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
-	22,  // 106: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	110, // 107: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	110, // 108: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	110, // 109: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
-	93,  // 110: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	99,  // 111: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	114, // 112: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	101, // 113: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
-	92,  // 114: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
-	91,  // 115: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
-	9,   // 116: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
-	89,  // 117: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
-	90,  // 118: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
-	88,  // 119: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
-	87,  // 120: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	115, // 121: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	116, // 122: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	117, // 123: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	118, // 124: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
-	89,  // 125: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
-	9,   // 126: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	102, // 127: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
-	9,   // 128: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
-	3,   // 129: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	96,  // 130: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	4,   // 131: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	100, // 132: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	9,   // 133: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	110, // 134: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	111, // 135: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	111, // 136: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	18,  // 137: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	110, // 138: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	6,   // 139: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	34,  // 140: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	35,  // 141: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	38,  // 142: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	40,  // 143: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	44,  // 144: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	46,  // 145: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	47,  // 146: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	49,  // 147: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	50,  // 148: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	51,  // 149: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	52,  // 150: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	53,  // 151: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	53,  // 152: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	55,  // 153: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	58,  // 154: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	35,  // 155: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	61,  // 156: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	62,  // 157: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	63,  // 158: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	65,  // 159: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	67,  // 160: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	71,  // 161: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	75,  // 162: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	73,  // 163: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	27,  // 164: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	29,  // 165: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	31,  // 166: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	77,  // 167: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	79,  // 168: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	80,  // 169: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	81,  // 170: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	82,  // 171: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	83,  // 172: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	85,  // 173: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	97,  // 174: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	94,  // 175: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	103, // 176: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	105, // 177: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	13,  // 178: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	36,  // 179: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	36,  // 180: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	36,  // 181: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	41,  // 182: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	45,  // 183: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	48,  // 184: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	48,  // 185: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	36,  // 186: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	36,  // 187: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	36,  // 188: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	36,  // 189: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	54,  // 190: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	54,  // 191: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	57,  // 192: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	59,  // 193: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	60,  // 194: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	36,  // 195: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	36,  // 196: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	64,  // 197: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	66,  // 198: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	69,  // 199: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	72,  // 200: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	76,  // 201: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	74,  // 202: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	28,  // 203: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	30,  // 204: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	33,  // 205: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	78,  // 206: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	78,  // 207: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	36,  // 208: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	36,  // 209: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	112, // 210: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	84,  // 211: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	86,  // 212: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	98,  // 213: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	95,  // 214: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	104, // 215: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	106, // 216: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	178, // [178:217] is the sub-list for method output_type
-	139, // [139:178] is the sub-list for method input_type
-	139, // [139:139] is the sub-list for extension type_name
-	139, // [139:139] is the sub-list for extension extendee
-	0,   // [0:139] is the sub-list for field type_name
+	113, // 94: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	73,  // 95: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
+	111, // 96: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	70,  // 97: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
+	111, // 98: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	70,  // 99: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
+	70,  // 100: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
+	73,  // 101: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
+	111, // 102: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	113, // 103: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	18,  // 104: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
+	111, // 105: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	111, // 106: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	39,  // 107: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
+	22,  // 108: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
+	111, // 109: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	111, // 110: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	111, // 111: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	94,  // 112: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
+	100, // 113: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	115, // 114: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	102, // 115: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	93,  // 116: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
+	92,  // 117: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
+	9,   // 118: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
+	90,  // 119: distrifs.StatusReply.backup:type_name -> distrifs.BackupStatus
+	91,  // 120: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
+	89,  // 121: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
+	88,  // 122: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
+	116, // 123: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	117, // 124: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	118, // 125: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	119, // 126: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	90,  // 127: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
+	9,   // 128: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
+	103, // 129: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	9,   // 130: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
+	3,   // 131: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
+	97,  // 132: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	4,   // 133: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	101, // 134: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	9,   // 135: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	111, // 136: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	112, // 137: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	112, // 138: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	18,  // 139: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	111, // 140: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	6,   // 141: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	34,  // 142: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	35,  // 143: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	38,  // 144: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	40,  // 145: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	44,  // 146: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	46,  // 147: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	47,  // 148: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	49,  // 149: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	50,  // 150: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	51,  // 151: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	52,  // 152: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	53,  // 153: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	53,  // 154: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	55,  // 155: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	58,  // 156: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	35,  // 157: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	61,  // 158: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	62,  // 159: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	63,  // 160: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	65,  // 161: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	67,  // 162: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	71,  // 163: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	76,  // 164: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	74,  // 165: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	27,  // 166: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	29,  // 167: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	31,  // 168: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	78,  // 169: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	80,  // 170: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	81,  // 171: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	82,  // 172: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	83,  // 173: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	84,  // 174: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	86,  // 175: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	98,  // 176: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	95,  // 177: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	104, // 178: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	106, // 179: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	13,  // 180: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	36,  // 181: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	36,  // 182: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	36,  // 183: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	41,  // 184: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	45,  // 185: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	48,  // 186: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	48,  // 187: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	36,  // 188: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	36,  // 189: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	36,  // 190: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	36,  // 191: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	54,  // 192: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	54,  // 193: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	57,  // 194: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	59,  // 195: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	60,  // 196: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	36,  // 197: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	36,  // 198: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	64,  // 199: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	66,  // 200: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	69,  // 201: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	72,  // 202: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	77,  // 203: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	75,  // 204: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	28,  // 205: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	30,  // 206: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	33,  // 207: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	79,  // 208: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	79,  // 209: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	36,  // 210: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	36,  // 211: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	113, // 212: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	85,  // 213: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	87,  // 214: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	99,  // 215: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	96,  // 216: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	105, // 217: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	107, // 218: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	180, // [180:219] is the sub-list for method output_type
+	141, // [141:180] is the sub-list for method input_type
+	141, // [141:141] is the sub-list for extension type_name
+	141, // [141:141] is the sub-list for extension extendee
+	0,   // [0:141] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -10285,7 +10395,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   101,
+			NumMessages:   102,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

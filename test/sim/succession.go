@@ -31,14 +31,14 @@ type lineage struct {
 }
 
 // replaceWorkers checks that no name, lock or open file is lost on the way, while the round's other
-// faults happen. Only a crash ends the lock.
+// faults happen.
 func (r *round) replaceWorkers(random *rand.Rand) error {
 	rival, err := r.visitor("rival")
 	if err != nil {
 		return err
 	}
 	defer rival.close()
-	l := &lineage{round: r, host: r.uniqueName("lineage"), memory: make([]byte, 5*storePart)}
+	l := &lineage{round: r, host: r.uniqueName("lineage"), memory: make([]byte, 6*storePart)}
 	if err := l.begin(); err != nil {
 		return fmt.Errorf("start %s: %w", l.host, err)
 	}
@@ -72,7 +72,8 @@ func (l *lineage) start() (err error) {
 	opts.NamesBehind = true
 	l.worker, err = client.NewSuccession(l.group.addresses(nil), opts, &succession.Store{
 		Generation: l.generation, Session: succession.NewCell[succession.Session](part(0)), Failed: succession.NewTable(part(1), 8),
-		Unsynced: succession.NewTable(part(2), 40), Queued: succession.NewTable(l.memory[3*storePart:], 256),
+		Unsynced: succession.NewTable(part(2), 40), Locks: succession.NewTable(part(3), 48),
+		Queued: succession.NewTable(l.memory[4*storePart:], 256),
 	})
 	if err == nil {
 		l.mount = &mount{process: p, client: l.worker.Client()}
@@ -153,10 +154,7 @@ func (l *lineage) replace(crash bool, gap time.Duration) (err error) {
 		*f = l.worker.InheritFile((*f).Inode(), root, unix.O_RDWR, nil, 0)
 	}
 	l.worker.Resume(func(context.Context) {})
-	if crash { // it would wait for good if the dead session kept its lock
-		_, err = l.held.locked.SetLock(ctx, heldLock, true)
-	}
-	return err
+	return nil
 }
 
 func (l *lineage) verify(rival *mount) error {

@@ -16,6 +16,8 @@
 //     committed. After the master grants a lock, nothing cached earlier is used if the file has
 //     changed. Delegated locks need neither step, because no other client can see the file.
 //   - The master is asked about a file's locks only after the delegated ones were handed over.
+//   - Under a keeper, shared memory has each lock before it is granted to a program, and no longer has
+//     it when the master is asked to release it (succession.go).
 //   - The Table is bounded by the master's limits for a session.
 //
 // # Locks and blocking

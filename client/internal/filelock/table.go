@@ -74,6 +74,7 @@ type Table struct {
 	lost    map[proto.InodeID]map[Owner]*Held // ended with a session; their files are not fenced yet
 	tickets uint64                            // issued so far
 	waiters map[uint64]chan struct{}          // by ticket
+	mirror  mirror
 }
 
 // NewTable returns an empty table.
@@ -194,6 +195,7 @@ func (t *Table) begin(ino proto.InodeID, l fstypes.Lock) Held {
 	} else if l.Flock && !h.ranges.Covers(ranges.All, isExclusive) { // flock(2) converts in two steps
 		h.yielded = h.yielded.With(span(l), fstypes.LockNone)
 	}
+	t.mirror.update(ino, OwnerOf(l), h)
 	return *h
 }
 
@@ -205,6 +207,7 @@ func (t *Table) undo(ino proto.InodeID, l fstypes.Lock, before Held) {
 		t.count += before.ranges.Len() - h.ranges.Len()
 		*h = before
 		h.unsure = true
+		t.mirror.update(ino, OwnerOf(l), h)
 	}
 }
 
@@ -242,6 +245,7 @@ func (t *Table) apply(ino proto.InodeID, l fstypes.Lock, queued bool, err error)
 		h.ranges = h.ranges.Without(span(l))
 	}
 	t.count += h.ranges.Len() - before
+	t.mirror.update(ino, OwnerOf(l), h)
 	if h.ranges.Len() == 0 && !h.unsure {
 		if delete(owners, OwnerOf(l)); len(owners) == 0 {
 			delete(t.files, ino)
@@ -269,6 +273,11 @@ func (t *Table) releasesExclusive(ino proto.InodeID, l fstypes.Lock) bool {
 func (t *Table) Expire() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.expire()
+}
+
+func (t *Table) expire() {
+	t.mirror.expire()
 	if t.lost == nil {
 		t.lost = map[proto.InodeID]map[Owner]*Held{}
 	}
@@ -290,9 +299,13 @@ func (t *Table) Lost(ino proto.InodeID) map[Owner]*Held {
 
 // ForgetLost is called once the files of the lost locks are fenced.
 func (t *Table) ForgetLost() {
+	if t.mirror.fenced != nil {
+		t.mirror.fenced()
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lost = nil
+	t.mirror.forgetLost()
 }
 
 // addWaiter returns a new ticket, and the channel that Wake signals for it.

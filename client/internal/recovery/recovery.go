@@ -30,6 +30,7 @@ type Config struct {
 
 // Run recovers each session that expires, until ctx ends or the client closes.
 func Run(ctx context.Context, cfg Config) {
+	cfg.Sessions.AwaitReplaced(ctx)
 	for e := cfg.Sessions.NextExpiry(ctx); e != nil; e = cfg.Sessions.NextExpiry(ctx) {
 		r := &recovery{Config: cfg, expiry: e, files: cfg.Files.Expire()}
 		cfg.Locks.ForgetLost() // Files.Expire has fenced their handles

@@ -99,6 +99,8 @@ type Manager struct {
 	ended     uint64        // sessions that have expired
 	replaces  uint64        // the session of a crashed predecessor, until the first Welcome
 
+	writingBack bool // see WritingBack
+
 	helloAnswered chan struct{} // nil unless a Hello is in flight; also closed if its stream breaks
 
 	pingsAsked, pingsDone uint64 // calls of AwaitReturned, and those that an answer has covered

@@ -382,7 +382,7 @@ func (s *stream) hello(exclusive []uint64, chunks []*pb.ChunkLease, ranges []*pb
 	m.helloAnswered = make(chan struct{})
 	hello := &pb.Hello{
 		Client: m.cfg.Name, Version: softwareVersion, Leases: m.cfg.Leases, Levels: proto.SupportedLevels().Wire(),
-		Cluster: m.cluster, Epoch: m.epoch, LogIndex: m.logIndex,
+		Cluster: m.cluster, Epoch: m.epoch, LogIndex: m.logIndex, WritingBack: m.writingBack,
 	}
 	for ino, count := range m.opens { // a new session has only inherited ones
 		hello.Open = append(hello.Open, &pb.OpenCount{Inode: uint64(ino), Count: count, Use: m.use(ino)})
@@ -398,7 +398,9 @@ func (s *stream) hello(exclusive []uint64, chunks []*pb.ChunkLease, ranges []*pb
 		m.nonce = rand.Uint64()
 	}
 	hello.Opening = &pb.Opening{Nonce: m.nonce, Attempt: uint64(m.hellos)}
-	hello.Replaces = m.replaces
+	if hello.Replaces = m.replaces; m.replaces != 0 {
+		hello.Locks = s.Locks.All()
+	}
 	return hello
 }
 
@@ -439,6 +441,9 @@ func (s *stream) adopt(w *pb.Welcome) error {
 		return proto.E(proto.WrongCluster, "resume session", w.Cluster, "this client belongs to "+m.cluster)
 	}
 	m.epoch, m.logIndex = w.Epoch, w.LogIndex
+	if m.replaces != 0 && !w.KeptLocks { // before a successor can take them for this session's
+		s.Locks.Expire()
+	}
 	if m.cfg.Welcomed != nil {
 		m.cfg.Welcomed(w)
 	}

@@ -1,6 +1,9 @@
 package session
 
 import (
+	"context"
+
+	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -19,13 +22,37 @@ func (m *Manager) Continue(w *pb.Welcome, sequence uint64) error {
 }
 
 // Replace makes the Manager have the session of w expired, and then recovered like one of its own.
-func (m *Manager) Replace(w *pb.Welcome, pending Pending) error {
+// The locks pass to the next session if the master agrees. All successors of w's process use one
+// nonce, and each has a higher attempt than any before it has reached.
+func (m *Manager) Replace(w *pb.Welcome, pending Pending, nonce, attempt uint64) error {
 	if err := m.inheritCluster(w); err != nil {
 		return err
 	}
 	m.replaces, m.expiries = w.Session, []*Expiry{{proto.SessionID(w.Session), pending}}
+	m.nonce, m.hellos = nonce, Ticket(attempt)
 	syncx.Notify(m.expired)
 	return nil
+}
+
+// WritingBack has other clients wait for locks on this one's locked files until done is called.
+func (m *Manager) WritingBack() (done func()) {
+	m.writingBack = true
+	return func() {
+		m.update(func() { m.writingBack = false })
+		m.Resync()
+	}
+}
+
+// AwaitReplaced returns when the master has said whether the locks of a crashed predecessor were
+// kept, or will not say so. It is for the goroutine that recovers.
+func (m *Manager) AwaitReplaced(ctx context.Context) {
+	for ctx.Err() == nil {
+		_, err := m.await(ctx, func() bool { return m.replaces == 0 })
+		if proto.KindOf(err) != proto.Unauthenticated { // credentials may still appear
+			return
+		}
+		_ = retry.Sleep(ctx, retry.MaxDelay)
+	}
 }
 
 func (m *Manager) inheritCluster(w *pb.Welcome) error {

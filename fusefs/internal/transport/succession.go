@@ -116,8 +116,8 @@ func (d *Device) repeatInherited() {
 	d.inherited = nil
 }
 
-// repeatable reports whether a request may be handled twice. Locks ended with the session of a crashed
-// predecessor, and one that has handed over leaves only requests that have had no effect.
+// repeatable reports whether a request may be handled twice. Setting or releasing a lock again
+// changes nothing, and a predecessor that has handed over leaves only requests that have had no effect.
 func (m message) repeatable() bool {
 	const lookup, getAttr, readLink, open, statFS, release, fsync, flush, openDir, releaseDir = 1, 3, 5, 14, 17, 18, 20, 25, 27, 29
 	const fsyncDir, getLk, setLk, access, destroy, poll, lseek, syncFS, statx = 30, 31, 32, 34, 38, 40, 46, 50, 52

@@ -360,6 +360,7 @@ func (c *Claim) grant(t *leases.Table) {
 		case leases.Shared:
 			g.Shared = append(g.Shared, uint64(ino))
 		case leases.Exclusive:
+			g.Private = (g.Private || len(g.Exclusive) == 0) && sessions.IsOpenOnlyBy(c.call.Session, ino)
 			g.Exclusive = append(g.Exclusive, uint64(ino))
 		}
 		if got != leases.None && sessions.WriteShared(c.call.Session, ino, false) {

@@ -367,7 +367,7 @@ func (c *Claim) Give(hold footprint.Hold, inodes ...uint64) { c.givenAs, c.given
 // GrantReserved gives the session exclusive leases on inodes that it has just reserved.
 func (c *Claim) GrantReserved(inodes []proto.InodeID) {
 	l, id := c.leases, c.call.SessionID()
-	c.Grants, c.reserved = &pb.Grants{}, true
+	c.Grants, c.reserved = &pb.Grants{Private: true}, true
 	c.Give(footprint.Written, wire.IDs[uint64](inodes)...)
 	l.update(func(t *leases.Table) {
 		for _, ino := range inodes {

@@ -1,6 +1,7 @@
 package coherence
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -29,13 +30,18 @@ type Locks struct {
 	leases   *Leases
 	sessions *session.Table
 
-	mu    sync.Mutex // protects table
+	mu    sync.Mutex // protects the fields below
 	table *locks.Table
+	// writingBack has the locked files of each session whose Hello said writing_back.
+	writingBack map[proto.SessionID]map[proto.InodeID]bool
+	// lastAbsent is the last session that ended without stating which locks it held.
+	lastAbsent proto.SessionID
 }
 
 // NewLocks returns an empty table, in its grace period if any session is absent.
 func NewLocks(leases *Leases) *Locks {
 	l := &Locks{leases: leases, sessions: leases.cfg.Sessions, table: locks.New(lockLimits)}
+	l.writingBack = map[proto.SessionID]map[proto.InodeID]bool{}
 	l.CheckGrace()
 	return l
 }
@@ -62,7 +68,76 @@ func (l *Locks) updateFor(s *session.Session, fn func(t *locks.Table) proto.Kind
 
 // EndSession frees the locks of a session whose end is logged.
 func (l *Locks) EndSession(s *session.Session) {
-	l.update(func(t *locks.Table) { t.EndSession(s.ID) })
+	unknown := l.sessions.IsAbsent(s)
+	l.update(func(t *locks.Table) {
+		t.EndSession(s.ID)
+		if delete(l.writingBack, s.ID); unknown {
+			l.lastAbsent = s.ID
+		}
+	})
+}
+
+// Inherit gives the successor of a crashed process the locks that it states, in place of those of
+// its predecessors. It fails if none of those is alive, because others may have had the locks since.
+func (l *Locks) Inherit(heir *session.Session, predecessors []*session.Session, held []*pb.Lock) (ok bool) {
+	var claims []locks.Lock
+	for _, stated := range held {
+		lock, valid := parseLock(stated, heir)
+		if !valid || lock.Mode == 0 {
+			return false
+		}
+		claims = append(claims, lock)
+	}
+	l.updateFor(heir, func(t *locks.Table) proto.Kind {
+		var alive []proto.SessionID
+		for _, s := range predecessors {
+			if !s.Ended() {
+				alive = append(alive, s.ID)
+			}
+		}
+		ok = len(alive) > 0 && t.Replace(alive, claims)
+		return proto.OK
+	})
+	return ok
+}
+
+// NoteWriteBack follows each Hello, and starts or ends what its flag writing_back asks for.
+func (l *Locks) NoteWriteBack(s *session.Session, hello *pb.Hello) {
+	l.updateFor(s, func(*locks.Table) proto.Kind {
+		if delete(l.writingBack, s.ID); hello.WritingBack {
+			l.writingBack[s.ID] = map[proto.InodeID]bool{}
+			for _, lock := range hello.Locks {
+				l.writingBack[s.ID][proto.InodeID(lock.GetInode())] = true
+			}
+		}
+		return proto.OK
+	})
+}
+
+// awaitsWriteBack reports whether a session must wait for another one's mapped pages. It needs mu.
+func (l *Locks) awaitsWriteBack(asker proto.SessionID, ino proto.InodeID) bool {
+	for id, files := range l.writingBack {
+		if id != asker && files[ino] {
+			return true
+		}
+	}
+	return false
+}
+
+// Peers describes the other holders of a file's locks to a session. It is nil if there is no news.
+func (l *Locks) Peers(s *session.Session, ino proto.InodeID) *pb.LockPeers {
+	l.mu.Lock()
+	holders, abandoned := l.table.Peers(ino)
+	abandoned = cmp.Or(abandoned, l.lastAbsent)
+	l.mu.Unlock()
+	incoherent := slices.ContainsFunc(holders, func(id proto.SessionID) bool {
+		other := l.sessions.Find(id)
+		return other != nil && other != s && (l.leases.disabled() || !s.UsesLeases() || !other.UsesLeases())
+	})
+	if abandoned == 0 && !incoherent {
+		return nil
+	}
+	return &pb.LockPeers{Abandoned: uint64(abandoned), Incoherent: incoherent}
 }
 
 // Restore enters the locks that an absent session states when it resumes, and returns how many it
@@ -173,6 +248,7 @@ func (l *Locks) Test(ctx context.Context, c *Claim, wanted *pb.Lock) (*pb.TestLo
 		}
 		return proto.OK
 	})
+	reply.Peers = l.Peers(c.call.Session, lock.Inode)
 	return reply, err
 }
 
@@ -188,6 +264,9 @@ func (l *Locks) withAllLocks(ctx context.Context, c *Claim, ino proto.InodeID, f
 				return
 			}
 			kind = l.updateFor(s, func(t *locks.Table) proto.Kind {
+				if l.awaitsWriteBack(s.ID, ino) {
+					return proto.Unavailable
+				}
 				self, other := l.leases.exclusiveHolder(s.ID, ino)
 				if delegated = other && !t.Knows(ino); delegated {
 					return proto.OK
@@ -206,7 +285,7 @@ func (l *Locks) withAllLocks(ctx context.Context, c *Claim, ino proto.InodeID, f
 
 func lockError(c *Claim, kind proto.Kind) error {
 	if kind == proto.Unavailable {
-		return c.call.Fail(kind, "the master has restarted and clients are still reclaiming their locks; try again")
+		return c.call.Fail(kind, "clients are still reclaiming their locks after a restart of the master or a crash; try again")
 	}
 	return c.call.Fail(kind, "")
 }

@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -66,6 +68,35 @@ func (t *Table) Abandoned(s *Session) (list []*Session) {
 		if other.opening.nonce == s.opening.nonce && other.opening.attempt < latest {
 			list = append(list, other)
 		}
+	}
+	return list
+}
+
+// Predecessors lists the live sessions that may hold the locks of a crashed process: the one that a
+// Hello replaces, and those of earlier attempts to replace it.
+//
+// An attempt without a predecessor has inherited nothing, and must not pass for one later, also
+// not in the next term. So Predecessors then changes the nonce under which the Hello is logged.
+func (t *Table) Predecessors(who *access.Caller, hello *pb.Hello) (list []*Session) {
+	if hello.Replaces == 0 {
+		return nil
+	}
+	ids := []proto.SessionID{proto.SessionID(hello.Replaces)}
+	nonce := hello.Opening.GetNonce()
+	t.mu.RLock()
+	for id, s := range t.byID {
+		if nonce != 0 && s.opening.nonce == nonce && s.opening.attempt < hello.Opening.Attempt {
+			ids = append(ids, id)
+		}
+	}
+	t.mu.RUnlock()
+	for _, id := range ids {
+		if s := t.FindFor(who, id); s != nil && !s.Evicted() {
+			list = append(list, s)
+		}
+	}
+	if len(list) == 0 && nonce != 0 {
+		hello.Opening.Nonce = ^nonce
 	}
 	return list
 }
