@@ -90,3 +90,12 @@ func (c *Client) OwnPages(ctx context.Context, ino proto.InodeID) error {
 	}
 	return err
 }
+
+// Private reports whether a file is leased exclusively and no other client has it open.
+func (c *Client) Private(ino proto.InodeID) bool { return c.cache.Private(ino) }
+
+// WriteBack waits until what was written to an open file would survive the loss of this client.
+// Unlike File.Flush it leaves write errors to be reported by the file.
+func (c *Client) WriteBack(ctx context.Context, ino proto.InodeID) error {
+	return c.files.Save(ctx, ino)
+}

@@ -38,6 +38,11 @@ func (f lockedFile) Commit(ctx context.Context) error { return f.h.Commit(ctx) }
 func (f lockedFile) Revalidate(attr Attr) Seen        { return f.h.Revalidate(attr) }
 func (f lockedFile) Hold() (release func())           { return f.h.Hold() }
 
+// SetPeers does not rely on the master to know that this client has no leases: older ones do not tell.
+func (f lockedFile) SetPeers(peers *pb.LockPeers, foreign bool) {
+	f.h.SetPeers(LockPeers{Abandoned: peers.GetAbandoned(), Incoherent: peers.GetIncoherent() || foreign && !f.c.cache.Enabled()})
+}
+
 // ExpectLease asks for the lease if this client has written to the file, and so will probably again.
 func (f lockedFile) ExpectLease() (admit func(*pb.SetLockReply)) {
 	c := f.c
@@ -59,7 +64,7 @@ func (f lockedFile) ExpectLease() (admit func(*pb.SetLockReply)) {
 // TestLock returns a lock that conflicts with l; ok is false if there is none. With LockNone it
 // returns a lock that l's owner holds in that range.
 func (f *File) TestLock(ctx context.Context, l Lock) (other Lock, ok bool, err error) {
-	return f.c.locker.Test(ctx, f.Inode(), l)
+	return f.c.locker.Test(ctx, lockedFile{f}, l)
 }
 
 // Unlock releases all locks of one owner on the file. It sends nothing if there are none.
@@ -72,3 +77,18 @@ func (f *File) Unlock(ctx context.Context, owner uint64, flock bool) error {
 	_, err := f.SetLock(ctx, l, false)
 	return err
 }
+
+// LockPeers returns what the master said with its last reply to SetLock or TestLock on this inode.
+func (f *File) LockPeers() LockPeers { return f.h.Peers() }
+
+// Guard declares that the locks of f also protect other files. Once f has lost a lock, it stays
+// fenced, and writes and syncs through the others fail too, until f is closed.
+func (f *File) Guard(others ...*File) {
+	f.h.Guard(nil)
+	for _, other := range others {
+		f.h.Guard(other.h)
+	}
+}
+
+// LostLock reports whether f is fenced because a lock has ended with its session.
+func (f *File) LostLock() bool { return f.h.LostLock() }

@@ -109,10 +109,10 @@ func (s *Succession) Inherit(from *succession.Handover) (err error) {
 	c.cache.Established(w, time.Time{}, false) // its settings; no lease is valid
 	if s.crashed, s.complete = from == nil, s.session.Complete; !s.complete {
 		s.store.Owners.Clear()
-		s.store.Bases.Clear()
 	}
 	if !s.complete || !s.crashed {
 		s.store.Locks.Clear()
+		s.store.Bases.Clear()
 	}
 	if s.crashed {
 		c.locks.Recover()
@@ -131,8 +131,8 @@ func (s *Succession) Complete() bool { return s.complete }
 // Completed is called once the store has all that a handover has brought.
 func (s *Succession) Completed() { s.record(func() { s.session.Complete = true }) }
 
-// WritingBack makes other clients wait for locks on the files that are locked here, until done is
-// called. It precedes Resume.
+// WritingBack makes other clients wait for locks on the files that are locked or open for writing
+// here, until done is called. It precedes Resume.
 func (s *Succession) WritingBack() (done func()) { return s.c.sessions.WritingBack() }
 
 // InheritFile returns a file that the previous process had open. Load precedes all calls on it except

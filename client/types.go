@@ -66,3 +66,6 @@ const (
 	SeenSame    = fstypes.SeenSame    // the file is as this client last saw it
 	SeenLeased  = fstypes.SeenLeased  // this client held a lease throughout
 )
+
+// LockPeers describes the other clients that hold or held fcntl locks on a file.
+type LockPeers = fstypes.LockPeers

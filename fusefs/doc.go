@@ -27,11 +27,12 @@
 //   - Locks are the master's unless Options.LocalLocks is set. flock on a directory is always local,
 //     because the kernel does not pass it on.
 //   - Under a keeper, a successor can continue from the store whenever this process is killed, and
-//     reports what was lost (succession.go, marks.go).
+//     keeps its locks and reports what was lost (succession.go, marks.go).
+//   - SQLite never trusts a wal-index that may have lost stores (walindex.go).
 //
 // # Locks
 //
 // marks.mu comes before marker.mu and the client's mutexes, and lockWaits.mu before call.mu. The others
-// are leaves. Only dirHandle.mu is held during a call to the client that blocks, so that one request
-// at a time reads a directory handle. Every handler may block for the client's I/O timeout.
+// are leaves. Two are held during calls to the client that block: dirHandle.mu, so that one request at
+// a time reads a directory handle, and walIndex.mu, which no READ or WRITE takes. Every handler may block for the client's I/O timeout.
 package fusefs

@@ -26,6 +26,10 @@ type fileHandle struct {
 
 	lockers   lockOwners
 	lockModes atomic.Uint32 // has a bit for each client.LockMode that was requested through it
+
+	// See walindex.go.
+	index     atomic.Pointer[walIndex] // nil: it is of another kind of file
+	guardedAt atomic.Uint64            // walIndexes.added when its guards were last looked up
 }
 
 // Open implements fuse.RawFileSystem.
@@ -156,10 +160,20 @@ func (s *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte
 	}
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
+	back := in.WriteFlags&fuse.WRITE_CACHE != 0
+	if back {
+		if x := s.indexes.of(in.NodeId); x != nil {
+			n, err := s.writeBackIndex(ctx, x, h, in, data)
+			s.changes.Add(1)
+			return uint32(n), s.status(err)
+		}
+	} else {
+		s.guard(h, in.Pid)
+	}
 	n, err := s.caches.Write(&ctx.req, h.caches, in, data,
 		func() error { return s.beforeWrite(ctx, h, in, len(data)) },
 		func() error { return s.afterWrite(ctx, h, in) })
-	if err != nil && in.WriteFlags&fuse.WRITE_CACHE != 0 && s.restart.crashed {
+	if err != nil && back && s.restart.crashed {
 		s.marker.losses.add(in.NodeId, true)
 	}
 	s.changes.Add(1)
@@ -187,8 +201,8 @@ func (s *fileSystem) afterWrite(ctx context.Context, h *fileHandle, in *fuse.Wri
 // Flush implements fuse.RawFileSystem for close(2).
 func (s *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	return s.withHandle(cancel, &in.InHeader, in.Fh, func(ctx *call, h *fileHandle) error {
-		s.beforeUnlock(ctx, h)
-		err := s.marker.saving(h, func() error { return h.file.FlushFor(ctx, in.LockOwner) })
+		unlocking := s.beforeUnlock(ctx, h)
+		err := cmp.Or(s.marker.saving(h, func() error { return h.file.FlushFor(ctx, in.LockOwner) }), unlocking)
 		s.closedBy(ctx, h, in.LockOwner)
 		switch {
 		case !h.marks.broken:
@@ -207,6 +221,7 @@ func (s *fileSystem) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status
 		how = unix.O_DSYNC
 	}
 	return s.write(cancel, &in.InHeader, in.Fh, func(ctx *call, h *fileHandle) error {
+		s.guard(h, in.Pid)
 		err := s.marker.saving(h, func() error { return h.file.SyncAs(ctx, how) })
 		return cmp.Or(s.marker.losses.take(h.node), err)
 	})
@@ -241,8 +256,9 @@ func (s *fileSystem) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
 	defer s.unlocks.end(in.NodeId)
 	s.requests.Arrived(in.Unique)
 	if h, ok := s.files.remove(in.Fh); ok {
+		s.unlockReleased(cancel, h, in)
+		s.indexes.remove(h)
 		s.caches.Release(h.caches)
-		s.unlockReleased(h, in)
 		s.release(h)
 	}
 }

@@ -40,6 +40,7 @@ type fileSystem struct {
 	noXattrs noXattrsTable
 	lookedIn lookedIn
 	unlocks  releasing
+	indexes  walIndexes
 
 	// For restarts; see succession.go.
 	marker       marker

@@ -2,6 +2,7 @@ package fusefs
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -99,6 +100,9 @@ func (s *fileSystem) GetLk(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOu
 	if found && s.releasedSince(ctx, before, &in.InHeader) {
 		other, found, err = h.file.TestLock(ctx, l)
 	}
+	if err == nil && announcesIndexUser(h, l) {
+		err = s.checkCoherent(h)
+	}
 	if err != nil {
 		return s.status(err)
 	}
@@ -154,7 +158,12 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 	}
 	defer s.marker.locksChanged(h)
 	if l.Mode != client.LockExclusive { // it releases or may downgrade a lock
-		s.beforeUnlock(ctx, h)
+		if err := s.beforeUnlock(ctx, h); err != nil {
+			return s.status(err)
+		}
+	}
+	if err := s.beforeIndexLock(ctx, h, l); err != nil {
+		return s.status(err)
 	}
 	h.lockModes.Or(1 << l.Mode)
 	before := s.unlocks.done()
@@ -165,15 +174,22 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 	if err != nil || l.Mode == client.LockNone {
 		return s.status(err)
 	}
+	if err := s.afterIndexLock(ctx, h, l); err != nil {
+		l.Mode = client.LockNone
+		_, undo := h.file.SetLock(ctx, l, false)
+		return s.status(errors.Join(err, undo))
+	}
 	s.caches.Locked(&ctx.req, h.caches, seen)
 	return fuse.OK
 }
 
 // beforeUnlock writes back the stores to mappings that a lock of the handle may have covered.
-func (s *fileSystem) beforeUnlock(ctx *call, h *fileHandle) {
-	if modes := h.lockModes.Load() &^ (1 << client.LockNone); modes != 0 {
-		s.caches.Unlocking(&ctx.req, modes&(1<<client.LockExclusive) != 0)
+func (s *fileSystem) beforeUnlock(ctx *call, h *fileHandle) error {
+	modes := h.lockModes.Load() &^ (1 << client.LockNone)
+	if modes == 0 {
+		return nil
 	}
+	return s.caches.Unlocking(&ctx.req, modes&(1<<client.LockExclusive) != 0)
 }
 
 // closedBy releases all fcntl locks that a process holds on a file, through any handle, as POSIX
@@ -199,11 +215,19 @@ func (s *fileSystem) releasedSince(ctx context.Context, before uint64, header *f
 }
 
 // unlockReleased releases the locks that the open file itself owns.
-func (s *fileSystem) unlockReleased(h *fileHandle, in *fuse.ReleaseIn) {
+func (s *fileSystem) unlockReleased(cancel <-chan struct{}, h *fileHandle, in *fuse.ReleaseIn) {
+	owners := h.lockers.list()
+	if len(owners) > 0 { // a mapping can keep the file open, and be stored to, after its last close
+		ctx := s.begin(cancel, &in.InHeader)
+		if err := s.beforeUnlock(ctx, h); err != nil {
+			s.log.Error("cannot write back mapped pages before an unlock", "inode", h.file.Attr().Inode, "error", err)
+		}
+		ctx.end()
+	}
 	if in.ReleaseFlags&fuse.FUSE_RELEASE_FLOCK_UNLOCK != 0 {
 		s.unlock(context.Background(), h, in.LockOwner, true)
 	}
-	for _, owner := range h.lockers.list() {
+	for _, owner := range owners {
 		if !owner.Flock {
 			s.unlock(context.Background(), h, owner.ID, false)
 		}

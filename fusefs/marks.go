@@ -28,7 +28,8 @@ type marks struct {
 	record succession.Ref
 
 	// Set before the first request.
-	broken bool
+	broken    bool
+	inherited bool
 
 	unloaded atomic.Bool // inherited, and its attributes are unknown
 
@@ -172,6 +173,20 @@ func (m *marker) locksChanged(h *fileHandle) {
 		h.marks.bits = h.marks.bits&^succession.LockMarks | m.client.LockMarks(h.clientFile())
 		m.handles.Set(h.marks.record, succession.HandleMarks, h.marks.bits)
 	})
+}
+
+// indexed records that a process uses the handle for a wal-index.
+func (m *marker) indexed(h *fileHandle, process uint32) {
+	m.with(h, func() {
+		h.marks.bits |= succession.MarkWALIndex | uint64(process)<<succession.MarkProcessShift
+		m.handles.Set(h.marks.record, succession.HandleMarks, h.marks.bits)
+	})
+}
+
+// isUnsaved reports whether a crash would break the handle.
+func (m *marker) isUnsaved(h *fileHandle) (is bool) {
+	m.with(h, func() { is = h.marks.bits&succession.MarkUnsaved != 0 })
+	return is
 }
 
 // settle precedes a handover, when all data is saved and no request is in progress. A handle that has

@@ -89,6 +89,9 @@ func (m *memory) EntryTTL(proto.InodeID, string, proto.InodeID) time.Duration { 
 func (m *memory) KeepsPages(proto.InodeID) bool                        { return true }
 func (m *memory) OwnsPages(proto.InodeID, client.LeaseGeneration) bool { return !m.sharing }
 func (m *memory) OwnPages(context.Context, proto.InodeID) error        { return nil }
+func (m *memory) Private(proto.InodeID) bool                           { return !m.sharing }
+func (m *memory) WriteBack(context.Context, proto.InodeID) error       { return nil }
+func (m *memory) Guard(backend.File, ...backend.File)                  {}
 func (m *memory) Written(proto.InodeID)                                {}
 
 func (m *memory) EntriesApplied(proto.InodeID, []string) {}
@@ -651,6 +654,9 @@ func (f *memFile) TestLock(ctx context.Context, l client.Lock) (other client.Loc
 	}
 	return *f.m.held, true, nil
 }
+
+func (f *memFile) LockPeers() client.LockPeers { return client.LockPeers{} }
+func (f *memFile) LostLock() bool              { return false }
 
 func (f *memFile) Unlock(ctx context.Context, owner uint64, flock bool) error {
 	f.m.mu.Lock()

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/distrifs/distrifs/client"
@@ -11,6 +13,7 @@ import (
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/fusefs/internal/transport"
 	"github.com/distrifs/distrifs/internal/succession"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -90,10 +93,42 @@ func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, be
 	invalidate := s.fs.caches.InheritFiles(from)
 	k.Client.Completed()
 	begin() // discards the handover
+	if from == nil {
+		k.saveMappings()
+	}
 	k.Client.Resume(invalidate)
 	s.serve(&opts)
 	return s, nil
 }
+
+// saveMappings starts to write back what programs stored to mappings before a crash. The leases that
+// made other clients wait for that end with the old session, so their locks wait instead.
+func (k *Succession) saveMappings() {
+	s, mappable, damaged := k.fs, map[uint64]bool{}, false
+	for _, h := range s.files.all() {
+		if h.mappable() {
+			mappable[h.node], damaged = true, damaged || h.marks.broken
+		}
+	}
+	if len(mappable) == 0 {
+		return
+	}
+	if damaged {
+		s.indexes.suspectAll()
+	}
+	done := k.Client.WritingBack()
+	go func() {
+		defer done()
+		syncx.Each(slices.Collect(maps.Keys(mappable)), parallelWriteBacks, func(_ int, node uint64) {
+			s.caches.DropPages(s.inode(node))
+			if err := errors.Join(s.backend.WriteBack(context.Background(), s.inode(node)), s.repairIndex(node)); err != nil {
+				s.log.Error("cannot write back mapped pages after the crash", "inode", s.inode(node), "error", err)
+			}
+		})
+	}()
+}
+
+const parallelWriteBacks = 16
 
 func (k *Succession) keep(s *Server, from *succession.Handover) {
 	fs := s.fs
@@ -149,6 +184,7 @@ func (k *Succession) inheritFile(r succession.Ref, recorded []succession.Ref, ha
 		table.Set(r, succession.HandleMarks, bits)
 	}
 	h.marks.record, h.marks.bits, h.marks.broken = r, bits, bits&succession.MarkBroken != 0
+	h.marks.inherited = true
 	h.marks.unloaded.Store(true)
 	records := k.Store.Owners
 	for _, o := range recorded {
@@ -160,6 +196,9 @@ func (k *Succession) inheritFile(r succession.Ref, recorded []succession.Ref, ha
 	owners := h.lockers.list()
 	h.file = k.Client.InheritFile(s.inode(h.node), backend.Privileged, h.flags, owners, bits)
 	h.caches = s.caches.InheritHandle(h.node, h.file, h.flags, uint32(table.Get(r, succession.HandleReplyFlags)))
+	if bits&succession.MarkWALIndex != 0 {
+		s.addIndex(h, uint32(bits>>succession.MarkProcessShift))
+	}
 	if len(owners) > 0 {
 		h.lockModes.Store(1<<client.LockShared | 1<<client.LockExclusive)
 	}

@@ -224,9 +224,9 @@ func (s *sessionService) replace(who *access.Caller, client *session.Session, pr
 		s.store.Read(func(st *state.State) { who.ConfineHello(st, hello) })
 	}
 	s.sessions.RestoreOpens(client, hello)
+	s.locks.NoteWriteBack(client, hello)
 	if stated > 0 && len(predecessors) > 0 {
 		if keptLocks = len(hello.Locks) == stated && s.locks.Inherit(client, predecessors, hello.Locks); keptLocks {
-			s.locks.NoteWriteBack(client, hello)
 			err = s.footprints.OpenSession(client)
 		} else if slices.ContainsFunc(predecessors, (*session.Session).Ended) {
 			// It ended just now. The next attempt must not take this session for the locks' holder.

@@ -37,3 +37,11 @@ const (
 	SeenSame                // the file is as this client last saw it
 	SeenLeased              // this client held a lease throughout, so the kernel's cache is valid
 )
+
+// LockPeers describes the other clients that hold or held fcntl locks on a file.
+type LockPeers struct {
+	// Abandoned takes a new value, not 0, when one may have died with an exclusive lock.
+	Abandoned uint64
+	// Incoherent says that another client holds a lock, and that it or this one has no leases.
+	Incoherent bool
+}

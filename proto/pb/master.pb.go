@@ -475,7 +475,7 @@ type Hello struct {
 	// All processes that replace one session use the same Opening.nonce.
 	Replaces uint64 `protobuf:"varint,51,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	// The client is still writing back what was stored to mappings before a crash. Until a Hello
-	// without this flag, other sessions wait for locks on the files of `locks`.
+	// without this flag, other sessions wait for locks on the files that it has locked or open for writing.
 	WritingBack   bool `protobuf:"varint,52,opt,name=writing_back,json=writingBack,proto3" json:"writing_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5944,7 +5944,7 @@ func (x *SetLockReply) GetPeers() *LockPeers {
 // LockPeers describes the other sessions that hold or held fcntl locks on a file.
 type LockPeers struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Abandoned     uint64                 `protobuf:"varint,1,opt,name=abandoned,proto3" json:"abandoned,omitempty"`   // the last session that may have ended with an exclusive lock; 0: none
+	Abandoned     uint64                 `protobuf:"varint,1,opt,name=abandoned,proto3" json:"abandoned,omitempty"`   // takes a new value, not 0, when one may have ended with an exclusive lock
 	Incoherent    bool                   `protobuf:"varint,2,opt,name=incoherent,proto3" json:"incoherent,omitempty"` // another session holds a lock, and it or the caller has no leases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

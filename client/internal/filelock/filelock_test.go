@@ -150,3 +150,5 @@ func TestHelloClaimsNothingThatARequestInFlightGivesUp(t *testing.T) {
 		check("answered by the old master")
 	}
 }
+
+func (*file) SetPeers(*pb.LockPeers, bool) {}

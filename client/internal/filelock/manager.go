@@ -51,6 +51,8 @@ type File interface {
 	// ExpectLease precedes a request for an exclusive lock. It returns nil unless the exclusive lease
 	// should come with the lock; admit then takes it from the reply.
 	ExpectLease() (admit func(*pb.SetLockReply))
+	// SetPeers takes what a reply says of other clients. foreign: it names a lock of one.
+	SetPeers(peers *pb.LockPeers, foreign bool)
 	// Hold keeps the inode open until release is called.
 	Hold() (release func())
 }
@@ -106,17 +108,18 @@ func (m *Manager) Set(ctx context.Context, f File, l fstypes.Lock, wait bool) (f
 	default:
 		reply, err = m.request(ctx, f, l, false, 0)
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return fstypes.SeenChanged, err
-	case reply.Alone:
+	}
+	if f.SetPeers(reply.Peers, false); reply.Alone {
 		return fstypes.SeenLeased, nil
 	}
 	return f.Revalidate(wire.Attr(reply.Attr)), nil
 }
 
 // Test returns a lock that conflicts with l. For LockNone it returns one that l's owner holds.
-func (m *Manager) Test(ctx context.Context, ino proto.InodeID, l fstypes.Lock) (other fstypes.Lock, ok bool, err error) {
+func (m *Manager) Test(ctx context.Context, f File, l fstypes.Lock) (other fstypes.Lock, ok bool, err error) {
+	ino := f.Inode()
 	if other, ok, done := m.cfg.Delegator.TestLocalLock(ino, l); done {
 		return other, ok, nil
 	}
@@ -126,8 +129,11 @@ func (m *Manager) Test(ctx context.Context, ino proto.InodeID, l fstypes.Lock) (
 	reply, err := session.Call(ctx, m.cfg.Sessions, fstypes.Cred{}, "test lock", wire.InodeName(ino), func(ctx context.Context, who *pb.Caller) (*pb.TestLockReply, error) {
 		return m.cfg.Sessions.Master().TestLock(ctx, &pb.TestLockRequest{Caller: who, Lock: toWire(ino, l)})
 	})
-	if err != nil || !reply.Conflict {
+	if err != nil {
 		return other, false, err
+	}
+	if f.SetPeers(reply.Peers, reply.Foreign); !reply.Conflict {
+		return other, false, nil
 	}
 	found := reply.Lock
 	other = fstypes.Lock{Flock: found.GetFlock(), Mode: fstypes.LockMode(found.GetMode()), Start: found.GetStart(), End: found.GetEnd()}

@@ -186,6 +186,7 @@ type lease struct {
 	removed     bool // from Cache.held
 	handOff     bool // another client will probably change it next, so a recall takes it all
 	writeShared bool // at the last grant, another client had the file open for writing
+	private     bool // at the last exclusive grant, no other client had the file open
 	hasAttr     bool
 	partial     bool // a directory's attr is valid except for size, links, times and change counter
 	locks       lockState
@@ -371,6 +372,9 @@ func (c *Cache) grant(began uint64, ino proto.InodeID, mode pb.LeaseMode, g *pb.
 		return
 	}
 	l.mode, l.grants, l.writeShared = max(l.mode, mode), g, false
+	if mode == exclusive {
+		l.private = g.Private
+	}
 	// Only its own reply pins: until then the request may be queued behind a recall of this lease.
 	if a != nil && a.grants == g && !a.pin.Held && l.exclusive() {
 		a.pin, l.turn = fstypes.Pin{Release: c.unpinner(&l.pins), Held: true}, newTurn()

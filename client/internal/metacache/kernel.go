@@ -276,6 +276,15 @@ func (c *Cache) OwnsPages(ino proto.InodeID, generation fstypes.LeaseGeneration)
 	return true
 }
 
+// Private reports whether a file is leased exclusively and no other client has it open. None can
+// open it without a recall.
+func (c *Cache) Private(ino proto.InodeID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	l := c.usable(ino)
+	return l != nil && l.exclusive() && l.private
+}
+
 // KeepsPages reports whether the kernel may keep pages of a file that it has just written.
 func (c *Cache) KeepsPages(ino proto.InodeID) bool {
 	c.mu.Lock()

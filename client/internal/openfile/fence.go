@@ -3,6 +3,7 @@ package openfile
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/commit"
@@ -19,10 +20,44 @@ import (
 // lockState is guarded by the inode's mutex.
 type lockState struct {
 	owners     map[filelock.Owner]struct{} // that requested a lock through the handle
-	lost       bool                        // one of them lost a lock
+	lost       atomic.Bool                 // one of them lost a lock; also read without the mutex
 	lostFcntl  bool                        // and it was not a flock(2) lock
 	bystander  bool                        // the handle was open when locks on the inode were lost
 	unreported []*filelock.Held            // lost, and no call has failed for it yet
+	guarding   bool                        // see Guard
+	guards     []*Handle                   // whose locks protect this handle's file too
+}
+
+// Guard makes the handle's fence last until it is closed, and extends it to other, which may be nil.
+func (h *Handle) Guard(other *Handle) {
+	h.ino.mu.Lock()
+	h.locks.guarding = true
+	if h.ino.mu.Unlock(); other == nil {
+		return
+	}
+	other.ino.mu.Lock()
+	defer other.ino.mu.Unlock()
+	other.locks.guards = append(slices.DeleteFunc(other.locks.guards, func(g *Handle) bool { return g == h || g.closed.Load() }), h)
+}
+
+// LostLock reports whether a lock that was taken through the handle has ended with its session.
+func (h *Handle) LostLock() bool { return h.locks.lost.Load() }
+
+// lostGuard needs the inode's mutex.
+func (h *Handle) lostGuard() bool { return slices.ContainsFunc(h.locks.guards, (*Handle).LostLock) }
+
+// SetPeers records what the master has said of the other holders of the inode's locks.
+func (h *Handle) SetPeers(peers fstypes.LockPeers) {
+	h.ino.mu.Lock()
+	defer h.ino.mu.Unlock()
+	h.ino.peers = peers
+}
+
+// Peers returns the last value of SetPeers.
+func (h *Handle) Peers() fstypes.LockPeers {
+	h.ino.mu.Lock()
+	defer h.ino.mu.Unlock()
+	return h.ino.peers
 }
 
 // Commit implements filelock.File. It leaves write errors pending.
@@ -75,7 +110,7 @@ func (h *Handle) Locked(l fstypes.Lock) {
 	i := h.ino
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if h.locks.bystander && i.Locks.Has(i.id, filelock.OwnerOf(l)) {
+	if h.locks.bystander && !(h.locks.guarding && h.LostLock()) && i.Locks.Has(i.id, filelock.OwnerOf(l)) {
 		h.locks.unreported = slices.DeleteFunc(h.locks.unreported, func(lost *filelock.Held) bool { return lost.Overlaps(l) })
 		h.unfence()
 	}
@@ -92,10 +127,10 @@ func (i *Inode) fenceHandles() {
 		h.locks.bystander = true
 		for owner := range h.locks.owners {
 			if held := lost[owner]; held != nil {
-				if !h.locks.lost {
+				if !h.locks.lost.Swap(true) {
 					i.fenced = append(i.fenced, h)
 				}
-				h.locks.lost, h.locks.lostFcntl = true, h.locks.lostFcntl || !owner.Flock
+				h.locks.lostFcntl = h.locks.lostFcntl || !owner.Flock
 				h.locks.unreported = append(h.locks.unreported, held)
 			}
 		}
@@ -108,12 +143,13 @@ func (h *Handle) isFenced(mapped bool) bool {
 	if mapped { // the kernel writes pages back through any handle of the inode
 		return len(i.fenced) > 0 && !i.Locks.HasAny(i.id)
 	}
-	return h.locks.lost || h.locks.bystander && slices.ContainsFunc(i.fenced, func(other *Handle) bool { return other.locks.lostFcntl })
+	return h.LostLock() || h.lostGuard() || h.locks.bystander && slices.ContainsFunc(i.fenced, func(other *Handle) bool { return other.locks.lostFcntl })
 }
 
 // unfence needs the inode's mutex.
 func (h *Handle) unfence() {
-	h.locks.lost, h.locks.lostFcntl, h.locks.bystander = false, false, false
+	h.locks.lost.Store(false)
+	h.locks.lostFcntl, h.locks.bystander = false, false
 	h.ino.fenced = slices.DeleteFunc(h.ino.fenced, func(other *Handle) bool { return other == h })
 }
 

@@ -190,6 +190,9 @@ func (h *Handle) finish(ctx context.Context, why commit.Reason) error {
 	err := h.takeError()
 	if err == nil && why != commit.Flush {
 		err, h.closeErr = h.closeErr, nil
+		if h.lostGuard() { // the data may have come too late for the lock's next holder
+			err = h.reportLostLock()
+		}
 	}
 	return cmp.Or(err, interrupted)
 }

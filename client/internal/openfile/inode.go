@@ -88,6 +88,7 @@ type Inode struct {
 	sentMtime  int64     // of the last Commit RPC that carried a write, in Unix nanoseconds
 	reclaiming int       // recoveries that have yet to commit; modifications wait
 	fenced     []*Handle // that lost a lock
+	peers      fstypes.LockPeers
 
 	failure  error  // the last write error
 	failures uint64 // their number

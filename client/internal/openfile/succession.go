@@ -37,7 +37,8 @@ func (h *Handle) InheritLockMarks(marks uint64) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if h.locks.bystander = marks&succession.MarkBystander != 0; marks&succession.MarkLockLost != 0 {
-		h.locks.lost, h.locks.lostFcntl, i.fenced = true, marks&succession.MarkFcntl != 0, append(i.fenced, h)
+		h.locks.lost.Store(true)
+		h.locks.lostFcntl, i.fenced = marks&succession.MarkFcntl != 0, append(i.fenced, h)
 	}
 }
 
@@ -63,7 +64,7 @@ func (h *Handle) LockMarks() (marks uint64) {
 		mark(succession.MarkLocked, held)
 		mark(succession.MarkFcntl, held && !owner.Flock)
 	}
-	mark(succession.MarkLockLost, h.locks.lost || len(h.locks.unreported) > 0)
+	mark(succession.MarkLockLost, h.LostLock() || len(h.locks.unreported) > 0)
 	mark(succession.MarkFcntl, h.locks.lostFcntl)
 	mark(succession.MarkBystander, h.locks.bystander)
 	return marks
@@ -71,8 +72,9 @@ func (h *Handle) LockMarks() (marks uint64) {
 
 // Saved reports whether the file's data is known to survive a crash of this process. A commit in the
 // write-back queue survives in its journal.
-func (h *Handle) Saved() bool {
-	i := h.ino
+func (h *Handle) Saved() bool { return h.ino.saved() }
+
+func (i *Inode) saved() bool {
 	if !i.committing.try() {
 		return false
 	}
@@ -82,6 +84,19 @@ func (h *Handle) Saved() bool {
 	state := i.commitState()
 	overwritten := state.InPlace() && !i.anyStream((*stream).isBuffering)
 	return !i.isDirty() || overwritten || i.masterRecoversAll()
+}
+
+// Save flushes an open file unless it is Saved. Write errors stay with its handles.
+func (t *Table) Save(ctx context.Context, id proto.InodeID) error {
+	i := t.Acquire(id)
+	defer i.Release()
+	if !i.saved() {
+		return i.flushFully(ctx, commit.Flush)
+	}
+	i.mu.Lock()
+	last := i.lastQueued
+	i.mu.Unlock()
+	return i.Queue.AwaitReceived(ctx, id, last)
 }
 
 // OwesError reports whether the handle has yet to report a write error.

@@ -34,7 +34,8 @@ func (m *Manager) Replace(w *pb.Welcome, pending Pending, nonce, attempt uint64)
 	return nil
 }
 
-// WritingBack has other clients wait for locks on this one's locked files until done is called.
+// WritingBack has other clients wait for locks on the files that this one has locked or open for
+// writing, until done is called.
 func (m *Manager) WritingBack() (done func()) {
 	m.writingBack = true
 	return func() {

@@ -35,6 +35,8 @@ type Backend interface {
 	KeepsPages(ino proto.InodeID) bool
 	OwnsPages(ino proto.InodeID, lease client.LeaseGeneration) bool
 	OwnPages(ctx context.Context, ino proto.InodeID) error
+	Private(ino proto.InodeID) bool
+	WriteBack(ctx context.Context, ino proto.InodeID) error
 	Written(ino proto.InodeID)
 	SetCaches(caches client.Caches)
 
@@ -72,6 +74,7 @@ type Backend interface {
 	CreateInode(ctx context.Context, cred client.Cred, parent proto.InodeID, name string, mode, flags uint32) (File, error)
 	CreateUnnamed(ctx context.Context, cred client.Cred, parent proto.InodeID, mode, flags uint32) (File, error)
 	CopyRange(ctx context.Context, from, to File, off, toOff, n int64) (int64, error) // both are of this backend
+	Guard(by File, others ...File)
 }
 
 // File is the part of client.File that a mount uses.
@@ -100,6 +103,8 @@ type File interface {
 	SyncAs(ctx context.Context, flags uint32) error // O_SYNC: fsync, O_DSYNC: fdatasync
 	SetLock(ctx context.Context, l client.Lock, wait bool) (client.Seen, error)
 	TestLock(ctx context.Context, l client.Lock) (other client.Lock, ok bool, err error)
+	LockPeers() client.LockPeers
+	LostLock() bool
 	Unlock(ctx context.Context, owner uint64, flock bool) error
 	Close() error
 }
@@ -145,4 +150,12 @@ func (b Client) CreateUnnamed(ctx context.Context, cred client.Cred, parent prot
 // CopyRange implements Backend.
 func (Client) CopyRange(ctx context.Context, from, to File, off, toOff, n int64) (int64, error) {
 	return from.(*client.File).CopyRange(ctx, to.(*client.File), off, toOff, n)
+}
+
+// Guard implements Backend.
+func (Client) Guard(by File, others ...File) {
+	by.(*client.File).Guard()
+	for _, other := range others {
+		by.(*client.File).Guard(other.(*client.File))
+	}
 }

@@ -64,6 +64,8 @@ func (*fakeFile) KeepsPages(proto.InodeID) bool                          { retur
 func (*fakeFile) Written(proto.InodeID)                                  {}
 func (*fakeFile) WriteShared() bool                                      { return false }
 func (f *fakeFile) OwnsPages(proto.InodeID, client.LeaseGeneration) bool { return !f.shared }
+func (f *fakeFile) Private(proto.InodeID) bool                           { return !f.shared }
+func (*fakeFile) WriteBack(context.Context, proto.InodeID) error         { return nil }
 func (*fakeFile) KeepCache() bool                                        { return true }
 func (*fakeFile) Generation() client.LeaseGeneration                     { return 1 }
 func (f *fakeFile) Attr() client.Attr                                    { return f.attr }

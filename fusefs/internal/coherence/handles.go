@@ -109,6 +109,7 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 	p := t.pagesOf(h.node)
 	if p.handles = max(0, p.handles+delta); p.handles == 0 {
 		delete(t.unowned, h.node)
+		delete(t.buffered, h.node)
 	}
 	if !h.bypasses && h.flags&unix.O_ACCMODE != unix.O_WRONLY {
 		p.readers = max(0, p.readers+delta)

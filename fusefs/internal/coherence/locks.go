@@ -1,6 +1,7 @@
 package coherence
 
 import (
+	"context"
 	"maps"
 	"slices"
 
@@ -30,10 +31,10 @@ func (s *Tracker) Locked(ctx *Request, h *Handle, seen client.Seen) {
 	}
 }
 
-// Unlocking precedes the release of a lock, and writes back the stores that no recall would; see
-// mappings.go. For a shared lock that is limited to files known to be mapped, so that readers keep
-// their pages.
-func (s *Tracker) Unlocking(ctx *Request, exclusive bool) {
+// Unlocking precedes the release of a lock, and writes back the stores that other clients may
+// need; see mappings.go. For a shared lock that is limited to files known to be mapped, so that
+// readers keep their pages.
+func (s *Tracker) Unlocking(ctx *Request, exclusive bool) error {
 	var nodes []uint64
 	s.nodes.mu.Lock()
 	for node := range s.nodes.unowned {
@@ -43,6 +44,22 @@ func (s *Tracker) Unlocking(ctx *Request, exclusive bool) {
 	}
 	s.nodes.mu.Unlock()
 	s.dropEach(ctx, nodes)
+	s.nodes.mu.Lock()
+	buffered := maps.Clone(s.nodes.buffered)
+	s.nodes.mu.Unlock()
+	for node, at := range buffered {
+		s.kernel.WillBlock(ctx.Number)
+		// Even a killed process must not pass its lock on before its stores.
+		if err := s.leases.WriteBack(context.WithoutCancel(ctx.Context), s.Inode(node)); err != nil {
+			return err
+		}
+		s.nodes.with(node, func(*nodeState) {
+			if s.nodes.buffered[node] == at {
+				delete(s.nodes.buffered, node)
+			}
+		})
+	}
+	return nil
 }
 
 // dropEach waits for READs and WRITEs, none of which waits for a lock request.

@@ -16,6 +16,9 @@ import (
 //   - An exclusive lease under which pages may be dirty is never downgraded (Leases.OwnsPages), so
 //     any other client's access writes them back.
 //   - Other such pages are dropped before a lock is released, on whatever file.
+//
+// A mount that dies answers no recall. So the second rule also applies under an exclusive lease if
+// another client has the file open, and the unlock waits until the chunkservers have the pages.
 
 // maxOwnAttempts is for a file whose exclusive lease cannot be had, or kept for one READ.
 const maxOwnAttempts = 16
@@ -50,7 +53,7 @@ func (s *Tracker) keepsBases(h *Handle, w *write) bool {
 }
 
 func (s *Tracker) noteDirtiable(node uint64, owned bool) {
-	if !owned || s.leases.CacheTTL() > 0 {
+	if !owned || !s.leases.Private(s.Inode(node)) {
 		s.nodes.with(node, func(*nodeState) { s.nodes.unowned[node] = s.nodes.clock.Add(1) })
 	}
 	if s.bases.Overflows() {
@@ -71,8 +74,9 @@ func (s *Tracker) beginDrop(node uint64) (completed func()) {
 	}
 }
 
-// writeBack writes pages that were changed through a mapping.
-func (s *Tracker) writeBack(ctx context.Context, h *Handle, w *write) (int, error) {
+// writeBack writes pages that were changed through a mapping. finish runs before their bases change,
+// so that a successor that repeats the request still finds the stores.
+func (s *Tracker) writeBack(ctx context.Context, h *Handle, w *write, finish func() error) (int, error) {
 	off, conflict := int64(w.start), false
 	err := h.file.MergeMappedAt(ctx, off, func(lease client.LeaseGeneration) ([]byte, error) {
 		s.leases.OwnsPages(s.Inode(w.node), lease) // others must not see only some of the stores
@@ -87,6 +91,12 @@ func (s *Tracker) writeBack(ctx context.Context, h *Handle, w *write) (int, erro
 		conflict = s.bases.Merge(w.node, w.start, w.data, current[:n], lease, w.spares)
 		return current[:n], nil
 	})
+	if err == nil && !s.leases.Private(s.Inode(w.node)) {
+		s.nodes.with(w.node, func(*nodeState) { s.nodes.buffered[w.node] = s.nodes.clock.Add(1) })
+	}
+	if err == nil {
+		err = finish()
+	}
 	if err == nil && !conflict {
 		s.bases.WroteBack(w.node, w.start, w.data)
 	} else if err == nil {

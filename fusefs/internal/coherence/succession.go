@@ -26,6 +26,7 @@ const parallelDiscards = 64
 func (s *Tracker) Keep(store *succession.Store, from *succession.Handover) {
 	t := &s.nodes
 	t.records = store.Nodes
+	s.bases.Keep(store.Bases)
 	for r, id := range t.records.All() {
 		n := &nodeState{record: r, inherited: true, oldPages: true}
 		if t.nodes[id] = n; from != nil {
@@ -57,6 +58,8 @@ func (s *Tracker) InheritFiles(from *succession.Handover) (invalidate func(conte
 		for _, f := range from.Files {
 			known[f.Node] = f
 		}
+	} else {
+		s.bases.Recover()
 	}
 	var open, others []uint64
 	t := &s.nodes

@@ -44,6 +44,8 @@ type Leases interface {
 	KeepsPages(ino proto.InodeID) bool
 	OwnsPages(ino proto.InodeID, lease client.LeaseGeneration) bool
 	OwnPages(ctx context.Context, ino proto.InodeID) error
+	Private(ino proto.InodeID) bool
+	WriteBack(ctx context.Context, ino proto.InodeID) error
 	Written(ino proto.InodeID)
 	GetAttr(ctx context.Context, ino proto.InodeID) (client.Attr, error)
 	Find(ctx context.Context, cred client.Cred, parent proto.InodeID, name string) (client.Attr, error)

@@ -72,7 +72,7 @@ func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, 
 		w.copied = s.bases.Wrote(w.node, w.start, data, h.file.Generation(), w.reread)
 	}
 	if err = prepare(); err == nil && back {
-		n, err = s.writeBack(ctx.Context, h, w)
+		return s.writeBack(ctx.Context, h, w, finish)
 	} else if err == nil {
 		n, err = s.writeData(ctx, h, r, in)
 	}

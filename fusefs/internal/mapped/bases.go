@@ -10,6 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/succession"
 )
 
 // Limits of a Table.
@@ -39,9 +40,11 @@ type Table struct {
 	mu             sync.Mutex
 	files          map[uint64]*file
 	copies, blocks int
+	records        *succession.Table // has the memory of the copies, as far as it can; may be nil
 }
 
 type file struct {
+	node        uint64
 	handles     int
 	copies      int
 	generations []*generation // oldest first
@@ -51,8 +54,9 @@ type file struct {
 
 // generation is the pages that the kernel got under one lease, between two drops.
 type generation struct {
-	lease   client.LeaseGeneration // 0: its pages must be merged under any lease
-	copies  map[uint64][]byte      // by page index
+	lease   client.LeaseGeneration    // 0: its pages must be merged under any lease
+	copies  map[uint64][]byte         // by page index
+	records map[uint64]succession.Ref // of the copies
 	sums    map[uint64]*[sumsPerBlock]uint64
 	holds   int  // by write-backs in progress
 	sealed  bool // a drop has begun
@@ -75,7 +79,7 @@ func (t *Table) Open(node uint64) (first bool) {
 		t.files = map[uint64]*file{}
 	}
 	if t.files[node] == nil {
-		t.files[node] = &file{}
+		t.files[node] = &file{node: node}
 	}
 	t.files[node].handles++
 	return t.files[node].handles == 1
@@ -109,7 +113,10 @@ func (t *Table) with(node uint64, fn func(*file)) {
 
 func (t *Table) free(f *file, g *generation) {
 	f.copies, t.copies, t.blocks = f.copies-len(g.copies), t.copies-len(g.copies), t.blocks-len(g.sums)
-	g.copies, g.sums = nil, nil
+	for _, r := range g.records {
+		t.records.Free(r)
+	}
+	g.copies, g.records, g.sums = nil, nil, nil
 }
 
 // BeginDrop is called before all pages of a file are dropped, and completed after that.
@@ -215,12 +222,14 @@ func (t *Table) set(f *file, off uint64, page []byte, lease client.LeaseGenerati
 		f.generations = append(f.generations, &generation{lease: lease, copies: map[uint64][]byte{}})
 	}
 	g, index := f.generations[len(f.generations)-1], off/pageSize
+	if older := f.find(off).gen; older != nil && older != g {
+		t.records.Set(older.records[index], succession.BasePage, 0)
+	}
 	switch {
 	case g.copies[index] != nil:
 		copy(g.copies[index], page)
 	case t.hasRoom(f, 1):
-		g.copies[index] = slices.Clone(page)
-		f.copies, t.copies = f.copies+1, t.copies+1
+		t.addCopy(f, g, index, page)
 	default:
 		t.setSum(g, index, sumOf(page))
 		return false

@@ -15,7 +15,8 @@
 //   - A base outlasts its page, because before Linux 6.16 a drop does not wait for a write-back. It
 //     is reduced to a checksum only when room is short, another drop has passed, and no write-back
 //     holds it. So even a write-back that is later than that cannot undo another client's write.
-//   - Bases pass to a successor. After a crash there are none, and pages from before it are not written.
+//   - Bases pass to a successor. The copies lie in shared memory, so they also survive a crash.
+//     Pages from before a crash that have no copy are not written.
 //
 // Table.mu is a leaf. Nothing blocks.
 package mapped

@@ -41,7 +41,10 @@ func (t *Table) Export(node uint64) (b succession.Bases) {
 // Import takes over a predecessor's bases of an open file, as pages that have outlived their lease.
 func (t *Table) Import(node uint64, b succession.Bases) {
 	t.with(node, func(f *file) {
-		g := &generation{copies: b.Copies, sealed: true}
+		g := &generation{copies: map[uint64][]byte{}, sealed: true}
+		for index, page := range b.Copies {
+			t.addCopy(f, g, index, page)
+		}
 		for block, sums := range b.Sums {
 			for i, crc := range sums {
 				sum := uint64(crc)
@@ -52,6 +55,47 @@ func (t *Table) Import(node uint64, b succession.Bases) {
 			}
 		}
 		f.generations, f.lost = append(f.generations, g), b.Lost
-		f.copies, t.copies = f.copies+len(g.copies), t.copies+len(g.copies)
 	})
+}
+
+// Keep puts the copies into shared memory from now on. It precedes all other calls.
+func (t *Table) Keep(records *succession.Table) { t.records = records }
+
+// addCopy needs t.mu.
+func (t *Table) addCopy(f *file, g *generation, index uint64, page []byte) {
+	r := t.records.Reserve()
+	if r == 0 {
+		t.adopt(f, g, index, slices.Clone(page), 0)
+		return
+	}
+	memory := t.records.Bytes(r, succession.BaseBytes)
+	copy(memory, page)
+	t.records.Set(r, succession.BasePage, index+1)
+	t.records.Set(r, succession.Key, f.node)
+	t.adopt(f, g, index, memory, r)
+}
+
+func (t *Table) adopt(f *file, g *generation, index uint64, page []byte, r succession.Ref) {
+	if g.records == nil {
+		g.records = map[uint64]succession.Ref{}
+	}
+	g.copies[index], g.records[index] = page, r
+	f.copies, t.copies = f.copies+1, t.copies+1
+}
+
+// Recover takes over the copies that a crashed predecessor has left of the open files, as pages that
+// have outlived their lease. Pages that had only a checksum are lost.
+func (t *Table) Recover() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, f := range t.files {
+		f.generations, f.lost = []*generation{{copies: map[uint64][]byte{}, sealed: true}}, true
+	}
+	for r, node := range t.records.All() {
+		if f, page := t.files[node], t.records.Get(r, succession.BasePage); f == nil || page == 0 {
+			t.records.Free(r)
+		} else {
+			t.adopt(f, f.generations[0], page-1, t.records.Bytes(r, succession.BaseBytes), r)
+		}
+	}
 }

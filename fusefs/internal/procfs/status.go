@@ -16,6 +16,7 @@ type Status struct {
 	masked  uint64   // signals that are blocked, ignored or have a handler
 	pids    []uint32 // in each pid namespace, from that of /proc inwards
 
+	Process      uint32
 	FSUID        uint32
 	Groups       []uint32
 	Capabilities CapabilitySet  // effective, in namespace
@@ -102,6 +103,10 @@ func parseStatus(text []byte) (status Status) {
 			status.masked |= parseBits(value)
 		case "CapEff":
 			status.Capabilities = CapabilitySet(parseBits(value))
+		case "Tgid":
+			if ids := parseIDs(value); len(ids) == 1 {
+				status.Process = ids[0]
+			}
 		case "NSpid":
 			status.pids = parseIDs(value)
 		case "Uid": // real, effective, saved, filesystem

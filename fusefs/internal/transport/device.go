@@ -36,6 +36,7 @@ type Device struct {
 	// For a successor; see succession.go. The tables may be nil.
 	requests, notifiers *succession.Table
 	inherited           []*reader
+	retrievals          sync.Map // the number of a NOTIFY_REPLY to the channel for its data
 
 	readers sync.WaitGroup
 	ended   chan struct{} // closed when the kernel ends the connection

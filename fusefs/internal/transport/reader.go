@@ -230,6 +230,10 @@ func (r *reader) try(fd int) error {
 
 // reply handles the request, and sends and returns the reply.
 func (r *reader) reply() []byte {
+	if r.request.op() == opNotifyReply {
+		r.retrieved()
+		return nil
+	}
 	out := r.replyBuffer(r.request.replySize())
 	var n int
 	if in := r.d.metrics; in != nil { // after the reply, so that the caller does not wait for it

@@ -96,8 +96,11 @@ func (d *Device) awaitsReply(number uint64) bool {
 func (d *Device) repeatInherited() {
 	for _, r := range d.inherited {
 		m := message(r.start)
-		length := m.size(0)
-		if length < headerEnd || length > len(m) || !m.repeatable() || d.requests.Get(r.record, succession.Key) > maxRepeats {
+		length, writesBack := m.size(0), m.writesBack()
+		if writesBack {
+			length = requestHead
+		}
+		if length < headerEnd || length > len(m) || !writesBack && !m.repeatable() || d.requests.Get(r.record, succession.Key) > maxRepeats {
 			_, _ = unix.Write(d.fd, errorReply(m.number(), unix.EIO)) // fails if the mount is gone
 			r.discard()
 			continue
@@ -108,7 +111,11 @@ func (d *Device) repeatInherited() {
 		d.gate.inside.Add(1)
 		d.readers.Go(func() {
 			defer r.discard()
-			r.reply()
+			if !writesBack || r.retrieve() {
+				r.reply()
+			} else {
+				_, _ = unix.Write(d.fd, errorReply(r.request.number(), unix.EIO))
+			}
 			d.gate.leave()
 			d.replied(r)
 		})

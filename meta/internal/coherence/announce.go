@@ -15,6 +15,7 @@ import (
 
 // Tombstones tells which files expired sessions may reclaim. It is called inside store.Read.
 type Tombstones interface {
+	Inherited() bool
 	Reclaimable(*state.State, proto.InodeID) bool
 }
 

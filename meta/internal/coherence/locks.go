@@ -1,7 +1,6 @@
 package coherence
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -32,7 +31,7 @@ type Locks struct {
 
 	mu    sync.Mutex // protects the fields below
 	table *locks.Table
-	// writingBack has the locked files of each session whose Hello said writing_back.
+	// writingBack has the files of each session whose Hello said writing_back.
 	writingBack map[proto.SessionID]map[proto.InodeID]bool
 	// lastAbsent is the last session that ended without stating which locks it held.
 	lastAbsent proto.SessionID
@@ -109,6 +108,11 @@ func (l *Locks) NoteWriteBack(s *session.Session, hello *pb.Hello) {
 			for _, lock := range hello.Locks {
 				l.writingBack[s.ID][proto.InodeID(lock.GetInode())] = true
 			}
+			for _, open := range hello.Open {
+				if open.GetUse() == pb.OpenUse_USE_WRITE {
+					l.writingBack[s.ID][proto.InodeID(open.Inode)] = true
+				}
+			}
 		}
 		return proto.OK
 	})
@@ -128,8 +132,15 @@ func (l *Locks) awaitsWriteBack(asker proto.SessionID, ino proto.InodeID) bool {
 func (l *Locks) Peers(s *session.Session, ino proto.InodeID) *pb.LockPeers {
 	l.mu.Lock()
 	holders, abandoned := l.table.Peers(ino)
-	abandoned = cmp.Or(abandoned, l.lastAbsent)
+	abandoned += l.lastAbsent
 	l.mu.Unlock()
+	if cfg := &l.leases.cfg; abandoned == 0 && cfg.Tombstones.Inherited() {
+		cfg.Store.Read(func(st *state.State) { // of an earlier term, only the dead writers are known
+			if cfg.Tombstones.Reclaimable(st, ino) {
+				abandoned = math.MaxUint64
+			}
+		})
+	}
 	incoherent := slices.ContainsFunc(holders, func(id proto.SessionID) bool {
 		other := l.sessions.Find(id)
 		return other != nil && other != s && (l.leases.disabled() || !s.UsesLeases() || !other.UsesLeases())
@@ -197,7 +208,9 @@ func (l *Locks) Delegable(c *Claim, ino proto.InodeID) (ok bool) {
 	l.leases.cfg.Store.Read(func(st *state.State) { // the expiry of a lock's holder is logged before its release
 		ok = l.Unused(ino) && !c.MustAsk(st, ino)
 	})
-	return ok
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return ok && !l.awaitsWriteBack(c.call.SessionID(), ino)
 }
 
 // Set takes, queues for or releases a lock, or delegates the file's locks to the caller. The
