@@ -156,8 +156,8 @@ func TestSQLiteOutlivesItsWritersAndServers(t *testing.T) { // G1, G7, G8
 	}
 }
 
-// Writers on two mounts exclude one another by SQLite's own locks. A write-ahead log
-// is no choice there: SQLite itself asks that all its users share memory.
+// Writers on two mounts exclude one another by SQLite's own locks. For a write-ahead log, see
+// sqlitewal_test.go.
 func TestSQLiteOnTwoMounts(t *testing.T) {
 	cluster.NeedsLeases(t)
 	t.Parallel()

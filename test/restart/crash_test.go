@@ -46,7 +46,7 @@ func TestCrashBreaksOnlyWhatHadSomethingToLose(t *testing.T) {
 	resume()
 
 	for range 2 { // the verdicts outlast a restart
-		for _, f := range []*os.File{clean, unlinked, synced, unlocked} {
+		for _, f := range []*os.File{clean, unlinked, synced, locked, unlocked} {
 			s.reads(f, f.Name())
 			s.write(f, 0, f.Name())
 			s.must(f.Sync())
@@ -57,32 +57,12 @@ func TestCrashBreaksOnlyWhatHadSomethingToLose(t *testing.T) {
 	}
 	s.fails("the first fsync of the file", syncer.Sync(), unix.EIO)
 	s.must(syncer.Sync())
-	s.must(tryFlock(s.open(s.b, "locked", unix.O_RDWR)))
-	for _, f := range []*os.File{dirty, locked} {
-		_, err := f.WriteAt([]byte("x"), 0)
-		s.fails("write to "+f.Name(), err, unix.EIO)
-		s.fails("fsync of "+f.Name(), f.Sync(), unix.EIO)
-		s.fails("close of "+f.Name(), f.Close(), unix.EIO)
-	}
-	s.holds(s.b, "locked", "locked")
+	_, err := dirty.WriteAt([]byte("x"), 0)
+	s.fails("write", err, unix.EIO)
+	s.fails("fsync", dirty.Sync(), unix.EIO)
+	s.fails("close", dirty.Close(), unix.EIO)
 	s.must(s.create("dirty", "again").Sync())
 	s.must(s.open(s.a, ".", unix.O_RDONLY).Sync())
-}
-
-// An fcntl lock covers all descriptors of its process, and a flock only its own.
-func TestCrashFencesTheDescriptorsBesideALock(t *testing.T) {
-	s := newScene(t)
-	s.must(errors.Join(tryFlock(s.create("flock", "")), lockRange(s.create("fcntl", ""), unix.F_WRLCK)))
-	besideFlock, besideFcntl := s.open(s.a, "flock", unix.O_RDWR), s.open(s.a, "fcntl", unix.O_RDWR)
-	s.a.Crash()
-	later := s.open(s.a, "fcntl", unix.O_RDWR)
-	s.restart()
-	s.write(besideFlock, 0, "x")
-	s.write(later, 0, "x")
-	_, err := besideFcntl.WriteAt([]byte("x"), 0)
-	s.fails("a write that may rely on the lost lock", err, unix.EIO)
-	s.must(lockRange(besideFcntl, unix.F_WRLCK))
-	s.write(besideFcntl, 0, "x")
 }
 
 func TestDataSavedInTheBackgroundIsNoLoss(t *testing.T) {
@@ -125,21 +105,6 @@ func TestCrashLosesNoAcknowledgedName(t *testing.T) {
 		"700\n"+long+"\nold30\nold31\nold32\nold33\nold34\nold35\nold36\nold37\nrenamed\n" {
 		t.Errorf("after the crash: %.300s", strings.Replace(got, long, "LINK", 1))
 	}
-}
-
-// Without its base, a dirty page could undo another mount's write.
-func TestCrashReportsStoresToMappings(t *testing.T) {
-	s := newScene(t)
-	stored, read := s.mapShared(s.create("stored", "old"), 3), s.mapShared(s.create("read", "old"), 3)
-	stored[0] = read[0] + 1
-	s.a.Crash()
-	s.fails("msync", unix.Msync(stored, unix.MS_SYNC), unix.EIO)
-	s.holds(s.b, "stored", "old")
-	s.holds(s.a, "read", "old")
-	read[0] = 'O'
-	s.must(unix.Msync(read, unix.MS_SYNC))
-	s.holds(s.b, "read", "Old")
-	s.fails("fsync of the root, since the program might have exited", s.open(s.a, ".", unix.O_RDONLY).Sync(), unix.EIO)
 }
 
 // The worker cannot exit while its invalidation waits for a READ that it has not answered.

@@ -70,16 +70,10 @@ func underLoad(t *testing.T, crashes bool, disturb func(*scene)) {
 				t.Fatalf("%s ended in round %d: %s", name, round, job.Output())
 			}
 		}
-		if !crashes {
-			s.fails("the rival's flock", tryFlock(rival), unix.EAGAIN)
-			s.write(holder, 0, "mine")
-			continue
+		s.fails("the rival's flock", tryFlock(rival), unix.EAGAIN)
+		if s.write(holder, 0, "mine"); crashes {
+			s.must(holder.Sync())
 		}
-		_, err := holder.WriteAt([]byte("lost"), 0)
-		s.fails("a write under the lost lock", err, unix.EIO)
-		s.fails("close", holder.Close(), unix.EIO)
-		holder = s.open(s.a, "lock", unix.O_RDWR)
-		s.must(tryFlock(holder))
 	}
 	s.must(os.WriteFile(stop, nil, 0o644))
 	for name, job := range jobs {

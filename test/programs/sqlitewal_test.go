@@ -1,0 +1,195 @@
+package programs
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/test/cluster"
+)
+
+// walScene is a cluster whose sessions expire soon, for databases in WAL mode.
+type walScene struct {
+	*cluster.Cluster
+	t *testing.T
+}
+
+func newWALScene(t *testing.T) walScene {
+	cluster.NeedsProgram(t, "sqlite3")
+	cluster.NeedsLeases(t)
+	t.Parallel()
+	return walScene{cluster.Start(t, cluster.Options{Memory: true, MasterArgs: []string{"--lease-time", "3s"}}), t}
+}
+
+func (s walScene) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// connection is a process of sqlite3 that stays open between statements.
+type connection struct {
+	t     *testing.T
+	job   *cluster.Job
+	input *os.File
+}
+
+// connect opens a database, and creates it if need be.
+func (s walScene) connect(m *cluster.Mount, name string) *connection {
+	s.t.Helper()
+	c := s.start(m, name)
+	c.expect(`PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL; CREATE TABLE IF NOT EXISTS t(k);`, "wal")
+	return c
+}
+
+func (s walScene) start(m *cluster.Mount, name string) *connection {
+	fifo := filepath.Join(s.t.TempDir(), "input")
+	s.must(unix.Mkfifo(fifo, 0o600))
+	input, err := os.OpenFile(fifo, os.O_RDWR, 0)
+	s.must(err)
+	s.t.Cleanup(func() { input.Close() })
+	job := start(s.Cluster, "/", `exec stdbuf -oL sqlite3 -cmd '.timeout 60000' "$1" <"$2"`, filepath.Join(m.Path, name), fifo)
+	return &connection{s.t, job, input}
+}
+
+// run returns the output of statements, errors included.
+func (c *connection) run(sql string) (output string) {
+	c.t.Helper()
+	before := len(c.job.Output())
+	fmt.Fprintf(c.input, "%s\n.print done\n", sql)
+	cluster.Until(c.t, cluster.JobLimit, "sqlite3 has run "+sql, func() error {
+		var done bool
+		if output, done = strings.CutSuffix(c.job.Output()[before:], "done\n"); done {
+			return nil
+		} else if c.job.Done() {
+			c.t.Fatalf("sqlite3 has ended: %v: %s", c.job.Ended(), output)
+		}
+		return errors.New(output)
+	})
+	return strings.TrimSpace(output)
+}
+
+func (c *connection) expect(sql, want string) {
+	c.t.Helper()
+	if got := c.run(sql); got != want {
+		c.t.Fatalf("%s gave %q, want %q", sql, got, want)
+	}
+}
+
+const insertRow = `INSERT INTO t VALUES (zeroblob(2000));`
+
+func (c *connection) insert(rows int) {
+	c.t.Helper()
+	c.expect(strings.Repeat(insertRow, rows), "")
+}
+
+func (c *connection) finds(rows int) {
+	c.t.Helper()
+	c.expect(`SELECT count(*) FROM t; PRAGMA integrity_check;`, fmt.Sprint(rows, "\nok"))
+}
+
+// close waits until the process has closed the database and ended.
+func (c *connection) close() {
+	c.input.Close()
+	_, _ = c.job.Wait(cluster.JobLimit) // it fails if any statement has
+}
+
+func TestWALSurvivesACrashOfTheWorker(t *testing.T) {
+	s := newWALScene(t)
+	a, b := s.Mount(), s.Mount()
+	for name, other := range map[string]*cluster.Mount{"same": a, "other": b} {
+		survivor, writer := s.connect(other, name), s.connect(a, name)
+		writer.insert(10)
+		writer.expect("BEGIN IMMEDIATE;"+insertRow, "")
+		a.Crash()
+		survivor.finds(10)
+		writer.expect("COMMIT;", "")
+		a.Crash()
+		s.connect(b, name).finds(11)
+		survivor.insert(1)
+		writer.finds(12)
+	}
+}
+
+// Commits that are not synced may be lost, but the index must not go on naming them.
+func TestWALSurvivesTheLossOfUnsyncedCommits(t *testing.T) {
+	s := newWALScene(t)
+	a := s.Mount()
+	survivor, writer := s.connect(a, "db"), s.connect(a, "db")
+	writer.insert(5)
+	writer.expect("PRAGMA synchronous=NORMAL;", "")
+	for _, p := range s.Chunkservers {
+		p.Pause()
+	}
+	writer.insert(2)
+	a.Crash()
+	for _, p := range s.Chunkservers {
+		p.Resume()
+	}
+	survivor.expect(`SELECT count(*) >= 5 FROM t; PRAGMA integrity_check;`, "1\nok")
+}
+
+func TestWALSurvivesTheDeathOfAMount(t *testing.T) {
+	s := newWALScene(t)
+	a, b := s.Mount(), s.Mount()
+	idle, reader, closer := s.connect(b, "idle"), s.connect(b, "reader"), s.connect(b, "closer")
+	s.connect(a, "idle").insert(10)
+	for _, name := range []string{"reader", "closer"} {
+		// It is as if the mount had died after the log's fsync and before the index was written back.
+		writer := s.connect(a, name)
+		writer.insert(9)
+		index, err := os.OpenFile(filepath.Join(a.Path, name+"-shm"), os.O_RDWR, 0)
+		s.must(err)
+		defer index.Close()
+		before := make([]byte, 32<<10)
+		_, err = index.ReadAt(before, 0)
+		s.must(err)
+		writer.insert(1)
+		s.must(unix.FcntlFlock(index.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_WRLCK, Start: 120, Len: 1}))
+		_, err = index.WriteAt(before, 0)
+		s.must(errors.Join(err, index.Sync()))
+	}
+	a.Kill()
+	idle.finds(10)
+	reader.finds(10)
+	closer.close() // copies the log and deletes it
+	s.connect(b, "closer").finds(10)
+}
+
+func TestWALRefusesAWriterWhoseSessionHasExpired(t *testing.T) {
+	s := newWALScene(t)
+	a, b := s.Mount(), s.Mount()
+	survivor, stale, alone := s.connect(b, "db"), s.connect(a, "db"), s.connect(a, "alone")
+	alone.insert(5)
+	stale.insert(5)
+	stale.expect("BEGIN IMMEDIATE;"+insertRow, "")
+	a.Pause()
+	survivor.insert(3)
+	a.Resume()
+	if out := stale.run("COMMIT;"); !strings.Contains(out, "I/O error") {
+		t.Errorf("a commit under the lost lock gave %q", out)
+	}
+	survivor.finds(8)
+	s.connect(a, "db").finds(8)
+	alone.close() // must not delete the log, because its index has lost the stores
+	s.connect(a, "alone").finds(5)
+}
+
+func TestWALOnTwoMountsNeedsLeases(t *testing.T) {
+	s := newWALScene(t)
+	leased, unleased := s.Mount(), s.Mount("-o", "no-leases")
+	for name, mounts := range map[string][2]*cluster.Mount{"one": {leased, unleased}, "other": {unleased, leased}} {
+		first := s.connect(mounts[0], name)
+		s.connect(mounts[0], name).insert(1)
+		if out := s.start(mounts[1], name).run(insertRow); !strings.Contains(out, "I/O error") {
+			t.Errorf("the second mount gave %q", out)
+		}
+		first.finds(1)
+	}
+}
