@@ -3,7 +3,6 @@ package meta
 import (
 	"context"
 	"fmt"
-	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +19,7 @@ const (
 	trashOverhead = 96      // bytes of an entry there, besides its path
 	maxPurge      = 1 << 15 // entries in a request
 	maxUntrash    = 1 << 10 // likewise
+	maxNeeds      = 1 << 14 // likewise
 
 	// parallelNames is how many names one request changes at once. They share recalls and syncs.
 	parallelNames = 256
@@ -73,14 +73,14 @@ func (t *term) setTrash(ctx context.Context, r *request, req *pb.SetTrashRequest
 	return &pb.SetTrashReply{Made: made}, r.Wrap(err)
 }
 
-// trashAt returns the entries that a caller can see of a place, and the setting there.
-func (t *term) trashAt(r *request, place *pb.TrashPlace, after uint64) (_ iter.Seq[state.TrashEntry], setting state.TrashSetting, err error) {
-	q := state.TrashQuery{
+// trashQuery selects what a caller can see of a place, and returns the setting there.
+func (t *term) trashQuery(r *request, place *pb.TrashPlace, after uint64) (q state.TrashQuery, setting state.TrashSetting, err error) {
+	q = state.TrashQuery{
 		Top: proto.InodeID(place.GetTop()), Path: strings.FieldsFunc(string(place.GetPath()), func(r rune) bool { return r == '/' }),
 		Cred: r.Cred, Volume: r.Peer.Export.GetVolume(), After: after,
 	}
 	if slices.Contains(q.Path, "..") || slices.Contains(q.Path, ".") {
-		return nil, setting, r.Fail(proto.Invalid, `the path must not contain "." or ".."`)
+		return q, setting, r.Fail(proto.Invalid, `the path must not contain "." or ".."`)
 	}
 	t.writeback.Flush() // removals in directories that the caller has not looked up
 	var kind proto.Kind
@@ -96,26 +96,31 @@ func (t *term) trashAt(r *request, place *pb.TrashPlace, after uint64) (_ iter.S
 		}
 		setting, _ = st.TrashSetting(at.Volume)
 	})
-	return func(yield func(state.TrashEntry) bool) {
-		snapshot := t.store.Snapshot()
-		defer snapshot.Release()
-		snapshot.Trash(q)(yield)
-	}, setting, r.Fail(kind, "")
+	return q, setting, r.Fail(kind, "")
 }
 
+func unixNanos(t state.Time) int64 { return time.Unix(t.Sec, int64(t.Nsec)).UnixNano() }
+
 func (t *term) listTrash(_ context.Context, r *request, req *pb.ListTrashRequest) (*pb.ListTrashReply, error) {
-	entries, setting, err := t.trashAt(r, req.Place, req.After)
+	q, setting, err := t.trashQuery(r, req.Place, req.After)
 	if err != nil {
 		return nil, err
 	}
 	reply := &pb.ListTrashReply{Setting: &pb.TrashSetting{KeepNs: int64(setting.Keep), MaxBytes: setting.Max}}
-	nanos := func(t state.Time) int64 { return time.Unix(t.Sec, int64(t.Nsec)).UnixNano() }
+	t.store.Read(func(st *state.State) { reply.FeatureLevel = uint32(st.FeatureLevel()) })
+	snapshot := t.store.Snapshot()
+	defer snapshot.Release()
+	if req.Gaps {
+		reply.Gaps, reply.Next = listTrashGaps(snapshot, q)
+		return reply, nil
+	}
 	size := 0
-	for e := range entries {
+	for e := range snapshot.Trash(q) {
 		reply.Entries = append(reply.Entries, &pb.TrashEntry{
 			Inode: uint64(e.Inode), Sequence: e.Sequence, Parent: uint64(e.Parent), ParentRemoved: e.ParentRemoved,
-			Path: []byte(e.Path), Depth: int32(e.Depth), RemovedNs: nanos(e.Removed), RemovedBy: e.RemovedBy,
-			Replaced: e.Replaced, Taken: e.Taken, Mode: e.Mode, Uid: e.UID, Gid: e.GID, Size: e.Size, BtimeNs: nanos(e.Born),
+			Path: []byte(e.Path), Depth: int32(e.Depth), RemovedNs: unixNanos(e.Removed), RemovedBy: e.RemovedBy,
+			Replaced: e.Replaced, Taken: e.Taken, Mode: e.Mode, Uid: e.UID, Gid: e.GID, Size: e.Size, BtimeNs: unixNanos(e.Born),
+			MtimeNs: unixNanos(e.Modified), Kept: e.Kept.Inodes > 0, KeptBytes: e.Kept.Bytes, Stranded: e.Stranded,
 		})
 		if size += len(e.Path) + trashOverhead; size >= maxTrashPage {
 			reply.Next = e.Sequence
@@ -125,18 +130,39 @@ func (t *term) listTrash(_ context.Context, r *request, req *pb.ListTrashRequest
 	return reply, nil
 }
 
+// listTrashGaps returns a page, which ends between two directories.
+func listTrashGaps(snapshot *state.Snapshot, q state.TrashQuery) (gaps []*pb.TrashGap, next uint64) {
+	size, last := 0, proto.InodeID(0)
+	snapshot.TrashGaps(q, func(g state.TrashGap) bool {
+		if size >= maxTrashPage && g.Directory != last {
+			next = uint64(last.Slot())
+			return false
+		}
+		size, last = size+len(g.Path)+trashOverhead, g.Directory
+		gaps = append(gaps, &pb.TrashGap{
+			Directory: uint64(g.Directory), DirectoryRemoved: g.DirectoryRemoved, Path: []byte(g.Path), Forbidden: g.Forbidden,
+			Names: g.Names, BtimeNs: unixNanos(g.Born), RemovedNs: unixNanos(g.Removed),
+			FirstBtimeNs: unixNanos(g.FirstBorn), LastRemovedNs: unixNanos(g.LastRemoved),
+		})
+		return true
+	})
+	return gaps, next
+}
+
 // purgeTrash goes from old to new, so a directory outlasts its entries, whose paths lead through it.
+// It stays if the caller has no right to some of them.
 func (t *term) purgeTrash(_ context.Context, r *request, req *pb.PurgeTrashRequest) (*pb.PurgeTrashReply, error) {
 	if err := t.mayManage(r); err != nil {
 		return nil, err
 	}
-	entries, _, err := t.trashAt(r, req.Place, req.After)
+	q, _, err := t.trashQuery(r, req.Place, req.After)
 	if err != nil {
 		return nil, err
 	}
 	reply := &pb.PurgeTrashReply{}
 	var ids []state.TrashID
-	for e := range entries {
+	snapshot := t.store.Snapshot()
+	for e := range snapshot.Trash(q) {
 		if e.Depth < 0 {
 			continue
 		}
@@ -145,18 +171,23 @@ func (t *term) purgeTrash(_ context.Context, r *request, req *pb.PurgeTrashReque
 			break
 		}
 	}
+	snapshot.Release()
 	for batch := range slices.Chunk(ids, state.MaxTrashBatch) {
+		t.store.Read(func(st *state.State) { batch = st.DroppableTrash(batch) })
 		if _, err := t.store.Propose(&state.DropTrash{Entries: batch}); err != nil {
 			return nil, r.Wrap(err)
 		}
+		reply.Purged += uint64(len(batch))
 	}
-	reply.Purged = uint64(len(ids))
 	return reply, nil
 }
 
 func (t *term) untrash(ctx context.Context, r *request, req *pb.UntrashRequest) (*pb.UntrashReply, error) {
-	if len(req.Items) > maxUntrash {
+	if len(req.Items) > maxUntrash || len(req.Needs) > maxNeeds {
 		return nil, r.Fail(proto.TooLarge, "")
+	}
+	if err := t.checkNeeds(ctx, r, req.Needs); err != nil {
+		return nil, err
 	}
 	errs := make([]error, len(req.Items))
 	syncx.Each(req.Items, parallelNames, func(i int, item *pb.UntrashItem) { errs[i] = t.untrashOne(ctx, r, item) })
@@ -172,6 +203,27 @@ func (t *term) untrash(ctx context.Context, r *request, req *pb.UntrashRequest) 
 		}
 	}
 	return reply, nil
+}
+
+// checkNeeds fails unless the quotas have room for a whole restore.
+func (t *term) checkNeeds(ctx context.Context, r *request, needs []*pb.UntrashNeed) error {
+	if len(needs) == 0 {
+		return nil
+	}
+	release, err := t.namespaceService.requests.quotas.Admit(ctx, &r.Call, func(st *state.State) (costs []state.Cost) {
+		for _, need := range needs {
+			dir, id := proto.InodeID(need.Directory), state.TrashID{Inode: proto.InodeID(need.Inode), Sequence: need.Sequence}
+			if v, ok := st.VolumeOf(dir); ok && id.Inode == 0 {
+				payer := state.Payer{Volume: v.ID, UID: need.Uid, GID: need.Gid}
+				costs = append(costs, state.Cost{Payer: payer, Usage: state.Usage{Inodes: need.Inodes, Bytes: need.Bytes}})
+			} else if ok && st.MayUseTrash(id, r.Cred, r.Peer.Export.GetVolume()) {
+				costs = append(costs, st.TrashCost(id, dir))
+			}
+		}
+		return costs
+	})
+	release()
+	return err
 }
 
 func (t *term) untrashOne(ctx context.Context, caller *request, item *pb.UntrashItem) error {

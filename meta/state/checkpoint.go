@@ -69,6 +69,7 @@ import (
 //	28 reserving   see reservations.go
 //	29 to 55       see level10.go
 //	56 mirrors     see mirrors.go
+//	57 trash gaps  see trashgaps.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -322,6 +323,7 @@ func (w *checkpointWriter) contents(t *tables) {
 		w.level10(t)
 	}
 	w.mirrors(t)
+	w.trashGaps(t)
 	w.cloneTags(t)
 }
 

@@ -91,6 +91,9 @@ func (t *tables) freeInode(slot uint32, freed []Chunk) []Chunk {
 	if n.kind() == typeFile {
 		t.counts.bytes -= t.size(n)
 	}
+	if n.isDir() {
+		t.forgetTrashGap(slot)
+	}
 	t.counts.countOrphan(n.kind(), -1)
 	t.counts.add(n.kind(), -1)
 	freed = t.releaseContent(slot, freed)

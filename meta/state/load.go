@@ -70,6 +70,7 @@ func Load(r io.Reader) (*State, error) {
 		l.each(sectionMirrors, l.loadMirror)
 	}
 	if l.level >= proto.FeatureLevel12 {
+		l.each(sectionTrashGaps, l.loadTrashGap)
 		l.loadCloneTags()
 	}
 	l.end()

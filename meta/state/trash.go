@@ -16,6 +16,10 @@ import (
 // keeps it instead of freeing it. No id finds a kept inode, so nothing opens or changes it. It is
 // freed with its last entry, unless a restore gives it a name before.
 //
+// The path of an entry leads through its directory. So a directory that has entries gets an entry
+// itself when it is removed, even where the trash is off, and keeps it as long as it has them.
+// Before feature level 12 that was not so, and an entry may be stranded: its directory is gone.
+//
 // An entry is a block of the arena:
 //
 //	sequence      8 bytes  grows with each entry
@@ -69,10 +73,13 @@ type trashTables struct {
 	queues   map[uint32]trashQueue   // by volume, except empty ones
 	byInode  uint32                  // trie of all entries, see trashKey
 	kept     uint32                  // trie of inodes by slot
+	gaps     uint32                  // trie of summaries by slot, see trashgaps.go
+
+	children map[proto.InodeID]uint32 // counts the entries by directory; not in a frozen copy
 }
 
 func (tt trashTables) freeze() trashTables {
-	tt.queues = maps.Clone(tt.queues)
+	tt.queues, tt.children = maps.Clone(tt.queues), nil
 	return tt
 }
 
@@ -195,29 +202,49 @@ func (t *tables) trashSetting(volume uint32) (setting TrashSetting, of uint32) {
 }
 
 // keepName records a name that is about to be removed. Removing must work when the tables are full,
-// so the name is then not recorded.
+// so the name is then lost.
 func (t *tables) keepName(l *location, by *Cred, now Time, marks uint8) {
-	if len(t.trash.settings) == 0 {
+	if len(t.trash.settings) == 0 || now.far() {
 		return
 	}
-	volume := t.volume(l.inode)
-	if setting, _ := t.trashSetting(volume); setting.Keep == 0 || now.far() || !t.room(0) {
+	r := trashRecord{
+		parent: t.inodeID(l.dir), at: stampOf(now), parentMtime: stampOf(now),
+		slot: l.inode, uid: by.UID, volume: t.volume(l.inode), marks: marks, name: l.name,
+	}
+	if setting, _ := t.trashSetting(r.volume); setting.Keep == 0 && !t.anchorsTrash(l.inode) || !t.room(0) {
+		t.noteLoss(&r)
 		return
 	}
-	if volume != t.volume(l.dir) {
-		marks |= markVolumeRoot
+	if r.volume != t.volume(l.dir) {
+		r.marks |= markVolumeRoot
 	}
-	mtime := t.times(l.dir).mtime
-	if mtime.far() {
-		mtime = now
+	if mtime := t.times(l.dir).mtime; !mtime.far() {
+		r.parentMtime = stampOf(mtime)
 	}
 	for t.trash.last++; t.hasTrashKey(l.inode, t.trash.last); {
 		t.trash.last++
 	}
-	t.addTrashEntry(&trashRecord{
-		sequence: t.trash.last, parent: t.inodeID(l.dir), at: stampOf(now), parentMtime: stampOf(mtime),
-		slot: l.inode, uid: by.UID, volume: volume, marks: marks, name: l.name,
-	})
+	r.sequence = t.trash.last
+	t.addTrashEntry(&r)
+}
+
+// anchorsTrash reports whether an inode must have an entry because other entries were in it.
+func (t *tables) anchorsTrash(slot uint32) bool {
+	return t.level >= proto.FeatureLevel12 && t.trash.children[t.inodeID(slot)] > 0
+}
+
+// isStranded reports whether an entry's directory is neither in the tree nor in the trash.
+func (t *tables) isStranded(r *trashRecord) bool {
+	dir, ok := t.inodeOrKept(r.parent)
+	return !ok || t.nlink(dir) == 0 && t.anyTrashEntry(dir) == 0
+}
+
+// liveVolume returns a volume, or if that has been removed the innermost live one around it.
+func (t *tables) liveVolume(id uint32) uint32 {
+	for !t.isLiveVolume(id) {
+		id = t.volumeInfo(id).Parent
+	}
+	return id
 }
 
 func (t *tables) addTrashEntry(r *trashRecord) {
@@ -228,6 +255,17 @@ func (t *tables) addTrashEntry(r *trashRecord) {
 	q.root = t.trashQueueTrie().insert(q.root, r.sequence, entry)
 	q.entries++
 	t.trash.putQueue(r.volume, q)
+	if t.trash.children == nil {
+		t.trash.children = map[proto.InodeID]uint32{}
+	}
+	t.trash.children[r.parent]++
+}
+
+// loseTrashEntry removes an entry that has not been restored.
+func (t *tables) loseTrashEntry(entry ref) {
+	r := t.trashRecord(entry)
+	t.noteLoss(&r)
+	t.removeTrashEntry(entry)
 }
 
 func (t *tables) removeTrashEntry(entry ref) {
@@ -237,6 +275,9 @@ func (t *tables) removeTrashEntry(entry ref) {
 	q.root, _ = t.trashQueueTrie().remove(q.root, r.sequence)
 	q.entries--
 	t.trash.putQueue(r.volume, q)
+	if t.trash.children[r.parent]--; t.trash.children[r.parent] == 0 {
+		delete(t.trash.children, r.parent)
+	}
 	t.arena.release(entry)
 }
 
@@ -274,7 +315,7 @@ func (t *tables) exceedsTrash(slot uint32) bool {
 // reapOrphan frees an orphan, or keeps its committed data for the trash.
 func (s *State) reapOrphan(slot uint32, freed []Chunk) []Chunk {
 	for entry := s.anyTrashEntry(slot); entry != 0 && s.exceedsTrash(slot); entry = s.anyTrashEntry(slot) {
-		s.removeTrashEntry(entry)
+		s.loseTrashEntry(entry)
 	}
 	if s.anyTrashEntry(slot) == 0 {
 		return s.freeInode(slot, freed)

@@ -126,9 +126,14 @@ func (m *trashModel) removing(c Command, dir proto.InodeID, name string, removed
 	if m.attr(ino).Nlink == 0 {
 		m.unnamed[ino] = content
 	}
-	if setting.Keep > 0 {
+	if setting.Keep > 0 || m.anchors(ino) {
 		m.entries = append(m.entries, modelEntry{TrashID{ino, m.trash.last}, dir, name})
 	}
+}
+
+// anchors reports whether an inode must have an entry, because others were in it.
+func (m *trashModel) anchors(ino proto.InodeID) bool {
+	return m.level >= proto.FeatureLevel12 && slices.ContainsFunc(m.entries, func(e modelEntry) bool { return e.parent == ino })
 }
 
 func (m *trashModel) step() {
@@ -162,7 +167,9 @@ func (m *trashModel) step() {
 	case n < 87 && len(m.entries) > 0:
 		i := m.random.IntN(len(m.entries))
 		m.ok(&DropTrash{Entries: []TrashID{m.entries[i].TrashID, m.entries[i].TrashID}})
-		m.entries = slices.Delete(m.entries, i, i+1)
+		if !m.anchors(m.entries[i].Inode) {
+			m.entries = slices.Delete(m.entries, i, i+1)
+		}
 	case n < 89:
 		m.Apply(0, &MakeVolume{Directory: dir})
 	case n < 91:
@@ -218,10 +225,13 @@ func (m *trashModel) compare() {
 			want = append(want, fmt.Sprint(e.TrashID, paths[e.Inode]))
 		}
 	}
-	for _, e := range slices.Backward(m.listTrash(root, "/")) {
-		got = append(got, fmt.Sprint(e.TrashID, "/"+e.Path))
+	listed := m.listTrash(root, "/")
+	for _, e := range slices.Backward(listed) {
+		if m.level >= proto.FeatureLevel12 || !strings.Contains(e.Path, "lost+found-") {
+			got = append(got, fmt.Sprint(e.TrashID, "/"+e.Path))
+		}
 	}
-	if count, _ := m.TrashUsage(0); !slices.Equal(got, want) || count != uint64(len(m.entries)) {
+	if count, _ := m.TrashUsage(0); !slices.Equal(got, want) || count != uint64(len(m.entries)) || len(listed) != len(m.entries) {
 		m.t.Fatalf("the trash lists %v of %d entries, want %v of %d", got, count, want, len(m.entries))
 	}
 	for root, want := range m.snapshots {
@@ -254,6 +264,9 @@ func TestTrashAgainstAModel(t *testing.T) {
 				fixture: newTrashFixture(t), random: rand.New(rand.NewPCG(seed, 0)),
 				unnamed: map[proto.InodeID]string{}, snapshots: map[proto.InodeID]map[string]string{},
 			}
+			if seed%4 > 0 {
+				m.ok(&RaiseFeatureLevel{Level: proto.FeatureLevel12})
+			}
 			for range 400 {
 				m.step()
 				m.compare()
@@ -280,7 +293,7 @@ func TestTrashAgainstAModel(t *testing.T) {
 			for due := m.DueTrash(later); len(due) > 0; due = m.DueTrash(later) {
 				m.ok(&DropTrash{Entries: due})
 			}
-			if s := reload(t, m.State).Stats(); s.Files+s.Others+s.Orphans+s.Chunks != 0 || s.Directories != 1 || len(m.trash.queues) != 0 {
+			if s := reload(t, m.State).Stats(); s.Files+s.Others+s.Orphans+s.Chunks != 0 || s.Directories != 1 || len(m.trash.queues)+len(m.trash.children) != 0 {
 				t.Errorf("after all has expired: %+v, %v", s, m.trash.queues)
 			}
 			restored += m.restored

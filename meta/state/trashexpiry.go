@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/distrifs/distrifs/proto"
 )
 
 // These methods choose the entries for a DropTrash. Each returns at most MaxTrashBatch.
@@ -13,6 +15,37 @@ import (
 const maxPostdated = 1 << 12
 
 func (t *tables) trashID(r *trashRecord) TrashID { return TrashID{t.inodeID(r.slot), r.sequence} }
+
+// dropList collects the entries of a DropTrash. It passes over a directory while other entries that
+// were in it remain, because their paths lead through it.
+type dropList struct {
+	*tables
+	ids      []TrashID
+	children map[proto.InodeID]uint32 // counts ids by directory
+}
+
+func (t *tables) newDropList() *dropList {
+	return &dropList{tables: t, children: map[proto.InodeID]uint32{}}
+}
+
+func (d *dropList) add(r *trashRecord) {
+	if id := d.trashID(r); d.trash.children[id.Inode] == d.children[id.Inode] {
+		d.ids = append(d.ids, id)
+		d.children[r.parent]++
+	}
+}
+
+// DroppableTrash returns those of some entries, oldest first, that exist and that no other needs.
+func (s *State) DroppableTrash(ids []TrashID) []TrashID {
+	list := s.newDropList()
+	for _, id := range ids {
+		if entry := s.findTrashEntry(id); entry != 0 {
+			r := s.trashRecord(entry)
+			list.add(&r)
+		}
+	}
+	return list.ids
+}
 
 // DueTrash returns entries that have expired or exceed a limit.
 func (s *State) DueTrash(now time.Time) []TrashID {
@@ -31,7 +64,8 @@ func (s *State) DueTrash(now time.Time) []TrashID {
 }
 
 // expiredTrash returns entries that are older than their volume keeps them.
-func (s *State) expiredTrash(now time.Time) (expired []TrashID) {
+func (s *State) expiredTrash(now time.Time) []TrashID {
+	expired := s.newDropList()
 	for volume, q := range s.trash.queues {
 		setting, _ := s.trashSetting(volume)
 		postdated := 0
@@ -39,10 +73,10 @@ func (s *State) expiredTrash(now time.Time) (expired []TrashID) {
 			r := s.trashRecord(entry)
 			at := r.at.time()
 			switch age := now.Sub(time.Unix(at.Sec, int64(at.Nsec))); {
-			case len(expired) == MaxTrashBatch:
+			case len(expired.ids) == MaxTrashBatch:
 				return false
 			case age >= setting.Keep || setting.Keep == 0:
-				expired = append(expired, s.trashID(&r))
+				expired.add(&r)
 				return true
 			default:
 				postdated++
@@ -50,7 +84,7 @@ func (s *State) expiredTrash(now time.Time) (expired []TrashID) {
 			}
 		})
 	}
-	return expired
+	return expired.ids
 }
 
 // excessTrash returns the oldest entries of a volume whose trash exceeds its Max.
@@ -74,16 +108,17 @@ func (s *State) excessTrash() []TrashID {
 // OldestTrash returns the oldest entries of a volume and those nested in it, until it has so many
 // entries and their inodes occupy so many bytes. With several entries, an inode is freed only by
 // the last, so the caller asks again until it is satisfied.
-func (s *State) OldestTrash(volume uint32, entries, bytes uint64) (oldest []TrashID) {
+func (s *State) OldestTrash(volume uint32, entries, bytes uint64) []TrashID {
+	oldest := s.newDropList()
 	var freed uint64
 	for entry := range s.trashEntries(0, func(id uint32) bool { return s.encloses(volume, id) }) {
-		if n := len(oldest); n == MaxTrashBatch || uint64(n) >= entries && freed >= bytes {
+		if n := len(oldest.ids); n == MaxTrashBatch || uint64(n) >= entries && freed >= bytes {
 			break
 		}
 		r := s.trashRecord(entry)
-		if oldest = append(oldest, s.trashID(&r)); s.isKept(r.slot) {
+		if oldest.add(&r); s.isKept(r.slot) {
 			freed += s.chargedBytes(r.slot)
 		}
 	}
-	return oldest
+	return oldest.ids
 }

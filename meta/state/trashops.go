@@ -40,7 +40,7 @@ type SetTrash struct {
 }
 
 // DropTrash removes entries, and frees the kept inodes that lose their last one. It skips entries
-// that are gone.
+// that are gone, and from feature level 12 on directories that other entries were in.
 type DropTrash struct{ Entries []TrashID }
 
 // Untrash turns an entry into a name, which need not be the old one. It makes the checks of a link.
@@ -138,20 +138,24 @@ func (c *SetTrash) apply(s *State) Result {
 	if !s.isLiveVolume(c.Volume) {
 		return Result{Kind: proto.NotFound}
 	}
-	settings := map[uint32]TrashSetting{}
-	maps.Copy(settings, s.trash.settings)
-	settings[c.Volume] = c.TrashSetting
-	s.trash.settings = settings
+	s.trash.set(c.Volume, c.TrashSetting)
 	return Result{}
+}
+
+func (tt *trashTables) set(volume uint32, setting TrashSetting) {
+	settings := map[uint32]TrashSetting{}
+	maps.Copy(settings, tt.settings)
+	settings[volume] = setting
+	tt.settings = settings
 }
 
 func (c *DropTrash) apply(s *State) (r Result) {
 	for _, id := range c.Entries {
 		entry, slot := s.findTrashEntry(id), id.Inode.Slot()
-		if entry == 0 {
+		if entry == 0 || s.anchorsTrash(slot) {
 			continue
 		}
-		if s.removeTrashEntry(entry); s.isKept(slot) && s.anyTrashEntry(slot) == 0 {
+		if s.loseTrashEntry(entry); s.isKept(slot) && s.anyTrashEntry(slot) == 0 {
 			s.setKept(slot, false)
 			r.Freed = s.freeInode(slot, r.Freed)
 		}
@@ -160,11 +164,14 @@ func (c *DropTrash) apply(s *State) (r Result) {
 }
 
 // hasRightTo reports whether a caller may see, restore and purge an entry. It must own the directory,
-// or be able to search it and have removed the name or own the inode.
+// or be able to search it and have removed the name or own the inode. If the directory is gone, it
+// must own the inode.
 func (t *tables) hasRightTo(r *trashRecord, cred *Cred) bool {
 	dir, ok := t.inodeOrKept(r.parent)
-	return ok && (cred.Owns(t.perms(dir)) ||
-		t.may(dir, cred, posix.Exec) && (cred.UID == r.uid || cred.Owns(t.perms(r.slot))))
+	if !ok {
+		return cred.Owns(t.perms(r.slot))
+	}
+	return cred.Owns(t.perms(dir)) || t.may(dir, cred, posix.Exec) && (cred.UID == r.uid || cred.Owns(t.perms(r.slot)))
 }
 
 // MayUseTrash reports whether an entry exists, is within a volume, and the caller has a right to it.
@@ -206,8 +213,9 @@ func (t *tables) checkUntrash(c *Untrash) (entry ref, l location, kind proto.Kin
 		return 0, l, proto.NotFound
 	}
 	r, cred := t.trashRecord(entry), &c.Cred
+	_, hasParent := t.inodeOrKept(r.parent)
 	switch dir, ok := t.inode(c.Parent); {
-	case !t.hasRightTo(&r, cred):
+	case !t.hasRightTo(&r, cred), !hasParent && t.level < proto.FeatureLevel12:
 		return 0, l, proto.NotFound
 	case c.Refill && c.Parent != r.parent:
 		return 0, l, proto.Invalid
@@ -232,10 +240,8 @@ func (t *tables) mayReturnTo(r *trashRecord, dir uint32, cred *Cred) proto.Kind 
 	if r.marks&markVolumeRoot != 0 {
 		own = t.volumeInfo(own).Parent
 	}
-	old, _ := t.inodeOrKept(r.parent)
-	follows := t.nlink(r.slot) == 0 && t.volume(old) == target && t.encloses(own, target) // its directory, into a newer volume
 	switch {
-	case own != target && !follows:
+	case own != target && !t.mayChangeVolume(r, own, target):
 		return proto.CrossDevice
 	case t.flags(r.slot) != 0:
 		return proto.NotPermitted
@@ -247,6 +253,21 @@ func (t *tables) mayReturnTo(r *trashRecord, dir uint32, cred *Cred) proto.Kind 
 		return proto.NoSpace
 	}
 	return proto.OK
+}
+
+// mayChangeVolume reports whether an inode may return to another volume than its own. One without a
+// name follows its directory. From feature level 12 on, it may also leave a volume that has been
+// removed, because its path may have been made again. It stays within every volume that exists.
+func (t *tables) mayChangeVolume(r *trashRecord, own, target uint32) bool {
+	old, ok := t.inodeOrKept(r.parent)
+	follows := ok && t.volume(old) == target
+	switch {
+	case t.nlink(r.slot) > 0:
+		return false
+	case t.level < proto.FeatureLevel12:
+		return follows && t.encloses(own, target)
+	}
+	return (follows || !t.isLiveVolume(own)) && t.encloses(t.liveVolume(own), target)
 }
 
 // untrash replaces an entry by a name that checkUntrash has found.
@@ -283,11 +304,20 @@ func (t *tables) untrash(entry ref, l *location, now Time) {
 	t.modified(l.dir, now)
 }
 
-// reviveVolume gives a removed volume its root back, in its old parent or one that is nested in that.
+// reviveVolume gives a removed volume its root back, in a parent that mayChangeVolume allows. If it
+// leaves a removed volume whose setting it follows, it takes that along, or its trash could expire
+// in the middle of the restore.
 func (t *tables) reviveVolume(root, parent uint32) {
 	id := t.volume(root)
-	for outer := parent; outer != t.volumeInfo(id).Parent; outer = t.volumeInfo(outer).Parent {
-		t.nestUsage(outer, id) // of its orphans
+	if setting, of := t.trashSetting(id); of != id && !t.encloses(of, parent) {
+		t.trash.set(id, setting)
+	}
+	shared := t.volumeInfo(id).Parent
+	for ; !t.encloses(shared, parent); shared = t.volumeInfo(shared).Parent {
+		t.unnestUsage(shared, id) // of its orphans
+	}
+	for outer := parent; outer != shared; outer = t.volumeInfo(outer).Parent {
+		t.nestUsage(outer, id)
 	}
 	*t.volumes.mut(id) = volumeRecord{root: t.inodeID(root), parent: parent}
 }
@@ -305,6 +335,16 @@ func (t *tables) costOfUntrash(c *Untrash) []Cost {
 		cost.From = &Payer{owner.volume, owner.uid, owner.gid}
 	}
 	return []Cost{cost}
+}
+
+// TrashCost returns what restoring an entry into a directory adds to the quotas.
+func (s *State) TrashCost(id TrashID, dir proto.InodeID) Cost {
+	v, _ := s.VolumeOf(dir)
+	if s.findTrashEntry(id) == 0 || !s.isKept(id.Inode.Slot()) {
+		return Cost{}
+	}
+	owner := s.perms(id.Inode.Slot())
+	return Cost{Payer: Payer{v.ID, owner.UID, owner.GID}, Usage: s.keptUsage(id.Inode.Slot())}
 }
 
 func (w *checkpointWriter) trash(t *tables) {
@@ -356,7 +396,8 @@ func (l *loader) loadTrashEntry(previous uint64) (sequence uint64) {
 	n := l.inodes.get(r.slot)
 	l.check(r.sequence > previous && r.sequence <= l.trash.last && !l.hasTrashKey(r.slot, r.sequence), "trash entries out of order")
 	l.check(posix.CheckName(r.name) == proto.OK && !isDot(r.name) && !isDotDot(r.name), "a name out of range")
-	l.check(r.marks < markEnd && r.volume < l.volumes.length && l.encloses(r.volume, l.volume(r.slot)), "a trash entry out of range")
+	mayHaveMoved := l.level >= proto.FeatureLevel12 // out of a removed volume, with another of its names
+	l.check(r.marks < markEnd && r.volume < l.volumes.length && (mayHaveMoved || l.encloses(r.volume, l.volume(r.slot))), "a trash entry out of range")
 	l.check(n.nlink != unnamed && (l.nlink(r.slot) > 0 || l.inSet(l.orphans, r.slot)), "a trash entry for an inode that never had a name")
 	l.check(!n.isDir() || l.nlink(r.slot) == 0 && l.anyTrashEntry(r.slot) == 0, "a directory in the trash has another name")
 	l.check(r.marks&markVolumeRoot == 0 || n.isDir() && !l.isLiveVolume(l.volume(r.slot)), "the root of a live volume is in the trash")

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -11,7 +12,8 @@ import (
 
 // An entry names its directory by id, so it follows the renames of that directory. Its path is
 // found upwards, through live directories and those in the trash. A query visits every entry, so it
-// runs on a Snapshot.
+// runs on a Snapshot. The path of a stranded entry is not known. It appears in the root of its
+// innermost live volume, in a directory "lost+found-ID" that stands for the one that is gone.
 
 // maxTrashPath bounds the names in a TrashEntry's Path.
 const maxTrashPath = 1024
@@ -37,10 +39,12 @@ type TrashEntry struct {
 	RemovedBy     uint32
 	Replaced      bool // by a rename
 	Taken         bool // its directory has that name again
+	Stranded      bool // its directory is gone, and Path has a stand-in
 
 	Mode, UID, GID uint32
 	Size           uint64
-	Born           Time
+	Born, Modified Time
+	Kept           Usage // what only the trash keeps of it; zero while it counts in the quotas
 }
 
 // trashDir is a directory on the path of an entry.
@@ -73,17 +77,48 @@ type trashView struct {
 // Trash yields the entries that a query selects, oldest first.
 func (sn *Snapshot) Trash(q TrashQuery) iter.Seq[TrashEntry] {
 	return func(yield func(TrashEntry) bool) {
-		top, kind := sn.dirSlot(q.Top, &q.Cred)
-		if kind != proto.OK {
+		v := sn.trashView(q)
+		if v == nil {
 			return
 		}
-		v := &trashView{&sn.tables, q, map[uint32]*trashDir{top: {slot: top}}}
-		for entry := range v.trashEntries(q.After, func(id uint32) bool { return v.encloses(q.Volume, id) || v.encloses(id, q.Volume) }) {
+		for entry := range v.trashEntries(q.After, v.selectsQueue) {
 			if e, ok := v.describe(entry); ok && !yield(e) {
 				return
 			}
 		}
 	}
+}
+
+// trashView returns nil if the user cannot search the query's Top.
+func (sn *Snapshot) trashView(q TrashQuery) *trashView {
+	top, kind := sn.dirSlot(q.Top, &q.Cred)
+	if kind != proto.OK {
+		return nil
+	}
+	return &trashView{&sn.tables, q, map[uint32]*trashDir{top: {slot: top}}}
+}
+
+// selectsQueue reports whether a volume's queue may have inodes that are now within the query's.
+func (v *trashView) selectsQueue(volume uint32) bool {
+	return v.encloses(v.Volume, volume) || v.encloses(v.liveVolume(volume), v.Volume)
+}
+
+// standIn returns the directory in which a stranded entry appears, if the query selects it.
+func (v *trashView) standIn(r *trashRecord) *trashDir {
+	root := v.reach(v.volumeInfo(v.liveVolume(v.volume(r.slot))).Root.Slot())
+	name := fmt.Sprintf("lost+found-%d", uint64(r.parent))
+	if root == nil || !v.onPath(root, name) || !v.hasRightTo(r, &v.Cred) {
+		return nil
+	}
+	return &trashDir{parent: root, name: name, depth: root.depth + 1}
+}
+
+// directoryOf returns the directory of an entry, if the query selects it.
+func (v *trashView) directoryOf(r *trashRecord) *trashDir {
+	if v.isStranded(r) {
+		return v.standIn(r)
+	}
+	return v.reach(r.parent.Slot())
 }
 
 func (v *trashView) onPath(parent *trashDir, name string) bool {
@@ -95,17 +130,23 @@ func (v *trashView) describe(entry ref) (e TrashEntry, ok bool) {
 	if !v.hasRightTo(&r, &v.Cred) || !v.encloses(v.Volume, v.volume(r.slot)) {
 		return e, false
 	}
-	parent, n := v.reach(r.parent.Slot()), v.inodes.get(r.slot)
+	parent, n := v.directoryOf(&r), v.inodes.get(r.slot)
 	if parent == nil || !v.onPath(parent, string(r.name)) {
 		return e, false
 	}
-	taken, _ := v.findEntry(parent.slot, r.name)
-	owner := v.owner(n)
+	owner, times, stranded := v.owner(n), v.times(r.slot), parent.slot == 0
 	e = TrashEntry{
-		TrashID: v.trashID(&r), Parent: r.parent, ParentRemoved: v.nlink(parent.slot) == 0,
+		TrashID: v.trashID(&r), Parent: r.parent, ParentRemoved: stranded || v.nlink(parent.slot) == 0,
 		Path: parent.join(string(r.name)), Depth: parent.depth + 1 - len(v.Path),
-		Removed: r.at.time(), RemovedBy: r.uid, Replaced: r.marks&markReplaced != 0, Taken: taken != 0,
-		Mode: uint32(n.mode), UID: owner.uid, GID: owner.gid, Size: v.size(n), Born: v.times(r.slot).btime,
+		Removed: r.at.time(), RemovedBy: r.uid, Replaced: r.marks&markReplaced != 0, Stranded: stranded,
+		Mode: uint32(n.mode), UID: owner.uid, GID: owner.gid, Size: v.size(n), Born: times.btime, Modified: times.mtime,
+	}
+	if !stranded {
+		taken, _ := v.findEntry(parent.slot, r.name)
+		e.Taken = taken != 0
+	}
+	if v.isKept(r.slot) {
+		e.Kept = v.keptUsage(r.slot)
 	}
 	return e, e.Depth >= 0 || n.isDir()
 }
@@ -116,9 +157,20 @@ func (v *trashView) reach(slot uint32) *trashDir {
 	at, known := v.dirs[slot]
 	for ; !known; at, known = v.dirs[slot] {
 		below = append(below, slot)
-		if slot = v.above(slot); slot == 0 {
+		if parent := v.directory(slot).parent; parent != slot {
+			slot = parent
+			continue
+		}
+		entry := v.anyTrashEntry(slot)
+		if entry == 0 {
 			break
 		}
+		r := v.trashRecord(entry)
+		if v.isStranded(&r) {
+			at = v.standIn(&r)
+			break
+		}
+		slot = r.parent.Slot()
 	}
 	for _, slot := range slices.Backward(below) {
 		if at != nil {
@@ -127,19 +179,6 @@ func (v *trashView) reach(slot uint32) *trashDir {
 		v.dirs[slot] = at
 	}
 	return at
-}
-
-// above returns the directory that a directory is in, or was removed from; 0 if there is none.
-func (v *trashView) above(slot uint32) uint32 {
-	if parent := v.directory(slot).parent; parent != slot {
-		return parent
-	}
-	if entry := v.anyTrashEntry(slot); entry != 0 {
-		if parent, ok := v.inodeOrKept(v.trashRecord(entry).parent); ok {
-			return parent
-		}
-	}
-	return 0
 }
 
 func (v *trashView) enter(parent *trashDir, slot uint32) *trashDir {
@@ -154,7 +193,7 @@ func (v *trashView) enter(parent *trashDir, slot uint32) *trashDir {
 		d.name = string(entryName(v.arena.block(entry)))
 	}
 	// Below the path, a user learns only the names of directories that it could have listed.
-	if !v.onPath(parent, d.name) || parent.depth >= len(v.Path) && !v.mayOrOwns(parent.slot, posix.Read) {
+	if !v.onPath(parent, d.name) || parent.depth >= len(v.Path) && parent.slot != 0 && !v.mayOrOwns(parent.slot, posix.Read) {
 		return nil
 	}
 	return d

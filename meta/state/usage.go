@@ -193,6 +193,25 @@ func (t *tables) nestUsage(outer, inner uint32) {
 	}
 }
 
+// unnestUsage takes the counters of a volume off those of one that it leaves.
+func (t *tables) unnestUsage(outer, inner uint32) {
+	t.settleUsage()
+	from, to := t.usage.volumes[inner], t.usage.volumes[outer]
+	if from == nil {
+		return
+	}
+	to.tree.add(from.tree, -1)
+	for id, u := range from.users {
+		addTo(to.users, id, Usage{-u.Inodes, -u.Bytes})
+	}
+	for id, u := range from.groups {
+		addTo(to.groups, id, Usage{-u.Inodes, -u.Bytes})
+	}
+	if to.total = to.total.plus(Usage{-from.total.Inodes, -from.total.Bytes}); to.total == (Usage{}) {
+		delete(t.usage.volumes, outer)
+	}
+}
+
 // countUsage computes the counters from the inodes.
 func (t *tables) countUsage() map[uint32]*volumeUsage {
 	byOwner := make([]charge, t.owners.length)

@@ -237,6 +237,7 @@ type ListTrashRequest struct {
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
 	Place         *TrashPlace            `protobuf:"bytes,2,opt,name=place,proto3" json:"place,omitempty"`
 	After         uint64                 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"` // `next` of the previous page
+	Gaps          bool                   `protobuf:"varint,4,opt,name=gaps,proto3" json:"gaps,omitempty"`   // list gaps instead of entries; only if a reply has had a feature_level
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -292,11 +293,21 @@ func (x *ListTrashRequest) GetAfter() uint64 {
 	return 0
 }
 
+func (x *ListTrashRequest) GetGaps() bool {
+	if x != nil {
+		return x.Gaps
+	}
+	return false
+}
+
 type ListTrashReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Entries       []*TrashEntry          `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
-	Next          uint64                 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`      // 0: this is the last page
-	Setting       *TrashSetting          `protobuf:"bytes,3,opt,name=setting,proto3" json:"setting,omitempty"` // that applies at the place
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Entries []*TrashEntry          `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	Next    uint64                 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`      // 0: this is the last page
+	Setting *TrashSetting          `protobuf:"bytes,3,opt,name=setting,proto3" json:"setting,omitempty"` // that applies at the place
+	Gaps    []*TrashGap            `protobuf:"bytes,4,rep,name=gaps,proto3" json:"gaps,omitempty"`
+	// Of the cluster. Lost names leave gaps from level 12 on. 0: the master is of 0.3.0.
+	FeatureLevel  uint32 `protobuf:"varint,5,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -352,6 +363,132 @@ func (x *ListTrashReply) GetSetting() *TrashSetting {
 	return nil
 }
 
+func (x *ListTrashReply) GetGaps() []*TrashGap {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+func (x *ListTrashReply) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
+
+// TrashGap stands for names that were removed from a directory, and that the caller cannot restore.
+type TrashGap struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Directory        uint64                 `protobuf:"varint,1,opt,name=directory,proto3" json:"directory,omitempty"`
+	DirectoryRemoved bool                   `protobuf:"varint,2,opt,name=directory_removed,json=directoryRemoved,proto3" json:"directory_removed,omitempty"`
+	Path             []byte                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`            // of the directory, as in TrashEntry
+	Forbidden        bool                   `protobuf:"varint,4,opt,name=forbidden,proto3" json:"forbidden,omitempty"` // the trash has the names, but the caller has no right to them
+	// The last series of such names, without those that a rename replaced: their number, their
+	// earliest creation and their latest removal.
+	Names     uint32 `protobuf:"varint,5,opt,name=names,proto3" json:"names,omitempty"`
+	BtimeNs   int64  `protobuf:"varint,6,opt,name=btime_ns,json=btimeNs,proto3" json:"btime_ns,omitempty"`
+	RemovedNs int64  `protobuf:"varint,7,opt,name=removed_ns,json=removedNs,proto3" json:"removed_ns,omitempty"`
+	// The same times for all of them.
+	FirstBtimeNs  int64 `protobuf:"varint,8,opt,name=first_btime_ns,json=firstBtimeNs,proto3" json:"first_btime_ns,omitempty"`
+	LastRemovedNs int64 `protobuf:"varint,9,opt,name=last_removed_ns,json=lastRemovedNs,proto3" json:"last_removed_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrashGap) Reset() {
+	*x = TrashGap{}
+	mi := &file_trash_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrashGap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrashGap) ProtoMessage() {}
+
+func (x *TrashGap) ProtoReflect() protoreflect.Message {
+	mi := &file_trash_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrashGap.ProtoReflect.Descriptor instead.
+func (*TrashGap) Descriptor() ([]byte, []int) {
+	return file_trash_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *TrashGap) GetDirectory() uint64 {
+	if x != nil {
+		return x.Directory
+	}
+	return 0
+}
+
+func (x *TrashGap) GetDirectoryRemoved() bool {
+	if x != nil {
+		return x.DirectoryRemoved
+	}
+	return false
+}
+
+func (x *TrashGap) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *TrashGap) GetForbidden() bool {
+	if x != nil {
+		return x.Forbidden
+	}
+	return false
+}
+
+func (x *TrashGap) GetNames() uint32 {
+	if x != nil {
+		return x.Names
+	}
+	return 0
+}
+
+func (x *TrashGap) GetBtimeNs() int64 {
+	if x != nil {
+		return x.BtimeNs
+	}
+	return 0
+}
+
+func (x *TrashGap) GetRemovedNs() int64 {
+	if x != nil {
+		return x.RemovedNs
+	}
+	return 0
+}
+
+func (x *TrashGap) GetFirstBtimeNs() int64 {
+	if x != nil {
+		return x.FirstBtimeNs
+	}
+	return 0
+}
+
+func (x *TrashGap) GetLastRemovedNs() int64 {
+	if x != nil {
+		return x.LastRemovedNs
+	}
+	return 0
+}
+
 // TrashEntry is a name that was removed.
 type TrashEntry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -370,13 +507,17 @@ type TrashEntry struct {
 	Gid           uint32                 `protobuf:"varint,13,opt,name=gid,proto3" json:"gid,omitempty"`
 	Size          uint64                 `protobuf:"varint,14,opt,name=size,proto3" json:"size,omitempty"`
 	BtimeNs       int64                  `protobuf:"varint,15,opt,name=btime_ns,json=btimeNs,proto3" json:"btime_ns,omitempty"`
+	MtimeNs       int64                  `protobuf:"varint,16,opt,name=mtime_ns,json=mtimeNs,proto3" json:"mtime_ns,omitempty"`
+	Kept          bool                   `protobuf:"varint,17,opt,name=kept,proto3" json:"kept,omitempty"`                            // only the trash keeps the inode, so no quota counts it now
+	KeptBytes     uint64                 `protobuf:"varint,18,opt,name=kept_bytes,json=keptBytes,proto3" json:"kept_bytes,omitempty"` // what a quota would count of it
+	Stranded      bool                   `protobuf:"varint,19,opt,name=stranded,proto3" json:"stranded,omitempty"`                    // the parent is gone for good, and the path has a stand-in for it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_trash_proto_msgTypes[6]
+	mi := &file_trash_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -388,7 +529,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trash_proto_msgTypes[6]
+	mi := &file_trash_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -401,7 +542,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_trash_proto_rawDescGZIP(), []int{6}
+	return file_trash_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TrashEntry) GetInode() uint64 {
@@ -509,17 +650,48 @@ func (x *TrashEntry) GetBtimeNs() int64 {
 	return 0
 }
 
+func (x *TrashEntry) GetMtimeNs() int64 {
+	if x != nil {
+		return x.MtimeNs
+	}
+	return 0
+}
+
+func (x *TrashEntry) GetKept() bool {
+	if x != nil {
+		return x.Kept
+	}
+	return false
+}
+
+func (x *TrashEntry) GetKeptBytes() uint64 {
+	if x != nil {
+		return x.KeptBytes
+	}
+	return 0
+}
+
+func (x *TrashEntry) GetStranded() bool {
+	if x != nil {
+		return x.Stranded
+	}
+	return false
+}
+
 type UntrashRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Items         []*UntrashItem         `protobuf:"bytes,2,rep,name=items,proto3" json:"items,omitempty"` // at most 1,024
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Caller *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Items  []*UntrashItem         `protobuf:"bytes,2,rep,name=items,proto3" json:"items,omitempty"` // at most 1,024
+	// The call first fails with QuotaExceeded unless the quotas have room for all of these together.
+	// It reserves nothing. At most 16,384.
+	Needs         []*UntrashNeed `protobuf:"bytes,3,rep,name=needs,proto3" json:"needs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UntrashRequest) Reset() {
 	*x = UntrashRequest{}
-	mi := &file_trash_proto_msgTypes[7]
+	mi := &file_trash_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -531,7 +703,7 @@ func (x *UntrashRequest) String() string {
 func (*UntrashRequest) ProtoMessage() {}
 
 func (x *UntrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trash_proto_msgTypes[7]
+	mi := &file_trash_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -544,7 +716,7 @@ func (x *UntrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UntrashRequest.ProtoReflect.Descriptor instead.
 func (*UntrashRequest) Descriptor() ([]byte, []int) {
-	return file_trash_proto_rawDescGZIP(), []int{7}
+	return file_trash_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *UntrashRequest) GetCaller() *Caller {
@@ -559,6 +731,107 @@ func (x *UntrashRequest) GetItems() []*UntrashItem {
 		return x.Items
 	}
 	return nil
+}
+
+func (x *UntrashRequest) GetNeeds() []*UntrashNeed {
+	if x != nil {
+		return x.Needs
+	}
+	return nil
+}
+
+// UntrashNeed is what a part of a restore will add to the quotas of a directory.
+type UntrashNeed struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Directory uint64                 `protobuf:"varint,1,opt,name=directory,proto3" json:"directory,omitempty"`
+	Uid       uint32                 `protobuf:"varint,2,opt,name=uid,proto3" json:"uid,omitempty"`
+	Gid       uint32                 `protobuf:"varint,3,opt,name=gid,proto3" json:"gid,omitempty"`
+	Inodes    uint64                 `protobuf:"varint,4,opt,name=inodes,proto3" json:"inodes,omitempty"`
+	Bytes     uint64                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// Instead of those four, an entry that was not kept when it was listed, but may be by now.
+	Inode         uint64 `protobuf:"varint,6,opt,name=inode,proto3" json:"inode,omitempty"`
+	Sequence      uint64 `protobuf:"varint,7,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UntrashNeed) Reset() {
+	*x = UntrashNeed{}
+	mi := &file_trash_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UntrashNeed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UntrashNeed) ProtoMessage() {}
+
+func (x *UntrashNeed) ProtoReflect() protoreflect.Message {
+	mi := &file_trash_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UntrashNeed.ProtoReflect.Descriptor instead.
+func (*UntrashNeed) Descriptor() ([]byte, []int) {
+	return file_trash_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *UntrashNeed) GetDirectory() uint64 {
+	if x != nil {
+		return x.Directory
+	}
+	return 0
+}
+
+func (x *UntrashNeed) GetUid() uint32 {
+	if x != nil {
+		return x.Uid
+	}
+	return 0
+}
+
+func (x *UntrashNeed) GetGid() uint32 {
+	if x != nil {
+		return x.Gid
+	}
+	return 0
+}
+
+func (x *UntrashNeed) GetInodes() uint64 {
+	if x != nil {
+		return x.Inodes
+	}
+	return 0
+}
+
+func (x *UntrashNeed) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *UntrashNeed) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *UntrashNeed) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
 }
 
 type UntrashItem struct {
@@ -576,7 +849,7 @@ type UntrashItem struct {
 
 func (x *UntrashItem) Reset() {
 	*x = UntrashItem{}
-	mi := &file_trash_proto_msgTypes[8]
+	mi := &file_trash_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -588,7 +861,7 @@ func (x *UntrashItem) String() string {
 func (*UntrashItem) ProtoMessage() {}
 
 func (x *UntrashItem) ProtoReflect() protoreflect.Message {
-	mi := &file_trash_proto_msgTypes[8]
+	mi := &file_trash_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -601,7 +874,7 @@ func (x *UntrashItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UntrashItem.ProtoReflect.Descriptor instead.
 func (*UntrashItem) Descriptor() ([]byte, []int) {
-	return file_trash_proto_rawDescGZIP(), []int{8}
+	return file_trash_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UntrashItem) GetInode() uint64 {
@@ -648,7 +921,7 @@ type UntrashReply struct {
 
 func (x *UntrashReply) Reset() {
 	*x = UntrashReply{}
-	mi := &file_trash_proto_msgTypes[9]
+	mi := &file_trash_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -660,7 +933,7 @@ func (x *UntrashReply) String() string {
 func (*UntrashReply) ProtoMessage() {}
 
 func (x *UntrashReply) ProtoReflect() protoreflect.Message {
-	mi := &file_trash_proto_msgTypes[9]
+	mi := &file_trash_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -673,7 +946,7 @@ func (x *UntrashReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UntrashReply.ProtoReflect.Descriptor instead.
 func (*UntrashReply) Descriptor() ([]byte, []int) {
-	return file_trash_proto_rawDescGZIP(), []int{9}
+	return file_trash_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UntrashReply) GetFailures() []*Failure {
@@ -694,7 +967,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_trash_proto_msgTypes[10]
+	mi := &file_trash_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -706,7 +979,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trash_proto_msgTypes[10]
+	mi := &file_trash_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -719,7 +992,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_trash_proto_rawDescGZIP(), []int{10}
+	return file_trash_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PurgeTrashRequest) GetCaller() *Caller {
@@ -753,7 +1026,7 @@ type PurgeTrashReply struct {
 
 func (x *PurgeTrashReply) Reset() {
 	*x = PurgeTrashReply{}
-	mi := &file_trash_proto_msgTypes[11]
+	mi := &file_trash_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -765,7 +1038,7 @@ func (x *PurgeTrashReply) String() string {
 func (*PurgeTrashReply) ProtoMessage() {}
 
 func (x *PurgeTrashReply) ProtoReflect() protoreflect.Message {
-	mi := &file_trash_proto_msgTypes[11]
+	mi := &file_trash_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -778,7 +1051,7 @@ func (x *PurgeTrashReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashReply.ProtoReflect.Descriptor instead.
 func (*PurgeTrashReply) Descriptor() ([]byte, []int) {
-	return file_trash_proto_rawDescGZIP(), []int{11}
+	return file_trash_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PurgeTrashReply) GetPurged() uint64 {
@@ -808,7 +1081,7 @@ type RemoveTreeRequest struct {
 
 func (x *RemoveTreeRequest) Reset() {
 	*x = RemoveTreeRequest{}
-	mi := &file_trash_proto_msgTypes[12]
+	mi := &file_trash_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -820,7 +1093,7 @@ func (x *RemoveTreeRequest) String() string {
 func (*RemoveTreeRequest) ProtoMessage() {}
 
 func (x *RemoveTreeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trash_proto_msgTypes[12]
+	mi := &file_trash_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -833,7 +1106,7 @@ func (x *RemoveTreeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTreeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveTreeRequest) Descriptor() ([]byte, []int) {
-	return file_trash_proto_rawDescGZIP(), []int{12}
+	return file_trash_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RemoveTreeRequest) GetCaller() *Caller {
@@ -881,7 +1154,7 @@ type RemoveTreeReply struct {
 
 func (x *RemoveTreeReply) Reset() {
 	*x = RemoveTreeReply{}
-	mi := &file_trash_proto_msgTypes[13]
+	mi := &file_trash_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -893,7 +1166,7 @@ func (x *RemoveTreeReply) String() string {
 func (*RemoveTreeReply) ProtoMessage() {}
 
 func (x *RemoveTreeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_trash_proto_msgTypes[13]
+	mi := &file_trash_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -906,7 +1179,7 @@ func (x *RemoveTreeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTreeReply.ProtoReflect.Descriptor instead.
 func (*RemoveTreeReply) Descriptor() ([]byte, []int) {
-	return file_trash_proto_rawDescGZIP(), []int{13}
+	return file_trash_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RemoveTreeReply) GetRemoved() uint64 {
@@ -934,7 +1207,7 @@ type SetFlagsRequest struct {
 
 func (x *SetFlagsRequest) Reset() {
 	*x = SetFlagsRequest{}
-	mi := &file_trash_proto_msgTypes[14]
+	mi := &file_trash_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -946,7 +1219,7 @@ func (x *SetFlagsRequest) String() string {
 func (*SetFlagsRequest) ProtoMessage() {}
 
 func (x *SetFlagsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trash_proto_msgTypes[14]
+	mi := &file_trash_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -959,7 +1232,7 @@ func (x *SetFlagsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFlagsRequest.ProtoReflect.Descriptor instead.
 func (*SetFlagsRequest) Descriptor() ([]byte, []int) {
-	return file_trash_proto_rawDescGZIP(), []int{14}
+	return file_trash_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SetFlagsRequest) GetCaller() *Caller {
@@ -991,7 +1264,7 @@ type SetFlagsReply struct {
 
 func (x *SetFlagsReply) Reset() {
 	*x = SetFlagsReply{}
-	mi := &file_trash_proto_msgTypes[15]
+	mi := &file_trash_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1003,7 +1276,7 @@ func (x *SetFlagsReply) String() string {
 func (*SetFlagsReply) ProtoMessage() {}
 
 func (x *SetFlagsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_trash_proto_msgTypes[15]
+	mi := &file_trash_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1016,7 +1289,7 @@ func (x *SetFlagsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFlagsReply.ProtoReflect.Descriptor instead.
 func (*SetFlagsReply) Descriptor() ([]byte, []int) {
-	return file_trash_proto_rawDescGZIP(), []int{15}
+	return file_trash_proto_rawDescGZIP(), []int{17}
 }
 
 var File_trash_proto protoreflect.FileDescriptor
@@ -1036,15 +1309,29 @@ const file_trash_proto_rawDesc = "" +
 	"\n" +
 	"TrashPlace\x12\x10\n" +
 	"\x03top\x18\x01 \x01(\x04R\x03top\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path\"~\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\"\x92\x01\n" +
 	"\x10ListTrashRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12*\n" +
 	"\x05place\x18\x02 \x01(\v2\x14.distrifs.TrashPlaceR\x05place\x12\x14\n" +
-	"\x05after\x18\x03 \x01(\x04R\x05after\"\x86\x01\n" +
+	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x12\n" +
+	"\x04gaps\x18\x04 \x01(\bR\x04gaps\"\xd3\x01\n" +
 	"\x0eListTrashReply\x12.\n" +
 	"\aentries\x18\x01 \x03(\v2\x14.distrifs.TrashEntryR\aentries\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x120\n" +
-	"\asetting\x18\x03 \x01(\v2\x16.distrifs.TrashSettingR\asetting\"\xfe\x02\n" +
+	"\asetting\x18\x03 \x01(\v2\x16.distrifs.TrashSettingR\asetting\x12&\n" +
+	"\x04gaps\x18\x04 \x03(\v2\x12.distrifs.TrashGapR\x04gaps\x12#\n" +
+	"\rfeature_level\x18\x05 \x01(\rR\ffeatureLevel\"\xa5\x02\n" +
+	"\bTrashGap\x12\x1c\n" +
+	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12+\n" +
+	"\x11directory_removed\x18\x02 \x01(\bR\x10directoryRemoved\x12\x12\n" +
+	"\x04path\x18\x03 \x01(\fR\x04path\x12\x1c\n" +
+	"\tforbidden\x18\x04 \x01(\bR\tforbidden\x12\x14\n" +
+	"\x05names\x18\x05 \x01(\rR\x05names\x12\x19\n" +
+	"\bbtime_ns\x18\x06 \x01(\x03R\abtimeNs\x12\x1d\n" +
+	"\n" +
+	"removed_ns\x18\a \x01(\x03R\tremovedNs\x12$\n" +
+	"\x0efirst_btime_ns\x18\b \x01(\x03R\ffirstBtimeNs\x12&\n" +
+	"\x0flast_removed_ns\x18\t \x01(\x03R\rlastRemovedNs\"\xe8\x03\n" +
 	"\n" +
 	"TrashEntry\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x1a\n" +
@@ -1064,10 +1351,24 @@ const file_trash_proto_rawDesc = "" +
 	"\x03uid\x18\f \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\r \x01(\rR\x03gid\x12\x12\n" +
 	"\x04size\x18\x0e \x01(\x04R\x04size\x12\x19\n" +
-	"\bbtime_ns\x18\x0f \x01(\x03R\abtimeNs\"g\n" +
+	"\bbtime_ns\x18\x0f \x01(\x03R\abtimeNs\x12\x19\n" +
+	"\bmtime_ns\x18\x10 \x01(\x03R\amtimeNs\x12\x12\n" +
+	"\x04kept\x18\x11 \x01(\bR\x04kept\x12\x1d\n" +
+	"\n" +
+	"kept_bytes\x18\x12 \x01(\x04R\tkeptBytes\x12\x1a\n" +
+	"\bstranded\x18\x13 \x01(\bR\bstranded\"\x94\x01\n" +
 	"\x0eUntrashRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12+\n" +
-	"\x05items\x18\x02 \x03(\v2\x15.distrifs.UntrashItemR\x05items\"\x83\x01\n" +
+	"\x05items\x18\x02 \x03(\v2\x15.distrifs.UntrashItemR\x05items\x12+\n" +
+	"\x05needs\x18\x03 \x03(\v2\x15.distrifs.UntrashNeedR\x05needs\"\xaf\x01\n" +
+	"\vUntrashNeed\x12\x1c\n" +
+	"\tdirectory\x18\x01 \x01(\x04R\tdirectory\x12\x10\n" +
+	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
+	"\x03gid\x18\x03 \x01(\rR\x03gid\x12\x16\n" +
+	"\x06inodes\x18\x04 \x01(\x04R\x06inodes\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\x12\x14\n" +
+	"\x05inode\x18\x06 \x01(\x04R\x05inode\x12\x1a\n" +
+	"\bsequence\x18\a \x01(\x04R\bsequence\"\x83\x01\n" +
 	"\vUntrashItem\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x16\n" +
@@ -1121,7 +1422,7 @@ func file_trash_proto_rawDescGZIP() []byte {
 	return file_trash_proto_rawDescData
 }
 
-var file_trash_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_trash_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_trash_proto_goTypes = []any{
 	(*TrashSetting)(nil),      // 0: distrifs.TrashSetting
 	(*SetTrashRequest)(nil),   // 1: distrifs.SetTrashRequest
@@ -1129,50 +1430,54 @@ var file_trash_proto_goTypes = []any{
 	(*TrashPlace)(nil),        // 3: distrifs.TrashPlace
 	(*ListTrashRequest)(nil),  // 4: distrifs.ListTrashRequest
 	(*ListTrashReply)(nil),    // 5: distrifs.ListTrashReply
-	(*TrashEntry)(nil),        // 6: distrifs.TrashEntry
-	(*UntrashRequest)(nil),    // 7: distrifs.UntrashRequest
-	(*UntrashItem)(nil),       // 8: distrifs.UntrashItem
-	(*UntrashReply)(nil),      // 9: distrifs.UntrashReply
-	(*PurgeTrashRequest)(nil), // 10: distrifs.PurgeTrashRequest
-	(*PurgeTrashReply)(nil),   // 11: distrifs.PurgeTrashReply
-	(*RemoveTreeRequest)(nil), // 12: distrifs.RemoveTreeRequest
-	(*RemoveTreeReply)(nil),   // 13: distrifs.RemoveTreeReply
-	(*SetFlagsRequest)(nil),   // 14: distrifs.SetFlagsRequest
-	(*SetFlagsReply)(nil),     // 15: distrifs.SetFlagsReply
-	(*Caller)(nil),            // 16: distrifs.Caller
-	(*Failure)(nil),           // 17: distrifs.Failure
+	(*TrashGap)(nil),          // 6: distrifs.TrashGap
+	(*TrashEntry)(nil),        // 7: distrifs.TrashEntry
+	(*UntrashRequest)(nil),    // 8: distrifs.UntrashRequest
+	(*UntrashNeed)(nil),       // 9: distrifs.UntrashNeed
+	(*UntrashItem)(nil),       // 10: distrifs.UntrashItem
+	(*UntrashReply)(nil),      // 11: distrifs.UntrashReply
+	(*PurgeTrashRequest)(nil), // 12: distrifs.PurgeTrashRequest
+	(*PurgeTrashReply)(nil),   // 13: distrifs.PurgeTrashReply
+	(*RemoveTreeRequest)(nil), // 14: distrifs.RemoveTreeRequest
+	(*RemoveTreeReply)(nil),   // 15: distrifs.RemoveTreeReply
+	(*SetFlagsRequest)(nil),   // 16: distrifs.SetFlagsRequest
+	(*SetFlagsReply)(nil),     // 17: distrifs.SetFlagsReply
+	(*Caller)(nil),            // 18: distrifs.Caller
+	(*Failure)(nil),           // 19: distrifs.Failure
 }
 var file_trash_proto_depIdxs = []int32{
-	16, // 0: distrifs.SetTrashRequest.caller:type_name -> distrifs.Caller
+	18, // 0: distrifs.SetTrashRequest.caller:type_name -> distrifs.Caller
 	0,  // 1: distrifs.SetTrashRequest.setting:type_name -> distrifs.TrashSetting
-	16, // 2: distrifs.ListTrashRequest.caller:type_name -> distrifs.Caller
+	18, // 2: distrifs.ListTrashRequest.caller:type_name -> distrifs.Caller
 	3,  // 3: distrifs.ListTrashRequest.place:type_name -> distrifs.TrashPlace
-	6,  // 4: distrifs.ListTrashReply.entries:type_name -> distrifs.TrashEntry
+	7,  // 4: distrifs.ListTrashReply.entries:type_name -> distrifs.TrashEntry
 	0,  // 5: distrifs.ListTrashReply.setting:type_name -> distrifs.TrashSetting
-	16, // 6: distrifs.UntrashRequest.caller:type_name -> distrifs.Caller
-	8,  // 7: distrifs.UntrashRequest.items:type_name -> distrifs.UntrashItem
-	17, // 8: distrifs.UntrashReply.failures:type_name -> distrifs.Failure
-	16, // 9: distrifs.PurgeTrashRequest.caller:type_name -> distrifs.Caller
-	3,  // 10: distrifs.PurgeTrashRequest.place:type_name -> distrifs.TrashPlace
-	16, // 11: distrifs.RemoveTreeRequest.caller:type_name -> distrifs.Caller
-	16, // 12: distrifs.SetFlagsRequest.caller:type_name -> distrifs.Caller
-	1,  // 13: distrifs.Trash.SetTrash:input_type -> distrifs.SetTrashRequest
-	4,  // 14: distrifs.Trash.ListTrash:input_type -> distrifs.ListTrashRequest
-	7,  // 15: distrifs.Trash.Untrash:input_type -> distrifs.UntrashRequest
-	10, // 16: distrifs.Trash.PurgeTrash:input_type -> distrifs.PurgeTrashRequest
-	12, // 17: distrifs.Trees.RemoveTree:input_type -> distrifs.RemoveTreeRequest
-	14, // 18: distrifs.Flags.SetFlags:input_type -> distrifs.SetFlagsRequest
-	2,  // 19: distrifs.Trash.SetTrash:output_type -> distrifs.SetTrashReply
-	5,  // 20: distrifs.Trash.ListTrash:output_type -> distrifs.ListTrashReply
-	9,  // 21: distrifs.Trash.Untrash:output_type -> distrifs.UntrashReply
-	11, // 22: distrifs.Trash.PurgeTrash:output_type -> distrifs.PurgeTrashReply
-	13, // 23: distrifs.Trees.RemoveTree:output_type -> distrifs.RemoveTreeReply
-	15, // 24: distrifs.Flags.SetFlags:output_type -> distrifs.SetFlagsReply
-	19, // [19:25] is the sub-list for method output_type
-	13, // [13:19] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	6,  // 6: distrifs.ListTrashReply.gaps:type_name -> distrifs.TrashGap
+	18, // 7: distrifs.UntrashRequest.caller:type_name -> distrifs.Caller
+	10, // 8: distrifs.UntrashRequest.items:type_name -> distrifs.UntrashItem
+	9,  // 9: distrifs.UntrashRequest.needs:type_name -> distrifs.UntrashNeed
+	19, // 10: distrifs.UntrashReply.failures:type_name -> distrifs.Failure
+	18, // 11: distrifs.PurgeTrashRequest.caller:type_name -> distrifs.Caller
+	3,  // 12: distrifs.PurgeTrashRequest.place:type_name -> distrifs.TrashPlace
+	18, // 13: distrifs.RemoveTreeRequest.caller:type_name -> distrifs.Caller
+	18, // 14: distrifs.SetFlagsRequest.caller:type_name -> distrifs.Caller
+	1,  // 15: distrifs.Trash.SetTrash:input_type -> distrifs.SetTrashRequest
+	4,  // 16: distrifs.Trash.ListTrash:input_type -> distrifs.ListTrashRequest
+	8,  // 17: distrifs.Trash.Untrash:input_type -> distrifs.UntrashRequest
+	12, // 18: distrifs.Trash.PurgeTrash:input_type -> distrifs.PurgeTrashRequest
+	14, // 19: distrifs.Trees.RemoveTree:input_type -> distrifs.RemoveTreeRequest
+	16, // 20: distrifs.Flags.SetFlags:input_type -> distrifs.SetFlagsRequest
+	2,  // 21: distrifs.Trash.SetTrash:output_type -> distrifs.SetTrashReply
+	5,  // 22: distrifs.Trash.ListTrash:output_type -> distrifs.ListTrashReply
+	11, // 23: distrifs.Trash.Untrash:output_type -> distrifs.UntrashReply
+	13, // 24: distrifs.Trash.PurgeTrash:output_type -> distrifs.PurgeTrashReply
+	15, // 25: distrifs.Trees.RemoveTree:output_type -> distrifs.RemoveTreeReply
+	17, // 26: distrifs.Flags.SetFlags:output_type -> distrifs.SetFlagsReply
+	21, // [21:27] is the sub-list for method output_type
+	15, // [15:21] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_trash_proto_init() }
@@ -1187,7 +1492,7 @@ func file_trash_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_trash_proto_rawDesc), len(file_trash_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

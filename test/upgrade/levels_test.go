@@ -62,7 +62,13 @@ var levelScripts = []struct {
 		test "$(xargs <target/file)" = "old new"
 		refused 'not permitted' rm target/file`},
 	{proto.FeatureLevel12, `
+		mkdir -p parent/trashed; distrifs trash set $HERE/parent/trashed --keep 3650d
+		echo kept | tee parent/trashed/{file,purged} removed-at; rm -r parent
+		distrifs trash purge $HERE/parent/trashed/purged
 		`, `
+		if [ "$(find removed-at -mtime -3649)" ]; then
+			refused 'gone for good' distrifs trash restore $HERE/parent/trashed; test $(<parent/trashed/file) = kept
+		fi
 		`},
 }
 

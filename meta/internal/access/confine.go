@@ -169,6 +169,9 @@ func (s *scope) confineWrite(req any) (known bool) {
 		for _, item := range req.Items {
 			s.entry(&item.Parent, &item.Name)
 		}
+		for _, need := range req.Needs {
+			s.inode(&need.Directory)
+		}
 	case *pb.RemoveTreeRequest:
 		s.entry(&req.Parent, &req.Name)
 	case *pb.SetFlagsRequest:
