@@ -121,7 +121,8 @@ func (s *trashScene) restore() error {
 		return err
 	}
 	if err := s.withSpace(func() error {
-		_, err := s.restorer.client.RestoreTrash(ctx, s.tree, client.RestoreOptions{At: at})
+		again := func([]*pb.TrashEntry) bool { return true } // beside the files of an earlier attempt
+		_, err := s.restorer.client.RestoreTrash(ctx, s.tree, client.RestoreOptions{At: at, Confirm: again})
 		return err
 	}); err != nil {
 		return err

@@ -142,7 +142,8 @@ func TestRestoreIntoADirectoryThatWasMadeAgain(t *testing.T) {
 		fails "--to" distrifs trash restore tree
 		then=$(date --iso-8601=ns | tr , .)
 		rm -rf tree/a; mkdir -p tree/a/b; distrifs trash restore tree --at $then; whole
-		rm -rf tree/a; mkdir tree/a; echo newer >tree/a/f9; distrifs trash restore tree/a
+		rm -rf tree/a; mkdir tree/a; echo newer >tree/a/f9; fails --yes distrifs trash restore tree/a
+		test "$(ls tree/a)" = f9; fails "missing: /tree/a/f9: " distrifs trash restore tree/a --yes
 		test $(cat tree/a/f9) = newer; echo 9 >tree/a/f9; whole`)
 }
 
@@ -185,7 +186,7 @@ func TestRestoreIsChargedToTheQuota(t *testing.T) {
 		mkdir -p v/d; distrifs trash set v --keep 1h; distrifs quota set v --bytes 3M
 		head -c 2M /dev/urandom | tee $LOCAL/first >v/d/first; rm -r v/d
 		head -c 2M /dev/zero >v/second; says "2.0 MiB, 2 names" distrifs volume info v
-		fails "quota" distrifs trash restore v/d; test ! -e v/d/first
+		fails "quota" distrifs trash restore v/d; test ! -e v/d
 		rm v/second; distrifs trash restore v/d; cmp v/d/first $LOCAL/first
 		distrifs fsck`)
 }

@@ -4,15 +4,14 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"io"
 	"os"
 	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
@@ -87,34 +86,45 @@ func rowOf(e *pb.TrashEntry) row {
 	}
 }
 
-func list(ctx context.Context, v *invocation) error {
+// table prints entries as text.
+type table struct {
+	out   io.Writer
+	users output.UserNames
+	count uint64
+}
+
+func (t *table) add(r row) error {
 	const columns = "%-19s  %-8s  %9s  %s\n"
-	out, rows, users, count := bufio.NewWriter(v.out), []row{}, output.UserNames{}, uint64(0)
+	if t.count++; t.count == 1 {
+		fmt.Fprintf(t.out, columns, "Removed", "By", "Size", "Path")
+	}
+	name, size := output.Printable(r.Path), humanize.IBytes(r.Size)
+	if r.Type == "directory" {
+		name, size = name+"/", "-"
+	}
+	if r.Replaced {
+		name += "  (replaced)"
+	}
+	_, err := fmt.Fprintf(t.out, columns, r.Removed.Format(time.DateTime), t.users.User(r.RemovedBy), size, name)
+	return err
+}
+
+func list(ctx context.Context, v *invocation) error {
+	out, rows := bufio.NewWriter(v.out), []row{}
+	text := table{out: out, users: output.UserNames{}}
 	setting, err := v.client.ListTrash(ctx, v.path.Path, func(e *pb.TrashEntry) error {
-		r := rowOf(e)
 		if v.asJSON {
-			rows = append(rows, r)
+			rows = append(rows, rowOf(e))
 			return nil
 		}
-		if count++; count == 1 {
-			fmt.Fprintf(out, columns, "Removed", "By", "Size", "Path")
-		}
-		name, size := output.Printable(r.Path), humanize.IBytes(r.Size)
-		if r.Type == "directory" {
-			name, size = name+"/", "-"
-		}
-		if r.Replaced {
-			name += "  (replaced)"
-		}
-		_, err := fmt.Fprintf(out, columns, r.Removed.Format(time.DateTime), users.User(r.RemovedBy), size, name)
-		return err
+		return text.add(rowOf(e))
 	})
 	if err = cmp.Or(err, out.Flush()); err != nil {
 		return err
 	}
 	_, missing := v.client.Lstat(ctx, v.path.Path)
-	switch summary := output.Counted(count, "name"); {
-	case missing != nil && count == 0 && len(rows) == 0:
+	switch summary := output.Counted(text.count, "name"); {
+	case missing != nil && text.count == 0 && len(rows) == 0:
 		return notInTrash(missing)
 	case v.asJSON:
 		return output.WriteJSON(v.out, rows)
@@ -129,24 +139,6 @@ func list(ctx context.Context, v *invocation) error {
 // notInTrash is the error for a path that is probably mistyped.
 func notInTrash(missing error) error {
 	return fmt.Errorf("%w, and nothing of it is in the trash", missing)
-}
-
-func restore(ctx context.Context, v *invocation) error {
-	progress := output.NewProgress(false)
-	done, err := v.client.RestoreTrash(ctx, v.path.Path, client.RestoreOptions{At: v.at, To: v.to, Progress: func(restored, total uint64) {
-		progress.Show(fmt.Sprintf("restored %s of %s", output.Count(restored), output.Counted(total, "name")))
-	}})
-	if progress.End(); done.Names == 0 {
-		return err
-	}
-	text := "restored " + output.Counted(done.Names, "name")
-	switch {
-	case err != nil:
-		text += fmt.Sprintf("; the trash still has %s, which another restore continues with", output.Count(done.Left))
-	case done.Left > 0:
-		text += fmt.Sprintf("; the trash still has %s that are from other times or exist again: see 'distrifs trash list'", output.Count(done.Left))
-	}
-	return errors.Join(err, v.report(text, map[string]any{"restored": done.Names, "left": done.Left}))
 }
 
 func purge(ctx context.Context, v *invocation) error {

@@ -30,7 +30,7 @@ type action struct {
 var actions = []action{
 	{"set", remote.Modify, []string{"keep", "max"}, set},
 	{"list", remote.Inspect, nil, list},
-	{"restore", remote.Modify, []string{"at", "to"}, restore},
+	{"restore", remote.Modify, []string{"at", "to", "yes"}, restore},
 	{"purge", remote.Modify, nil, purge},
 }
 
@@ -45,6 +45,7 @@ type invocation struct {
 	max  cli.Size
 	at   time.Time
 	to   string // a path in the same cluster
+	yes  bool
 }
 
 // Command returns 'distrifs trash'.
@@ -59,7 +60,8 @@ not count in quotas. The oldest go early at --max, and when the cluster is full.
                  the trash off and empties it
   list PATH      shows what was removed at or below PATH, oldest first
   restore PATH   undoes the last removal of PATH, or in it if it is a directory that exists;
-                 with --at, brings back what was there then; it never overwrites
+                 with --at, brings back what was there then; it never overwrites, asks before
+                 it adds to a directory that has files, and fails if anything is missing
   purge PATH     deletes for good what 'list' shows
 
 You see and restore what you removed, what you own, and what was in your directories.
@@ -79,6 +81,8 @@ distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
 		flags.String(f[0], "", f[1])
 		cli.CommandLineOnly(flags.Lookup(f[0]))
 	}
+	yes := flags.BoolP("yes", "y", false, "restore into a directory that has files without asking")
+	cli.CommandLineOnly(flags.Lookup("yes"))
 	var chosen action
 	c.Args = func(c *cobra.Command, args []string) (err error) {
 		if len(args) == 0 {
@@ -88,7 +92,7 @@ distrifs trash restore :/notes.txt --at 14:30 --to :/notes.old`,
 		return err
 	}
 	c.RunE = cli.Run(func(ctx context.Context, args []string) error {
-		v := &invocation{out: output.Stdout(ctx), asJSON: *asJSON}
+		v := &invocation{out: output.Stdout(ctx), asJSON: *asJSON, yes: *yes}
 		if err := v.parse(flags, time.Now()); err != nil {
 			return err
 		}
