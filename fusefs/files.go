@@ -201,7 +201,7 @@ func (s *fileSystem) afterWrite(ctx context.Context, h *fileHandle, in *fuse.Wri
 // Flush implements fuse.RawFileSystem for close(2).
 func (s *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	return s.withHandle(cancel, &in.InHeader, in.Fh, func(ctx *call, h *fileHandle) error {
-		unlocking := s.beforeUnlock(ctx, h)
+		unlocking := s.beforeUnlock(&ctx.req, h)
 		err := cmp.Or(s.marker.saving(h, func() error { return h.file.FlushFor(ctx, in.LockOwner) }), unlocking)
 		s.closedBy(ctx, h, in.LockOwner)
 		switch {
@@ -256,7 +256,7 @@ func (s *fileSystem) Release(cancel <-chan struct{}, in *fuse.ReleaseIn) {
 	defer s.unlocks.end(in.NodeId)
 	s.requests.Arrived(in.Unique)
 	if h, ok := s.files.remove(in.Fh); ok {
-		s.unlockReleased(cancel, h, in)
+		s.unlockReleased(h, in)
 		s.indexes.remove(h)
 		s.caches.Release(h.caches)
 		s.release(h)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/fusefs/internal/coherence"
 	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -158,7 +159,7 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 	}
 	defer s.marker.locksChanged(h)
 	if l.Mode != client.LockExclusive { // it releases or may downgrade a lock
-		if err := s.beforeUnlock(ctx, h); err != nil {
+		if err := s.beforeUnlock(&ctx.req, h); err != nil {
 			return s.status(err)
 		}
 	}
@@ -184,12 +185,12 @@ func (s *fileSystem) setLock(ctx *call, in *fuse.LkIn, wait bool) fuse.Status {
 }
 
 // beforeUnlock writes back the stores to mappings that a lock of the handle may have covered.
-func (s *fileSystem) beforeUnlock(ctx *call, h *fileHandle) error {
+func (s *fileSystem) beforeUnlock(req *coherence.Request, h *fileHandle) error {
 	modes := h.lockModes.Load() &^ (1 << client.LockNone)
 	if modes == 0 {
 		return nil
 	}
-	return s.caches.Unlocking(&ctx.req, modes&(1<<client.LockExclusive) != 0)
+	return s.caches.Unlocking(req, modes&(1<<client.LockExclusive) != 0)
 }
 
 // closedBy releases all fcntl locks that a process holds on a file, through any handle, as POSIX
@@ -215,14 +216,12 @@ func (s *fileSystem) releasedSince(ctx context.Context, before uint64, header *f
 }
 
 // unlockReleased releases the locks that the open file itself owns.
-func (s *fileSystem) unlockReleased(cancel <-chan struct{}, h *fileHandle, in *fuse.ReleaseIn) {
+func (s *fileSystem) unlockReleased(h *fileHandle, in *fuse.ReleaseIn) {
 	owners := h.lockers.list()
 	if len(owners) > 0 { // a mapping can keep the file open, and be stored to, after its last close
-		ctx := s.begin(cancel, &in.InHeader)
-		if err := s.beforeUnlock(ctx, h); err != nil {
+		if err := s.beforeUnlock(&coherence.Request{Context: context.Background(), Number: in.Unique}, h); err != nil {
 			s.log.Error("cannot write back mapped pages before an unlock", "inode", h.file.Attr().Inode, "error", err)
 		}
-		ctx.end()
 	}
 	if in.ReleaseFlags&fuse.FUSE_RELEASE_FLOCK_UNLOCK != 0 {
 		s.unlock(context.Background(), h, in.LockOwner, true)

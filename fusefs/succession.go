@@ -93,16 +93,14 @@ func (k *Succession) Inherit(fd int, from *succession.Handover, opts Options, be
 	invalidate := s.fs.caches.InheritFiles(from)
 	k.Client.Completed()
 	begin() // discards the handover
-	if from == nil {
-		k.saveMappings()
-	}
+	k.saveMappings()
 	k.Client.Resume(invalidate)
 	s.serve(&opts)
 	return s, nil
 }
 
-// saveMappings starts to write back what programs stored to mappings before a crash. The leases that
-// made other clients wait for that end with the old session, so their locks wait instead.
+// saveMappings starts to write back what programs stored to mappings under a predecessor. Its leases
+// no longer make other clients wait for that, so their locks wait instead.
 func (k *Succession) saveMappings() {
 	s, mappable, damaged := k.fs, map[uint64]bool{}, false
 	for _, h := range s.files.all() {
@@ -113,7 +111,7 @@ func (k *Succession) saveMappings() {
 	if len(mappable) == 0 {
 		return
 	}
-	if damaged {
+	if damaged && s.restart.crashed {
 		s.indexes.suspectAll()
 	}
 	done := k.Client.WritingBack()
@@ -122,7 +120,7 @@ func (k *Succession) saveMappings() {
 		syncx.Each(slices.Collect(maps.Keys(mappable)), parallelWriteBacks, func(_ int, node uint64) {
 			s.caches.DropPages(s.inode(node))
 			if err := errors.Join(s.backend.WriteBack(context.Background(), s.inode(node)), s.repairIndex(node)); err != nil {
-				s.log.Error("cannot write back mapped pages after the crash", "inode", s.inode(node), "error", err)
+				s.log.Error("cannot write back mapped pages of the previous worker", "inode", s.inode(node), "error", err)
 			}
 		})
 	}()

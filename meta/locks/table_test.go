@@ -328,3 +328,31 @@ func TestClaimsBeyondTheLimits(t *testing.T) {
 		t.Errorf("answered %v", got)
 	}
 }
+
+func TestReplaceGivesNoWaiterATurnForWhatIsClaimed(t *testing.T) {
+	table := New(roomy)
+	table.Thaw()
+	script(t, table, `
+		a1 x 0-9 = ok
+		a2 x 20-29 = ok
+		b1 w 0-9 = queued
+		b2 w 20-29 = queued`)
+	kept := Lock{Inode: table.Files(1)[0], Owner: Owner{3, 1}, Mode: Exclusive, Range: ranges.Range{End: 9}}
+	ok := table.Replace([]proto.SessionID{1}, []Lock{kept})
+	if turns := table.TakeTurns(); !ok || !slices.Equal(turns, []Turn{{2, 2}}) {
+		t.Errorf("replaced: %v, turns %v", ok, turns)
+	}
+	script(t, table, `a end = ok`)
+	if _, abandoned := table.Peers(kept.Inode); abandoned != 0 {
+		t.Errorf("session %d has abandoned a lock that was passed on", abandoned)
+	}
+	script(t, table, `c end = ok, b1`)
+	if _, abandoned := table.Peers(kept.Inode); abandoned != 3 {
+		t.Errorf("the lock was abandoned by session %d, want 3", abandoned)
+	}
+	free, taken := kept, kept
+	free.Range = ranges.Range{Start: 50, End: 50}
+	if table.Replace(nil, []Lock{free, taken}) || table.Holds(free) {
+		t.Error("a session has kept locks although one was another's")
+	}
+}

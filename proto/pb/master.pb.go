@@ -474,8 +474,8 @@ type Hello struct {
 	// master counts `open` for the new session, gives it `locks`, and then expires that one at once.
 	// All processes that replace one session use the same Opening.nonce.
 	Replaces uint64 `protobuf:"varint,51,opt,name=replaces,proto3" json:"replaces,omitempty"`
-	// The client is still writing back what was stored to mappings before a crash. Until a Hello
-	// without this flag, other sessions wait for locks on the files that it has locked or open for writing.
+	// The client is still writing back what was stored to mappings under its predecessor. Until a
+	// Hello without this flag, other sessions wait for locks on the files that it has locked or open for writing.
 	WritingBack   bool `protobuf:"varint,52,opt,name=writing_back,json=writingBack,proto3" json:"writing_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

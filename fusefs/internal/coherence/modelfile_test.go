@@ -153,6 +153,8 @@ func (f *modelFile) OwnsPages(_ proto.InodeID, lease client.LeaseGeneration) (ow
 	return owns
 }
 
+func (f *modelFile) Private(proto.InodeID) bool { return false }
+
 func (f *modelFile) Generation() (lease client.LeaseGeneration) {
 	f.locked(func() { lease = f.lease })
 	return lease
