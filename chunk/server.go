@@ -127,7 +127,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	a := agent.New(s.store, agent.Options{
 		Lease: s.lease, Source: s.source, Guard: s.guard, Plane: s.plane,
 		Master: s.config.Master, Address: address, Version: s.config.Version, Site: s.config.Site, Dial: s.config.Dial,
-		Network: transfer.Network{Peers: s.client, Writer: s.client, ShortCircuit: s.shortCircuit},
+		Network: transfer.Network{Peers: s.client, Writer: s.client, ShortCircuit: s.shortCircuit, TrackWrites: s.plane.TrackWrites},
 		Forget:  s.plane.Forget, Probe: s.probe, Log: s.config.Logger,
 	})
 	run := append(s.scrubs(), s.store.Tasks(s.ctx, s.config.IndexAfter)...)

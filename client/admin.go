@@ -27,7 +27,13 @@ func (c *Client) Operate(ctx context.Context, req *pb.OperateRequest) (*pb.Opera
 // Fsck checks the cluster, calls found for each problem, and returns a summary. With repair it also
 // applies the repairs that cannot lose data. It is not retried if the master becomes unreachable.
 func (c *Client) Fsck(ctx context.Context, repair bool, found func(*pb.FsckFinding)) (*pb.FsckSummary, error) {
-	stream, err := c.master.Fsck(ctx, &pb.FsckRequest{Repair: repair})
+	return c.FsckWith(ctx, &pb.FsckRequest{Repair: repair}, found)
+}
+
+// FsckWith is Fsck that can also compare the replicas of all chunks, or resolve a chunk whose
+// replicas differ. NotSupported: the master is too old for that, and has only checked.
+func (c *Client) FsckWith(ctx context.Context, req *pb.FsckRequest, found func(*pb.FsckFinding)) (*pb.FsckSummary, error) {
+	stream, err := c.master.Fsck(ctx, req)
 	if err != nil {
 		return nil, proto.FromStatus(err)
 	}
@@ -37,6 +43,9 @@ func (c *Client) Fsck(ctx context.Context, repair bool, found func(*pb.FsckFindi
 			return nil, proto.FromStatus(err)
 		}
 		if finding.Summary != nil {
+			if (req.Compare || req.Resolve != 0) && finding.Summary.Comparison == nil {
+				return nil, proto.E(proto.NotSupported, "compare replicas", "", "the master is too old; upgrade it")
+			}
 			return finding.Summary, nil
 		}
 		found(finding)

@@ -44,6 +44,9 @@ func (m *Master) describe(ctx context.Context, method string, req, reply any) ac
 	case *pb.JoinMasterRequest:
 		return action{}
 	case *pb.FsckRequest:
+		if req.Resolve != 0 {
+			return action{"start", "started", fmt.Sprintf("fsck --resolve %016x --keep %d", req.Resolve, req.Keep)}
+		}
 		if !req.Repair {
 			return action{}
 		}

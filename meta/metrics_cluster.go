@@ -74,6 +74,7 @@ func (t *term) collectRepair(s metrics.Scrape) {
 		s.Gauge("distrifs_cluster_conversion_remaining_chunks", "Chunks that have yet to be converted to their policy.", float64(census.Converting))
 		s.Gauge("distrifs_cluster_conversion_remaining_bytes", "File data in those chunks.", float64(census.ConvertingBytes))
 	}
+	s.Gauge("distrifs_cluster_chunks_diverged", "Chunks whose replicas were found to differ.", float64(t.scrub.Status().Diverged))
 	encoded, decoded := t.repairs.Converted()
 	s.Counter("distrifs_cluster_encoded_chunks_total", "Chunks that this leader has had erasure-coded.", encoded)
 	s.Counter("distrifs_cluster_decoded_chunks_total", "Chunks that this leader has had turned back into replicas.", decoded)

@@ -214,7 +214,10 @@ func (m *Master) Fsck(req *pb.FsckRequest, stream grpc.ServerStreamingServer[pb.
 		if err := t.reconciler.Check(proto.Busy); err != nil {
 			return err
 		}
-		return t.admin.Fsck(stream.Context(), req.Repair, confirmed(t, stream).Send)
+		ctx, cancel := context.WithCancel(stream.Context())
+		defer cancel()
+		defer context.AfterFunc(t.tasks.Context(), cancel)() // a comparison may take hours
+		return t.admin.CompareAndFsck(ctx, req, confirmed(t, stream).Send)
 	})
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/reach"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
 	"github.com/distrifs/distrifs/meta/internal/repair"
+	"github.com/distrifs/distrifs/meta/internal/scrub"
 	"github.com/distrifs/distrifs/meta/internal/security"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/snapshot"
@@ -88,6 +89,7 @@ type term struct {
 	reaper     *gc.Reaper
 	coding     *coding.Manager
 	repairs    *repair.Scheduler
+	scrub      *scrub.Service
 	policies   *policy.Service
 	snapshots  *snapshot.Service
 	members    *membership.Service
@@ -162,6 +164,7 @@ func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
 
 	st.Observe(t.applied)
 	t.tasks.Go(t.prober.Run)
+	t.tasks.Go(t.scrub.Run)
 	t.tasks.Go(t.snapshots.Free)
 	t.tasks.Go(t.snapshots.Schedule)
 	for _, loop := range []func(context.Context){
@@ -200,6 +203,7 @@ func (t *term) applied(st *state.State, c state.Command, before []state.Chunk, r
 		return
 	}
 	t.tombstones.Applied(st, c)
+	t.scrub.Applied(st, c)
 	t.sessions.Applied(c, r)
 	switch c := c.(type) {
 	case *state.Reap:
@@ -267,6 +271,11 @@ func (t *term) buildChunks(cfg *Config, cluster state.Config) {
 		RepairWake: t.repairWake, RecoveryOrigin: t.tombstones.RecoveryOrigin, Expose: t.prober.Expose,
 		DeadAfter: cfg.DeadAfter, RepairDelay: cfg.RepairDelay, RetryEvery: cfg.RepairEvery,
 	})
+	t.scrub = scrub.New(scrub.Config{
+		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,
+		Log: cfg.Logger, Now: cfg.Now, InSafeMode: t.inSafeMode, Rate: cfg.RepairRate,
+	})
+	t.commands.Agreement = t.scrub.Agreement
 	// The previous term may not have fenced the writes of expired sessions, and a restore ends
 	// sessions without fencing them.
 	if t.tombstones.Inherited() || t.store.LastRestore().Epoch.FencesWriters(cfg.Now()) {
@@ -304,7 +313,7 @@ func (t *term) buildMaintenance(cfg *Config) {
 	})
 	t.repairs = repair.New(repair.Config{
 		Store: t.store, Nodes: t.nodes, Commands: t.commands, Locks: &t.chunkLocks, Chains: t.chains,
-		Coding: t.coding, Log: cfg.Logger, Now: cfg.Now, Wake: t.repairWake,
+		Coding: t.coding, Scrub: t.scrub, Log: cfg.Logger, Now: cfg.Now, Wake: t.repairWake,
 		InSafeMode: t.inSafeMode, IsOpen: t.sessions.IsOpen, Recall: t.leases.Recall,
 		ScanEvery: cfg.RepairEvery, DeadAfter: cfg.DeadAfter, Delay: cfg.RepairDelay, Quiet: cfg.Quiet,
 		Heartbeat: cfg.Heartbeat, Streams: cfg.RepairStreams, Rate: cfg.RepairRate,
@@ -340,7 +349,7 @@ func (t *term) buildServices(cfg *Config, cluster state.Config, p process) {
 		admin: admin.New(admin.Config{
 			Store: t.store, Nodes: t.nodes, Locks: &t.chunkLocks, Chains: t.chains, Repair: t.repairs,
 			Collector: t.collector, Log: cfg.Logger, Now: cfg.Now, RepairWake: t.repairWake,
-			InSafeMode: t.inSafeMode, Coding: t.coding,
+			InSafeMode: t.inSafeMode, Coding: t.coding, Scrub: t.scrub,
 			IsOpen: t.sessions.IsOpen, Recall: t.leases.Recall,
 		}),
 	}

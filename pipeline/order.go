@@ -58,6 +58,7 @@ type shard struct {
 	arrivals uint64
 	halves   halves
 	spare    []*order
+	logs     []*writeLog
 }
 
 func (s *Server) shardOf(chunk uuid.UUID) *shard {
@@ -77,6 +78,9 @@ func (sh *shard) join(r *request) (*order, error) {
 	}
 	if o.broken != nil && o.broken.version == r.version {
 		return nil, o.broken.refusal(r)
+	}
+	for _, log := range sh.logs {
+		log.record(r)
 	}
 	sh.arrivals++
 	r.arrival = sh.arrivals

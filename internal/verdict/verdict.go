@@ -165,6 +165,14 @@ func (j *judge) chunks() {
 		j.add(Warning, "corrupt_replicas", counted(n, "replica is", "replicas are")+" corrupt.",
 			"Repair replaces them from intact ones, if enough are left. If this recurs, check the disk that the master's log names.")
 	}
+	if n := j.Chunks.GetComparison().GetDiverged(); n > 0 {
+		j.add(Warning, "diverged_chunks", counted(n, "chunk has", "chunks have")+" replicas that differ, so reads may return old data.",
+			"'distrifs fsck' names the files and says how to choose a replica. Until then these chunks are not moved or erasure-coded.")
+	}
+	if j.Chunks.GetComparison().GetDue() {
+		j.add(OK, "comparison_due", "The replicas that earlier releases wrote have not all been compared yet.",
+			"That happens within 14 days, or now with 'distrifs fsck --compare'.")
+	}
 	misplaced, unlabeled := j.Chunks.GetMisplaced(), j.Policies.GetUnlabeled()
 	if n := misplaced - min(misplaced, unlabeled); n > 0 {
 		j.add(Warning, "misplaced", counted(n, "chunk has", "chunks have")+" replicas or shards on too few "+failureDomains(j.StatusReply)+".",

@@ -231,3 +231,23 @@ func (r *Registry) LastAddress(id proto.NodeID) string {
 	}
 	return ""
 }
+
+// Compares reports whether a chunkserver has offered to compare replicas.
+func (r *Registry) Compares(id proto.NodeID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n := r.nodes[id]
+	return n != nil && n.compares
+}
+
+// AnyCompares reports whether any chunkserver has.
+func (r *Registry) AnyCompares() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, n := range r.nodes {
+		if n.compares {
+			return true
+		}
+	}
+	return false
+}

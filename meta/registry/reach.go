@@ -13,6 +13,7 @@ import (
 // of them: they are small, and the chunkserver opens their connection.
 type reach struct {
 	probes      bool      // it understands ProbePeer
+	compares    bool      // it understands CompareReplicas
 	failures    uint64    // of chains with it
 	unreachable time.Time // since when other chunkservers cannot reach it; zero: they can
 	notHead     time.Time // until then, a client's complaint keeps it from the head of new chains

@@ -325,6 +325,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	w.mirrors(t)
 	w.trashGaps(t)
 	w.cloneTags(t)
+	w.comparison(t) // sections 66 and 67
 }
 
 func (w *checkpointWriter) inodeSet(section uint8, t *tables, root uint32) {

@@ -648,6 +648,10 @@ func decodeOfClient(op Op, t *take) Command {
 			Header: t.header(), From: t.inode(), To: t.inode(), FromIndex: t.u64(), ToIndex: t.u64(), Count: t.u64(), Size: t.u64(),
 			FromChange: t.u64(),
 		}
+	case OpSetComparison:
+		return t.setComparison()
+	case OpSetDivergence:
+		return t.setDivergence()
 	case OpMakeUnnamed:
 		return &MakeUnnamed{Header: t.header(), Parent: t.inode(), Mode: t.u32(), Umask: t.u32(), Chain: take32s[proto.NodeID](t)}
 	}

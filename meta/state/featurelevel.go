@@ -35,6 +35,9 @@ func (s *State) raiseFeatureLevel(c *RaiseFeatureLevel) Result {
 	if s.level < proto.FeatureLevel9 && c.Level >= proto.FeatureLevel9 {
 		s.beginFootprints()
 	}
+	if s.level < proto.FeatureLevel12 && c.Level >= proto.FeatureLevel12 {
+		s.beginComparison()
+	}
 	s.level = c.Level
 	return Result{}
 }

@@ -72,6 +72,7 @@ func Load(r io.Reader) (*State, error) {
 	if l.level >= proto.FeatureLevel12 {
 		l.each(sectionTrashGaps, l.loadTrashGap)
 		l.loadCloneTags()
+		l.loadComparison()
 	}
 	l.end()
 	if l.err != nil {

@@ -132,6 +132,7 @@ func (s *State) takeClone(c *TakeClone) Result {
 		return Result{Kind: proto.NotFound}
 	}
 	s.preserve(inode) // the clone may not be durable yet
+	s.inheritDivergence(s.chunks.get(place).target(), clone)
 	s.chunks.mut(place).setClone(0)
 	s.detach(inode, index)
 	freed := s.freeReference(place, nil)

@@ -24,6 +24,8 @@ type tables struct {
 	volumeLocks []SetVolumeLock // likewise
 	mirrors     []Mirror        // likewise
 	targets     []Mirror        // those of them that are read-only
+	comparison  SetComparison
+	divergences []SetDivergence // replaced by a change
 	records     *Records
 	usage       usageTable
 	quotas      quotaTable

@@ -182,6 +182,7 @@ const (
 	FsckKind_FSCK_ORPHANED         FsckKind = 4 // a file or a replica that nothing leads to
 	FsckKind_FSCK_DAMAGED          FsckKind = 5 // the metadata contradict themselves
 	FsckKind_FSCK_MISPLACED        FsckKind = 6 // replicas of a chunk share a host while another host has none
+	FsckKind_FSCK_DIVERGED         FsckKind = 7 // replicas of a chunk have different bytes
 )
 
 // Enum value maps for FsckKind.
@@ -194,6 +195,7 @@ var (
 		4: "FSCK_ORPHANED",
 		5: "FSCK_DAMAGED",
 		6: "FSCK_MISPLACED",
+		7: "FSCK_DIVERGED",
 	}
 	FsckKind_value = map[string]int32{
 		"FSCK_NONE":             0,
@@ -203,6 +205,7 @@ var (
 		"FSCK_ORPHANED":         4,
 		"FSCK_DAMAGED":          5,
 		"FSCK_MISPLACED":        6,
+		"FSCK_DIVERGED":         7,
 	}
 )
 
@@ -7957,8 +7960,12 @@ func (x *NodeStatus) GetUnreachable() bool {
 }
 
 type FsckRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Repair        bool                   `protobuf:"varint,1,opt,name=repair,proto3" json:"repair,omitempty"` // heal what nothing is lost by
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Repair bool                   `protobuf:"varint,1,opt,name=repair,proto3" json:"repair,omitempty"` // heal what nothing is lost by
+	// Masters up to 0.3.0 ignore the rest, and send no FsckSummary.comparison.
+	Compare       bool   `protobuf:"varint,2,opt,name=compare,proto3" json:"compare,omitempty"` // first compare the replicas of every chunk
+	Resolve       uint64 `protobuf:"varint,3,opt,name=resolve,proto3" json:"resolve,omitempty"` // first give all replicas of this diverged chunk the bytes of
+	Keep          uint32 `protobuf:"varint,4,opt,name=keep,proto3" json:"keep,omitempty"`       // this chunkserver's
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8000,6 +8007,149 @@ func (x *FsckRequest) GetRepair() bool {
 	return false
 }
 
+func (x *FsckRequest) GetCompare() bool {
+	if x != nil {
+		return x.Compare
+	}
+	return false
+}
+
+func (x *FsckRequest) GetResolve() uint64 {
+	if x != nil {
+		return x.Resolve
+	}
+	return 0
+}
+
+func (x *FsckRequest) GetKeep() uint32 {
+	if x != nil {
+		return x.Keep
+	}
+	return 0
+}
+
+// ComparisonSummary is the result of FsckRequest.compare.
+type ComparisonSummary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Compared      uint64                 `protobuf:"varint,1,opt,name=compared,proto3" json:"compared,omitempty"` // chunks
+	Skipped       uint64                 `protobuf:"varint,2,opt,name=skipped,proto3" json:"skipped,omitempty"`   // chunks of which not all replicas could be compared
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`      // for the first of those
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ComparisonSummary) Reset() {
+	*x = ComparisonSummary{}
+	mi := &file_master_proto_msgTypes[90]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ComparisonSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ComparisonSummary) ProtoMessage() {}
+
+func (x *ComparisonSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[90]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ComparisonSummary.ProtoReflect.Descriptor instead.
+func (*ComparisonSummary) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{90}
+}
+
+func (x *ComparisonSummary) GetCompared() uint64 {
+	if x != nil {
+		return x.Compared
+	}
+	return 0
+}
+
+func (x *ComparisonSummary) GetSkipped() uint64 {
+	if x != nil {
+		return x.Skipped
+	}
+	return 0
+}
+
+func (x *ComparisonSummary) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+// ComparisonStatus describes the comparison of replicas with each other.
+type ComparisonStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Diverged      uint64                 `protobuf:"varint,1,opt,name=diverged,proto3" json:"diverged,omitempty"`                             // chunks whose replicas were found to differ
+	Due           bool                   `protobuf:"varint,2,opt,name=due,proto3" json:"due,omitempty"`                                       // not all chunks from before feature level 12 have been compared
+	FinishedUnix  int64                  `protobuf:"varint,3,opt,name=finished_unix,json=finishedUnix,proto3" json:"finished_unix,omitempty"` // when a pass last ended; 0: never, or below feature level 12
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ComparisonStatus) Reset() {
+	*x = ComparisonStatus{}
+	mi := &file_master_proto_msgTypes[91]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ComparisonStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ComparisonStatus) ProtoMessage() {}
+
+func (x *ComparisonStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[91]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ComparisonStatus.ProtoReflect.Descriptor instead.
+func (*ComparisonStatus) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{91}
+}
+
+func (x *ComparisonStatus) GetDiverged() uint64 {
+	if x != nil {
+		return x.Diverged
+	}
+	return 0
+}
+
+func (x *ComparisonStatus) GetDue() bool {
+	if x != nil {
+		return x.Due
+	}
+	return false
+}
+
+func (x *ComparisonStatus) GetFinishedUnix() int64 {
+	if x != nil {
+		return x.FinishedUnix
+	}
+	return 0
+}
+
 // FsckFinding is something that is wrong; the last message has the summary instead.
 type FsckFinding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8017,7 +8167,7 @@ type FsckFinding struct {
 
 func (x *FsckFinding) Reset() {
 	*x = FsckFinding{}
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8029,7 +8179,7 @@ func (x *FsckFinding) String() string {
 func (*FsckFinding) ProtoMessage() {}
 
 func (x *FsckFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[90]
+	mi := &file_master_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8042,7 +8192,7 @@ func (x *FsckFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckFinding.ProtoReflect.Descriptor instead.
 func (*FsckFinding) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{90}
+	return file_master_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *FsckFinding) GetPath() string {
@@ -8112,13 +8262,15 @@ type FsckSummary struct {
 	Orphaned        uint64                 `protobuf:"varint,7,opt,name=orphaned,proto3" json:"orphaned,omitempty"`
 	Healed          uint64                 `protobuf:"varint,8,opt,name=healed,proto3" json:"healed,omitempty"`
 	Misplaced       uint64                 `protobuf:"varint,9,opt,name=misplaced,proto3" json:"misplaced,omitempty"`
+	Diverged        uint64                 `protobuf:"varint,10,opt,name=diverged,proto3" json:"diverged,omitempty"`
+	Comparison      *ComparisonSummary     `protobuf:"bytes,11,opt,name=comparison,proto3" json:"comparison,omitempty"` // present if the request had compare or resolve
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *FsckSummary) Reset() {
 	*x = FsckSummary{}
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8130,7 +8282,7 @@ func (x *FsckSummary) String() string {
 func (*FsckSummary) ProtoMessage() {}
 
 func (x *FsckSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[91]
+	mi := &file_master_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8143,7 +8295,7 @@ func (x *FsckSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FsckSummary.ProtoReflect.Descriptor instead.
 func (*FsckSummary) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{91}
+	return file_master_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *FsckSummary) GetFiles() uint64 {
@@ -8209,6 +8361,20 @@ func (x *FsckSummary) GetMisplaced() uint64 {
 	return 0
 }
 
+func (x *FsckSummary) GetDiverged() uint64 {
+	if x != nil {
+		return x.Diverged
+	}
+	return 0
+}
+
+func (x *FsckSummary) GetComparison() *ComparisonSummary {
+	if x != nil {
+		return x.Comparison
+	}
+	return nil
+}
+
 // OperateRequest begins a move, or ends it. What was asked for outlives the master.
 type OperateRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8223,7 +8389,7 @@ type OperateRequest struct {
 
 func (x *OperateRequest) Reset() {
 	*x = OperateRequest{}
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8235,7 +8401,7 @@ func (x *OperateRequest) String() string {
 func (*OperateRequest) ProtoMessage() {}
 
 func (x *OperateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[92]
+	mi := &file_master_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8248,7 +8414,7 @@ func (x *OperateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateRequest.ProtoReflect.Descriptor instead.
 func (*OperateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{92}
+	return file_master_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *OperateRequest) GetMove() Move {
@@ -8297,7 +8463,7 @@ type OperateReply struct {
 
 func (x *OperateReply) Reset() {
 	*x = OperateReply{}
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8309,7 +8475,7 @@ func (x *OperateReply) String() string {
 func (*OperateReply) ProtoMessage() {}
 
 func (x *OperateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[93]
+	mi := &file_master_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8322,7 +8488,7 @@ func (x *OperateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperateReply.ProtoReflect.Descriptor instead.
 func (*OperateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{93}
+	return file_master_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *OperateReply) GetChunks() uint64 {
@@ -8357,13 +8523,14 @@ type ChunkStatus struct {
 	ToDelete        uint64                 `protobuf:"varint,6,opt,name=to_delete,json=toDelete,proto3" json:"to_delete,omitempty"`                      // waiting for chunkservers to remove them
 	Misplaced       uint64                 `protobuf:"varint,7,opt,name=misplaced,proto3" json:"misplaced,omitempty"`                                    // enough good replicas, but some share a host while another host has none
 	Coding          *CodingStatus          `protobuf:"bytes,8,opt,name=coding,proto3" json:"coding,omitempty"`
+	Comparison      *ComparisonStatus      `protobuf:"bytes,9,opt,name=comparison,proto3" json:"comparison,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ChunkStatus) Reset() {
 	*x = ChunkStatus{}
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8375,7 +8542,7 @@ func (x *ChunkStatus) String() string {
 func (*ChunkStatus) ProtoMessage() {}
 
 func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[94]
+	mi := &file_master_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8388,7 +8555,7 @@ func (x *ChunkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkStatus.ProtoReflect.Descriptor instead.
 func (*ChunkStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{94}
+	return file_master_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ChunkStatus) GetTotal() uint64 {
@@ -8454,6 +8621,13 @@ func (x *ChunkStatus) GetCoding() *CodingStatus {
 	return nil
 }
 
+func (x *ChunkStatus) GetComparison() *ComparisonStatus {
+	if x != nil {
+		return x.Comparison
+	}
+	return nil
+}
+
 // CodingStatus counts erasure-coded chunks. Shards are not counted as chunks of their own.
 type CodingStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8468,7 +8642,7 @@ type CodingStatus struct {
 
 func (x *CodingStatus) Reset() {
 	*x = CodingStatus{}
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8480,7 +8654,7 @@ func (x *CodingStatus) String() string {
 func (*CodingStatus) ProtoMessage() {}
 
 func (x *CodingStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[95]
+	mi := &file_master_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8493,7 +8667,7 @@ func (x *CodingStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CodingStatus.ProtoReflect.Descriptor instead.
 func (*CodingStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{95}
+	return file_master_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *CodingStatus) GetCoded() uint64 {
@@ -8545,7 +8719,7 @@ type SessionStatus struct {
 
 func (x *SessionStatus) Reset() {
 	*x = SessionStatus{}
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8557,7 +8731,7 @@ func (x *SessionStatus) String() string {
 func (*SessionStatus) ProtoMessage() {}
 
 func (x *SessionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[96]
+	mi := &file_master_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8570,7 +8744,7 @@ func (x *SessionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionStatus.ProtoReflect.Descriptor instead.
 func (*SessionStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{96}
+	return file_master_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SessionStatus) GetSession() uint64 {
@@ -8639,7 +8813,7 @@ type DiskStatus struct {
 
 func (x *DiskStatus) Reset() {
 	*x = DiskStatus{}
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8651,7 +8825,7 @@ func (x *DiskStatus) String() string {
 func (*DiskStatus) ProtoMessage() {}
 
 func (x *DiskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[97]
+	mi := &file_master_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8664,7 +8838,7 @@ func (x *DiskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskStatus.ProtoReflect.Descriptor instead.
 func (*DiskStatus) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{97}
+	return file_master_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *DiskStatus) GetPath() string {
@@ -8801,7 +8975,7 @@ type CopyRangeRequest struct {
 
 func (x *CopyRangeRequest) Reset() {
 	*x = CopyRangeRequest{}
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8813,7 +8987,7 @@ func (x *CopyRangeRequest) String() string {
 func (*CopyRangeRequest) ProtoMessage() {}
 
 func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[98]
+	mi := &file_master_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8826,7 +9000,7 @@ func (x *CopyRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeRequest.ProtoReflect.Descriptor instead.
 func (*CopyRangeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{98}
+	return file_master_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *CopyRangeRequest) GetCaller() *Caller {
@@ -8896,7 +9070,7 @@ type CopyRangeReply struct {
 
 func (x *CopyRangeReply) Reset() {
 	*x = CopyRangeReply{}
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8908,7 +9082,7 @@ func (x *CopyRangeReply) String() string {
 func (*CopyRangeReply) ProtoMessage() {}
 
 func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[99]
+	mi := &file_master_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8921,7 +9095,7 @@ func (x *CopyRangeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRangeReply.ProtoReflect.Descriptor instead.
 func (*CopyRangeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{99}
+	return file_master_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CopyRangeReply) GetFrom() *Attr {
@@ -8966,7 +9140,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8978,7 +9152,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[100]
+	mi := &file_master_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8991,7 +9165,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{100}
+	return file_master_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ReclaimRequest) GetCaller() *Caller {
@@ -9080,7 +9254,7 @@ type ReclaimReply struct {
 
 func (x *ReclaimReply) Reset() {
 	*x = ReclaimReply{}
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9092,7 +9266,7 @@ func (x *ReclaimReply) String() string {
 func (*ReclaimReply) ProtoMessage() {}
 
 func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[101]
+	mi := &file_master_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9105,7 +9279,7 @@ func (x *ReclaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimReply.ProtoReflect.Descriptor instead.
 func (*ReclaimReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{101}
+	return file_master_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ReclaimReply) GetApplied() uint64 {
@@ -9815,9 +9989,20 @@ const file_master_proto_rawDesc = "" +
 	"\x04rack\x18\x0f \x01(\tR\x04rack\x12\x12\n" +
 	"\x04host\x18\x10 \x01(\tR\x04host\x12\x16\n" +
 	"\x06labels\x18\x11 \x03(\tR\x06labels\x12 \n" +
-	"\vunreachable\x18\x19 \x01(\bR\vunreachable\"%\n" +
+	"\vunreachable\x18\x19 \x01(\bR\vunreachable\"m\n" +
 	"\vFsckRequest\x12\x16\n" +
-	"\x06repair\x18\x01 \x01(\bR\x06repair\"\xec\x01\n" +
+	"\x06repair\x18\x01 \x01(\bR\x06repair\x12\x18\n" +
+	"\acompare\x18\x02 \x01(\bR\acompare\x12\x18\n" +
+	"\aresolve\x18\x03 \x01(\x04R\aresolve\x12\x12\n" +
+	"\x04keep\x18\x04 \x01(\rR\x04keep\"a\n" +
+	"\x11ComparisonSummary\x12\x1a\n" +
+	"\bcompared\x18\x01 \x01(\x04R\bcompared\x12\x18\n" +
+	"\askipped\x18\x02 \x01(\x04R\askipped\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"e\n" +
+	"\x10ComparisonStatus\x12\x1a\n" +
+	"\bdiverged\x18\x01 \x01(\x04R\bdiverged\x12\x10\n" +
+	"\x03due\x18\x02 \x01(\bR\x03due\x12#\n" +
+	"\rfinished_unix\x18\x03 \x01(\x03R\ffinishedUnix\"\xec\x01\n" +
 	"\vFsckFinding\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
@@ -9826,7 +10011,7 @@ const file_master_proto_rawDesc = "" +
 	"\x04kind\x18\x05 \x01(\x0e2\x12.distrifs.FsckKindR\x04kind\x12\x16\n" +
 	"\x06detail\x18\x06 \x01(\tR\x06detail\x12\x16\n" +
 	"\x06remedy\x18\a \x01(\tR\x06remedy\x12/\n" +
-	"\asummary\x18\b \x01(\v2\x15.distrifs.FsckSummaryR\asummary\"\x84\x02\n" +
+	"\asummary\x18\b \x01(\v2\x15.distrifs.FsckSummaryR\asummary\"\xdd\x02\n" +
 	"\vFsckSummary\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x04R\x05files\x12 \n" +
 	"\vdirectories\x18\x02 \x01(\x04R\vdirectories\x12\x16\n" +
@@ -9836,7 +10021,12 @@ const file_master_proto_rawDesc = "" +
 	"\x05stale\x18\x06 \x01(\x04R\x05stale\x12\x1a\n" +
 	"\borphaned\x18\a \x01(\x04R\borphaned\x12\x16\n" +
 	"\x06healed\x18\b \x01(\x04R\x06healed\x12\x1c\n" +
-	"\tmisplaced\x18\t \x01(\x04R\tmisplaced\"\x97\x01\n" +
+	"\tmisplaced\x18\t \x01(\x04R\tmisplaced\x12\x1a\n" +
+	"\bdiverged\x18\n" +
+	" \x01(\x04R\bdiverged\x12;\n" +
+	"\n" +
+	"comparison\x18\v \x01(\v2\x1b.distrifs.ComparisonSummaryR\n" +
+	"comparison\"\x97\x01\n" +
 	"\x0eOperateRequest\x12\"\n" +
 	"\x04move\x18\x01 \x01(\x0e2\x0e.distrifs.MoveR\x04move\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
@@ -9847,7 +10037,7 @@ const file_master_proto_rawDesc = "" +
 	"\x06chunks\x18\x01 \x01(\x04R\x06chunks\x12\x1d\n" +
 	"\n" +
 	"only_there\x18\x02 \x01(\x04R\tonlyThere\x12\x1a\n" +
-	"\bassigned\x18\x03 \x01(\x04R\bassigned\"\xb8\x02\n" +
+	"\bassigned\x18\x03 \x01(\x04R\bassigned\"\xf4\x02\n" +
 	"\vChunkStatus\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x1c\n" +
 	"\tcommitted\x18\x14 \x01(\x04R\tcommitted\x12)\n" +
@@ -9857,7 +10047,10 @@ const file_master_proto_rawDesc = "" +
 	"\bassigned\x18\x05 \x01(\x04R\bassigned\x12\x1b\n" +
 	"\tto_delete\x18\x06 \x01(\x04R\btoDelete\x12\x1c\n" +
 	"\tmisplaced\x18\a \x01(\x04R\tmisplaced\x12.\n" +
-	"\x06coding\x18\b \x01(\v2\x16.distrifs.CodingStatusR\x06coding\"\x88\x01\n" +
+	"\x06coding\x18\b \x01(\v2\x16.distrifs.CodingStatusR\x06coding\x12:\n" +
+	"\n" +
+	"comparison\x18\t \x01(\v2\x1a.distrifs.ComparisonStatusR\n" +
+	"comparison\"\x88\x01\n" +
 	"\fCodingStatus\x12\x14\n" +
 	"\x05coded\x18\x01 \x01(\x04R\x05coded\x12\x1a\n" +
 	"\bdegraded\x18\x02 \x01(\x04R\bdegraded\x12\x12\n" +
@@ -9942,7 +10135,7 @@ const file_master_proto_rawDesc = "" +
 	"\bLockMode\x12\r\n" +
 	"\tLOCK_NONE\x10\x00\x12\x0f\n" +
 	"\vLOCK_SHARED\x10\x01\x12\x12\n" +
-	"\x0eLOCK_EXCLUSIVE\x10\x02*\x8c\x01\n" +
+	"\x0eLOCK_EXCLUSIVE\x10\x02*\x9f\x01\n" +
 	"\bFsckKind\x12\r\n" +
 	"\tFSCK_NONE\x10\x00\x12\r\n" +
 	"\tFSCK_LOST\x10\x01\x12\x19\n" +
@@ -9951,7 +10144,8 @@ const file_master_proto_rawDesc = "" +
 	"FSCK_STALE\x10\x03\x12\x11\n" +
 	"\rFSCK_ORPHANED\x10\x04\x12\x10\n" +
 	"\fFSCK_DAMAGED\x10\x05\x12\x12\n" +
-	"\x0eFSCK_MISPLACED\x10\x06*V\n" +
+	"\x0eFSCK_MISPLACED\x10\x06\x12\x11\n" +
+	"\rFSCK_DIVERGED\x10\a*V\n" +
 	"\x04Move\x12\r\n" +
 	"\tMOVE_NONE\x10\x00\x12\x15\n" +
 	"\x11MOVE_DECOMMISSION\x10\x01\x12\x14\n" +
@@ -10012,7 +10206,7 @@ func file_master_proto_rawDescGZIP() []byte {
 }
 
 var file_master_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 102)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 104)
 var file_master_proto_goTypes = []any{
 	(OpenUse)(0),                      // 0: distrifs.OpenUse
 	(LeaseMode)(0),                    // 1: distrifs.LeaseMode
@@ -10110,30 +10304,32 @@ var file_master_proto_goTypes = []any{
 	(*RepairStatus)(nil),              // 93: distrifs.RepairStatus
 	(*NodeStatus)(nil),                // 94: distrifs.NodeStatus
 	(*FsckRequest)(nil),               // 95: distrifs.FsckRequest
-	(*FsckFinding)(nil),               // 96: distrifs.FsckFinding
-	(*FsckSummary)(nil),               // 97: distrifs.FsckSummary
-	(*OperateRequest)(nil),            // 98: distrifs.OperateRequest
-	(*OperateReply)(nil),              // 99: distrifs.OperateReply
-	(*ChunkStatus)(nil),               // 100: distrifs.ChunkStatus
-	(*CodingStatus)(nil),              // 101: distrifs.CodingStatus
-	(*SessionStatus)(nil),             // 102: distrifs.SessionStatus
-	(*DiskStatus)(nil),                // 103: distrifs.DiskStatus
-	(*CopyRangeRequest)(nil),          // 104: distrifs.CopyRangeRequest
-	(*CopyRangeReply)(nil),            // 105: distrifs.CopyRangeReply
-	(*ReclaimRequest)(nil),            // 106: distrifs.ReclaimRequest
-	(*ReclaimReply)(nil),              // 107: distrifs.ReclaimReply
-	(*CreditRecall)(nil),              // 108: distrifs.CreditRecall
-	(*SecurityState)(nil),             // 109: distrifs.SecurityState
-	(*Export)(nil),                    // 110: distrifs.Export
-	(*Caller)(nil),                    // 111: distrifs.Caller
-	(*Attr)(nil),                      // 112: distrifs.Attr
-	(*ChunkLocation)(nil),             // 113: distrifs.ChunkLocation
-	(*Replica)(nil),                   // 114: distrifs.Replica
-	(*UsableSpace)(nil),               // 115: distrifs.UsableSpace
-	(*PolicyStatus)(nil),              // 116: distrifs.PolicyStatus
-	(*QuotaStatus)(nil),               // 117: distrifs.QuotaStatus
-	(*SnapshotSchedule)(nil),          // 118: distrifs.SnapshotSchedule
-	(*Mirror)(nil),                    // 119: distrifs.Mirror
+	(*ComparisonSummary)(nil),         // 96: distrifs.ComparisonSummary
+	(*ComparisonStatus)(nil),          // 97: distrifs.ComparisonStatus
+	(*FsckFinding)(nil),               // 98: distrifs.FsckFinding
+	(*FsckSummary)(nil),               // 99: distrifs.FsckSummary
+	(*OperateRequest)(nil),            // 100: distrifs.OperateRequest
+	(*OperateReply)(nil),              // 101: distrifs.OperateReply
+	(*ChunkStatus)(nil),               // 102: distrifs.ChunkStatus
+	(*CodingStatus)(nil),              // 103: distrifs.CodingStatus
+	(*SessionStatus)(nil),             // 104: distrifs.SessionStatus
+	(*DiskStatus)(nil),                // 105: distrifs.DiskStatus
+	(*CopyRangeRequest)(nil),          // 106: distrifs.CopyRangeRequest
+	(*CopyRangeReply)(nil),            // 107: distrifs.CopyRangeReply
+	(*ReclaimRequest)(nil),            // 108: distrifs.ReclaimRequest
+	(*ReclaimReply)(nil),              // 109: distrifs.ReclaimReply
+	(*CreditRecall)(nil),              // 110: distrifs.CreditRecall
+	(*SecurityState)(nil),             // 111: distrifs.SecurityState
+	(*Export)(nil),                    // 112: distrifs.Export
+	(*Caller)(nil),                    // 113: distrifs.Caller
+	(*Attr)(nil),                      // 114: distrifs.Attr
+	(*ChunkLocation)(nil),             // 115: distrifs.ChunkLocation
+	(*Replica)(nil),                   // 116: distrifs.Replica
+	(*UsableSpace)(nil),               // 117: distrifs.UsableSpace
+	(*PolicyStatus)(nil),              // 118: distrifs.PolicyStatus
+	(*QuotaStatus)(nil),               // 119: distrifs.QuotaStatus
+	(*SnapshotSchedule)(nil),          // 120: distrifs.SnapshotSchedule
+	(*Mirror)(nil),                    // 121: distrifs.Mirror
 }
 var file_master_proto_depIdxs = []int32{
 	7,   // 0: distrifs.SessionRequest.hello:type_name -> distrifs.Hello
@@ -10152,10 +10348,10 @@ var file_master_proto_depIdxs = []int32{
 	17,  // 13: distrifs.SessionEvent.lock_turn:type_name -> distrifs.LockTurn
 	25,  // 14: distrifs.SessionEvent.recall:type_name -> distrifs.Recall
 	10,  // 15: distrifs.SessionEvent.position:type_name -> distrifs.LogPosition
-	108, // 16: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
-	109, // 17: distrifs.Welcome.security:type_name -> distrifs.SecurityState
-	110, // 18: distrifs.Welcome.export:type_name -> distrifs.Export
-	109, // 19: distrifs.Alive.security:type_name -> distrifs.SecurityState
+	110, // 16: distrifs.SessionEvent.credit_recall:type_name -> distrifs.CreditRecall
+	111, // 17: distrifs.Welcome.security:type_name -> distrifs.SecurityState
+	112, // 18: distrifs.Welcome.export:type_name -> distrifs.Export
+	111, // 19: distrifs.Alive.security:type_name -> distrifs.SecurityState
 	19,  // 20: distrifs.Grants.chunks:type_name -> distrifs.ChunkLease
 	20,  // 21: distrifs.Grants.ranges:type_name -> distrifs.RangeLease
 	23,  // 22: distrifs.DataChanges.version:type_name -> distrifs.DataVersion
@@ -10163,95 +10359,95 @@ var file_master_proto_depIdxs = []int32{
 	1,   // 24: distrifs.Recall.keep:type_name -> distrifs.LeaseMode
 	1,   // 25: distrifs.Returned.keep:type_name -> distrifs.LeaseMode
 	11,  // 26: distrifs.Returned.uses:type_name -> distrifs.OpenCount
-	111, // 27: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
+	113, // 27: distrifs.AcquireRequest.caller:type_name -> distrifs.Caller
 	1,   // 28: distrifs.AcquireRequest.mode:type_name -> distrifs.LeaseMode
 	19,  // 29: distrifs.AcquireRequest.chunks:type_name -> distrifs.ChunkLease
 	23,  // 30: distrifs.AcquireRequest.since:type_name -> distrifs.DataVersion
 	21,  // 31: distrifs.AcquireRequest.write:type_name -> distrifs.WriteRange
-	112, // 32: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
+	114, // 32: distrifs.AcquireReply.attr:type_name -> distrifs.Attr
 	18,  // 33: distrifs.AcquireReply.grants:type_name -> distrifs.Grants
 	24,  // 34: distrifs.AcquireReply.changes:type_name -> distrifs.DataChanges
-	111, // 35: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
-	113, // 36: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
+	113, // 35: distrifs.ReserveRequest.caller:type_name -> distrifs.Caller
+	115, // 36: distrifs.ReserveReply.chunks:type_name -> distrifs.ChunkLocation
 	18,  // 37: distrifs.ReserveReply.grants:type_name -> distrifs.Grants
 	32,  // 38: distrifs.ChangesBehind.changes:type_name -> distrifs.ChangeBehind
 	5,   // 39: distrifs.ChangeBehind.kind:type_name -> distrifs.ChangeBehind.Kind
 	39,  // 40: distrifs.ChangeBehind.atime:type_name -> distrifs.TimeChange
 	39,  // 41: distrifs.ChangeBehind.mtime:type_name -> distrifs.TimeChange
 	22,  // 42: distrifs.ChangeBehind.modified:type_name -> distrifs.ByteRange
-	111, // 43: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
-	111, // 44: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
-	112, // 45: distrifs.AttrReply.attr:type_name -> distrifs.Attr
+	113, // 43: distrifs.LookupRequest.caller:type_name -> distrifs.Caller
+	113, // 44: distrifs.GetAttrRequest.caller:type_name -> distrifs.Caller
+	114, // 45: distrifs.AttrReply.attr:type_name -> distrifs.Attr
 	18,  // 46: distrifs.AttrReply.grants:type_name -> distrifs.Grants
-	113, // 47: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
-	112, // 48: distrifs.AttrReply.parent:type_name -> distrifs.Attr
+	115, // 47: distrifs.AttrReply.first:type_name -> distrifs.ChunkLocation
+	114, // 48: distrifs.AttrReply.parent:type_name -> distrifs.Attr
 	37,  // 49: distrifs.AttrReply.block_map_patch:type_name -> distrifs.BlockMapPatch
-	111, // 50: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
+	113, // 50: distrifs.SetAttrRequest.caller:type_name -> distrifs.Caller
 	39,  // 51: distrifs.SetAttrRequest.atime:type_name -> distrifs.TimeChange
 	39,  // 52: distrifs.SetAttrRequest.mtime:type_name -> distrifs.TimeChange
-	111, // 53: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
+	113, // 53: distrifs.ReadDirRequest.caller:type_name -> distrifs.Caller
 	42,  // 54: distrifs.ReadDirReply.entries:type_name -> distrifs.Entries
 	18,  // 55: distrifs.ReadDirReply.grants:type_name -> distrifs.Grants
 	43,  // 56: distrifs.ReadDirReply.chains:type_name -> distrifs.Chain
 	41,  // 57: distrifs.ReadDirReply.also:type_name -> distrifs.ReadDirReply
-	114, // 58: distrifs.Chain.replicas:type_name -> distrifs.Replica
-	111, // 59: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
+	116, // 58: distrifs.Chain.replicas:type_name -> distrifs.Replica
+	113, // 59: distrifs.ReadLinkRequest.caller:type_name -> distrifs.Caller
 	18,  // 60: distrifs.ReadLinkReply.grants:type_name -> distrifs.Grants
-	111, // 61: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
-	111, // 62: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
-	112, // 63: distrifs.CreateReply.attr:type_name -> distrifs.Attr
-	113, // 64: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
+	113, // 61: distrifs.CreateRequest.caller:type_name -> distrifs.Caller
+	113, // 62: distrifs.CreateUnnamedRequest.caller:type_name -> distrifs.Caller
+	114, // 63: distrifs.CreateReply.attr:type_name -> distrifs.Attr
+	115, // 64: distrifs.CreateReply.chunk:type_name -> distrifs.ChunkLocation
 	18,  // 65: distrifs.CreateReply.grants:type_name -> distrifs.Grants
-	112, // 66: distrifs.CreateReply.parent:type_name -> distrifs.Attr
-	111, // 67: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
-	111, // 68: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
-	111, // 69: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
-	111, // 70: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
-	111, // 71: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
-	112, // 72: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
-	111, // 73: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
+	114, // 66: distrifs.CreateReply.parent:type_name -> distrifs.Attr
+	113, // 67: distrifs.MkdirRequest.caller:type_name -> distrifs.Caller
+	113, // 68: distrifs.MknodRequest.caller:type_name -> distrifs.Caller
+	113, // 69: distrifs.SymlinkRequest.caller:type_name -> distrifs.Caller
+	113, // 70: distrifs.LinkRequest.caller:type_name -> distrifs.Caller
+	113, // 71: distrifs.UnlinkRequest.caller:type_name -> distrifs.Caller
+	114, // 72: distrifs.UnlinkReply.parent:type_name -> distrifs.Attr
+	113, // 73: distrifs.RenameRequest.caller:type_name -> distrifs.Caller
 	56,  // 74: distrifs.RenameRequest.whiteout:type_name -> distrifs.RenameWhiteout
-	112, // 75: distrifs.RenameReply.parent:type_name -> distrifs.Attr
-	112, // 76: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
+	114, // 75: distrifs.RenameReply.parent:type_name -> distrifs.Attr
+	114, // 76: distrifs.RenameReply.new_parent:type_name -> distrifs.Attr
 	36,  // 77: distrifs.RenameReply.moved:type_name -> distrifs.AttrReply
-	111, // 78: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
-	111, // 79: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
-	111, // 80: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
-	111, // 81: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
-	111, // 82: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
-	112, // 83: distrifs.OpenReply.attr:type_name -> distrifs.Attr
-	113, // 84: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
+	113, // 78: distrifs.GetXattrRequest.caller:type_name -> distrifs.Caller
+	113, // 79: distrifs.SetXattrRequest.caller:type_name -> distrifs.Caller
+	113, // 80: distrifs.RemoveXattrRequest.caller:type_name -> distrifs.Caller
+	113, // 81: distrifs.StatFSRequest.caller:type_name -> distrifs.Caller
+	113, // 82: distrifs.OpenRequest.caller:type_name -> distrifs.Caller
+	114, // 83: distrifs.OpenReply.attr:type_name -> distrifs.Attr
+	115, // 84: distrifs.OpenReply.chunks:type_name -> distrifs.ChunkLocation
 	18,  // 85: distrifs.OpenReply.grants:type_name -> distrifs.Grants
-	111, // 86: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
+	113, // 86: distrifs.ReleaseRequest.caller:type_name -> distrifs.Caller
 	11,  // 87: distrifs.ReleaseRequest.closed:type_name -> distrifs.OpenCount
 	68,  // 88: distrifs.ReleaseRequest.accessed:type_name -> distrifs.Access
 	2,   // 89: distrifs.Lock.mode:type_name -> distrifs.LockMode
-	111, // 90: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
+	113, // 90: distrifs.SetLockRequest.caller:type_name -> distrifs.Caller
 	70,  // 91: distrifs.SetLockRequest.lock:type_name -> distrifs.Lock
-	112, // 92: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
+	114, // 92: distrifs.SetLockReply.attr:type_name -> distrifs.Attr
 	18,  // 93: distrifs.SetLockReply.grants:type_name -> distrifs.Grants
-	113, // 94: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
+	115, // 94: distrifs.SetLockReply.first:type_name -> distrifs.ChunkLocation
 	73,  // 95: distrifs.SetLockReply.peers:type_name -> distrifs.LockPeers
-	111, // 96: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
+	113, // 96: distrifs.HandLocksRequest.caller:type_name -> distrifs.Caller
 	70,  // 97: distrifs.HandLocksRequest.locks:type_name -> distrifs.Lock
-	111, // 98: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
+	113, // 98: distrifs.TestLockRequest.caller:type_name -> distrifs.Caller
 	70,  // 99: distrifs.TestLockRequest.lock:type_name -> distrifs.Lock
 	70,  // 100: distrifs.TestLockReply.lock:type_name -> distrifs.Lock
 	73,  // 101: distrifs.TestLockReply.peers:type_name -> distrifs.LockPeers
-	111, // 102: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
-	113, // 103: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
+	113, // 102: distrifs.GetChunkLocationRequest.caller:type_name -> distrifs.Caller
+	115, // 103: distrifs.ChunkLocations.chunks:type_name -> distrifs.ChunkLocation
 	18,  // 104: distrifs.ChunkLocations.grants:type_name -> distrifs.Grants
-	111, // 105: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
-	111, // 106: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
+	113, // 105: distrifs.AssignChunkRequest.caller:type_name -> distrifs.Caller
+	113, // 106: distrifs.CommitRequest.caller:type_name -> distrifs.Caller
 	39,  // 107: distrifs.CommitRequest.mtime:type_name -> distrifs.TimeChange
 	22,  // 108: distrifs.CommitRequest.modified:type_name -> distrifs.ByteRange
-	111, // 109: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
-	111, // 110: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
-	111, // 111: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
+	113, // 109: distrifs.FallocateRequest.caller:type_name -> distrifs.Caller
+	113, // 110: distrifs.ReportChainFailureRequest.caller:type_name -> distrifs.Caller
+	113, // 111: distrifs.ReportCorruptRequest.caller:type_name -> distrifs.Caller
 	94,  // 112: distrifs.StatusReply.nodes:type_name -> distrifs.NodeStatus
-	100, // 113: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
-	115, // 114: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
-	102, // 115: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
+	102, // 113: distrifs.StatusReply.chunks:type_name -> distrifs.ChunkStatus
+	117, // 114: distrifs.StatusReply.usable:type_name -> distrifs.UsableSpace
+	104, // 115: distrifs.StatusReply.sessions:type_name -> distrifs.SessionStatus
 	93,  // 116: distrifs.StatusReply.repair:type_name -> distrifs.RepairStatus
 	92,  // 117: distrifs.StatusReply.refused:type_name -> distrifs.RefusedNode
 	9,   // 118: distrifs.StatusReply.levels:type_name -> distrifs.LevelRange
@@ -10259,107 +10455,109 @@ var file_master_proto_depIdxs = []int32{
 	91,  // 120: distrifs.StatusReply.restore:type_name -> distrifs.RestoreStatus
 	89,  // 121: distrifs.StatusReply.masters:type_name -> distrifs.MasterStatus
 	88,  // 122: distrifs.StatusReply.security:type_name -> distrifs.SecurityStatus
-	116, // 123: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
-	117, // 124: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
-	118, // 125: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
-	119, // 126: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
+	118, // 123: distrifs.StatusReply.policies:type_name -> distrifs.PolicyStatus
+	119, // 124: distrifs.StatusReply.quotas:type_name -> distrifs.QuotaStatus
+	120, // 125: distrifs.StatusReply.failing_schedules:type_name -> distrifs.SnapshotSchedule
+	121, // 126: distrifs.StatusReply.mirrors:type_name -> distrifs.Mirror
 	90,  // 127: distrifs.MasterStatus.backup:type_name -> distrifs.BackupStatus
 	9,   // 128: distrifs.MasterStatus.levels:type_name -> distrifs.LevelRange
-	103, // 129: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
+	105, // 129: distrifs.NodeStatus.disks:type_name -> distrifs.DiskStatus
 	9,   // 130: distrifs.NodeStatus.levels:type_name -> distrifs.LevelRange
 	3,   // 131: distrifs.FsckFinding.kind:type_name -> distrifs.FsckKind
-	97,  // 132: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
-	4,   // 133: distrifs.OperateRequest.move:type_name -> distrifs.Move
-	101, // 134: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
-	9,   // 135: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
-	111, // 136: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
-	112, // 137: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
-	112, // 138: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
-	18,  // 139: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
-	111, // 140: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
-	6,   // 141: distrifs.Master.Session:input_type -> distrifs.SessionRequest
-	34,  // 142: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
-	35,  // 143: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
-	38,  // 144: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
-	40,  // 145: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
-	44,  // 146: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
-	46,  // 147: distrifs.Master.Create:input_type -> distrifs.CreateRequest
-	47,  // 148: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
-	49,  // 149: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
-	50,  // 150: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
-	51,  // 151: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
-	52,  // 152: distrifs.Master.Link:input_type -> distrifs.LinkRequest
-	53,  // 153: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
-	53,  // 154: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
-	55,  // 155: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
-	58,  // 156: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
-	35,  // 157: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
-	61,  // 158: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
-	62,  // 159: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
-	63,  // 160: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
-	65,  // 161: distrifs.Master.Open:input_type -> distrifs.OpenRequest
-	67,  // 162: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
-	71,  // 163: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
-	76,  // 164: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
-	74,  // 165: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
-	27,  // 166: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
-	29,  // 167: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
-	31,  // 168: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
-	78,  // 169: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
-	80,  // 170: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
-	81,  // 171: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
-	82,  // 172: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
-	83,  // 173: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
-	84,  // 174: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
-	86,  // 175: distrifs.Master.Status:input_type -> distrifs.StatusRequest
-	98,  // 176: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
-	95,  // 177: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
-	104, // 178: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
-	106, // 179: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
-	13,  // 180: distrifs.Master.Session:output_type -> distrifs.SessionEvent
-	36,  // 181: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
-	36,  // 182: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
-	36,  // 183: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
-	41,  // 184: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
-	45,  // 185: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
-	48,  // 186: distrifs.Master.Create:output_type -> distrifs.CreateReply
-	48,  // 187: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
-	36,  // 188: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
-	36,  // 189: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
-	36,  // 190: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
-	36,  // 191: distrifs.Master.Link:output_type -> distrifs.AttrReply
-	54,  // 192: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
-	54,  // 193: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
-	57,  // 194: distrifs.Master.Rename:output_type -> distrifs.RenameReply
-	59,  // 195: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
-	60,  // 196: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
-	36,  // 197: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
-	36,  // 198: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
-	64,  // 199: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
-	66,  // 200: distrifs.Master.Open:output_type -> distrifs.OpenReply
-	69,  // 201: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
-	72,  // 202: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
-	77,  // 203: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
-	75,  // 204: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
-	28,  // 205: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
-	30,  // 206: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
-	33,  // 207: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
-	79,  // 208: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
-	79,  // 209: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
-	36,  // 210: distrifs.Master.Commit:output_type -> distrifs.AttrReply
-	36,  // 211: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
-	113, // 212: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
-	85,  // 213: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
-	87,  // 214: distrifs.Master.Status:output_type -> distrifs.StatusReply
-	99,  // 215: distrifs.Master.Operate:output_type -> distrifs.OperateReply
-	96,  // 216: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
-	105, // 217: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
-	107, // 218: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
-	180, // [180:219] is the sub-list for method output_type
-	141, // [141:180] is the sub-list for method input_type
-	141, // [141:141] is the sub-list for extension type_name
-	141, // [141:141] is the sub-list for extension extendee
-	0,   // [0:141] is the sub-list for field type_name
+	99,  // 132: distrifs.FsckFinding.summary:type_name -> distrifs.FsckSummary
+	96,  // 133: distrifs.FsckSummary.comparison:type_name -> distrifs.ComparisonSummary
+	4,   // 134: distrifs.OperateRequest.move:type_name -> distrifs.Move
+	103, // 135: distrifs.ChunkStatus.coding:type_name -> distrifs.CodingStatus
+	97,  // 136: distrifs.ChunkStatus.comparison:type_name -> distrifs.ComparisonStatus
+	9,   // 137: distrifs.SessionStatus.levels:type_name -> distrifs.LevelRange
+	113, // 138: distrifs.CopyRangeRequest.caller:type_name -> distrifs.Caller
+	114, // 139: distrifs.CopyRangeReply.from:type_name -> distrifs.Attr
+	114, // 140: distrifs.CopyRangeReply.to:type_name -> distrifs.Attr
+	18,  // 141: distrifs.CopyRangeReply.grants:type_name -> distrifs.Grants
+	113, // 142: distrifs.ReclaimRequest.caller:type_name -> distrifs.Caller
+	6,   // 143: distrifs.Master.Session:input_type -> distrifs.SessionRequest
+	34,  // 144: distrifs.Master.Lookup:input_type -> distrifs.LookupRequest
+	35,  // 145: distrifs.Master.GetAttr:input_type -> distrifs.GetAttrRequest
+	38,  // 146: distrifs.Master.SetAttr:input_type -> distrifs.SetAttrRequest
+	40,  // 147: distrifs.Master.ReadDir:input_type -> distrifs.ReadDirRequest
+	44,  // 148: distrifs.Master.ReadLink:input_type -> distrifs.ReadLinkRequest
+	46,  // 149: distrifs.Master.Create:input_type -> distrifs.CreateRequest
+	47,  // 150: distrifs.Master.CreateUnnamed:input_type -> distrifs.CreateUnnamedRequest
+	49,  // 151: distrifs.Master.Mkdir:input_type -> distrifs.MkdirRequest
+	50,  // 152: distrifs.Master.Mknod:input_type -> distrifs.MknodRequest
+	51,  // 153: distrifs.Master.Symlink:input_type -> distrifs.SymlinkRequest
+	52,  // 154: distrifs.Master.Link:input_type -> distrifs.LinkRequest
+	53,  // 155: distrifs.Master.Unlink:input_type -> distrifs.UnlinkRequest
+	53,  // 156: distrifs.Master.Rmdir:input_type -> distrifs.UnlinkRequest
+	55,  // 157: distrifs.Master.Rename:input_type -> distrifs.RenameRequest
+	58,  // 158: distrifs.Master.GetXattr:input_type -> distrifs.GetXattrRequest
+	35,  // 159: distrifs.Master.ListXattr:input_type -> distrifs.GetAttrRequest
+	61,  // 160: distrifs.Master.SetXattr:input_type -> distrifs.SetXattrRequest
+	62,  // 161: distrifs.Master.RemoveXattr:input_type -> distrifs.RemoveXattrRequest
+	63,  // 162: distrifs.Master.StatFS:input_type -> distrifs.StatFSRequest
+	65,  // 163: distrifs.Master.Open:input_type -> distrifs.OpenRequest
+	67,  // 164: distrifs.Master.Release:input_type -> distrifs.ReleaseRequest
+	71,  // 165: distrifs.Master.SetLock:input_type -> distrifs.SetLockRequest
+	76,  // 166: distrifs.Master.TestLock:input_type -> distrifs.TestLockRequest
+	74,  // 167: distrifs.Master.HandLocks:input_type -> distrifs.HandLocksRequest
+	27,  // 168: distrifs.Master.Acquire:input_type -> distrifs.AcquireRequest
+	29,  // 169: distrifs.Master.Reserve:input_type -> distrifs.ReserveRequest
+	31,  // 170: distrifs.Master.ChangeBehind:input_type -> distrifs.ChangesBehind
+	78,  // 171: distrifs.Master.GetChunkLocation:input_type -> distrifs.GetChunkLocationRequest
+	80,  // 172: distrifs.Master.AssignChunk:input_type -> distrifs.AssignChunkRequest
+	81,  // 173: distrifs.Master.Commit:input_type -> distrifs.CommitRequest
+	82,  // 174: distrifs.Master.Fallocate:input_type -> distrifs.FallocateRequest
+	83,  // 175: distrifs.Master.ReportChainFailure:input_type -> distrifs.ReportChainFailureRequest
+	84,  // 176: distrifs.Master.ReportCorrupt:input_type -> distrifs.ReportCorruptRequest
+	86,  // 177: distrifs.Master.Status:input_type -> distrifs.StatusRequest
+	100, // 178: distrifs.Master.Operate:input_type -> distrifs.OperateRequest
+	95,  // 179: distrifs.Master.Fsck:input_type -> distrifs.FsckRequest
+	106, // 180: distrifs.Master.CopyRange:input_type -> distrifs.CopyRangeRequest
+	108, // 181: distrifs.Recovery.Reclaim:input_type -> distrifs.ReclaimRequest
+	13,  // 182: distrifs.Master.Session:output_type -> distrifs.SessionEvent
+	36,  // 183: distrifs.Master.Lookup:output_type -> distrifs.AttrReply
+	36,  // 184: distrifs.Master.GetAttr:output_type -> distrifs.AttrReply
+	36,  // 185: distrifs.Master.SetAttr:output_type -> distrifs.AttrReply
+	41,  // 186: distrifs.Master.ReadDir:output_type -> distrifs.ReadDirReply
+	45,  // 187: distrifs.Master.ReadLink:output_type -> distrifs.ReadLinkReply
+	48,  // 188: distrifs.Master.Create:output_type -> distrifs.CreateReply
+	48,  // 189: distrifs.Master.CreateUnnamed:output_type -> distrifs.CreateReply
+	36,  // 190: distrifs.Master.Mkdir:output_type -> distrifs.AttrReply
+	36,  // 191: distrifs.Master.Mknod:output_type -> distrifs.AttrReply
+	36,  // 192: distrifs.Master.Symlink:output_type -> distrifs.AttrReply
+	36,  // 193: distrifs.Master.Link:output_type -> distrifs.AttrReply
+	54,  // 194: distrifs.Master.Unlink:output_type -> distrifs.UnlinkReply
+	54,  // 195: distrifs.Master.Rmdir:output_type -> distrifs.UnlinkReply
+	57,  // 196: distrifs.Master.Rename:output_type -> distrifs.RenameReply
+	59,  // 197: distrifs.Master.GetXattr:output_type -> distrifs.GetXattrReply
+	60,  // 198: distrifs.Master.ListXattr:output_type -> distrifs.ListXattrReply
+	36,  // 199: distrifs.Master.SetXattr:output_type -> distrifs.AttrReply
+	36,  // 200: distrifs.Master.RemoveXattr:output_type -> distrifs.AttrReply
+	64,  // 201: distrifs.Master.StatFS:output_type -> distrifs.StatFSReply
+	66,  // 202: distrifs.Master.Open:output_type -> distrifs.OpenReply
+	69,  // 203: distrifs.Master.Release:output_type -> distrifs.ReleaseReply
+	72,  // 204: distrifs.Master.SetLock:output_type -> distrifs.SetLockReply
+	77,  // 205: distrifs.Master.TestLock:output_type -> distrifs.TestLockReply
+	75,  // 206: distrifs.Master.HandLocks:output_type -> distrifs.HandLocksReply
+	28,  // 207: distrifs.Master.Acquire:output_type -> distrifs.AcquireReply
+	30,  // 208: distrifs.Master.Reserve:output_type -> distrifs.ReserveReply
+	33,  // 209: distrifs.Master.ChangeBehind:output_type -> distrifs.DurableBehind
+	79,  // 210: distrifs.Master.GetChunkLocation:output_type -> distrifs.ChunkLocations
+	79,  // 211: distrifs.Master.AssignChunk:output_type -> distrifs.ChunkLocations
+	36,  // 212: distrifs.Master.Commit:output_type -> distrifs.AttrReply
+	36,  // 213: distrifs.Master.Fallocate:output_type -> distrifs.AttrReply
+	115, // 214: distrifs.Master.ReportChainFailure:output_type -> distrifs.ChunkLocation
+	85,  // 215: distrifs.Master.ReportCorrupt:output_type -> distrifs.ReportCorruptReply
+	87,  // 216: distrifs.Master.Status:output_type -> distrifs.StatusReply
+	101, // 217: distrifs.Master.Operate:output_type -> distrifs.OperateReply
+	98,  // 218: distrifs.Master.Fsck:output_type -> distrifs.FsckFinding
+	107, // 219: distrifs.Master.CopyRange:output_type -> distrifs.CopyRangeReply
+	109, // 220: distrifs.Recovery.Reclaim:output_type -> distrifs.ReclaimReply
+	182, // [182:221] is the sub-list for method output_type
+	143, // [143:182] is the sub-list for method input_type
+	143, // [143:143] is the sub-list for extension type_name
+	143, // [143:143] is the sub-list for extension extendee
+	0,   // [0:143] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -10395,7 +10593,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   102,
+			NumMessages:   104,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -23,6 +23,64 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Agreement says whether the members of a chain had equal bytes before the latest writes. Releases
+// up to 0.3.0 could leave different blocks with equal checksums.
+type Agreement int32
+
+const (
+	// A member copies its replica to the quarantine before a resync first replaces such a block.
+	Agreement_AGREEMENT_UNKNOWN  Agreement = 0
+	Agreement_AGREEMENT_VERIFIED Agreement = 1
+	// A member keeps such blocks in a resync. Any other replica goes to the quarantine before it
+	// is replaced or deleted.
+	Agreement_AGREEMENT_DIVERGED Agreement = 2
+	// An operator has chosen the source. A replica that differs from it goes to the quarantine first.
+	Agreement_AGREEMENT_OVERRULED Agreement = 3
+)
+
+// Enum value maps for Agreement.
+var (
+	Agreement_name = map[int32]string{
+		0: "AGREEMENT_UNKNOWN",
+		1: "AGREEMENT_VERIFIED",
+		2: "AGREEMENT_DIVERGED",
+		3: "AGREEMENT_OVERRULED",
+	}
+	Agreement_value = map[string]int32{
+		"AGREEMENT_UNKNOWN":   0,
+		"AGREEMENT_VERIFIED":  1,
+		"AGREEMENT_DIVERGED":  2,
+		"AGREEMENT_OVERRULED": 3,
+	}
+)
+
+func (x Agreement) Enum() *Agreement {
+	p := new(Agreement)
+	*p = x
+	return p
+}
+
+func (x Agreement) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Agreement) Descriptor() protoreflect.EnumDescriptor {
+	return file_node_proto_enumTypes[0].Descriptor()
+}
+
+func (Agreement) Type() protoreflect.EnumType {
+	return &file_node_proto_enumTypes[0]
+}
+
+func (x Agreement) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Agreement.Descriptor instead.
+func (Agreement) EnumDescriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{0}
+}
+
 type Reconciliation_Step int32
 
 const (
@@ -56,11 +114,11 @@ func (x Reconciliation_Step) String() string {
 }
 
 func (Reconciliation_Step) Descriptor() protoreflect.EnumDescriptor {
-	return file_node_proto_enumTypes[0].Descriptor()
+	return file_node_proto_enumTypes[1].Descriptor()
 }
 
 func (Reconciliation_Step) Type() protoreflect.EnumType {
-	return &file_node_proto_enumTypes[0]
+	return &file_node_proto_enumTypes[1]
 }
 
 func (x Reconciliation_Step) Number() protoreflect.EnumNumber {
@@ -1067,6 +1125,7 @@ type HeartbeatRequest struct {
 	SavedIncarnation uint64                 `protobuf:"varint,15,opt,name=saved_incarnation,json=savedIncarnation,proto3" json:"saved_incarnation,omitempty"` // durable in its directories, and advancing while it is written to; 0: not stated
 	UnixMs           int64                  `protobuf:"varint,16,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`                               // its clock, for operators; 0: not stated
 	Probes           bool                   `protobuf:"varint,20,opt,name=probes,proto3" json:"probes,omitempty"`                                             // it understands ProbePeer
+	Compares         bool                   `protobuf:"varint,21,opt,name=compares,proto3" json:"compares,omitempty"`                                         // it understands CompareReplicas and Agreement
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1181,6 +1240,13 @@ func (x *HeartbeatRequest) GetUnixMs() int64 {
 func (x *HeartbeatRequest) GetProbes() bool {
 	if x != nil {
 		return x.Probes
+	}
+	return false
+}
+
+func (x *HeartbeatRequest) GetCompares() bool {
+	if x != nil {
+		return x.Compares
 	}
 	return false
 }
@@ -1324,6 +1390,7 @@ type NodeCommand struct {
 	//	*NodeCommand_Reserve
 	//	*NodeCommand_Release
 	//	*NodeCommand_ConfirmFence
+	//	*NodeCommand_Compare
 	Command isNodeCommand_Command `protobuf_oneof:"command"`
 	// For a chunkserver with credentials: on the first command of a stream, and after each change.
 	Security *NodeSecurity `protobuf:"bytes,13,opt,name=security,proto3" json:"security,omitempty"`
@@ -1528,6 +1595,15 @@ func (x *NodeCommand) GetConfirmFence() *ConfirmFence {
 	return nil
 }
 
+func (x *NodeCommand) GetCompare() *CompareReplicas {
+	if x != nil {
+		if x, ok := x.Command.(*NodeCommand_Compare); ok {
+			return x.Compare
+		}
+	}
+	return nil
+}
+
 func (x *NodeCommand) GetSecurity() *NodeSecurity {
 	if x != nil {
 		return x.Security
@@ -1610,6 +1686,10 @@ type NodeCommand_ConfirmFence struct {
 	ConfirmFence *ConfirmFence `protobuf:"bytes,26,opt,name=confirm_fence,json=confirmFence,proto3,oneof"` // from feature level 10
 }
 
+type NodeCommand_Compare struct {
+	Compare *CompareReplicas `protobuf:"bytes,27,opt,name=compare,proto3,oneof"` // only if the heartbeats of all members offer it
+}
+
 func (*NodeCommand_SetVersion) isNodeCommand_Command() {}
 
 func (*NodeCommand_Copy) isNodeCommand_Command() {}
@@ -1641,6 +1721,8 @@ func (*NodeCommand_Reserve) isNodeCommand_Command() {}
 func (*NodeCommand_Release) isNodeCommand_Command() {}
 
 func (*NodeCommand_ConfirmFence) isNodeCommand_Command() {}
+
+func (*NodeCommand_Compare) isNodeCommand_Command() {}
 
 // QueryReplica changes nothing. Its result has the replica's state, or none if there is no replica.
 type QueryReplica struct {
@@ -1741,6 +1823,138 @@ func (x *ProbePeer) GetTimeoutMs() uint32 {
 	return 0
 }
 
+// CompareReplicas goes to the first of some members of a chain, which compares their replicas by
+// the hashes of their blocks while writes continue. It changes nothing. Busy: no difference was
+// found, but writes kept some blocks from being compared.
+type CompareReplicas struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Members       []*Replica             `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"` // in chain order
+	Rate          uint64                 `protobuf:"varint,4,opt,name=rate,proto3" json:"rate,omitempty"`      // bytes of the chunk a second at most; 0: as fast as it goes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CompareReplicas) Reset() {
+	*x = CompareReplicas{}
+	mi := &file_node_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompareReplicas) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompareReplicas) ProtoMessage() {}
+
+func (x *CompareReplicas) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompareReplicas.ProtoReflect.Descriptor instead.
+func (*CompareReplicas) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *CompareReplicas) GetChunk() uint64 {
+	if x != nil {
+		return x.Chunk
+	}
+	return 0
+}
+
+func (x *CompareReplicas) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *CompareReplicas) GetMembers() []*Replica {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *CompareReplicas) GetRate() uint64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+// ReplicaDifference is the result of CompareReplicas.
+type ReplicaDifference struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Blocks        uint32                 `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`                              // that differ; 0: the replicas are equal
+	FirstOffset   uint64                 `protobuf:"varint,2,opt,name=first_offset,json=firstOffset,proto3" json:"first_offset,omitempty"` // of those blocks
+	Variants      []uint32               `protobuf:"varint,3,rep,packed,name=variants,proto3" json:"variants,omitempty"`                   // for each member, the index of the first one with the same bytes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicaDifference) Reset() {
+	*x = ReplicaDifference{}
+	mi := &file_node_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicaDifference) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicaDifference) ProtoMessage() {}
+
+func (x *ReplicaDifference) ProtoReflect() protoreflect.Message {
+	mi := &file_node_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicaDifference.ProtoReflect.Descriptor instead.
+func (*ReplicaDifference) Descriptor() ([]byte, []int) {
+	return file_node_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ReplicaDifference) GetBlocks() uint32 {
+	if x != nil {
+		return x.Blocks
+	}
+	return 0
+}
+
+func (x *ReplicaDifference) GetFirstOffset() uint64 {
+	if x != nil {
+		return x.FirstOffset
+	}
+	return 0
+}
+
+func (x *ReplicaDifference) GetVariants() []uint32 {
+	if x != nil {
+		return x.Variants
+	}
+	return nil
+}
+
 // SetVersion fences the replica: from now on requests of other versions are refused.
 type SetVersion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1758,7 +1972,7 @@ type SetVersion struct {
 
 func (x *SetVersion) Reset() {
 	*x = SetVersion{}
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1770,7 +1984,7 @@ func (x *SetVersion) String() string {
 func (*SetVersion) ProtoMessage() {}
 
 func (x *SetVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[17]
+	mi := &file_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1783,7 +1997,7 @@ func (x *SetVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVersion.ProtoReflect.Descriptor instead.
 func (*SetVersion) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{17}
+	return file_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SetVersion) GetChunk() uint64 {
@@ -1866,13 +2080,14 @@ type CopyChunk struct {
 	// Absent: a replica that is there keeps its own.
 	Reserved      []byte    `protobuf:"bytes,20,opt,name=reserved,proto3" json:"reserved,omitempty"`
 	Tag           *CloneTag `protobuf:"bytes,30,opt,name=tag,proto3" json:"tag,omitempty"` // that a new replica is to have
+	Agreement     Agreement `protobuf:"varint,21,opt,name=agreement,proto3,enum=distrifs.Agreement" json:"agreement,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CopyChunk) Reset() {
 	*x = CopyChunk{}
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1884,7 +2099,7 @@ func (x *CopyChunk) String() string {
 func (*CopyChunk) ProtoMessage() {}
 
 func (x *CopyChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[18]
+	mi := &file_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1897,7 +2112,7 @@ func (x *CopyChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyChunk.ProtoReflect.Descriptor instead.
 func (*CopyChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{18}
+	return file_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CopyChunk) GetChunk() uint64 {
@@ -1977,6 +2192,13 @@ func (x *CopyChunk) GetTag() *CloneTag {
 	return nil
 }
 
+func (x *CopyChunk) GetAgreement() Agreement {
+	if x != nil {
+		return x.Agreement
+	}
+	return Agreement_AGREEMENT_UNKNOWN
+}
+
 // ReserveBlocks durably allocates blocks of a replica, which stay allocated until ReleaseBlocks.
 // NoSpace leaves the replica as it was.
 type ReserveBlocks struct {
@@ -1991,7 +2213,7 @@ type ReserveBlocks struct {
 
 func (x *ReserveBlocks) Reset() {
 	*x = ReserveBlocks{}
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2003,7 +2225,7 @@ func (x *ReserveBlocks) String() string {
 func (*ReserveBlocks) ProtoMessage() {}
 
 func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[19]
+	mi := &file_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2016,7 +2238,7 @@ func (x *ReserveBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveBlocks.ProtoReflect.Descriptor instead.
 func (*ReserveBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{19}
+	return file_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReserveBlocks) GetChunk() uint64 {
@@ -2059,7 +2281,7 @@ type ReleaseBlocks struct {
 
 func (x *ReleaseBlocks) Reset() {
 	*x = ReleaseBlocks{}
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2071,7 +2293,7 @@ func (x *ReleaseBlocks) String() string {
 func (*ReleaseBlocks) ProtoMessage() {}
 
 func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[20]
+	mi := &file_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2084,7 +2306,7 @@ func (x *ReleaseBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseBlocks.ProtoReflect.Descriptor instead.
 func (*ReleaseBlocks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{20}
+	return file_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReleaseBlocks) GetChunk() uint64 {
@@ -2117,7 +2339,7 @@ type EncodeChunk struct {
 
 func (x *EncodeChunk) Reset() {
 	*x = EncodeChunk{}
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2129,7 +2351,7 @@ func (x *EncodeChunk) String() string {
 func (*EncodeChunk) ProtoMessage() {}
 
 func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[21]
+	mi := &file_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2364,7 @@ func (x *EncodeChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncodeChunk.ProtoReflect.Descriptor instead.
 func (*EncodeChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{21}
+	return file_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *EncodeChunk) GetChunk() uint64 {
@@ -2174,7 +2396,7 @@ func (x *EncodeChunk) GetRate() uint64 {
 }
 
 // MendChunk puts a replica right that does not match its checksums, and has `version`: each damaged block
-// is taken from whoever has one that does match, at whatever version.
+// is taken from whoever has one that does match. One of an older version must also be nearly equal to it.
 type MendChunk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
@@ -2186,7 +2408,7 @@ type MendChunk struct {
 
 func (x *MendChunk) Reset() {
 	*x = MendChunk{}
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2198,7 +2420,7 @@ func (x *MendChunk) String() string {
 func (*MendChunk) ProtoMessage() {}
 
 func (x *MendChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[22]
+	mi := &file_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2211,7 +2433,7 @@ func (x *MendChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk.ProtoReflect.Descriptor instead.
 func (*MendChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{22}
+	return file_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *MendChunk) GetChunk() uint64 {
@@ -2241,13 +2463,14 @@ type DeleteChunk struct {
 	Chunk         uint64                 `protobuf:"varint,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	Agreement     Agreement              `protobuf:"varint,4,opt,name=agreement,proto3,enum=distrifs.Agreement" json:"agreement,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteChunk) Reset() {
 	*x = DeleteChunk{}
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2259,7 +2482,7 @@ func (x *DeleteChunk) String() string {
 func (*DeleteChunk) ProtoMessage() {}
 
 func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[23]
+	mi := &file_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2272,7 +2495,7 @@ func (x *DeleteChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteChunk.ProtoReflect.Descriptor instead.
 func (*DeleteChunk) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{23}
+	return file_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DeleteChunk) GetChunk() uint64 {
@@ -2296,6 +2519,13 @@ func (x *DeleteChunk) GetReason() string {
 	return ""
 }
 
+func (x *DeleteChunk) GetAgreement() Agreement {
+	if x != nil {
+		return x.Agreement
+	}
+	return Agreement_AGREEMENT_UNKNOWN
+}
+
 // DeleteFreed removes the replicas of many chunks that were freed, and is answered when it has tried each. What
 // became of them comes with the heartbeats.
 type DeleteFreed struct {
@@ -2312,7 +2542,7 @@ type DeleteFreed struct {
 
 func (x *DeleteFreed) Reset() {
 	*x = DeleteFreed{}
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2554,7 @@ func (x *DeleteFreed) String() string {
 func (*DeleteFreed) ProtoMessage() {}
 
 func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[24]
+	mi := &file_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2567,7 @@ func (x *DeleteFreed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteFreed.ProtoReflect.Descriptor instead.
 func (*DeleteFreed) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{24}
+	return file_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DeleteFreed) GetChunks() []uint64 {
@@ -2377,7 +2607,7 @@ type DeleteQuarantined struct {
 
 func (x *DeleteQuarantined) Reset() {
 	*x = DeleteQuarantined{}
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2389,7 +2619,7 @@ func (x *DeleteQuarantined) String() string {
 func (*DeleteQuarantined) ProtoMessage() {}
 
 func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[25]
+	mi := &file_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2402,7 +2632,7 @@ func (x *DeleteQuarantined) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQuarantined.ProtoReflect.Descriptor instead.
 func (*DeleteQuarantined) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{25}
+	return file_node_proto_rawDescGZIP(), []int{27}
 }
 
 // BalanceDisks moves replicas between the chunkserver's own disks, for some seconds. Busy: it has
@@ -2416,7 +2646,7 @@ type BalanceDisks struct {
 
 func (x *BalanceDisks) Reset() {
 	*x = BalanceDisks{}
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2428,7 +2658,7 @@ func (x *BalanceDisks) String() string {
 func (*BalanceDisks) ProtoMessage() {}
 
 func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[26]
+	mi := &file_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2441,7 +2671,7 @@ func (x *BalanceDisks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BalanceDisks.ProtoReflect.Descriptor instead.
 func (*BalanceDisks) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{26}
+	return file_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BalanceDisks) GetRate() uint64 {
@@ -2463,7 +2693,7 @@ type Acknowledge struct {
 
 func (x *Acknowledge) Reset() {
 	*x = Acknowledge{}
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2475,7 +2705,7 @@ func (x *Acknowledge) String() string {
 func (*Acknowledge) ProtoMessage() {}
 
 func (x *Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[27]
+	mi := &file_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2488,7 +2718,7 @@ func (x *Acknowledge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledge.ProtoReflect.Descriptor instead.
 func (*Acknowledge) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{27}
+	return file_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Acknowledge) GetTypicalLatencyUs() uint64 {
@@ -2527,7 +2757,7 @@ type RegisterAgain struct {
 
 func (x *RegisterAgain) Reset() {
 	*x = RegisterAgain{}
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2539,7 +2769,7 @@ func (x *RegisterAgain) String() string {
 func (*RegisterAgain) ProtoMessage() {}
 
 func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[28]
+	mi := &file_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2552,7 +2782,7 @@ func (x *RegisterAgain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterAgain.ProtoReflect.Descriptor instead.
 func (*RegisterAgain) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{28}
+	return file_node_proto_rawDescGZIP(), []int{30}
 }
 
 type CommandResult struct {
@@ -2564,13 +2794,14 @@ type CommandResult struct {
 	FailedShard   uint64                 `protobuf:"varint,5,opt,name=failed_shard,json=failedShard,proto3" json:"failed_shard,omitempty"` // EncodeChunk could not store or read back the shard with this id
 	Reserved      []byte                 `protobuf:"bytes,20,opt,name=reserved,proto3" json:"reserved,omitempty"`                          // ReleaseBlocks succeeded: the blocks that are still reserved
 	Pending       []*ReplicaState        `protobuf:"bytes,21,rep,name=pending,proto3" json:"pending,omitempty"`                            // ConfirmFence: chunk and version of unfinished or broken writes
+	Difference    *ReplicaDifference     `protobuf:"bytes,22,opt,name=difference,proto3" json:"difference,omitempty"`                      // CompareReplicas succeeded
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2582,7 +2813,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[29]
+	mi := &file_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2595,7 +2826,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{29}
+	return file_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CommandResult) GetId() uint64 {
@@ -2647,6 +2878,13 @@ func (x *CommandResult) GetPending() []*ReplicaState {
 	return nil
 }
 
+func (x *CommandResult) GetDifference() *ReplicaDifference {
+	if x != nil {
+		return x.Difference
+	}
+	return nil
+}
+
 type BlockReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -2660,7 +2898,7 @@ type BlockReportRequest struct {
 
 func (x *BlockReportRequest) Reset() {
 	*x = BlockReportRequest{}
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2672,7 +2910,7 @@ func (x *BlockReportRequest) String() string {
 func (*BlockReportRequest) ProtoMessage() {}
 
 func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[30]
+	mi := &file_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2685,7 +2923,7 @@ func (x *BlockReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportRequest.ProtoReflect.Descriptor instead.
 func (*BlockReportRequest) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{30}
+	return file_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BlockReportRequest) GetNode() uint32 {
@@ -2733,7 +2971,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2745,7 +2983,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[31]
+	mi := &file_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2758,7 +2996,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{31}
+	return file_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Bucket) GetBucket() uint32 {
@@ -2784,7 +3022,7 @@ type BlockReportReply struct {
 
 func (x *BlockReportReply) Reset() {
 	*x = BlockReportReply{}
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2796,7 +3034,7 @@ func (x *BlockReportReply) String() string {
 func (*BlockReportReply) ProtoMessage() {}
 
 func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[32]
+	mi := &file_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2809,7 +3047,7 @@ func (x *BlockReportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockReportReply.ProtoReflect.Descriptor instead.
 func (*BlockReportReply) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{32}
+	return file_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BlockReportReply) GetWanted() []uint32 {
@@ -2829,7 +3067,7 @@ type NodeSecurity_TokenKey struct {
 
 func (x *NodeSecurity_TokenKey) Reset() {
 	*x = NodeSecurity_TokenKey{}
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2841,7 +3079,7 @@ func (x *NodeSecurity_TokenKey) String() string {
 func (*NodeSecurity_TokenKey) ProtoMessage() {}
 
 func (x *NodeSecurity_TokenKey) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[33]
+	mi := &file_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2881,7 +3119,7 @@ type MendChunk_Holder struct {
 
 func (x *MendChunk_Holder) Reset() {
 	*x = MendChunk_Holder{}
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2893,7 +3131,7 @@ func (x *MendChunk_Holder) String() string {
 func (*MendChunk_Holder) ProtoMessage() {}
 
 func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_node_proto_msgTypes[34]
+	mi := &file_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2906,7 +3144,7 @@ func (x *MendChunk_Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MendChunk_Holder.ProtoReflect.Descriptor instead.
 func (*MendChunk_Holder) Descriptor() ([]byte, []int) {
-	return file_node_proto_rawDescGZIP(), []int{22, 0}
+	return file_node_proto_rawDescGZIP(), []int{24, 0}
 }
 
 func (x *MendChunk_Holder) GetReplica() *Replica {
@@ -3028,7 +3266,7 @@ const file_node_proto_rawDesc = "" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x122\n" +
 	"\breplicas\x18\x03 \x03(\v2\x16.distrifs.ReplicaStateR\breplicas\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\bR\x04last\x12,\n" +
-	"\x06shards\x18\x05 \x03(\v2\x14.distrifs.FoundShardR\x06shards\"\x99\x03\n" +
+	"\x06shards\x18\x05 \x03(\v2\x14.distrifs.FoundShardR\x06shards\"\xb5\x03\n" +
 	"\x10HeartbeatRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -3041,7 +3279,8 @@ const file_node_proto_rawDesc = "" +
 	"\aresults\x18\t \x03(\v2\x17.distrifs.CommandResultR\aresults\x12+\n" +
 	"\x11saved_incarnation\x18\x0f \x01(\x04R\x10savedIncarnation\x12\x17\n" +
 	"\aunix_ms\x18\x10 \x01(\x03R\x06unixMs\x12\x16\n" +
-	"\x06probes\x18\x14 \x01(\bR\x06probes\"\x92\x02\n" +
+	"\x06probes\x18\x14 \x01(\bR\x06probes\x12\x1a\n" +
+	"\bcompares\x18\x15 \x01(\bR\bcompares\"\x92\x02\n" +
 	"\fReplicaState\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -3052,7 +3291,7 @@ const file_node_proto_rawDesc = "" +
 	"\x06broken\x18\a \x01(\bR\x06broken\x12\x12\n" +
 	"\x04slow\x18\b \x01(\bR\x04slow\x12\x18\n" +
 	"\afailing\x18\t \x01(\bR\afailing\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\x88\b\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xbf\b\n" +
 	"\vNodeCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x127\n" +
@@ -3073,7 +3312,8 @@ const file_node_proto_rawDesc = "" +
 	"\x05probe\x18\x19 \x01(\v2\x13.distrifs.ProbePeerH\x00R\x05probe\x123\n" +
 	"\areserve\x18\x18 \x01(\v2\x17.distrifs.ReserveBlocksH\x00R\areserve\x123\n" +
 	"\arelease\x18\x17 \x01(\v2\x17.distrifs.ReleaseBlocksH\x00R\arelease\x12=\n" +
-	"\rconfirm_fence\x18\x1a \x01(\v2\x16.distrifs.ConfirmFenceH\x00R\fconfirmFence\x122\n" +
+	"\rconfirm_fence\x18\x1a \x01(\v2\x16.distrifs.ConfirmFenceH\x00R\fconfirmFence\x125\n" +
+	"\acompare\x18\x1b \x01(\v2\x19.distrifs.CompareReplicasH\x00R\acompare\x122\n" +
 	"\bsecurity\x18\r \x01(\v2\x16.distrifs.NodeSecurityR\bsecurity\x12-\n" +
 	"\x05phase\x18\x0e \x01(\x0e2\x17.distrifs.SecurityPhaseR\x05phaseB\t\n" +
 	"\acommand\"$\n" +
@@ -3082,7 +3322,16 @@ const file_node_proto_rawDesc = "" +
 	"\tProbePeer\x12%\n" +
 	"\x04peer\x18\x01 \x01(\v2\x11.distrifs.ReplicaR\x04peer\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\x02 \x01(\rR\ttimeoutMs\"\xd8\x01\n" +
+	"timeout_ms\x18\x02 \x01(\rR\ttimeoutMs\"\x82\x01\n" +
+	"\x0fCompareReplicas\x12\x14\n" +
+	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12+\n" +
+	"\amembers\x18\x03 \x03(\v2\x11.distrifs.ReplicaR\amembers\x12\x12\n" +
+	"\x04rate\x18\x04 \x01(\x04R\x04rate\"j\n" +
+	"\x11ReplicaDifference\x12\x16\n" +
+	"\x06blocks\x18\x01 \x01(\rR\x06blocks\x12!\n" +
+	"\ffirst_offset\x18\x02 \x01(\x04R\vfirstOffset\x12\x1a\n" +
+	"\bvariants\x18\x03 \x03(\rR\bvariants\"\xd8\x01\n" +
 	"\n" +
 	"SetVersion\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
@@ -3092,7 +3341,7 @@ const file_node_proto_rawDesc = "" +
 	"\aunclean\x18\x05 \x01(\bR\aunclean\x12\x16\n" +
 	"\x06verify\x18\x06 \x01(\bR\x06verify\x12\x12\n" +
 	"\x04sync\x18\a \x01(\bR\x04sync\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\xd2\x02\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"\x85\x03\n" +
 	"\tCopyChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12+\n" +
@@ -3105,7 +3354,8 @@ const file_node_proto_rawDesc = "" +
 	"\x05coded\x18\b \x01(\v2\x10.distrifs.CodingR\x05coded\x12\x18\n" +
 	"\arebuild\x18\t \x01(\bR\arebuild\x12\x1a\n" +
 	"\breserved\x18\x14 \x01(\fR\breserved\x12$\n" +
-	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\"o\n" +
+	"\x03tag\x18\x1e \x01(\v2\x12.distrifs.CloneTagR\x03tag\x121\n" +
+	"\tagreement\x18\x15 \x01(\x0e2\x13.distrifs.AgreementR\tagreement\"o\n" +
 	"\rReserveBlocks\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -3125,11 +3375,12 @@ const file_node_proto_rawDesc = "" +
 	"\aholders\x18\x03 \x03(\v2\x1a.distrifs.MendChunk.HolderR\aholders\x1aO\n" +
 	"\x06Holder\x12+\n" +
 	"\areplica\x18\x01 \x01(\v2\x11.distrifs.ReplicaR\areplica\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"U\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"\x88\x01\n" +
 	"\vDeleteChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\x04R\x05chunk\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"u\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x121\n" +
+	"\tagreement\x18\x04 \x01(\x0e2\x13.distrifs.AgreementR\tagreement\"u\n" +
 	"\vDeleteFreed\x12\x16\n" +
 	"\x06chunks\x18\x01 \x03(\x04R\x06chunks\x12\x1a\n" +
 	"\bversions\x18\x02 \x03(\x04R\bversions\x12\x18\n" +
@@ -3144,7 +3395,7 @@ const file_node_proto_rawDesc = "" +
 	"\x17typical_read_latency_us\x18\n" +
 	" \x01(\x04R\x14typicalReadLatencyUs\x12*\n" +
 	"\x05fence\x18\v \x01(\v2\x14.distrifs.WriteFenceR\x05fence\"\x0f\n" +
-	"\rRegisterAgain\"\x97\x02\n" +
+	"\rRegisterAgain\"\xd4\x02\n" +
 	"\rCommandResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\afailure\x18\x02 \x01(\v2\x11.distrifs.FailureR\afailure\x12,\n" +
@@ -3152,7 +3403,10 @@ const file_node_proto_rawDesc = "" +
 	"\aencoded\x18\x04 \x01(\v2\x10.distrifs.CodingR\aencoded\x12!\n" +
 	"\ffailed_shard\x18\x05 \x01(\x04R\vfailedShard\x12\x1a\n" +
 	"\breserved\x18\x14 \x01(\fR\breserved\x120\n" +
-	"\apending\x18\x15 \x03(\v2\x16.distrifs.ReplicaStateR\apending\"\xac\x01\n" +
+	"\apending\x18\x15 \x03(\v2\x16.distrifs.ReplicaStateR\apending\x12;\n" +
+	"\n" +
+	"difference\x18\x16 \x01(\v2\x1b.distrifs.ReplicaDifferenceR\n" +
+	"difference\"\xac\x01\n" +
 	"\x12BlockReportRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
@@ -3163,7 +3417,12 @@ const file_node_proto_rawDesc = "" +
 	"\x06bucket\x18\x01 \x01(\rR\x06bucket\x122\n" +
 	"\breplicas\x18\x02 \x03(\v2\x16.distrifs.ReplicaStateR\breplicas\"*\n" +
 	"\x10BlockReportReply\x12\x16\n" +
-	"\x06wanted\x18\x01 \x03(\rR\x06wanted2\xf0\x01\n" +
+	"\x06wanted\x18\x01 \x03(\rR\x06wanted*k\n" +
+	"\tAgreement\x12\x15\n" +
+	"\x11AGREEMENT_UNKNOWN\x10\x00\x12\x16\n" +
+	"\x12AGREEMENT_VERIFIED\x10\x01\x12\x16\n" +
+	"\x12AGREEMENT_DIVERGED\x10\x02\x12\x17\n" +
+	"\x13AGREEMENT_OVERRULED\x10\x032\xf0\x01\n" +
 	"\tDataNodes\x12V\n" +
 	"\x10RegisterDataNode\x12!.distrifs.RegisterDataNodeRequest\x1a\x1f.distrifs.RegisterDataNodeReply\x12B\n" +
 	"\tHeartbeat\x12\x1a.distrifs.HeartbeatRequest\x1a\x15.distrifs.NodeCommand(\x010\x01\x12G\n" +
@@ -3181,124 +3440,132 @@ func file_node_proto_rawDescGZIP() []byte {
 	return file_node_proto_rawDescData
 }
 
-var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_node_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_node_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_node_proto_goTypes = []any{
-	(Reconciliation_Step)(0),        // 0: distrifs.Reconciliation.Step
-	(*RegisterDataNodeRequest)(nil), // 1: distrifs.RegisterDataNodeRequest
-	(*RegisterDataNodeReply)(nil),   // 2: distrifs.RegisterDataNodeReply
-	(*WriteFence)(nil),              // 3: distrifs.WriteFence
-	(*ConfirmFence)(nil),            // 4: distrifs.ConfirmFence
-	(*NodeSecurity)(nil),            // 5: distrifs.NodeSecurity
-	(*RestoreMark)(nil),             // 6: distrifs.RestoreMark
-	(*Reconciliation)(nil),          // 7: distrifs.Reconciliation
-	(*CloneTag)(nil),                // 8: distrifs.CloneTag
-	(*CloneRenaming)(nil),           // 9: distrifs.CloneRenaming
-	(*FoundShard)(nil),              // 10: distrifs.FoundShard
-	(*ShardRenaming)(nil),           // 11: distrifs.ShardRenaming
-	(*Inventory)(nil),               // 12: distrifs.Inventory
-	(*HeartbeatRequest)(nil),        // 13: distrifs.HeartbeatRequest
-	(*ReplicaState)(nil),            // 14: distrifs.ReplicaState
-	(*NodeCommand)(nil),             // 15: distrifs.NodeCommand
-	(*QueryReplica)(nil),            // 16: distrifs.QueryReplica
-	(*ProbePeer)(nil),               // 17: distrifs.ProbePeer
-	(*SetVersion)(nil),              // 18: distrifs.SetVersion
-	(*CopyChunk)(nil),               // 19: distrifs.CopyChunk
-	(*ReserveBlocks)(nil),           // 20: distrifs.ReserveBlocks
-	(*ReleaseBlocks)(nil),           // 21: distrifs.ReleaseBlocks
-	(*EncodeChunk)(nil),             // 22: distrifs.EncodeChunk
-	(*MendChunk)(nil),               // 23: distrifs.MendChunk
-	(*DeleteChunk)(nil),             // 24: distrifs.DeleteChunk
-	(*DeleteFreed)(nil),             // 25: distrifs.DeleteFreed
-	(*DeleteQuarantined)(nil),       // 26: distrifs.DeleteQuarantined
-	(*BalanceDisks)(nil),            // 27: distrifs.BalanceDisks
-	(*Acknowledge)(nil),             // 28: distrifs.Acknowledge
-	(*RegisterAgain)(nil),           // 29: distrifs.RegisterAgain
-	(*CommandResult)(nil),           // 30: distrifs.CommandResult
-	(*BlockReportRequest)(nil),      // 31: distrifs.BlockReportRequest
-	(*Bucket)(nil),                  // 32: distrifs.Bucket
-	(*BlockReportReply)(nil),        // 33: distrifs.BlockReportReply
-	(*NodeSecurity_TokenKey)(nil),   // 34: distrifs.NodeSecurity.TokenKey
-	(*MendChunk_Holder)(nil),        // 35: distrifs.MendChunk.Holder
-	(*DiskStatus)(nil),              // 36: distrifs.DiskStatus
-	(*LevelRange)(nil),              // 37: distrifs.LevelRange
-	(*LogPosition)(nil),             // 38: distrifs.LogPosition
-	(*SecurityState)(nil),           // 39: distrifs.SecurityState
-	(*Coding)(nil),                  // 40: distrifs.Coding
-	(SecurityPhase)(0),              // 41: distrifs.SecurityPhase
-	(*Replica)(nil),                 // 42: distrifs.Replica
-	(*Failure)(nil),                 // 43: distrifs.Failure
+	(Agreement)(0),                  // 0: distrifs.Agreement
+	(Reconciliation_Step)(0),        // 1: distrifs.Reconciliation.Step
+	(*RegisterDataNodeRequest)(nil), // 2: distrifs.RegisterDataNodeRequest
+	(*RegisterDataNodeReply)(nil),   // 3: distrifs.RegisterDataNodeReply
+	(*WriteFence)(nil),              // 4: distrifs.WriteFence
+	(*ConfirmFence)(nil),            // 5: distrifs.ConfirmFence
+	(*NodeSecurity)(nil),            // 6: distrifs.NodeSecurity
+	(*RestoreMark)(nil),             // 7: distrifs.RestoreMark
+	(*Reconciliation)(nil),          // 8: distrifs.Reconciliation
+	(*CloneTag)(nil),                // 9: distrifs.CloneTag
+	(*CloneRenaming)(nil),           // 10: distrifs.CloneRenaming
+	(*FoundShard)(nil),              // 11: distrifs.FoundShard
+	(*ShardRenaming)(nil),           // 12: distrifs.ShardRenaming
+	(*Inventory)(nil),               // 13: distrifs.Inventory
+	(*HeartbeatRequest)(nil),        // 14: distrifs.HeartbeatRequest
+	(*ReplicaState)(nil),            // 15: distrifs.ReplicaState
+	(*NodeCommand)(nil),             // 16: distrifs.NodeCommand
+	(*QueryReplica)(nil),            // 17: distrifs.QueryReplica
+	(*ProbePeer)(nil),               // 18: distrifs.ProbePeer
+	(*CompareReplicas)(nil),         // 19: distrifs.CompareReplicas
+	(*ReplicaDifference)(nil),       // 20: distrifs.ReplicaDifference
+	(*SetVersion)(nil),              // 21: distrifs.SetVersion
+	(*CopyChunk)(nil),               // 22: distrifs.CopyChunk
+	(*ReserveBlocks)(nil),           // 23: distrifs.ReserveBlocks
+	(*ReleaseBlocks)(nil),           // 24: distrifs.ReleaseBlocks
+	(*EncodeChunk)(nil),             // 25: distrifs.EncodeChunk
+	(*MendChunk)(nil),               // 26: distrifs.MendChunk
+	(*DeleteChunk)(nil),             // 27: distrifs.DeleteChunk
+	(*DeleteFreed)(nil),             // 28: distrifs.DeleteFreed
+	(*DeleteQuarantined)(nil),       // 29: distrifs.DeleteQuarantined
+	(*BalanceDisks)(nil),            // 30: distrifs.BalanceDisks
+	(*Acknowledge)(nil),             // 31: distrifs.Acknowledge
+	(*RegisterAgain)(nil),           // 32: distrifs.RegisterAgain
+	(*CommandResult)(nil),           // 33: distrifs.CommandResult
+	(*BlockReportRequest)(nil),      // 34: distrifs.BlockReportRequest
+	(*Bucket)(nil),                  // 35: distrifs.Bucket
+	(*BlockReportReply)(nil),        // 36: distrifs.BlockReportReply
+	(*NodeSecurity_TokenKey)(nil),   // 37: distrifs.NodeSecurity.TokenKey
+	(*MendChunk_Holder)(nil),        // 38: distrifs.MendChunk.Holder
+	(*DiskStatus)(nil),              // 39: distrifs.DiskStatus
+	(*LevelRange)(nil),              // 40: distrifs.LevelRange
+	(*LogPosition)(nil),             // 41: distrifs.LogPosition
+	(*SecurityState)(nil),           // 42: distrifs.SecurityState
+	(*Coding)(nil),                  // 43: distrifs.Coding
+	(SecurityPhase)(0),              // 44: distrifs.SecurityPhase
+	(*Replica)(nil),                 // 45: distrifs.Replica
+	(*Failure)(nil),                 // 46: distrifs.Failure
 }
 var file_node_proto_depIdxs = []int32{
-	36, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
-	37, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
-	38, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
-	6,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
-	12, // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
-	7,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
-	6,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
-	5,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
-	3,  // 8: distrifs.RegisterDataNodeReply.fence:type_name -> distrifs.WriteFence
-	3,  // 9: distrifs.ConfirmFence.fence:type_name -> distrifs.WriteFence
-	39, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
-	34, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
-	0,  // 12: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
-	6,  // 13: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
-	11, // 14: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
-	9,  // 15: distrifs.Reconciliation.rename_clones:type_name -> distrifs.CloneRenaming
-	40, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
-	8,  // 17: distrifs.FoundShard.tag:type_name -> distrifs.CloneTag
-	0,  // 18: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
-	14, // 19: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
-	10, // 20: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
-	36, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
-	14, // 22: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
-	30, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
-	8,  // 24: distrifs.ReplicaState.tag:type_name -> distrifs.CloneTag
-	18, // 25: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
-	19, // 26: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
-	24, // 27: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
-	28, // 28: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
-	29, // 29: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
-	23, // 30: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
-	25, // 31: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
-	38, // 32: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
-	26, // 33: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
-	16, // 34: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
-	22, // 35: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
-	27, // 36: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
-	17, // 37: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
-	20, // 38: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
-	21, // 39: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
-	4,  // 40: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
-	5,  // 41: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
-	41, // 42: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
-	42, // 43: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
-	8,  // 44: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
-	42, // 45: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
-	40, // 46: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
-	8,  // 47: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
-	40, // 48: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
-	35, // 49: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
-	3,  // 50: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
-	43, // 51: distrifs.CommandResult.failure:type_name -> distrifs.Failure
-	14, // 52: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
-	40, // 53: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
-	14, // 54: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
-	32, // 55: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
-	14, // 56: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
-	42, // 57: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
-	1,  // 58: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
-	13, // 59: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
-	31, // 60: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
-	2,  // 61: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
-	15, // 62: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
-	33, // 63: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
-	61, // [61:64] is the sub-list for method output_type
-	58, // [58:61] is the sub-list for method input_type
-	58, // [58:58] is the sub-list for extension type_name
-	58, // [58:58] is the sub-list for extension extendee
-	0,  // [0:58] is the sub-list for field type_name
+	39, // 0: distrifs.RegisterDataNodeRequest.disks:type_name -> distrifs.DiskStatus
+	40, // 1: distrifs.RegisterDataNodeRequest.levels:type_name -> distrifs.LevelRange
+	41, // 2: distrifs.RegisterDataNodeRequest.position:type_name -> distrifs.LogPosition
+	7,  // 3: distrifs.RegisterDataNodeRequest.restored:type_name -> distrifs.RestoreMark
+	13, // 4: distrifs.RegisterDataNodeRequest.inventory:type_name -> distrifs.Inventory
+	8,  // 5: distrifs.RegisterDataNodeReply.reconciliation:type_name -> distrifs.Reconciliation
+	7,  // 6: distrifs.RegisterDataNodeReply.restored:type_name -> distrifs.RestoreMark
+	6,  // 7: distrifs.RegisterDataNodeReply.security:type_name -> distrifs.NodeSecurity
+	4,  // 8: distrifs.RegisterDataNodeReply.fence:type_name -> distrifs.WriteFence
+	4,  // 9: distrifs.ConfirmFence.fence:type_name -> distrifs.WriteFence
+	42, // 10: distrifs.NodeSecurity.state:type_name -> distrifs.SecurityState
+	37, // 11: distrifs.NodeSecurity.token_keys:type_name -> distrifs.NodeSecurity.TokenKey
+	1,  // 12: distrifs.Reconciliation.step:type_name -> distrifs.Reconciliation.Step
+	7,  // 13: distrifs.Reconciliation.mark:type_name -> distrifs.RestoreMark
+	12, // 14: distrifs.Reconciliation.rename:type_name -> distrifs.ShardRenaming
+	10, // 15: distrifs.Reconciliation.rename_clones:type_name -> distrifs.CloneRenaming
+	43, // 16: distrifs.FoundShard.coding:type_name -> distrifs.Coding
+	9,  // 17: distrifs.FoundShard.tag:type_name -> distrifs.CloneTag
+	1,  // 18: distrifs.Inventory.step:type_name -> distrifs.Reconciliation.Step
+	15, // 19: distrifs.Inventory.replicas:type_name -> distrifs.ReplicaState
+	11, // 20: distrifs.Inventory.shards:type_name -> distrifs.FoundShard
+	39, // 21: distrifs.HeartbeatRequest.disks:type_name -> distrifs.DiskStatus
+	15, // 22: distrifs.HeartbeatRequest.changed:type_name -> distrifs.ReplicaState
+	33, // 23: distrifs.HeartbeatRequest.results:type_name -> distrifs.CommandResult
+	9,  // 24: distrifs.ReplicaState.tag:type_name -> distrifs.CloneTag
+	21, // 25: distrifs.NodeCommand.set_version:type_name -> distrifs.SetVersion
+	22, // 26: distrifs.NodeCommand.copy:type_name -> distrifs.CopyChunk
+	27, // 27: distrifs.NodeCommand.delete:type_name -> distrifs.DeleteChunk
+	31, // 28: distrifs.NodeCommand.acknowledge:type_name -> distrifs.Acknowledge
+	32, // 29: distrifs.NodeCommand.register:type_name -> distrifs.RegisterAgain
+	26, // 30: distrifs.NodeCommand.mend:type_name -> distrifs.MendChunk
+	28, // 31: distrifs.NodeCommand.delete_freed:type_name -> distrifs.DeleteFreed
+	41, // 32: distrifs.NodeCommand.position:type_name -> distrifs.LogPosition
+	29, // 33: distrifs.NodeCommand.delete_quarantined:type_name -> distrifs.DeleteQuarantined
+	17, // 34: distrifs.NodeCommand.query:type_name -> distrifs.QueryReplica
+	25, // 35: distrifs.NodeCommand.encode:type_name -> distrifs.EncodeChunk
+	30, // 36: distrifs.NodeCommand.balance_disks:type_name -> distrifs.BalanceDisks
+	18, // 37: distrifs.NodeCommand.probe:type_name -> distrifs.ProbePeer
+	23, // 38: distrifs.NodeCommand.reserve:type_name -> distrifs.ReserveBlocks
+	24, // 39: distrifs.NodeCommand.release:type_name -> distrifs.ReleaseBlocks
+	5,  // 40: distrifs.NodeCommand.confirm_fence:type_name -> distrifs.ConfirmFence
+	19, // 41: distrifs.NodeCommand.compare:type_name -> distrifs.CompareReplicas
+	6,  // 42: distrifs.NodeCommand.security:type_name -> distrifs.NodeSecurity
+	44, // 43: distrifs.NodeCommand.phase:type_name -> distrifs.SecurityPhase
+	45, // 44: distrifs.ProbePeer.peer:type_name -> distrifs.Replica
+	45, // 45: distrifs.CompareReplicas.members:type_name -> distrifs.Replica
+	9,  // 46: distrifs.SetVersion.tag:type_name -> distrifs.CloneTag
+	45, // 47: distrifs.CopyChunk.sources:type_name -> distrifs.Replica
+	43, // 48: distrifs.CopyChunk.coded:type_name -> distrifs.Coding
+	9,  // 49: distrifs.CopyChunk.tag:type_name -> distrifs.CloneTag
+	0,  // 50: distrifs.CopyChunk.agreement:type_name -> distrifs.Agreement
+	43, // 51: distrifs.EncodeChunk.coding:type_name -> distrifs.Coding
+	38, // 52: distrifs.MendChunk.holders:type_name -> distrifs.MendChunk.Holder
+	0,  // 53: distrifs.DeleteChunk.agreement:type_name -> distrifs.Agreement
+	4,  // 54: distrifs.Acknowledge.fence:type_name -> distrifs.WriteFence
+	46, // 55: distrifs.CommandResult.failure:type_name -> distrifs.Failure
+	15, // 56: distrifs.CommandResult.state:type_name -> distrifs.ReplicaState
+	43, // 57: distrifs.CommandResult.encoded:type_name -> distrifs.Coding
+	15, // 58: distrifs.CommandResult.pending:type_name -> distrifs.ReplicaState
+	20, // 59: distrifs.CommandResult.difference:type_name -> distrifs.ReplicaDifference
+	35, // 60: distrifs.BlockReportRequest.buckets:type_name -> distrifs.Bucket
+	15, // 61: distrifs.Bucket.replicas:type_name -> distrifs.ReplicaState
+	45, // 62: distrifs.MendChunk.Holder.replica:type_name -> distrifs.Replica
+	2,  // 63: distrifs.DataNodes.RegisterDataNode:input_type -> distrifs.RegisterDataNodeRequest
+	14, // 64: distrifs.DataNodes.Heartbeat:input_type -> distrifs.HeartbeatRequest
+	34, // 65: distrifs.DataNodes.BlockReport:input_type -> distrifs.BlockReportRequest
+	3,  // 66: distrifs.DataNodes.RegisterDataNode:output_type -> distrifs.RegisterDataNodeReply
+	16, // 67: distrifs.DataNodes.Heartbeat:output_type -> distrifs.NodeCommand
+	36, // 68: distrifs.DataNodes.BlockReport:output_type -> distrifs.BlockReportReply
+	66, // [66:69] is the sub-list for method output_type
+	63, // [63:66] is the sub-list for method input_type
+	63, // [63:63] is the sub-list for extension type_name
+	63, // [63:63] is the sub-list for extension extendee
+	0,  // [0:63] is the sub-list for field type_name
 }
 
 func init() { file_node_proto_init() }
@@ -3325,14 +3592,15 @@ func file_node_proto_init() {
 		(*NodeCommand_Reserve)(nil),
 		(*NodeCommand_Release)(nil),
 		(*NodeCommand_ConfirmFence)(nil),
+		(*NodeCommand_Compare)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_node_proto_rawDesc), len(file_node_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   35,
+			NumEnums:      2,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

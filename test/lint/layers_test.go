@@ -44,7 +44,7 @@ var layers = map[string][][]string{
 		{"activity", "task", "wire", "store", "peer", "health", "chunklock", "command", "watch"},
 		{"access"},
 		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "reach", "nodetest"},
-		{"coding", "quota", "fence"},
+		{"coding", "quota", "fence", "scrub"},
 		{"coherence", "writeback", "repair"},
 		{"admin", "policy"},
 		{"snapshot"},

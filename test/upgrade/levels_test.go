@@ -65,6 +65,7 @@ var levelScripts = []struct {
 		mkdir -p parent/trashed; distrifs trash set $HERE/parent/trashed --keep 3650d
 		echo kept | tee parent/trashed/{file,purged} removed-at; rm -r parent
 		distrifs trash purge $HERE/parent/trashed/purged
+		until distrifs fsck --compare; do sleep 1; done
 		`, `
 		if [ "$(find removed-at -mtime -3649)" ]; then
 			refused 'gone for good' distrifs trash restore $HERE/parent/trashed; test $(<parent/trashed/file) = kept

@@ -83,6 +83,7 @@ type storage interface {
 
 // inventory is what the agent needs of the set of replicas.
 type inventory interface {
+	Preserve(id proto.ChunkID) error
 	Count() int
 	State(id proto.ChunkID) *pb.ReplicaState
 	StateWithin(ctx context.Context, id proto.ChunkID) (state *pb.ReplicaState, busy bool)

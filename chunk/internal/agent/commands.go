@@ -57,6 +57,12 @@ func (s *session) execute(ctx context.Context, command *pb.NodeCommand) *pb.Comm
 		result.Failure = proto.ToFailure(s.confirmFence(ctx, fence, result))
 		return result
 	}
+	if compare := command.GetCompare(); compare != nil && s.Network.TrackWrites != nil { // safe under any epoch
+		var err error
+		result.Difference, err = s.transfers.Compare(ctx, compare)
+		result.Failure = proto.ToFailure(err)
+		return result
+	}
 	chunk, err := s.dispatch(ctx, command, result)
 	unfinished := command.GetBalanceDisks() != nil && proto.KindOf(err) == proto.Busy
 	if err != nil && ctx.Err() == nil && !unfinished {
@@ -97,6 +103,11 @@ func (s *session) dispatch(ctx context.Context, command *pb.NodeCommand, result 
 	case *pb.NodeCommand_SetVersion:
 		return id, s.setVersion(ctx, id, c.SetVersion)
 	case *pb.NodeCommand_Delete:
+		if c.Delete.Agreement == pb.Agreement_AGREEMENT_DIVERGED {
+			if err := s.replicas.Preserve(id); err != nil {
+				return id, err
+			}
+		}
 		return id, s.remove(id, proto.Version(c.Delete.Version), epoch, c.Delete.Reason)
 	case *pb.NodeCommand_DeleteFreed:
 		if c.DeleteFreed.Measure {

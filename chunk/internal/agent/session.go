@@ -117,6 +117,7 @@ func (s *session) compose(ctx context.Context) (request *pb.HeartbeatRequest, mo
 		Chunks:      uint64(s.replicas.Count()),
 		Load:        uint32(s.store.InFlight()),
 		Probes:      s.Probe != nil,
+		Compares:    s.Network.TrackWrites != nil,
 
 		SavedIncarnation: s.identity.SavedIncarnation(),
 	}
@@ -172,7 +173,7 @@ func (s *session) receive(ctx context.Context) error {
 		case *pb.NodeCommand_ConfirmFence:
 			s.raiseFence(c.ConfirmFence.Fence)
 			s.begin(ctx, s.commands, command)
-		case *pb.NodeCommand_Copy, *pb.NodeCommand_Encode:
+		case *pb.NodeCommand_Copy, *pb.NodeCommand_Encode, *pb.NodeCommand_Compare:
 			s.begin(ctx, s.copies, command)
 		default:
 			s.begin(ctx, s.commands, command)

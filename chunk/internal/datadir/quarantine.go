@@ -18,6 +18,12 @@ func (d *Dir) QuarantinePath(file string, suffix uint64) string {
 	return filepath.Join(d.path, quarantineDir, fmt.Sprintf("%s.%d", filepath.Base(file), suffix))
 }
 
+// PreservedPath returns where a copy of the bytes of a chunk's file goes in quarantine. suffix is
+// not a number, so that no restore reinstates it.
+func (d *Dir) PreservedPath(file, suffix string) string {
+	return filepath.Join(d.path, quarantineDir, filepath.Base(file)+"."+suffix)
+}
+
 // ParseQuarantined is the inverse of QuarantinePath.
 func ParseQuarantined(cluster proto.ClusterID, path string) (id proto.ChunkID, suffix uint64, ok bool) {
 	text, digits, _ := strings.Cut(strings.TrimPrefix(filepath.Base(path), ChunkPrefix), ".")

@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/internal/blockhash"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // Different checksums prove that two blocks differ, but equal ones prove nothing (package
@@ -27,20 +28,42 @@ type comparison struct {
 }
 
 // compare truncates the replica to length if it is longer, and lists the blocks that differ from
-// those of a source of version v with these checksums.
+// those of a source of version v with these checksums. preserve.go explains the agreements.
 func (r *Replica) compare(ctx context.Context, from Source, v proto.Version, length int64, sums []uint32) (differ []int64, err error) {
+	c, agreement := comparison{replica: r, source: from}, agreementOf(from)
+	if agreement == pb.Agreement_AGREEMENT_DIVERGED && !r.isComplete(v) || agreement == pb.Agreement_AGREEMENT_OVERRULED && r.end() > length {
+		if err := r.set.Preserve(r.id); err != nil {
+			return nil, err
+		}
+	}
 	if r.end() > length {
 		if err := r.setLength(length); err != nil {
 			return nil, err
 		}
 	}
-	c := comparison{replica: r, source: from}
-	if err := c.compareChecksums(v, sums); err != nil {
+	// An operator's choice must not be mixed with blocks of the replica that it overrules.
+	c.complete = r.isComplete(v) && agreement != pb.Agreement_AGREEMENT_OVERRULED
+	if err := c.compareChecksums(sums); err != nil {
 		return nil, err
 	}
-	for first := 0; first < len(sums); first += pieceBlocks {
-		if err := c.compareHashes(ctx, first, min(pieceBlocks, len(sums)-first)); err != nil {
-			return nil, fmt.Errorf("compare %s: %w", r.subject(), err)
+	byChecksums := slices.Clone(c.differs)
+	if agreement != pb.Agreement_AGREEMENT_DIVERGED || !c.complete {
+		for first := 0; first < len(sums); first += pieceBlocks {
+			if err := c.compareHashes(ctx, first, min(pieceBlocks, len(sums)-first)); err != nil {
+				return nil, fmt.Errorf("compare %s: %w", r.subject(), err)
+			}
+		}
+	}
+	switch {
+	case agreement == pb.Agreement_AGREEMENT_OVERRULED && slices.Contains(c.differs, true):
+		if err := r.set.Preserve(r.id); err != nil {
+			return nil, err
+		}
+	case agreement == pb.Agreement_AGREEMENT_UNKNOWN && c.complete && !slices.Equal(c.differs, byChecksums),
+		agreement == pb.Agreement_AGREEMENT_DIVERGED && c.complete && slices.Contains(c.differs, true):
+		// Only the first such resync can meet an old difference, so one file is enough.
+		if err := r.preserve("before-resync"); err != nil {
+			return nil, err
 		}
 	}
 	for block, differs := range c.differs {
@@ -51,7 +74,14 @@ func (r *Replica) compare(ctx context.Context, from Source, v proto.Version, len
 	return differ, nil
 }
 
-func (c *comparison) compareChecksums(v proto.Version, sums []uint32) error {
+// isComplete reports whether the replica has every byte that was acknowledged before version v.
+func (r *Replica) isComplete(v proto.Version) bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return (r.version == v || r.version.Precedes(v)) && !(r.unclean && r.incomplete)
+}
+
+func (c *comparison) compareChecksums(sums []uint32) error {
 	r := c.replica
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -61,7 +91,6 @@ func (c *comparison) compareChecksums(v proto.Version, sums []uint32) error {
 	if err := r.open(); err != nil {
 		return err
 	}
-	c.complete = r.version+1 >= v && !(r.unclean && r.incomplete)
 	for block, sum := range sums {
 		c.differs = append(c.differs, r.table.Entry(int64(block)) != chunkfile.EntryOf(sum))
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/internal/blockhash"
 	"github.com/distrifs/distrifs/internal/blockset"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // Source is a good replica on another chunkserver, at the version that a copy is to have.
@@ -35,6 +36,14 @@ func (s *Set) CopyFrom(ctx context.Context, id proto.ChunkID, v proto.Version, f
 	reserved, _, err := s.reservationOf(id, from)
 	if err != nil {
 		return err
+	}
+	if agreementOf(from) >= pb.Agreement_AGREEMENT_DIVERGED {
+		if done, err := s.FindConfirmed(id).Supersedes(v); done || err != nil {
+			return err
+		}
+		if err := s.Preserve(id); err != nil {
+			return err
+		}
 	}
 	return s.copy(ctx, id, v, from.Read, reserved)
 }

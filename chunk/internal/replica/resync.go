@@ -6,6 +6,7 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // Resync durably makes the replica equal to a good one of version v, and gives it that version.
@@ -24,7 +25,9 @@ func (s *Set) Resync(ctx context.Context, id proto.ChunkID, v proto.Version, fro
 		return s.CopyFrom(ctx, id, v, from)
 	}
 	err := s.resyncInPlace(ctx, r, v, from)
-	if proto.KindOf(err) == proto.NoSpace && s.volumeWithSpace(r.volume, uint64(r.end())) != nil {
+	// A copy would replace a replica that has diverged without preserving it.
+	diverged := agreementOf(from) >= pb.Agreement_AGREEMENT_DIVERGED
+	if proto.KindOf(err) == proto.NoSpace && !diverged && s.volumeWithSpace(r.volume, uint64(r.end())) != nil {
 		return s.Copy(ctx, id, v, from.Read)
 	}
 	return err
@@ -50,7 +53,8 @@ func (s *Set) resyncInPlace(ctx context.Context, r *Replica, v proto.Version, fr
 		return err
 	}
 	s.changes.Note(r.id, false)
-	if durable {
+	// Other resyncs of a member fetch only writes that nobody has synced yet.
+	if durable && agreementOf(from) != pb.Agreement_AGREEMENT_OVERRULED {
 		return nil
 	}
 	return r.flush(false)

@@ -68,6 +68,7 @@ func own(source *pb.Replica, node proto.NodeID) int {
 
 // copyFrom fetches the blocks that differ from the local replica, or with Afresh all of them.
 func (w *Worker) copyFrom(ctx context.Context, id proto.ChunkID, version proto.Version, from replica.Source, cmd *pb.CopyChunk) error {
+	from = replica.WithAgreement(from, cmd.Agreement)
 	if reserved, stated := blockset.Decode(cmd.Reserved); stated {
 		from = replica.WithReservation(from, reserved)
 	}

@@ -35,6 +35,7 @@ type Network struct {
 	Peers        Peers
 	Writer       ShardWriter
 	ShortCircuit ShortCircuiter // for short-circuit reads on this host; nil: none
+	TrackWrites  WriteTracker   // nil: there is no data plane, and nothing is compared
 }
 
 // Peers reads from other chunkservers. pipeline.Client implements it.

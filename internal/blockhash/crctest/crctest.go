@@ -1,4 +1,3 @@
-// Package crctest makes test data that a CRC-32C cannot tell apart.
 package crctest
 
 import (

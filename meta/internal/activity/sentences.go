@@ -43,6 +43,9 @@ var sentences = map[string]string{
 	"chunkserver is trusted again":     "{node} gets new chunks",
 	"corrupt replica reported":         "{by} read wrong bytes of chunk {chunk} from {node}",
 
+	"replicas differ":                  "in chunk {chunk}, {difference}",
+	"differing replicas were resolved": "chunk {chunk} has the bytes that {node} had",
+
 	"audit: refused": "{who} was refused {what}",
 	"audit: action":  "{who} asked to {what}",
 }

@@ -25,6 +25,7 @@ func (f *fsck) checkChunks() (complete bool) {
 	f.tree.EachChunk(1, func(c state.Chunk) bool {
 		if now, live := f.cfg.Store.Chunk(c.ID); live && c.Committed && !c.IsShard() {
 			f.summary.Chunks++
+			f.checkDivergence(now)
 			if now.Coded() {
 				complete = f.checkCoded(topology, now)
 				return complete && f.ctx.Err() == nil

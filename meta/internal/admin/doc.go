@@ -2,7 +2,8 @@
 // decommissioning, maintenance and rebalancing. A Service lives for one term of leadership.
 //
 // Nothing here can lose data. Operate only logs a request, which package repair carries out, and
-// fsck deletes only what the garbage collector would.
+// fsck deletes only what the garbage collector would. A replica that an operator overrules goes to
+// the quarantine.
 //
 // # Locks and blocking
 //

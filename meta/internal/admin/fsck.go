@@ -20,6 +20,8 @@ import (
 // collectWithin is the time in which garbage collection makes visible progress.
 const collectWithin = 3 * time.Second
 
+var errSafeMode = proto.E(proto.Unavailable, "fsck", "", "too few chunkservers have reported since the master started; try again in a minute")
+
 // fsck is one run.
 type fsck struct {
 	*Service
@@ -41,7 +43,7 @@ type fsck struct {
 // only names the remedy and what that would lose.
 func (s *Service) Fsck(ctx context.Context, repair bool, send func(*pb.FsckFinding) error) error {
 	if s.cfg.InSafeMode() {
-		return proto.E(proto.Unavailable, "fsck", "", "too few chunkservers have reported since the master started; try again in a minute")
+		return errSafeMode
 	}
 	f := &fsck{Service: s, ctx: ctx, out: send, repair: repair, findings: map[proto.ChunkID][]*pb.FsckFinding{}, summary: &pb.FsckSummary{}}
 	var err error
@@ -115,6 +117,8 @@ func (f *fsck) send(finding *pb.FsckFinding) error {
 		f.summary.Orphaned++
 	case pb.FsckKind_FSCK_MISPLACED:
 		f.summary.Misplaced++
+	case pb.FsckKind_FSCK_DIVERGED:
+		f.summary.Diverged++
 	}
 	return f.out(finding)
 }

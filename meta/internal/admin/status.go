@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/coding"
 	"github.com/distrifs/distrifs/meta/internal/repair"
+	"github.com/distrifs/distrifs/meta/internal/scrub"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
@@ -33,6 +34,7 @@ type Config struct {
 	Chains     *chain.Manager
 	Coding     *coding.Manager
 	Repair     *repair.Scheduler
+	Scrub      *scrub.Service // nil: replicas are not compared
 	Collector  Collector
 	Log        *slog.Logger
 	Now        func() time.Time
@@ -102,6 +104,9 @@ func (s *Service) Summary(counts repair.Census) *pb.StatusReply {
 				Coded: counts.Coded.Chunks, Degraded: counts.Coded.Degraded, Lost: counts.Coded.Lost, Encoded: encoded, Decoded: decoded,
 			},
 		},
+	}
+	if s.cfg.Scrub != nil {
+		reply.Chunks.Comparison = s.cfg.Scrub.Status()
 	}
 	if log.Full != nil {
 		reply.LogFault = log.Full.Error()

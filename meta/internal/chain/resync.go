@@ -2,6 +2,7 @@ package chain
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/distrifs/distrifs/meta/internal/command"
@@ -96,6 +97,24 @@ func (m *Manager) Fence(ctx context.Context, c state.Chunk) error {
 		_, err = m.replace(ctx, c, failure{})
 	}
 	return err
+}
+
+// Overrule gives all members the bytes of one, at the next version. All must be good. The caller
+// holds the chunk's lock.
+func (m *Manager) Overrule(ctx context.Context, c state.Chunk, source proto.NodeID) error {
+	defer m.fencing.hide(c.ID)()
+	c, err := m.Set(c, c.Chain, "an operator has chosen a replica")
+	if err != nil {
+		return err
+	}
+	failed := m.cfg.Commands.SetVersions(ctx, []proto.NodeID{source}, "set version", c, command.VersionOptions{})
+	if len(failed) == 0 {
+		failed = m.cfg.Commands.Overrule(ctx, health.Without(c.Chain, source), c, source)
+	}
+	if len(failed) > 0 {
+		return proto.E(proto.IO, "resync", command.Subject(c), fmt.Sprintf("it failed on the chunkservers %v; 'distrifs events' has the cause", failed))
+	}
+	return nil
 }
 
 // raise resyncs nodes at the next version without changing the chain.

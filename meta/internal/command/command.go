@@ -15,7 +15,8 @@ import (
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
-// Sender sends commands for one term of leadership. All fields are required and never change.
+// Sender sends commands for one term of leadership. All fields but Agreement are required, and none
+// changes once a command has been sent.
 type Sender struct {
 	Nodes       *registry.Registry
 	Cluster     state.Config
@@ -24,6 +25,9 @@ type Sender struct {
 	CopyTimeout time.Duration // for one that may read or write a whole chunk
 	// TagOf returns the tag that the replicas or shards of a chunk must have.
 	TagOf func(proto.ChunkID) clonetag.Tag
+
+	// Agreement tells whether a chunk's replicas are known to be equal, or to differ.
+	Agreement func(proto.ChunkID) pb.Agreement
 }
 
 // Subject names a chunk in errors.
@@ -122,6 +126,7 @@ func (s *Sender) Copy(ctx context.Context, targets []proto.NodeID, c state.Chunk
 	return s.Each(targets, "copy", c, func(node proto.NodeID) error {
 		return s.copyReserved(ctx, node, c, sources, &pb.CopyChunk{
 			Chunk: uint64(c.ID), Version: uint64(c.Version), Rate: rate, Afresh: s.Nodes.Holds(node, c).Accused,
+			Agreement: s.agreement(c.ID),
 		})
 	})
 }
@@ -179,7 +184,7 @@ func (s *Sender) Patch(ctx context.Context, node proto.NodeID, c state.Chunk, ho
 // Delete has a node remove its replica of a live chunk, unless that is newer than version.
 func (s *Sender) Delete(ctx context.Context, node proto.NodeID, chunk proto.ChunkID, version proto.Version, reason string) error {
 	_, err := s.send(ctx, s.Timeout, node, chunk, &pb.NodeCommand{Command: &pb.NodeCommand_Delete{
-		Delete: &pb.DeleteChunk{Chunk: uint64(chunk), Version: uint64(version), Reason: reason},
+		Delete: &pb.DeleteChunk{Chunk: uint64(chunk), Version: uint64(version), Reason: reason, Agreement: s.agreement(chunk)},
 	}})
 	return err
 }

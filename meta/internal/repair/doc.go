@@ -25,6 +25,7 @@
 //   - A sole source is verified before other members are dropped for it. Absent ones are dropped
 //     only after it has been copied.
 //   - A replica newer than the log is never overwritten.
+//   - A chunk whose replicas differ (package scrub) is repaired, but not moved or encoded.
 //
 // # Locks and blocking
 //

@@ -49,7 +49,8 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 	if !ok {
 		return job{}
 	}
-	switch c, live := s.cfg.Store.Chunk(it.chunk); {
+	c, live := s.cfg.Store.Chunk(it.chunk)
+	switch {
 	case !live || !c.Committed && !it.leaving || s.queue.isActive(c.ID):
 	case it.task != coding.None || c.Coded():
 		j = s.codingJob(c, it)
@@ -68,7 +69,10 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 	began := s.cfg.Now()
 	endCharge := s.cfg.Nodes.Charge(j.targets, j.bytes)
 	jobs.Go(func() {
-		copies := j.run(ctx)
+		copies := 0
+		if !s.divergenceStops(ctx, c, it, j) {
+			copies = j.run(ctx)
+		}
 		endCharge()
 		if !j.unlocked {
 			unlock()
@@ -76,6 +80,26 @@ func (s *Scheduler) start(ctx context.Context, it item, jobs *sync.WaitGroup) (j
 		s.queue.end(it, j.nodes, copies, began, s.cfg.Now())
 	})
 	return j
+}
+
+// holdsBack reports whether an item would move or encode a chunk whose replicas are known to differ,
+// and so discard some of them. Call it inside Store.Read.
+func (s *Scheduler) holdsBack(st *state.State, c state.Chunk, it item) bool {
+	return s.cfg.Scrub != nil && it.isMove() && !c.Coded() && s.cfg.Scrub.Diverged(st, c.ID) && !s.lacksReplicas(c)
+}
+
+// lacksReplicas reports whether a move of the chunk is also its repair, which must not wait.
+func (s *Scheduler) lacksReplicas(c state.Chunk) bool {
+	return s.cfg.Nodes.Good(c) < min(replicas(c), len(c.Chain))
+}
+
+// divergenceStops is holdsBack for a job that is about to run. Before a copy it has the replicas
+// compared if that is due, so that a repair too keeps their differences.
+func (s *Scheduler) divergenceStops(ctx context.Context, c state.Chunk, it item, j job) bool {
+	if s.cfg.Scrub == nil || len(j.nodes) == 0 || c.Coded() {
+		return false
+	}
+	return s.cfg.Scrub.Precheck(ctx, c, !j.unlocked) && it.isMove() && !s.lacksReplicas(c)
 }
 
 // inPlace is a job that adds no member. A later scan retries it after a failure.

@@ -153,6 +153,7 @@ func (s *Scheduler) movable(ctx context.Context, b imbalance) (batch []item, mor
 		}
 		switch {
 		case it.bytes == 0 || it.bytes > 2*b.excess: // useless, or it would reverse the imbalance
+		case s.holdsBack(st, c, it):
 		case s.cfg.Nodes.Recent(c.ID) || !s.cfg.Nodes.Complete(c):
 			more = true
 		default:

@@ -12,6 +12,7 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/coding"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/health"
+	"github.com/distrifs/distrifs/meta/internal/scrub"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
@@ -27,7 +28,7 @@ const (
 	maxBlocked = 64      // chunks in a row whose chunkservers are busy, before dispatch gives up
 )
 
-// Config holds the dependencies and settings of a Scheduler. Only Rate and Delay may be zero.
+// Config holds the dependencies and settings of a Scheduler. Only Scrub, Rate and Delay may be zero.
 type Config struct {
 	Store      *store.Store
 	Nodes      *registry.Registry
@@ -35,6 +36,7 @@ type Config struct {
 	Locks      *chunklock.Table
 	Chains     *chain.Manager
 	Coding     *coding.Manager
+	Scrub      *scrub.Service
 	Log        *slog.Logger
 	Now        func() time.Time
 	Wake       chan struct{} // of capacity one; requests a scan
@@ -172,7 +174,7 @@ func (s *Scheduler) findWork(ctx context.Context) ([]item, backlog) {
 	}
 	var byUrgency [ranks][]item
 	s.cfg.Store.EachChunk(ctx, func(st *state.State, c state.Chunk) bool {
-		if it, ok := sc.examine(st, c); ok {
+		if it, ok := sc.examine(st, c); ok && !s.holdsBack(st, c, it) {
 			sc.total.add(it)
 			if rank := it.rank(); len(byUrgency[rank]) < maxQueued {
 				byUrgency[rank] = append(byUrgency[rank], it)

@@ -48,7 +48,8 @@ func QuarantineCommand(master *string) *cobra.Command {
 		Short: "Show or delete quarantined replicas",
 		Args:  cli.Args(0, -1),
 		Long: `Show the directories that hold quarantined replicas. After a restore, these contain the data
-of files that were created after the backup. Nothing deletes them automatically.
+of files that were created after the backup. They also get the bytes that are replaced
+where replicas differ. Nothing deletes them automatically.
 
 --purge permanently deletes those of the given chunkservers.`,
 		Example: `distrifs quarantine

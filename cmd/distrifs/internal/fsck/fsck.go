@@ -28,25 +28,40 @@ func Command(master *string) *cobra.Command {
 		Short: "Check a cluster for lost or damaged data",
 		Long: `Check the namespace against the chunk table, and the chunk table against the chunkservers'
 reports. The cluster stays online. Each problem is printed on one line with the file, the
-kind (lost, under-replicated, misplaced, stale, orphaned or damaged) and the remedy,
-including any data that the remedy would lose. The exit status is 0 if there are no
-problems, otherwise 1.
+kind (lost, diverged, under-replicated, misplaced, stale, orphaned or damaged) and the
+remedy, including any data that the remedy would lose. The exit status is 0 if there are
+no problems, otherwise 1.
 
-fsck does not read file contents. Checksum errors are detected on reads and by the
-background scrub; 'distrifs status --disks' shows its progress.
+By default fsck does not read file contents. Checksum errors are detected on reads and by
+the background scrub; 'distrifs status --disks' shows its progress.
 
---repair applies the repairs that cannot lose data, waits for them and checks again.`,
+--repair applies the repairs that cannot lose data, waits for them and checks again.
+
+--compare first reads all replicas of every chunk and compares them with each other, as the
+scrub does once in 14 days. A chunk whose replicas differ is reported as diverged until
+--resolve gives all of them the bytes of the chunkserver that --keep names. The replicas
+that this changes are first copied to the quarantine.`,
 		Example: `distrifs fsck
-distrifs fsck --repair`,
+distrifs fsck --repair
+distrifs fsck --compare
+distrifs fsck --resolve 000000010000002a --keep 2`,
 	}
 	repair := c.Flags().Bool("repair", false, "apply repairs that cannot lose data")
+	compare := c.Flags().Bool("compare", false, "read all replicas and compare them with each other")
+	resolve := c.Flags().String("resolve", "", "`ID` of a diverged chunk whose replicas are to be made equal")
+	keep := c.Flags().Uint32("keep", 0, "number of the chunkserver (`NODE`) whose replica --resolve keeps")
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
+		first, err := firstRequest(*compare, *resolve, *keep)
+		if err != nil {
+			return err
+		}
 		return remote.WithClient(ctx, "fsck", *master, func(c *client.Client) error {
+			m := &comparingMaster{Client: c, first: first}
 			if *asJSON {
-				return fsckJSON(ctx, c, *repair)
+				return errors.Join(fsckJSON(ctx, m, *repair), m.skipped())
 			}
-			return fsck(ctx, c, *repair)
+			return errors.Join(fsck(ctx, m, *repair), m.skipped())
 		})
 	})
 	return c
@@ -91,13 +106,19 @@ func fsck(ctx context.Context, m master, repair bool) error {
 	if err != nil {
 		return err
 	}
-	misplaced := "" // only if there are any: scripts match the line of a healthy cluster
+	others := "" // only if there are any: scripts match the line of a healthy cluster
 	if summary.Misplaced > 0 {
-		misplaced = fmt.Sprintf(", %s misplaced", output.Count(summary.Misplaced))
+		others = fmt.Sprintf(", %s misplaced", output.Count(summary.Misplaced))
+	}
+	if summary.Diverged > 0 {
+		others += fmt.Sprintf(", %s diverged", output.Count(summary.Diverged))
+	}
+	if n := summary.Comparison.GetCompared(); n > 0 {
+		fmt.Printf("compared the replicas of %s\n", output.Chunks(n))
 	}
 	fmt.Printf("%s, %s, %s: %s lost, %s under-replicated, %s stale, %s orphaned%s\n",
 		output.Counted(summary.Files, "file"), output.Counted(summary.Directories, "directory"), output.Chunks(summary.Chunks),
-		output.Count(summary.Lost), output.Count(summary.UnderReplicated), output.Count(summary.Stale), output.Count(summary.Orphaned), misplaced)
+		output.Count(summary.Lost), output.Count(summary.UnderReplicated), output.Count(summary.Stale), output.Count(summary.Orphaned), others)
 	return found.err()
 }
 
@@ -111,7 +132,7 @@ func (found findings) err() error {
 // findings counts the results of one check.
 type findings struct {
 	total      uint64
-	repairable uint64          // those that do not concern a lost chunk
+	repairable uint64          // those that do not concern a lost chunk or a divergence
 	lost       map[uint64]bool // by chunk id
 }
 
@@ -122,7 +143,7 @@ func check(ctx context.Context, m master, repair bool, each func(*pb.FsckFinding
 		found.total++
 		if f.Kind == pb.FsckKind_FSCK_LOST { // precedes the chunk's other findings
 			found.lost[f.Chunk] = true
-		} else if !found.lost[f.Chunk] {
+		} else if !found.lost[f.Chunk] && f.Kind != pb.FsckKind_FSCK_DIVERGED {
 			found.repairable++
 		}
 		each(f)

@@ -1,0 +1,2 @@
+// Package crctest makes test data that a CRC-32C cannot tell apart.
+package crctest

@@ -1,0 +1,196 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/distrifs/distrifs/proto"
+)
+
+// Feature level 12 records what the comparison of replicas has found, and how far it has got; see
+// package meta/internal/scrub.
+//
+//	152 SetComparison  u32 next slot, u8 flags (1 due, 2 incomplete), time at which a pass last ended
+//	153 SetDivergence  u64 chunk, u32 blocks, u32 offset, list of u32 chunkservers, list of u32 variants
+//
+// Section 66 of a checkpoint has the first payload unless it is all zeros, and section 67 the second
+// for each divergence, in order of chunk ids.
+const (
+	OpSetComparison Op = 152
+	OpSetDivergence Op = 153
+
+	sectionComparison  uint8 = 66
+	sectionDivergences uint8 = 67
+)
+
+// MaxDivergences bounds the recorded divergences. Those of clones are added beyond it, up to twice
+// as many.
+const MaxDivergences = 1 << 16
+
+// SetComparison records the progress of the comparison, and is also its state.
+type SetComparison struct {
+	Next       uint32 // the slot at which the current pass continues; 0: there is none
+	Due        bool   // there are chunks from before level 12, and no pass has compared all since
+	Incomplete bool   // the current pass has skipped a chunk
+	Finished   Time
+}
+
+// Op returns the operation code.
+func (*SetComparison) Op() Op { return OpSetComparison }
+
+// Encode appends the payload to dst.
+func (c *SetComparison) Encode(dst []byte) []byte {
+	var flags uint8
+	if c.Due {
+		flags |= 1
+	}
+	if c.Incomplete {
+		flags |= 2
+	}
+	p := (*put)(&dst)
+	p.u32(c.Next)
+	p.u8(flags)
+	p.time(c.Finished)
+	return dst
+}
+
+func (t *take) setComparison() *SetComparison {
+	next, flags := t.u32(), t.u8()
+	t.bad = t.bad || flags > 3
+	return &SetComparison{Next: next, Due: flags&1 != 0, Incomplete: flags&2 != 0, Finished: t.time()}
+}
+
+func (c *SetComparison) apply(s *State) Result {
+	if s.level < proto.FeatureLevel12 {
+		return Result{Kind: proto.Invalid}
+	}
+	s.comparison = *c
+	return Result{}
+}
+
+// beginComparison runs when the cluster reaches level 12. Without chunks, none can differ.
+func (s *State) beginComparison() {
+	s.EachChunk(1, func(Chunk) bool {
+		s.comparison.Due = true
+		return false
+	})
+}
+
+// Comparison returns the progress of the comparison.
+func (s *State) Comparison() SetComparison { return s.comparison }
+
+// SetDivergence records that the replicas of a chunk differ, and is also that record. Without
+// Nodes it removes the record, even of a freed chunk. NotFound: the chunk is freed. NoSpace: there
+// are too many records.
+type SetDivergence struct {
+	Chunk    proto.ChunkID
+	Blocks   uint32 // that differ
+	Offset   uint32 // of the first of them in the chunk
+	Nodes    []proto.NodeID
+	Variants []uint32 // for each node, the index of the first one with the same bytes
+}
+
+// Op returns the operation code.
+func (*SetDivergence) Op() Op { return OpSetDivergence }
+
+// Encode appends the payload to dst.
+func (c *SetDivergence) Encode(dst []byte) []byte {
+	p := (*put)(&dst)
+	p.u64(uint64(c.Chunk))
+	p.u32(c.Blocks)
+	p.u32(c.Offset)
+	put32s(p, c.Nodes)
+	put32s(p, c.Variants)
+	return dst
+}
+
+func (t *take) setDivergence() *SetDivergence {
+	return &SetDivergence{
+		Chunk: proto.ChunkID(t.u64()), Blocks: t.u32(), Offset: t.u32(), Nodes: take32s[proto.NodeID](t), Variants: take32s[uint32](t),
+	}
+}
+
+func (c *SetDivergence) valid() bool {
+	return len(c.Nodes) == len(c.Variants) && len(c.Nodes) <= proto.MaxReplicas
+}
+
+func (c *SetDivergence) apply(s *State) Result {
+	_, live := s.chunk(c.Chunk)
+	_, found := s.findDivergence(c.Chunk)
+	switch adds := len(c.Nodes) > 0; {
+	case s.level < proto.FeatureLevel12 || !c.valid():
+		return Result{Kind: proto.Invalid}
+	case adds && !live:
+		return Result{Kind: proto.NotFound}
+	case adds && !found && len(s.divergences) >= MaxDivergences:
+		return Result{Kind: proto.NoSpace}
+	}
+	s.putDivergence(*c)
+	return Result{}
+}
+
+func (t *tables) findDivergence(id proto.ChunkID) (int, bool) {
+	return slices.BinarySearchFunc(t.divergences, id, func(d SetDivergence, id proto.ChunkID) int { return cmp.Compare(d.Chunk, id) })
+}
+
+// putDivergence makes a new slice, because checkpoints and readers share the old one.
+func (t *tables) putDivergence(d SetDivergence) {
+	i, found := t.findDivergence(d.Chunk)
+	before, after := t.divergences[:i], t.divergences[i:]
+	if found {
+		after = after[1:]
+	}
+	if len(d.Nodes) == 0 {
+		t.divergences = slices.Concat(before, after)
+	} else {
+		t.divergences = slices.Concat(before, []SetDivergence{d}, after)
+	}
+}
+
+// inheritDivergence gives a clone the record of its original, because each holder has copied its
+// own replica.
+func (t *tables) inheritDivergence(original, clone uint32) {
+	if i, found := t.findDivergence(t.chunkID(original)); found && len(t.divergences) < 2*MaxDivergences {
+		d := t.divergences[i]
+		d.Chunk = t.chunkID(clone)
+		t.putDivergence(d)
+	}
+}
+
+// Divergence returns the record of a chunk.
+func (s *State) Divergence(id proto.ChunkID) (SetDivergence, bool) {
+	if i, found := s.findDivergence(id); found {
+		return s.divergences[i], true
+	}
+	return SetDivergence{}, false
+}
+
+// Divergences returns all records, including those of freed chunks. The caller may keep the slice,
+// but must not change it.
+func (s *State) Divergences() []SetDivergence { return s.divergences }
+
+func (w *checkpointWriter) comparison(t *tables) {
+	w.begin(sectionComparison)
+	if t.comparison != (SetComparison{}) {
+		w.put = t.comparison.Encode(w.put)
+	}
+	w.begin(sectionDivergences)
+	for i := range t.divergences {
+		w.put = t.divergences[i].Encode(w.put)
+		w.next()
+	}
+}
+
+func (l *loader) loadComparison() {
+	l.each(sectionComparison, func() {
+		c := l.setComparison()
+		l.check(l.comparison == SetComparison{} && *c != SetComparison{}, "a comparison's progress out of range")
+		l.comparison = *c
+	})
+	l.each(sectionDivergences, func() {
+		d, n := l.setDivergence(), len(l.divergences)
+		inOrder := n == 0 || l.divergences[n-1].Chunk < d.Chunk
+		l.check(inOrder && n < 2*MaxDivergences && len(d.Nodes) > 0 && d.valid(), "a divergence out of order or range")
+		l.divergences = append(l.divergences, *d)
+	})
+}
