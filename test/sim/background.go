@@ -33,7 +33,7 @@ func (c *cluster) startBackground(load *workload, withFeatures bool) (b *backgro
 	b.repeat(residentHost, 2*time.Second, func(*rand.Rand) error { return b.resident.step(withFeatures) })
 	if f := b.features; f != nil {
 		for _, a := range f.activities() {
-			b.repeat(a.name, a.slowest, func(random *rand.Rand) error {
+			b.repeat(a.name, a.usual, func(random *rand.Rand) error {
 				defer c.holdTrueMaster()()
 				return a.step(random)
 			})
@@ -42,13 +42,12 @@ func (c *cluster) startBackground(load *workload, withFeatures bool) (b *backgro
 	return b, nil
 }
 
-// repeat runs step until the first error. It begins at the workers' pace, and slows down to pauses of
-// up to slowest, because fake time is free and steps are not.
-func (b *background) repeat(name string, slowest time.Duration, step func(*rand.Rand) error) {
+// repeat runs step until the first error. It begins at the workers' pace, and slows down because steps
+// cost real time: quickly until its pauses are up to usual, and then a little with each step.
+func (b *background) repeat(name string, usual time.Duration, step func(*rand.Rand) error) {
 	random := fork(b.random)
 	b.running.Go(func() {
-		for pause := b.load.pause * (slowest / time.Second); ; pause += pause / 2 {
-			pause = min(pause, slowest)
+		for pause := b.load.pause * (usual / time.Second); ; pause = max(min(2*pause, usual), pause+pause/20) {
 			select {
 			case <-b.stopped:
 				return

@@ -37,17 +37,17 @@ type features struct {
 }
 
 type activity struct {
-	name    string
-	slowest time.Duration // pause between its steps
-	step    func(*rand.Rand) error
+	name  string
+	usual time.Duration // pause between its steps
+	step  func(*rand.Rand) error
 }
 
 func (f *features) activities() []activity {
 	return []activity{
 		{"snapshots of the workers' files", 16 * time.Second, f.snapshots},
-		{"the mirror", 40 * time.Second, func(*rand.Rand) error { return f.mirror(context.Background()) }},
+		{"the mirror", 60 * time.Second, func(*rand.Rand) error { return f.mirror(context.Background()) }},
 		{"the workers' policy", 30 * time.Second, f.changePolicy},
-		{"backups", 60 * time.Second, f.backUp},
+		{"backups", 90 * time.Second, f.backUp},
 	}
 }
 

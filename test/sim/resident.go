@@ -67,7 +67,7 @@ func (r *resident) step(restarts bool) error {
 	case 1, 2:
 		r.nameCall()
 	}
-	if restarts && r.random.IntN(6) == 0 {
+	if restarts && r.random.IntN(10) == 0 {
 		defer r.cluster.holdTrueMaster()()
 		return r.restart()
 	}
