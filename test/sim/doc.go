@@ -65,7 +65,7 @@
 // A frozen master loses its links, its disk, Raft's ticks and the clock that measures silence; its
 // other timers keep running. The older copy of a member starts only after the others have committed
 // something without it. Credentials are real files, which no fault touches. The members do not
-// change during a conversion.
+// change during a conversion, and one of them outlasts each round, so that every client knows one.
 //
 // # How to run it
 //

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"testing"
+	"time"
 
 	"github.com/distrifs/distrifs/proto"
 	equal "github.com/distrifs/distrifs/test/internal/replicas"
@@ -18,6 +19,7 @@ func TestComparisonFindsABlockWithAnEqualChecksum(t *testing.T) {
 				a, err := s.c.newArchive(s.c.mounts[0], rand.New(rand.NewPCG(1, 1)), policy, 1)
 				s.must(err)
 				s.must(second(a.awaitPolicy(s.c.mounts[0])))
+				time.Sleep(time.Minute) // until the replicas of a coded chunk are deleted
 				s.must(s.c.compareReplicas())
 				s.replaceBlock(a.files[0].data[:pageSize], pagePattern(1, 0, pageSize))
 				if err := s.c.compareReplicas(); !errors.Is(err, equal.ErrDiffer) {

@@ -82,8 +82,8 @@ func (f fault) takesAway() bool {
 
 var (
 	// masterFaults can happen to any number of masters, groupFaults only to several.
-	masterFaults = []fault{crashes, hosts, restarts, resizes, replaces, slowLogs}
-	groupFaults  = []fault{transfers, splits, freezes, votes, badDisks, lags, wipes, firewalls}
+	masterFaults = []fault{crashes, hosts, restarts, resizes, slowLogs}
+	groupFaults  = []fault{transfers, splits, freezes, votes, badDisks, lags, wipes, replaces, firewalls}
 
 	securityFaults = []fault{rotations, revocations, strangers, exports}
 )

@@ -53,6 +53,9 @@ func (r *round) resize(random *rand.Rand) error {
 // replaceMember adds a master at another address, and then removes one. A full group does it the
 // other way round, at the same address.
 func (r *round) replaceMember(random *rand.Rand) error {
+	if slices.Contains(r.faults, resizes) {
+		return nil // the two could remove every master that a paused or revoked client knows
+	}
 	defer r.group.takeTurn()()
 	members := r.group.members()
 	old := oneOf(random, r.group.leader(), oneOf(random, members...))

@@ -90,11 +90,7 @@ const (
 // revokeWriter revokes a client that is writing a file of its own and reading those of the workers.
 // It must be shut out within a lease time, and what it has synced must stay.
 func (r *round) revokeWriter(random *rand.Rand) error {
-	if slices.Contains(r.faults, replaces) { // a revoked client learns of no new master, and might know none
-		defer r.group.takeTurn()()
-	} else {
-		defer r.avoidStaleMaster()()
-	}
+	defer r.avoidStaleMaster()()
 	m, identity, err := r.guest("outcast", nil)
 	if err != nil {
 		return err
