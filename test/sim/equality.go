@@ -14,6 +14,7 @@ import (
 func (c *cluster) compareReplicas() error {
 	ctx := context.Background()
 	var reader *mount
+	blackout := c.mounts[0].lost
 	for _, m := range c.mounts {
 		if m.lost {
 			continue
@@ -30,7 +31,9 @@ func (c *cluster) compareReplicas() error {
 		return err
 	}
 	defer conn.Close()
-	totals, err := equal.Compare(ctx, equal.Cluster{Client: reader.client, Master: pb.NewMasterClient(conn), Disk: c.diskAt, Rot: c.flipped.Load()})
+	totals, err := equal.Compare(ctx, equal.Cluster{
+		Client: reader.client, Master: pb.NewMasterClient(conn), Disk: c.diskAt, Rot: c.flipped.Load(), Blackout: blackout,
+	})
 	c.history.add("replicated chunks compared", totals.Replicated)
 	c.history.add("coded chunks compared", totals.Coded)
 	if err != nil {

@@ -33,6 +33,9 @@ type Cluster struct {
 	// Rot says that bits were flipped which no scrub has found yet. Blocks that fail their own
 	// checksums are then left out.
 	Rot bool
+	// Blackout says that all replicas of a chunk may have lost power before it was synced. A chunk of
+	// which none is left is then left out.
+	Blackout bool
 }
 
 // Totals counts the chunks that were compared.
@@ -172,14 +175,19 @@ func (c *comparison) read(on *pb.Replica, chunk, version uint64) (*chunkFile, er
 
 func (c *comparison) replicas(at *pb.ChunkLocation) error {
 	var files []*chunkFile
+	var lack error
 	for _, on := range at.Chain {
-		if f, err := c.read(on, at.Chunk, at.Version); err != nil {
-			return err
-		} else if f != nil {
+		f, err := c.read(on, at.Chunk, at.Version)
+		if lack = errors.Join(lack, err); f != nil {
 			files = append(files, f)
 		}
 	}
-	if len(files) == 0 {
+	switch {
+	case len(files) == 0 && c.Blackout:
+		return nil
+	case lack != nil:
+		return lack
+	case len(files) == 0:
 		return errors.New("it has no replica")
 	}
 	clearRot(files)
