@@ -40,7 +40,7 @@ func (w *workload) newResident() (*resident, error) {
 
 const (
 	residentPart  = 64 << 10
-	residentParts = 4
+	residentParts = 5
 )
 
 // startClient builds the next client on a copy of the store, which the last one can no longer change.
@@ -51,7 +51,7 @@ func (r *resident) startClient() (err error) {
 	c, p := r.cluster, &process{host: residentHost, network: r.cluster.network}
 	r.succession, err = client.NewSuccession(c.group.addresses(nil), c.clientOptions(p, client.DefaultIOTimeout), &succession.Store{
 		Generation: r.generation, Session: succession.NewCell[succession.Session](part(0)), Failed: succession.NewTable(part(1), 8),
-		Unsynced: succession.NewTable(part(2), 40), Queued: succession.NewTable(part(3), 256),
+		Unsynced: succession.NewTable(part(2), 40), Queued: succession.NewTable(part(3), 256), Locks: succession.NewTable(part(4), 48),
 	})
 	if err == nil {
 		r.mount = &mount{process: p, client: r.succession.Client(), files: map[string]*client.File{}}
