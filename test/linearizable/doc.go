@@ -19,6 +19,11 @@
 //   - A mount may see its own buffered write or mapped store before that takes effect.
 //   - A read never overlaps a truncation on the same mount, because ext4 may return zeros then.
 //
-// Two exceptions are the kernel's, and docs/GUARANTEES.md states them: SEEK_END may give too large a
-// size after a truncation, and a call may fail with ESTALE while directories change their parents.
+// Some wrong results are the kernel's, and docs/GUARANTEES.md states them. Each is excused only where
+// the kernel can cause it, and a workload fails if more than a small share is (excuses_test.go):
+//
+//   - After another mount's truncation, SEEK_END may give a size that the kernel has kept, and a read
+//     may end early (kernelsize_test.go).
+//   - A call may fail with ESTALE during a cross-directory rename on its mount.
+//   - A call may fail with ENOENT just before a removal on its mount takes effect.
 package linearizable

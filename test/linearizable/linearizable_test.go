@@ -128,8 +128,9 @@ func (p plan) start(t *testing.T, c *cluster.Cluster) *cluster.Job {
 
 func (p plan) finish(t *testing.T, job *cluster.Job) {
 	t.Helper()
-	if out, err := job.Wait(cluster.JobLimit); err != nil {
-		t.Errorf("%v\n%s", err, out)
+	out, err := job.Wait(cluster.JobLimit)
+	if t.Log(out); err != nil {
+		t.Error(err)
 	}
 }
 

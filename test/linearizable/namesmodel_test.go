@@ -236,11 +236,6 @@ func checkNames(calls []porcupine.Operation) error {
 	for _, op := range calls {
 		c := op.Input.(nameCall)
 		if c.hasTwoSteps() {
-			// vfs_unlink and vfs_rmdir mark an inode as removed before they drop its dentry, so
-			// this ENOENT can precede a stat that still finds the name.
-			if c.errno == unix.ENOENT && overlapsRemoval(op, calls) {
-				continue
-			}
 			first := op
 			first.Input = resolution{c}
 			history = append(history, first)
@@ -248,17 +243,6 @@ func checkNames(calls []porcupine.Operation) error {
 		history = append(history, op)
 	}
 	return checkHistory(namespace{}, history)
-}
-
-func overlapsRemoval(op porcupine.Operation, calls []porcupine.Operation) bool {
-	removal := rmdir
-	if op.Input.(nameCall).verb == link {
-		removal = unlink
-	}
-	return slices.ContainsFunc(calls, func(other porcupine.Operation) bool {
-		c := other.Input.(nameCall)
-		return c.verb == removal && c.errno == 0 && overlap(op, other)
-	})
 }
 
 // After p/a is created, the calls of each case run concurrently.

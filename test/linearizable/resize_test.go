@@ -28,7 +28,7 @@ type resizedFile struct {
 
 	versions        [][]byte     // the contents after each change; never reallocated
 	begun, finished atomic.Int32 // indexes of versions
-	truncated       atomic.Bool
+	kernels         [mounts]kernelSize
 }
 
 // resize has one thread per mount change the size of a file while the others read its end.
@@ -37,6 +37,12 @@ func resize(mode resizeMode) func(*round) error {
 	return func(r *round) error {
 		f := &resizedFile{mode: mode, versions: make([][]byte, 1+mounts*changesPerWriter)}
 		f.versions[0] = filled(1 + r.rand.IntN(pageSize))
+		for k := range f.kernels {
+			f.kernels[k].possible = map[int]bool{len(f.versions[0]): true}
+		}
+		for _, t := range r.threads {
+			f.kernelOf(t).enter() // until its handle is open
+		}
 		isWriter := func(t *thread) bool { return t.id < mounts }
 		choices := func(t *thread) []access {
 			switch {
@@ -48,6 +54,8 @@ func resize(mode resizeMode) func(*round) error {
 			return []access{readOnly, readOnly, buffered, direct}
 		}
 		err := r.withHandles(f.versions[0], choices, func(h *handle) error {
+			kernel := f.kernelOf(h.thread)
+			kernel.leave()
 			steps, step := readsPerReader, f.observe
 			if isWriter(h.thread) {
 				steps, step = changesPerWriter, f.change
@@ -59,7 +67,7 @@ func resize(mode resizeMode) func(*round) error {
 				if !isWriter(h.thread) && h.rand.IntN(8) != 0 {
 					return nil // readers make many more calls
 				}
-				return h.sometimesReopen()
+				return kernel.during(h.sometimesReopen)
 			})
 		})
 		if err != nil {
@@ -69,9 +77,28 @@ func resize(mode resizeMode) func(*round) error {
 	}
 }
 
+func (f *resizedFile) kernelOf(t *thread) *kernelSize { return &f.kernels[t.kernel(t.mount)] }
+
+// begin announces that a handle is about to produce a version.
+func (f *resizedFile) begin(h *handle, version int32) {
+	size := len(f.versions[version])
+	growth := size - len(f.versions[version-1])
+	f.begun.Store(version)
+	for i := range f.kernels {
+		k, appended := &f.kernels[i], 0
+		own := k == f.kernelOf(h.thread)
+		if own && h.access.flags&unix.O_APPEND != 0 {
+			appended = max(0, growth)
+		}
+		k.changing(size, appended, !own && growth < 0)
+	}
+}
+
 func (f *resizedFile) change(h *handle) error {
 	f.writer.Lock()
 	defer f.writer.Unlock()
+	f.kernelOf(h.thread).enter()
+	defer f.kernelOf(h.thread).leave()
 	next := f.finished.Load() + 1
 	old, n := f.versions[next-1], 1+h.rand.IntN(600)
 	defer f.finished.Store(next)
@@ -79,13 +106,12 @@ func (f *resizedFile) change(h *handle) error {
 		f.truncation[h.kernel(h.mount)].Lock()
 		defer f.truncation[h.kernel(h.mount)].Unlock()
 		f.versions[next] = old[:max(0, len(old)-2*n)]
-		f.truncated.Store(true)
-		f.begun.Store(next)
+		f.begin(h, next)
 		return os.NewSyscallError("ftruncate", unix.Ftruncate(h.fd, int64(len(f.versions[next]))))
 	}
 	record := bytes.Repeat([]byte{byte(next)}, n)
 	f.versions[next] = slices.Concat(old, record)
-	f.begun.Store(next)
+	f.begin(h, next)
 	return h.write(len(old), record)
 }
 
@@ -93,6 +119,10 @@ func (f *resizedFile) change(h *handle) error {
 func (f *resizedFile) observe(h *handle) error {
 	f.truncation[h.kernel(h.mount)].RLock()
 	defer f.truncation[h.kernel(h.mount)].RUnlock()
+	kernel := f.kernelOf(h.thread)
+	kernel.enter()
+	defer kernel.leave()
+	confirm := kernel.watch()
 	first := f.finished.Load()
 	possible := func() (versions [][]byte, shortest, longest int) {
 		versions, shortest = f.versions[first:f.begun.Load()+1], mapSize
@@ -107,12 +137,17 @@ func (f *resizedFile) observe(h *handle) error {
 		if err != nil {
 			return os.NewSyscallError(name, err)
 		}
-		_, shortest, longest := possible()
-		if call == 0 && f.truncated.Load() { // the kernel may ignore a smaller size: see GUARANTEES.md
-			longest = max(longest, size)
+		versions, shortest, longest := possible()
+		if call == 0 {
+			largeSeekEnd.checked.Add(1)
 		}
-		if size < shortest || size > longest {
+		switch {
+		case call == 0 && size > longest && kernel.mayHaveKept(size):
+			largeSeekEnd.excused.Add(1)
+		case size < shortest || size > longest:
 			return fmt.Errorf("%s gives size %d, want %d to %d", name, size, shortest, longest)
+		case call == 0 && len(versions) == 1:
+			confirm(size)
 		}
 	}
 	known := len(f.versions[first])
@@ -121,9 +156,13 @@ func (f *resizedFile) observe(h *handle) error {
 		n = known - offset
 	}
 	got, err := h.read(offset, n)
-	if f.truncated.Load() && h.access != direct && interrupted(offset+len(got), err) && len(got) < n {
+	interruptedRead.checked.Add(1)
+	if h.access != direct && interrupted(offset+len(got), err) && len(got) < n && kernel.mayHaveMissedTruncation() {
+		failed := err != nil
 		var rest []byte
-		rest, err = h.read(offset+len(got), n-len(got))
+		if rest, err = h.read(offset+len(got), n-len(got)); failed || len(rest) > 0 {
+			interruptedRead.excused.Add(1)
+		}
 		got = append(got, rest...)
 	}
 	if err != nil {
