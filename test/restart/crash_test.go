@@ -68,18 +68,11 @@ func TestCrashBreaksOnlyWhatHadSomethingToLose(t *testing.T) {
 func TestDataSavedInTheBackgroundIsNoLoss(t *testing.T) {
 	s := newScene(t)
 	f := s.create("file", "")
-	for try := 0; ; try++ { // the mount notices soon after the recall that the data is saved
-		s.write(f, 0, "text")
-		s.holds(s.b, "file", "text")
-		s.Shell("/", fmt.Sprintf("sleep %d", 1+try))
-		s.a.Crash()
-		if err := f.Sync(); err == nil {
-			return
-		} else if try == 3 {
-			t.Fatal(err)
-		}
-		f = s.open(s.a, "file", unix.O_RDWR)
-	}
+	s.write(f, 0, "text")
+	s.holds(s.b, "file", "text")
+	s.awaitSaved()
+	s.a.Crash()
+	s.must(f.Sync())
 }
 
 // Calls that the mount has completed by itself are replayed from the journal. G2
