@@ -1,6 +1,7 @@
 package oracle
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -40,8 +41,10 @@ func TestConcurrentCallsAreLinearizable(t *testing.T) { // G3, G4
 type object struct {
 	model porcupine.Model
 	calls int // of a worker in a round
-	// check tells whether a history is right; nil: whether the model says so.
-	check func(history []porcupine.Operation) bool
+	// check returns an error for a wrong history; nil: the model decides.
+	check func(history []porcupine.Operation) error
+	// last, unless it is nil, makes one more call when all workers have ended.
+	last func(folder string) (input, output any)
 	// prepare makes it new; the path is that of a folder.
 	prepare func(folder string) error
 	// worker opens what it needs in a folder, and gives what makes one call and its answer.
@@ -50,10 +53,7 @@ type object struct {
 
 var objects = map[string]object{"names": names, "register": register, "cached": cachedRegister, "log": appendLog}
 
-const (
-	concurrent = 6               // workers, on the two mounts in turn
-	checkTime  = 5 * time.Second // looking for an order takes exponential time, at worst
-)
+const concurrent = 6 // workers, on the two mounts in turn
 
 // concurrentCalls runs rounds on new objects, and checks the history of each.
 func concurrentCalls(args []string) error {
@@ -74,18 +74,44 @@ func concurrentCalls(args []string) error {
 		if err != nil {
 			return err
 		}
-		if !o.explains(history) {
-			return fmt.Errorf("round %d: no order explains\n%s", round, told(o.model, history))
+		if err := o.explain(history); err != nil {
+			return fmt.Errorf("round %d: %w\n%s", round, err, told(o.model, history))
 		}
 	}
 	return nil
 }
 
-func (o object) explains(history []porcupine.Operation) bool {
+var errNoOrder = errors.New("no order explains the calls")
+
+func (o object) explain(history []porcupine.Operation) error {
 	if o.check != nil {
 		return o.check(history)
 	}
-	return porcupine.CheckOperationsTimeout(o.model, history, checkTime) != porcupine.Illegal
+	return linearize(o.model, history, cluster.StopLimit)
+}
+
+// linearize fails unless it finds an order in time. The models have so few states for each set of
+// overlapping calls that this takes milliseconds.
+func linearize(model porcupine.Model, history []porcupine.Operation, limit time.Duration) error {
+	switch porcupine.CheckOperationsTimeout(model, history, limit) {
+	case porcupine.Ok:
+		return nil
+	case porcupine.Illegal:
+		return errNoOrder
+	}
+	return fmt.Errorf("the check of %d calls timed out", len(history))
+}
+
+func TestACheckThatTimesOutFails(t *testing.T) {
+	stuck := make(chan struct{})
+	defer close(stuck)
+	model := porcupine.Model{
+		Init: func() any { return 0 },
+		Step: func(state, _, _ any) (bool, any) { <-stuck; return true, state },
+	}
+	if linearize(model, []porcupine.Operation{{Return: 1}}, time.Millisecond) == nil {
+		t.Error("the history passed without a verdict")
+	}
 }
 
 // run has all workers make their calls at the same time.
@@ -111,7 +137,11 @@ func (o object) run(folders []string, seed uint64) (history []porcupine.Operatio
 			}
 		})
 	}
-	wg.Wait()
+	if wg.Wait(); o.last != nil {
+		begin := time.Since(zero)
+		in, out := o.last(folders[seed%2])
+		history = append(history, porcupine.Operation{ClientId: int(seed % 2), Input: in, Output: out, Call: begin.Nanoseconds(), Return: time.Since(zero).Nanoseconds()})
+	}
 	return history, nil
 }
 

@@ -9,10 +9,13 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/anishathalye/porcupine"
 	"golang.org/x/sys/unix"
+
+	"github.com/distrifs/distrifs/test/cluster"
 )
 
 var roundsFlag = flag.Int("rounds", 25, "rounds of concurrent calls, for each kind")
@@ -138,7 +141,13 @@ var register = object{
 
 // cachedRegister is the same through the page cache.
 var cachedRegister = object{
-	calls: 40, prepare: register.prepare, model: register.model, worker: wordWorker(0), check: regular,
+	calls: 40, prepare: register.prepare, model: register.model, worker: wordWorker(0),
+	check: func(history []porcupine.Operation) error {
+		if !regular(history) {
+			return errNoOrder
+		}
+		return nil
+	},
 }
 
 func wordWorker(flags int) func(folder string, id int, r *rand.Rand) (func() (any, any), error) {
@@ -217,19 +226,53 @@ type logAnswer struct {
 	err error
 }
 
+// checkLog checks a history whose last call reads the whole log. That gives the order of the appends,
+// which the checker would otherwise need exponential time to guess.
+func checkLog(history []porcupine.Operation) error {
+	final := history[len(history)-1].Output.(logAnswer).all
+	return linearize(porcupine.Model{
+		Init: func() any { return 0 }, // the length of the log
+		Step: func(state, input, output any) (bool, any) {
+			length, c, a := state.(int), input.(logCall), output.(logAnswer)
+			if c.record != "" {
+				return a.err == nil && strings.HasPrefix(final[length:], c.record), length + len(c.record)
+			}
+			return a.err == nil && a.all == final[:length], length
+		},
+	}, history, cluster.StopLimit)
+}
+
+func TestCheckLog(t *testing.T) {
+	add := func(call, end int64, record string) porcupine.Operation {
+		return porcupine.Operation{Call: call, Return: end, Input: logCall{record}, Output: logAnswer{}}
+	}
+	read := func(at int64, all string) porcupine.Operation {
+		return porcupine.Operation{Call: at, Return: at, Input: logCall{}, Output: logAnswer{all: all}}
+	}
+	for what, c := range map[string]struct {
+		want    error
+		history []porcupine.Operation
+	}{
+		"overlapping appends": {nil, []porcupine.Operation{add(1, 5, "a"), add(2, 3, "b"), read(4, "b"), read(9, "ba")}},
+		"the wrong order":     {errNoOrder, []porcupine.Operation{add(1, 2, "a"), add(3, 4, "b"), read(9, "ba")}},
+		"a lost append":       {errNoOrder, []porcupine.Operation{add(1, 2, "a"), add(3, 4, "b"), read(9, "a")}},
+		"a repeated append":   {errNoOrder, []porcupine.Operation{add(1, 2, "a"), read(9, "aa")}},
+		"a stale read":        {errNoOrder, []porcupine.Operation{add(1, 2, "a"), read(3, ""), read(9, "a")}},
+	} {
+		if got := checkLog(c.history); got != c.want {
+			t.Errorf("%s: %v", what, got)
+		}
+	}
+}
+
 var appendLog = object{
 	calls:   8,
 	prepare: func(folder string) error { return os.WriteFile(filepath.Join(folder, "log"), nil, 0o644) },
-	model: porcupine.Model{
-		Init: func() any { return "" },
-		Step: func(state, input, output any) (bool, any) {
-			c, a := input.(logCall), output.(logAnswer)
-			if c.record != "" {
-				return a.err == nil, state.(string) + c.record
-			}
-			return a.err == nil && a.all == state.(string), state
-		},
-		DescribeOperation: described,
+	model:   porcupine.Model{DescribeOperation: described},
+	check:   checkLog,
+	last: func(folder string) (any, any) {
+		all, err := os.ReadFile(filepath.Join(folder, "log"))
+		return logCall{}, logAnswer{string(all), err}
 	},
 	worker: func(folder string, id int, r *rand.Rand) (func() (any, any), error) {
 		f, err := os.OpenFile(filepath.Join(folder, "log"), os.O_RDWR|os.O_APPEND, 0)
