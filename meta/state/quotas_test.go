@@ -3,6 +3,7 @@ package state
 import (
 	"bytes"
 	"cmp"
+	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -229,9 +230,11 @@ func (h *usageHistory) statAll() (map[Account]Usage, Tree) {
 	return all, tree
 }
 
+var usageSeeds = flag.Uint64("usage.seeds", 10, "how many histories TestUsageOfRandomHistories runs")
+
 // The counters equal the sums of the attributes, and grow by no more than Costs has announced.
 func TestUsageOfRandomHistories(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range *usageSeeds {
 		h := &usageHistory{fixture: withQuotas(t), r: rand.New(rand.NewPCG(seed, 10)), dirs: []proto.InodeID{top}}
 		h.ok(&SetAttr{Header: h.header(root), Inode: top, Set: SetMode, Mode: 0o777})
 		h.files = append(h.files, h.make(root, top, "first", typeFile|0o666))
