@@ -140,9 +140,10 @@ func (c *Client) newFile(cred Cred, i *openfile.Inode, flags uint32, attr Attr, 
 	if first, ok := c.cache.TakeFirst(attr.Inode); ok {
 		c.chunks.FillFirst(attr.Inode, first)
 	}
-	unchanged := c.chunks.Observe(attr.Inode, attr.Change, stamp) && flags&syscall.O_TRUNC == 0
+	same, sinceOpen := c.chunks.ObserveAtOpen(attr.Inode, attr.Change, stamp)
+	unchanged := same && flags&syscall.O_TRUNC == 0
 	writeShared = writeShared || c.cache.ChangedWhileOpen(attr.Inode)
-	return &File{c: c, h: i.Open(cred, flags, attr, unchanged), unchanged: unchanged, writeShared: writeShared}
+	return &File{c: c, h: i.Open(cred, flags, attr, unchanged), unchanged: unchanged && sinceOpen, writeShared: writeShared}
 }
 
 // refuseUnlinked fails a change by name of a file that has no name and is not open here. Without

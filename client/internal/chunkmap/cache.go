@@ -42,6 +42,7 @@ type Map struct {
 type file struct {
 	change uint64 // Attr.Change as last seen; 0: unknown
 	since  Stamp  // replies requested up to this stamp are not cached
+	seen   bool   // an open has learned of every change by another client
 
 	// Most files have one chunk, and a map takes ten times the memory of an entry.
 	first    entry
@@ -155,6 +156,17 @@ func (m *Map) Observe(ino proto.InodeID, change uint64, stamp Stamp) (same bool)
 	return m.observe(m.use(ino), change, stamp)
 }
 
+// ObserveAtOpen is Observe for an open. It also reports whether no other client has changed the
+// file since the last open, even if something else has observed that change first.
+func (m *Map) ObserveAtOpen(ino proto.InodeID, change uint64, stamp Stamp) (same, sinceOpen bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f := m.use(ino)
+	same = m.observe(f, change, stamp)
+	sinceOpen, f.seen = same && f.seen, f.change == change
+	return same, sinceOpen
+}
+
 // ObserveOwn records a change made by this client. If the counter rose by more than one, another
 // client changed the file too, and the next Observe will say so.
 func (m *Map) ObserveOwn(ino proto.InodeID, change uint64) {
@@ -169,7 +181,8 @@ func (m *Map) ObserveOwn(ino proto.InodeID, change uint64) {
 func (m *Map) SetChange(ino proto.InodeID, change uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.use(ino).change = change
+	f := m.use(ino)
+	f.change, f.seen = change, change != 0
 }
 
 // use finds or creates a file's record and marks it as recently used. m.mu is held.
@@ -189,7 +202,7 @@ func (m *Map) observe(f *file, change uint64, stamp Stamp) (same bool) {
 		return true
 	}
 	if change >= f.change { // otherwise a newer reply overtook this one
-		f.change, f.since = change, max(f.since, stamp-1)
+		f.change, f.since, f.seen = change, max(f.since, stamp-1), false
 		m.total -= f.drop(0, End)
 	}
 	return false

@@ -123,6 +123,24 @@ func TestRepliesFromBeforeAnInvalidationAreIgnored(t *testing.T) {
 	}
 }
 
+func TestAnOpenLearnsOfAChangeThatWasObservedBefore(t *testing.T) {
+	m := New(nil, nil)
+	m.SetChange(1, 5)
+	open := func(change uint64, want bool, when string) {
+		t.Helper()
+		if _, got := m.ObserveAtOpen(1, change, m.Stamp()); got != want {
+			t.Errorf("%s, the file is the same: %v", when, got)
+		}
+	}
+	m.ObserveOwn(1, 6)
+	open(6, true, "after an own change")
+	m.FillFirst(1, First{Stamp: m.Stamp(), Change: 7})
+	open(7, false, "after a lookup has found a change")
+	m.Observe(1, 8, m.Stamp())
+	open(8, false, "after an open file has found a change")
+	open(8, true, "at the next open")
+}
+
 func TestSharedChunksAreNotTaken(t *testing.T) {
 	m := New(nil, nil)
 	m.Put(1, 0, Location{Chunk: 5, Committed: true, Shared: true})
