@@ -1,6 +1,7 @@
 package client
 
 import (
+	"fmt"
 	"io"
 	"testing"
 	"time"
@@ -24,6 +25,7 @@ func hello(t *testing.T, c *Client, name string) proto.InodeID {
 // while it is open.
 func readOnce(t *testing.T, c *Client, ino proto.InodeID, flags uint32) time.Time {
 	t.Helper()
+	time.Sleep(time.Millisecond) // fake time does not pass by itself
 	f, err := c.OpenInode(t.Context(), root, ino, unix.O_RDONLY|flags)
 	must(t, err)
 	if _, err := f.ReadAt(make([]byte, 9), 0); err != io.EOF {
@@ -35,7 +37,11 @@ func readOnce(t *testing.T, c *Client, ino proto.InodeID, flags uint32) time.Tim
 }
 
 func TestReadsAndAccessTimes(t *testing.T) {
-	for _, c := range []struct {
+	eachCluster(t, clienttest.Options{}, testReadsAndAccessTimes)
+}
+
+func testReadsAndAccessTimes(t *testing.T, cluster servers) {
+	for i, c := range []struct {
 		mode          Atime
 		flags         uint32
 		first, second bool // does that read move the time?
@@ -45,10 +51,9 @@ func TestReadsAndAccessTimes(t *testing.T) {
 		{StrictAtime, 0, true, true},
 		{StrictAtime, unix.O_NOATIME, false, false},
 	} {
-		cluster := clienttest.New(t, clienttest.Options{})
 		client := connect(t, cluster)
 		client.SetAtime(c.mode)
-		ino := hello(t, client, "/f")
+		ino := hello(t, client, fmt.Sprint("/f", i))
 		before, err := client.GetAttr(t.Context(), ino)
 		must(t, err)
 		first := readOnce(t, client, ino, c.flags)
@@ -65,7 +70,10 @@ func TestReadsAndAccessTimes(t *testing.T) {
 }
 
 func TestAccessTimesReachTheMaster(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testAccessTimesReachTheMaster)
+}
+
+func testAccessTimesReachTheMaster(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	c.SetAtime(RelAtime)
 	ino := hello(t, c, "/f")
@@ -80,7 +88,10 @@ func TestAccessTimesReachTheMaster(t *testing.T) {
 }
 
 func TestAnAccessTimeThatWasSetStands(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testAnAccessTimeThatWasSetStands)
+}
+
+func testAnAccessTimeThatWasSetStands(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	c.SetAtime(StrictAtime)
 	ino := hello(t, c, "/f")
@@ -97,7 +108,10 @@ func TestAnAccessTimeThatWasSetStands(t *testing.T) {
 
 // A time as early as any is shown while no read is noted.
 func TestAnAccessTimeBeforeAllOthers(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testAnAccessTimeBeforeAllOthers)
+}
+
+func testAnAccessTimeBeforeAllOthers(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	c.SetAtime(RelAtime)
 	ino := hello(t, c, "/f")

@@ -11,7 +11,10 @@ import (
 )
 
 func TestUnwrittenDataShowsInAttributes(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testUnwrittenDataShowsInAttributes)
+}
+
+func testUnwrittenDataShowsInAttributes(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	f := create(t, c, "/f")
 	before := f.Attr().Mtime
@@ -79,7 +82,10 @@ func TestAnAnswerThatACommitOvertook(t *testing.T) {
 
 // TestTimesThatWereSetStand: cp -p sets the time between the last write and close.
 func TestTimesThatWereSetStand(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testTimesThatWereSetStand)
+}
+
+func testTimesThatWereSetStand(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	f := create(t, c, "/f")
 	mustWrite(t, f, []byte("x"), 0)
@@ -95,7 +101,10 @@ func TestTimesThatWereSetStand(t *testing.T) {
 }
 
 func TestKeepCache(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testKeepCache)
+}
+
+func testKeepCache(t *testing.T, cluster servers) {
 	a, b := connect(t, cluster), connect(t, cluster)
 	reopen := func(c *Client, want bool, what string) {
 		t.Helper()
@@ -131,11 +140,18 @@ func TestKeepCache(t *testing.T) {
 }
 
 func TestFlagsAreCheckedNotIgnored(t *testing.T) { // L14
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testFlagsAreCheckedNotIgnored)
+}
+
+func testFlagsAreCheckedNotIgnored(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	_, err := c.Mkdir(t.Context(), root, 1, "d", 0o755)
 	must(t, err)
-	for _, flags := range []uint32{unix.RENAME_WHITEOUT, 1 << 20, unix.RENAME_NOREPLACE | unix.RENAME_EXCHANGE} {
+	invalid := []uint32{1 << 20, unix.RENAME_NOREPLACE | unix.RENAME_EXCHANGE}
+	if _, old := cluster.(*clienttest.Cluster); old {
+		invalid = append(invalid, unix.RENAME_WHITEOUT)
+	}
+	for _, flags := range invalid {
 		_, err := c.Rename(t.Context(), root, 1, "d", 1, "e", flags)
 		wantKind(t, "rename", err, proto.Invalid)
 	}
@@ -143,7 +159,10 @@ func TestFlagsAreCheckedNotIgnored(t *testing.T) { // L14
 }
 
 func TestXattrs(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testXattrs)
+}
+
+func testXattrs(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	_, err := c.GetXattr(t.Context(), root, 1, "user.x")
 	wantKind(t, "getxattr", err, proto.NoAttr)

@@ -138,7 +138,11 @@ func TestCopiesOfParts(t *testing.T) {
 }
 
 func TestCopiesWithinAFile(t *testing.T) {
-	c := connect(t, clienttest.New(t, clienttest.Options{}))
+	eachCluster(t, clienttest.Options{}, testCopiesWithinAFile)
+}
+
+func testCopiesWithinAFile(t *testing.T, cluster servers) {
+	c := connect(t, cluster)
 	f := create(t, c, "/f")
 	want := noise(4, 4*mib)
 	mustWrite(t, f, want, 0)
@@ -152,7 +156,10 @@ func TestCopiesWithinAFile(t *testing.T) {
 }
 
 func TestCopiesThatMakeNoSense(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testCopiesThatMakeNoSense)
+}
+
+func testCopiesThatMakeNoSense(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	f := create(t, c, "/f")
 	mustWrite(t, f, []byte("something"), 0)
@@ -212,7 +219,10 @@ func TestWhatOthersHaveOpenIsCopied(t *testing.T) {
 
 // An answer that is under way while chunks become shared must not lead a write to them.
 func TestAnOldAnswerDoesNotUnshare(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testAnOldAnswerDoesNotUnshare)
+}
+
+func testAnOldAnswerDoesNotUnshare(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	a, b := create(t, c, "/a"), create(t, c, "/b")
 	want := noise(6, mib)
@@ -264,7 +274,10 @@ func TestACopyOfUnknownFate(t *testing.T) {
 
 // Random copies among two files against a model.
 func TestCopiesAgainstModel(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testCopiesAgainstModel)
+}
+
+func testCopiesAgainstModel(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	files := []*File{create(t, c, "/a"), create(t, c, "/b")}
 	models := make([][]byte, 2)

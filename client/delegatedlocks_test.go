@@ -343,8 +343,11 @@ func TestLocksAtRandom(t *testing.T) {
 
 // A number that owners of two clients increment under a lock ends as high as it was incremented often.
 func TestCountingUnderKeptLocks(t *testing.T) {
+	eachCluster(t, withLeases, testCountingUnderKeptLocks)
+}
+
+func testCountingUnderKeptLocks(t *testing.T, cluster servers) {
 	const clients, owners, times = 2, 2, 40
-	cluster := leasing(t)
 	var all sync.WaitGroup
 	var last *File
 	for n := range clients {

@@ -19,13 +19,13 @@ import (
 func dialExample() (c *client.Client, stop func()) {
 	cluster, err := startSDKCluster()
 	if err == nil {
-		c, err = cluster.connect(client.Options{})
+		c, err = cluster.Connect(client.Options{})
 	}
 	if err != nil {
 		log.Fatal(err)
 	}
 	return c, func() {
-		if err := errors.Join(c.Close(), cluster.stop()); err != nil {
+		if err := errors.Join(c.Close(), cluster.Stop()); err != nil {
 			log.Fatal(err)
 		}
 	}

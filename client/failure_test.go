@@ -20,7 +20,7 @@ import (
 
 // written makes a file of n bytes with one client, and opens it with another
 // that knows nothing but what the open tells.
-func written(t *testing.T, cluster *clienttest.Cluster, n int, change ...func(*Options)) (*File, []byte) {
+func written(t *testing.T, cluster servers, n int, change ...func(*Options)) (*File, []byte) {
 	t.Helper()
 	data := noise(9, n)
 	f := create(t, connect(t, cluster), "/f")
@@ -450,7 +450,10 @@ func TestMemoryComesBackAfterFailures(t *testing.T) {
 
 // TestCommitAfterForeignTruncation: another client cut off what was written.
 func TestCommitAfterForeignTruncation(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testCommitAfterForeignTruncation)
+}
+
+func testCommitAfterForeignTruncation(t *testing.T, cluster servers) {
 	c, other := connect(t, cluster), connect(t, cluster)
 	f := create(t, c, "/f")
 	mustWrite(t, f, noise(1, 2<<20), 0)

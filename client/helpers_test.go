@@ -13,23 +13,27 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/clienttest"
+	"github.com/distrifs/distrifs/internal/invariant/invarianttest"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
 
 func TestMain(m *testing.M) {
 	pipeline.PoisonBuffers(os.Getenv("CLIENT_BENCH") == "") // L12
-	os.Exit(m.Run())
+	invarianttest.Main(m)
 }
 
 var root = Cred{Umask: 0o022}
 
 // connect dials a cluster; the client is closed with the test.
-func connect(t testing.TB, cluster *clienttest.Cluster, change ...func(*Options)) *Client {
+func connect(t testing.TB, cluster servers, change ...func(*Options)) *Client {
 	t.Helper()
 	opts := Options{
 		Name: t.Name(), IOTimeout: 20 * time.Second,
 		Dial: cluster.Dial, DialOptions: cluster.DialOptions(),
+	}
+	if busy, ok := cluster.(*busyCluster); ok {
+		busy.beforeConnect(t, &opts)
 	}
 	for _, fn := range change {
 		fn(&opts)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 
 	"golang.org/x/sys/unix"
 
@@ -73,15 +74,24 @@ func TestOracle(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			runOracle(t, seed, 400)
+			fake := clienttest.New(t, clienttest.Options{})
+			runOracle(t, fake, fake.Bump, seed)
 		})
 	}
+}
+
+// Each snapshot makes the file's chunks shared, so that the next writes go to clones.
+func TestOracleAmidSnapshots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newBusyCluster(t, 1<<20)
+		runOracle(t, cluster, func(proto.InodeID) { cluster.snapshot(t) }, 6)
+	})
 }
 
 type oracle struct {
 	t       *testing.T
 	rnd     *rand.Rand
-	cluster *clienttest.Cluster
+	outdate func(proto.InodeID) // makes the locations of a file's chunks stale
 	c       *Client
 	files   [2]*File
 	want    []byte
@@ -89,9 +99,9 @@ type oracle struct {
 
 const oracleMax = 5<<20 + 4321 // bytes of the file
 
-func runOracle(t *testing.T, seed uint64, steps int) {
-	cluster := clienttest.New(t, clienttest.Options{})
-	o := &oracle{t: t, rnd: rand.New(rand.NewPCG(seed, 7)), cluster: cluster, c: connect(t, cluster, func(o *Options) { o.WriteBuffer = minBuffer })}
+func runOracle(t *testing.T, cluster servers, outdate func(proto.InodeID), seed uint64) {
+	const steps = 400
+	o := &oracle{t: t, rnd: rand.New(rand.NewPCG(seed, 7)), outdate: outdate, c: connect(t, cluster, func(o *Options) { o.WriteBuffer = minBuffer })}
 	o.files[0] = create(t, o.c, "/f")
 	o.files[1] = open(t, o.c, "/f", unix.O_RDWR)
 	for step := range steps {
@@ -121,7 +131,7 @@ func (o *oracle) step(step int) {
 	case k < 96:
 		must(o.t, f.Sync(o.t.Context()))
 	case k < 98:
-		o.cluster.Bump(f.Inode())
+		o.outdate(f.Inode())
 	default:
 		which := o.rnd.IntN(2)
 		must(o.t, o.files[which].Close())
@@ -269,7 +279,10 @@ func TestHolesReadZero(t *testing.T) {
 }
 
 func TestTailIsZeroedBeforeItComesBack(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testTailIsZeroedBeforeItComesBack)
+}
+
+func testTailIsZeroedBeforeItComesBack(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	for name, grow := range map[string]func(f *File) error{
 		"write over a gap": func(f *File) error { _, err := f.WriteAt([]byte("x"), 300000); return err },
@@ -300,7 +313,10 @@ func TestTailIsZeroedBeforeItComesBack(t *testing.T) {
 }
 
 func TestTruncatingOpenDropsWhatIsUnwritten(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testTruncatingOpenDropsWhatIsUnwritten)
+}
+
+func testTruncatingOpenDropsWhatIsUnwritten(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	for name, again := range map[string]func() (*File, error){
 		"open": func() (*File, error) { return c.OpenFile(t.Context(), "/f", unix.O_RDWR|unix.O_TRUNC, 0) },
@@ -325,7 +341,10 @@ func TestTruncatingOpenDropsWhatIsUnwritten(t *testing.T) {
 }
 
 func TestAppend(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testAppend)
+}
+
+func testAppend(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	f := create(t, c, "/log")
 	a := open(t, c, "/log", unix.O_WRONLY|unix.O_APPEND)
@@ -356,7 +375,10 @@ func TestAppend(t *testing.T) {
 }
 
 func TestAccessModes(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testAccessModes)
+}
+
+func testAccessModes(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	f := create(t, c, "/f")
 	must(t, f.Close())

@@ -19,9 +19,9 @@ import (
 
 const testLease = 3 * time.Second
 
-func leasing(t *testing.T) *clienttest.Cluster {
-	return clienttest.New(t, clienttest.Options{LeaseTime: testLease})
-}
+var withLeases = clienttest.Options{LeaseTime: testLease}
+
+func leasing(t *testing.T) *clienttest.Cluster { return clienttest.New(t, withLeases) }
 
 func checked(o *Options) { o.PermissionsChecked = true }
 
@@ -130,7 +130,10 @@ func TestExtendedAttributesThatAreNotThereCostNothing(t *testing.T) {
 
 // G3: what one client has written, and nobody flushed, another reads.
 func TestAReadSeesWhatAnotherClientWrote(t *testing.T) {
-	cluster := leasing(t)
+	eachCluster(t, withLeases, testAReadSeesWhatAnotherClientWrote)
+}
+
+func testAReadSeesWhatAnotherClientWrote(t *testing.T, cluster servers) {
 	a, b := connect(t, cluster, checked), connect(t, cluster, checked)
 	fa := create(t, a, "/file")
 	fb := open(t, b, "/file", unix.O_RDWR)
@@ -155,7 +158,10 @@ func TestAReadSeesWhatAnotherClientWrote(t *testing.T) {
 }
 
 func TestAppendsOfSeveralClientsAreAtomic(t *testing.T) {
-	cluster := leasing(t)
+	eachCluster(t, withLeases, testAppendsOfSeveralClientsAreAtomic)
+}
+
+func testAppendsOfSeveralClientsAreAtomic(t *testing.T, cluster servers) {
 	const clients, each = 3, 40
 	must(t, create(t, connect(t, cluster, checked), "/log").Close())
 	var all sync.WaitGroup
@@ -259,7 +265,7 @@ func (p *lockedPages) DropPages(proto.InodeID) {
 // Two kernels that want the lease of each other, with pages locked in both, must not
 // wait for ever.
 func TestARecallDoesNotWaitForPagesOfAWriter(t *testing.T) {
-	cluster := leasing(t)
+	cluster := leasing(t) // in real time, because lockedPages blocks on a mutex
 	a, b := connect(t, cluster, checked), connect(t, cluster, checked)
 	fa := create(t, a, "/file")
 	fb := open(t, b, "/file", unix.O_RDWR)
@@ -284,7 +290,7 @@ func TestARecallDoesNotWaitForPagesOfAWriter(t *testing.T) {
 }
 
 func TestARecallWaitsForPages(t *testing.T) {
-	cluster := leasing(t)
+	cluster := leasing(t) // in real time, because lockedPages blocks on a mutex
 	a, b := connect(t, cluster, checked), connect(t, cluster, checked)
 	f := create(t, a, "/file")
 	caches := slowCaches{release: make(chan struct{}), attrs: make(chan proto.InodeID, 16)}
@@ -307,7 +313,10 @@ func TestARecallWaitsForPages(t *testing.T) {
 
 // What another client has cut off is not written to.
 func TestAWriteAfterATruncationByAnotherClient(t *testing.T) {
-	cluster := leasing(t)
+	eachCluster(t, withLeases, testAWriteAfterATruncationByAnotherClient)
+}
+
+func testAWriteAfterATruncationByAnotherClient(t *testing.T, cluster servers) {
 	a, b := connect(t, cluster, checked), connect(t, cluster, checked)
 	f := create(t, b, "/file")
 	mustWrite(t, f, []byte("before"), 0)
@@ -322,7 +331,10 @@ func TestAWriteAfterATruncationByAnotherClient(t *testing.T) {
 }
 
 func TestLeasesAreBounded(t *testing.T) {
-	cluster := leasing(t)
+	eachCluster(t, withLeases, testLeasesAreBounded)
+}
+
+func testLeasesAreBounded(t *testing.T, cluster servers) {
 	const limit = 64
 	c := connect(t, cluster, checked, maxLeases(limit))
 	inodes := []proto.InodeID{c.root}
@@ -354,7 +366,11 @@ func TestLeasesAreBounded(t *testing.T) {
 // What the kernel was told of a file it forgets when a commit changes that, unless it has written to the file itself
 // since: it asks again then anyhow.
 func TestTheKernelForgetsWhatACommitChanges(t *testing.T) {
-	c := connect(t, leasing(t), checked)
+	eachCluster(t, withLeases, testTheKernelForgetsWhatACommitChanges)
+}
+
+func testTheKernelForgetsWhatACommitChanges(t *testing.T, cluster servers) {
+	c := connect(t, cluster, checked)
 	f := create(t, c, "/f")
 	defer f.Close()
 	dropped := make(droppedAttrs, 10)
@@ -390,7 +406,11 @@ func TestTheKernelForgetsWhatACommitChanges(t *testing.T) {
 
 // The kernel is not told for long what this client has changed since.
 func TestOldAttributesAreNotKept(t *testing.T) {
-	c := connect(t, leasing(t), checked)
+	eachCluster(t, withLeases, testOldAttributesAreNotKept)
+}
+
+func testOldAttributesAreNotKept(t *testing.T, cluster servers) {
+	c := connect(t, cluster, checked)
 	f := create(t, c, "/f")
 	defer f.Close()
 	old, _ := c.cache.Attr(f.Inode())

@@ -75,7 +75,11 @@ func closeOpened(f io.Closer, err error) error {
 func errorOf(_ any, err error) error { return err }
 
 func TestPathCallsMatchPackageOS(t *testing.T) {
-	c, ctx := connect(t, clienttest.New(t, clienttest.Options{})), t.Context()
+	eachCluster(t, clienttest.Options{}, testPathCallsMatchPackageOS)
+}
+
+func testPathCallsMatchPackageOS(t *testing.T, cluster servers) {
+	c, ctx := connect(t, cluster), t.Context()
 	for op, call := range map[string]func(w twinTrees, remote, local string) (got, want error){
 		"Lstat": func(_ twinTrees, r, l string) (_, _ error) { return errorOf(c.Lstat(ctx, r)), errorOf(os.Lstat(l)) },
 		"Create": func(_ twinTrees, r, l string) (_, _ error) {
@@ -115,7 +119,11 @@ func TestPathCallsMatchPackageOS(t *testing.T) {
 }
 
 func TestRemoveAllSparesTheRoot(t *testing.T) {
-	c := connect(t, clienttest.New(t, clienttest.Options{}))
+	eachCluster(t, clienttest.Options{}, testRemoveAllSparesTheRoot)
+}
+
+func testRemoveAllSparesTheRoot(t *testing.T, cluster servers) {
+	c := connect(t, cluster)
 	w := newTwinTrees(t, c)
 	for _, name := range []string{"/", "//", ".", "./", "..", "/..", w.remote + "../"} {
 		if c.RemoveAll(t.Context(), name) == nil {
@@ -126,7 +134,10 @@ func TestRemoveAllSparesTheRoot(t *testing.T) {
 }
 
 func TestDefaultCredFollowsTheUmask(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testDefaultCredFollowsTheUmask)
+}
+
+func testDefaultCredFollowsTheUmask(t *testing.T, cluster servers) {
 	c, explicit := connect(t, cluster), connect(t, cluster, func(o *Options) { o.Cred = root })
 	defer unix.Umask(unix.Umask(0o027))
 	touch(t, c, "/file", "")
@@ -140,7 +151,11 @@ func TestDefaultCredFollowsTheUmask(t *testing.T) {
 }
 
 func TestAppendPositionMatchesPackageOS(t *testing.T) {
-	w := newTwinTrees(t, connect(t, clienttest.New(t, clienttest.Options{})))
+	eachCluster(t, clienttest.Options{}, testAppendPositionMatchesPackageOS)
+}
+
+func testAppendPositionMatchesPackageOS(t *testing.T, cluster servers) {
+	w := newTwinTrees(t, connect(t, cluster))
 	positions := func(f interface {
 		io.WriteSeeker
 		io.Closer

@@ -27,7 +27,10 @@ func contentOf(t *testing.T, c *Client, name string) []byte {
 
 // What another client sees after each step is what a kill at that point would leave.
 func TestUnfinishedCopyIsAPrefix(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{ChunkSize: 2 << 20})
+	eachCluster(t, clienttest.Options{ChunkSize: 2 << 20}, testUnfinishedCopyIsAPrefix)
+}
+
+func testUnfinishedCopyIsAPrefix(t *testing.T, cluster servers) {
 	c, other, observer := connect(t, cluster), connect(t, cluster), connect(t, cluster)
 	data, local := noise(1, 6<<20+5), filepath.Join(t.TempDir(), "file")
 	must(t, os.WriteFile(local, data, 0o644))

@@ -25,7 +25,10 @@ func touch(t *testing.T, c *Client, name, content string) {
 }
 
 func TestPaths(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testPaths)
+}
+
+func testPaths(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	ctx := t.Context()
 	must(t, c.MkdirAll(ctx, "/a/b/c", 0o755))
@@ -66,7 +69,10 @@ func TestPaths(t *testing.T) {
 }
 
 func TestOpenFileFlags(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testOpenFileFlags)
+}
+
+func testOpenFileFlags(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	ctx := t.Context()
 	touch(t, c, "/f", "x")
@@ -98,7 +104,10 @@ func TestOpenFileFlags(t *testing.T) {
 }
 
 func TestListWalkRemove(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testListWalkRemove)
+}
+
+func testListWalkRemove(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	ctx := t.Context()
 	var want []string
@@ -144,7 +153,10 @@ func TestListWalkRemove(t *testing.T) {
 }
 
 func TestRenamePath(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testRenamePath)
+}
+
+func testRenamePath(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	ctx := t.Context()
 	touch(t, c, "/a", "a")
@@ -229,7 +241,10 @@ func TestUploadReportsErrors(t *testing.T) { // L10
 }
 
 func TestSequentialFileInterface(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testSequentialFileInterface)
+}
+
+func testSequentialFileInterface(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	f := create(t, c, "/f")
 	for range 3 {

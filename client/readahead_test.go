@@ -46,7 +46,10 @@ func TestReadAheadOverChunks(t *testing.T) {
 }
 
 func TestNoReadAhead(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testNoReadAhead)
+}
+
+func testNoReadAhead(t *testing.T, cluster servers) {
 	f, data := written(t, cluster, 3<<20, func(o *Options) { o.ReadAhead = -1 })
 	for off := int64(0); off < 1<<20; off += 1 << 18 {
 		_, err := f.ReadAt(make([]byte, 1<<18), off)

@@ -59,7 +59,10 @@ func TestLastChunkStaysWhileOthersHaveTheFileOpen(t *testing.T) {
 
 // A tail that was cut off does not come back when the file grows by an allocation.
 func TestAllocationGrowsOverOldBytes(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testAllocationGrowsOverOldBytes)
+}
+
+func testAllocationGrowsOverOldBytes(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	for name, grow := range map[string]func(f *File) error{
 		"allocate":          func(f *File) error { return f.Allocate(t.Context(), 5000, 100, false) },
@@ -113,7 +116,10 @@ func TestPunchReportsAFailure(t *testing.T) {
 }
 
 func TestSeekInSparseFile(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testSeekInSparseFile)
+}
+
+func testSeekInSparseFile(t *testing.T, cluster servers) {
 	f := create(t, connect(t, cluster), "/f")
 	const far = math.MaxInt64 - 100
 	mustWrite(t, f, []byte("head"), 8192)
@@ -167,7 +173,10 @@ func TestSeekWithoutReplicasFindsData(t *testing.T) {
 
 // What this client wrote counts for st_blocks, and the flush changes nothing.
 func TestBlocksOfUnwrittenData(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testBlocksOfUnwrittenData)
+}
+
+func testBlocksOfUnwrittenData(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	f := create(t, c, "/f")
 	if blocks := f.Attr().Blocks; blocks != 0 {
@@ -178,17 +187,24 @@ func TestBlocksOfUnwrittenData(t *testing.T) {
 		t.Errorf("%d blocks of a byte", blocks)
 	}
 	mustWrite(t, f, []byte("x"), 5<<20)
-	if blocks := f.Attr().Blocks; blocks != 1<<20/512+8 {
+	want := uint64(8 + 8)
+	if _, old := cluster.(*clienttest.Cluster); old { // without block maps, an inner chunk counts in full
+		want = 1<<20/512 + 8
+	}
+	if blocks := f.Attr().Blocks; blocks != want {
 		t.Errorf("%d blocks of two chunks", blocks)
 	}
 	must(t, f.Flush(t.Context()))
-	if blocks := f.Attr().Blocks; blocks != 1<<20/512+8 {
+	if blocks := f.Attr().Blocks; blocks != want {
 		t.Errorf("%d blocks after the flush", blocks)
 	}
 }
 
 func TestUnnamedFile(t *testing.T) {
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testUnnamedFile)
+}
+
+func testUnnamedFile(t *testing.T, cluster servers) {
 	c := connect(t, cluster)
 	f, err := c.CreateUnnamed(t.Context(), root, proto.RootInode, 0o666, unix.O_RDWR)
 	must(t, err)

@@ -138,7 +138,10 @@ func TestAChunkAskedForBeforeATruncation(t *testing.T) {
 // TestWriteIntoAFreedChunk: another client truncates a file that this one goes on
 // writing to. What is written and synced after that stays, or an error says so.
 func TestWriteIntoAFreedChunk(t *testing.T) { // G1
-	cluster := clienttest.New(t, clienttest.Options{})
+	eachCluster(t, clienttest.Options{}, testWriteIntoAFreedChunk)
+}
+
+func testWriteIntoAFreedChunk(t *testing.T, cluster servers) {
 	f := create(t, connect(t, cluster), "/f")
 	mustWrite(t, f, noise(1, 1000), 0)
 	must(t, f.Flush(t.Context()))

@@ -48,8 +48,12 @@ func TestPiecesAreHandedOver(t *testing.T) {
 
 // A piece that lacks a little is not copied either, whether the rest follows or not.
 func TestHandOverOfNearlyAPiece(t *testing.T) {
+	eachCluster(t, clienttest.Options{}, testHandOverOfNearlyAPiece)
+}
+
+func testHandOverOfNearlyAPiece(t *testing.T, cluster servers) {
 	const most = PieceSize - 16
-	f := create(t, connect(t, clienttest.New(t, clienttest.Options{})), "/file")
+	f := create(t, connect(t, cluster), "/file")
 	want := noise(1, PieceSize+most)
 	handOver := func(off int64) {
 		piece := NewPiece()
