@@ -68,19 +68,11 @@ func unlink(s *side, c *call) answer {
 	})
 }
 
-// rename asks again after ESTALE: the kernel cannot see within a rename that a folder which it knows by
-// one name has got another through another mount. A stat of both, as of mv, has it see.
 func rename(s *side, c *call) answer {
 	return onPaths(s, c, func(dir int, path string, toDir int, to string) error {
 		hear(c, dir, path, unix.AT_SYMLINK_NOFOLLOW)
 		hear(c, toDir, to, unix.AT_SYMLINK_NOFOLLOW)
 		err := unix.Renameat2(dir, path, toDir, to, uint(c.flags))
-		if err == unix.ESTALE && !s.local {
-			var st unix.Stat_t
-			unix.Fstatat(dir, path, &st, unix.AT_SYMLINK_NOFOLLOW)
-			unix.Fstatat(toDir, to, &st, unix.AT_SYMLINK_NOFOLLOW)
-			err = unix.Renameat2(dir, path, toDir, to, uint(c.flags))
-		}
 		both := int64(unix.RENAME_NOREPLACE | unix.RENAME_EXCHANGE)
 		if err == unix.EINVAL && !s.local && c.flags&both != both && removed(toDir) {
 			return unix.ENOENT // this kernel takes it for where it was: within what is renamed
