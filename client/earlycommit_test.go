@@ -102,7 +102,7 @@ func TestTheTimeOfAWriteIsCommittedAheadOfIt(t *testing.T) {
 			}
 			message := <-master.told
 			change := message.Changes[0]
-			if ahead == 1 && (change.Size != 0 || !message.TellDurable) || ahead == 0 && change.Size != uint64(at)+uint64(len(data)) || len(change.Chunks) != 1 {
+			if ahead == 1 && (change.Size != 0 || !message.TellDurable) || ahead == 0 && change.Size != uint64(at)+uint64(len(data)) || len(change.Chunks) != 1-ahead {
 				t.Errorf("told %v", message)
 			}
 		}
