@@ -73,7 +73,7 @@ func (i *Inode) syncOlder(ctx context.Context) error {
 	i.mu.Lock()
 	durable, attr := i.durable, i.attr
 	i.mu.Unlock()
-	if durable {
+	if durable || i.id.InSnapshot() { // a snapshot was synced when it was taken
 		return nil
 	}
 	left := int64(fstypes.ChunkBlocks(&attr) * 512) // bytes in chunks that were not found yet
