@@ -63,7 +63,7 @@ func TestSuccessorOutwaitsAStranger(t *testing.T) {
 			return open(ctx, desc, conn, method, opts...)
 		})
 		next := session.New(sessiontest.Config(t, cluster, stranger))
-		if err := next.Replace(s.Welcome(), session.Pending{}); err != nil {
+		if err := next.Replace(s.Welcome(), session.Pending{}, 0, 0); err != nil {
 			t.Fatal(err)
 		}
 		next.Recovered(1)
