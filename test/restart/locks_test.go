@@ -151,7 +151,9 @@ func TestLocksThatHaveExpiredAreNotTakenBackAfterACrash(t *testing.T) {
 	s.must(errors.Join(tryFlock(holder), lockRange(s.create("fcntl", ""), unix.F_WRLCK)))
 	besideFlock, besideFcntl := s.open(s.a, "flock", unix.O_RDWR), s.open(s.a, "fcntl", unix.O_RDWR)
 	s.must(syscall.Kill(s.a.Worker(), syscall.SIGSTOP))
-	s.Shell("/", "flock "+s.b.Path+"/flock true")
+	// Not in a child process, whose exec would close descriptors on the stopped mount.
+	rival := s.open(s.b, "flock", unix.O_RDWR)
+	s.must(errors.Join(unix.Flock(int(rival.Fd()), unix.LOCK_EX), unix.Flock(int(rival.Fd()), unix.LOCK_UN)))
 	s.a.Crash()
 	_, err := holder.WriteAt([]byte("x"), 0)
 	s.fails("a write under the lost lock", err, unix.EIO)
