@@ -79,7 +79,7 @@ test-kubernetes:
 	GO=$(GO) csi/test/kubernetes/run
 
 # For each release, upgrades a running cluster under load, rolls it back, and grows it to three
-# masters. RELEASE=0.2.0 selects one. Needs git history.
+# masters. RELEASE=0.3.0 selects one. Needs git history.
 test-upgrade:
 	test/deps test
 	GO=$(GO) UPGRADEFLAGS="$(UPGRADEFLAGS)" test/upgrade/run $(RELEASE)

@@ -44,6 +44,7 @@ func TestReleasedDataOpensWhole(t *testing.T) {
 				for f in expected tree/coded/partial; do echo changed | dd of=$f bs=8 seek=9000 conv=notrunc,fsync status=none; done
 				dd if=tree/coded/partial iflag=direct bs=1M status=none | cmp - expected`)
 		}
+		s.useLevels(m, f.level)
 		s.untilSuccess("fsck")
 	})
 }
@@ -115,6 +116,7 @@ func (s *site) restore(f fixture, source string) {
 	s.wantManifest(m, s.read("manifest"))
 	s.wantReports(f)
 	s.Shell(filepath.Join(m.Path, "tree"), "cp large new && sync new")
+	s.useLevels(m, f.level)
 	s.untilSuccess("fsck")
 }
 

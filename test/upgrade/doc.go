@@ -6,6 +6,7 @@
 // a manifest of what its own mount showed. LAYOUT is "single" for an open cluster with one master,
 // or "group" for a secure one with three. END is "clean" or "killed". From 0.2.0 on, a fixture also
 // has erasure-coded files, the JSON output of some commands and, if clean, a metadata backup.
+// From 0.3.0 on, it has what levelScripts store up to its level: snapshots, quotas, trash, a mirror.
 // Fixtures are never regenerated.
 //
 // A group's addresses are part of its state, so fixtures from 0.2.0 on run in network namespaces,
@@ -20,7 +21,7 @@
 // # Live tests
 //
 // Tests that run a release need the build tag "release" and its programs. 'make test-upgrade'
-// builds them from git history.
+// builds them from git history. From 0.3.0 on, a released mount also restarts into today's build.
 //
 // # Adding a release
 //

@@ -118,6 +118,12 @@ func (f fixture) reports() map[string][]string {
 			reports["policy-"+dir+".json"] = []string{"policy", "get", "--json", ":/tree/" + dir}
 		}
 	}
+	if f.level >= proto.FeatureLevel10 {
+		for _, dir := range []string{"checkpointed", "logged"} {
+			reports["snapshots-"+dir+".json"] = []string{"snapshot", "list", "--json", ":/tree/" + dir + "/snapped"}
+			reports["quotas-"+dir+".json"] = []string{"quota", "list", "--json", ":/tree/" + dir + "/limited"}
+		}
+	}
 	if f.layout.group {
 		reports["identities.json"] = []string{"identities", "list", "--json"}
 	}

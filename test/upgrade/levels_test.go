@@ -4,7 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"path/filepath"
+	"strconv"
 	"testing"
 
 	"github.com/distrifs/distrifs/proto"
@@ -65,20 +65,49 @@ var levelScripts = []struct {
 		mkdir -p parent/trashed; distrifs trash set $HERE/parent/trashed --keep 3650d
 		echo kept | tee parent/trashed/{file,purged} removed-at; rm -r parent
 		distrifs trash purge $HERE/parent/trashed/purged
+		mkdir tagged; echo old >tagged/file
+		distrifs snapshot create $HERE/tagged s; echo new >>tagged/file; sync tagged/file
 		until distrifs fsck --compare; do sleep 1; done
 		`, `
+		distrifs snapshot create $HERE/tagged t; echo newer >>tagged/file
+		test "$(cat tagged/.snapshots/{s,t}/file tagged/file | xargs)" = "old old new old new newer"
 		if [ "$(find removed-at -mtime -3649)" ]; then
 			refused 'gone for good' distrifs trash restore $HERE/parent/trashed; test $(<parent/trashed/file) = kept
 		fi
 		`},
 }
 
-func (s *site) runLevelScript(m *cluster.Mount, dir, script string) {
+// scriptsUpTo joins the scripts of a level and of all lower ones.
+func scriptsUpTo(level proto.FeatureLevel) (store, use string) {
+	for _, l := range levelScripts {
+		if l.level <= level {
+			store, use = store+l.store+"\n", use+l.use+"\n"
+		}
+	}
+	return store, use
+}
+
+// useLevels runs today's programs on what the scripts of a level have stored.
+func (s *site) useLevels(m *cluster.Mount, level proto.FeatureLevel) {
 	s.t.Helper()
-	s.Shell(m.Path, fmt.Sprintf(`export LC_ALL=C PATH=%q:$PATH DISTRIFS_MASTER=%s HERE=:/tree/%s
+	if _, use := scriptsUpTo(level); use != "" {
+		for _, dir := range []string{"checkpointed", "logged"} {
+			s.runLevelScript(m, cluster.Binary(s.t, "distrifs"), dir, use)
+		}
+	}
+}
+
+// runLevelScript runs a script in which distrifs is the given program.
+func (s *site) runLevelScript(m *cluster.Mount, program, dir, script string) {
+	s.t.Helper()
+	if program = strconv.Quote(program); s.isolated {
+		program = "nsenter --net=" + s.network.Host(s.t, "operator").NamespacePath() + " " + program
+	}
+	s.Shell(m.Path, fmt.Sprintf(`distrifs() { %s "$@"; }
+		export LC_ALL=C DISTRIFS_MASTER=%s HERE=:/tree/%s
 		refused() { ("${@:2}" 2>&1 || true) | grep "$1"; }
 		mkdir -p ".${HERE#:}"; cd ".${HERE#:}"; set -x
-		%s`, filepath.Dir(cluster.Binary(s.t, "distrifs")), s.MasterList(), dir, script))
+		%s`, program, s.MasterList(), dir, script))
 }
 
 func TestEachLevelOpensWhole(t *testing.T) {
@@ -87,13 +116,10 @@ func TestEachLevelOpensWhole(t *testing.T) {
 	if last := levelScripts[len(levelScripts)-1].level; last != newestLevel {
 		t.Errorf("the scripts end at level %d, want %d", last, newestLevel)
 	}
-	for i, l := range levelScripts {
+	for _, l := range levelScripts {
 		t.Run(fmt.Sprint(l.level), func(t *testing.T) {
 			t.Parallel()
-			var store, use string
-			for _, l := range levelScripts[:i+1] {
-				store, use = store+l.store+"\n", use+l.use+"\n"
-			}
+			store, _ := scriptsUpTo(l.level)
 			archive := fmt.Sprintf("testdata/levels/%d.tar.gz", l.level)
 			if _, err := os.Stat(archive); os.IsNotExist(err) && *recordLevels {
 				blankSite(t, loopbackLayout).recordLevel(l.level, store, archive)
@@ -104,8 +130,7 @@ func TestEachLevelOpensWhole(t *testing.T) {
 			m := s.mount("client")
 			s.wantManifest(m, s.read("manifest"))
 			s.raiseLevel(newestLevel)
-			s.runLevelScript(m, "checkpointed", use)
-			s.runLevelScript(m, "logged", use)
+			s.useLevels(m, l.level)
 			s.untilSuccess("fsck")
 		})
 	}
@@ -117,7 +142,7 @@ func (s *site) recordLevel(level proto.FeatureLevel, script, archive string) {
 	for _, dir := range []string{"checkpointed", "logged"} {
 		s.Restart()
 		m := s.mount("client")
-		s.runLevelScript(m, dir, script)
+		s.runLevelScript(m, cluster.Binary(s.t, "distrifs"), dir, script)
 		s.write("manifest", s.manifest(m))
 		m.Stop()
 	}

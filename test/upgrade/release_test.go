@@ -107,13 +107,23 @@ func (s *site) populate() *cluster.Mount {
 	if s.group {
 		s.releasedJoin("limited", s.credentials("limited"), "client", "--export", "/tree/exported", "--read-only", "--root-squash")
 	}
+	s.storeLevels(m, "checkpointed")
 	s.Restart()
+	s.storeLevels(m, "logged")
 	s.Shell(m.Path, modify)
 	if s.isolated {
 		s.Shell(m.Path, modifyPolicies)
 		s.waitCoded(m, 4)
 	}
 	return m
+}
+
+// storeLevels uses the features of levelScripts that the release has.
+func (s *site) storeLevels(m *cluster.Mount, dir string) {
+	s.t.Helper()
+	if store, _ := scriptsUpTo(s.level()); store != "" {
+		s.runLevelScript(m, filepath.Join(*releaseDir, "distrifs"), dir, store)
+	}
 }
 
 // waitCoded remounts first, because the master delays coding a file that a client may still write.

@@ -93,6 +93,7 @@ func (r *rollout) finish() {
 		r.wantManifest(m, r.want)
 	}
 	r.load.Finish()
+	r.useLevels(r.first, r.from)
 	r.untilSuccess("fsck")
 }
 

@@ -127,7 +127,10 @@ find . -print0 | sort -z | xargs -0 getfattr -h -d -m '^(user|system)' -e hex`
 const fullManifest = manifest + `
 find . ! -name journal -printf '%p size=%s blocks=%b ctime=%C@\n' | sort
 find . -type p -printf '%p atime=%A@\n'
-find . -print0 | sort -z | xargs -0 getfattr -h -d -m '^trusted' -e hex`
+find . -print0 | sort -z | xargs -0 getfattr -h -d -m '^trusted' -e hex
+for d in {checkpointed,logged}/{snapped,source,target}/.snapshots; do
+	[ ! -d $d ] || find $d/* -type f -printf '%p mode=%m size=%s mtime=%T@ ' -exec sha256sum {} ';' | sort
+done`
 
 func (s *site) manifest(m *cluster.Mount) string {
 	s.t.Helper()
