@@ -36,6 +36,15 @@ func (e MirrorEnd) Records(ctx context.Context, manage bool) (*pb.GetMirrorsRepl
 	})
 }
 
+// Writers names some other clients that have a file of the volume open for writing. A master of 0.3.0
+// names none.
+func (e MirrorEnd) Writers(ctx context.Context) ([]string, error) {
+	reply, err := callMirrors(ctx, e, "mirror", pb.MirrorsClient.GetMirrors, func(who *pb.Caller, path []byte) *pb.GetMirrorsRequest {
+		return &pb.GetMirrorsRequest{Caller: who, Path: path, Writers: true}
+	})
+	return reply.GetWriters(), err
+}
+
 // Record stores the next version of a record. newRole must be set if that has another role.
 func (e MirrorEnd) Record(ctx context.Context, m *pb.Mirror, newRole bool) error {
 	method := pb.MirrorsClient.UpdateMirror

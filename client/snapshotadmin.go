@@ -89,3 +89,12 @@ func (c *Client) ScheduleSnapshots(ctx context.Context, dir string, every time.D
 		return pb.NewSnapshotAdminClient(c.conn).SetSchedule(ctx, &pb.SetScheduleRequest{Caller: who, Path: path, EverySeconds: uint32(every / time.Second), Keep: keep})
 	})
 }
+
+// SetSnapshotAccess closes the snapshots of the directory dir to all users but root, or opens them
+// again. Closing makes dir a volume unless it is one, and also covers its files in the snapshots of
+// the volumes around and inside it. [Client.Snapshots] reports the setting.
+func (c *Client) SetSnapshotAccess(ctx context.Context, dir string, closed bool) (*pb.SetSnapshotAccessReply, error) {
+	return callWithPath(ctx, c, "set the access to the snapshots of", dir, func(ctx context.Context, who *pb.Caller, path []byte) (*pb.SetSnapshotAccessReply, error) {
+		return pb.NewSnapshotAccessClient(c.conn).SetSnapshotAccess(ctx, &pb.SetSnapshotAccessRequest{Caller: who, Path: path, Closed: closed})
+	})
+}

@@ -39,6 +39,9 @@ type SnapshotChange struct {
 	Data, Xattrs bool
 	// Live and LiveParent are the inode and Parent in the live tree, or 0 if they have no name there.
 	Live, LiveParent proto.InodeID
+	// OwnPolicy says, for SnapshotAdded, that the inode has another storage policy than it would
+	// inherit from Parent. See [Client.CopyPolicy].
+	OwnPolicy bool
 }
 
 // DiffSnapshots yields the changes from one snapshot of the volume at dir to another, older or newer,
@@ -89,6 +92,7 @@ func snapshotChange(c *pb.DiffChange) SnapshotChange {
 	}
 	return SnapshotChange{
 		Kind: SnapshotChangeKind(c.Kind), Path: string(c.Path), Parent: proto.InodeID(c.Parent), Old: attr(c.Old), New: attr(c.New),
-		Data: c.Data, Xattrs: c.Xattrs, Live: proto.InodeID(c.Live), LiveParent: proto.InodeID(c.LiveParent),
+		Data: c.Data, Xattrs: c.Xattrs, OwnPolicy: c.OwnPolicy,
+		Live: proto.InodeID(c.Live), LiveParent: proto.InodeID(c.LiveParent),
 	}
 }

@@ -149,7 +149,7 @@ func (s *fileSystem) Statx(cancel <-chan struct{}, in *fuse.StatxIn, out *fuse.S
 		Nlink:     attr.Nlink,
 		Uid:       attr.UID,
 		Gid:       attr.GID,
-		Mode:      uint16(attr.Mode),
+		Mode:      uint16(shownMode(&attr)),
 		Ino:       s.number(attr.Inode),
 		Size:      attr.Size,
 		Blocks:    attr.Blocks,

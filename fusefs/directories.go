@@ -49,7 +49,7 @@ type dirHandle struct {
 func (s *fileSystem) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
-	if s.isSquashed(&in.Caller) { // listing the empty tail checks the permission
+	if s.isSquashed(&in.Caller) || s.mayBeClosedTo(ctx, &in.Caller, s.inode(in.NodeId)) { // listing the empty tail checks the permission
 		if _, err := s.backend.ReadDir(ctx, s.backend.Cred(&in.Caller, 0), s.inode(in.NodeId), math.MaxInt64, client.NoAttrs); err != nil {
 			return s.status(err)
 		}

@@ -37,7 +37,7 @@ func (s *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Ope
 	ctx := s.begin(cancel, &in.InHeader)
 	defer ctx.end()
 	cred := s.backend.Cred(&in.Caller, 0)
-	if in.Flags&fuse.FMODE_EXEC != 0 && !s.isSquashed(&in.Caller) {
+	if in.Flags&fuse.FMODE_EXEC != 0 && !s.isSquashed(&in.Caller) && !s.inode(in.NodeId).InSnapshot() {
 		cred = backend.Privileged // execve needs no permission to read
 	}
 	if in.Flags&unix.O_TRUNC != 0 {

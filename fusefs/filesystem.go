@@ -148,7 +148,7 @@ func (s *fileSystem) fillAttr(out *fuse.Attr, attr *client.Attr) {
 		Ino:     s.number(attr.Inode),
 		Size:    attr.Size,
 		Blocks:  attr.Blocks,
-		Mode:    attr.Mode,
+		Mode:    shownMode(attr),
 		Nlink:   attr.Nlink,
 		Owner:   fuse.Owner{Uid: attr.UID, Gid: attr.GID},
 		Rdev:    attr.Rdev,

@@ -102,6 +102,11 @@ var rules = map[string]rule{
 	pb.SnapshotAdmin_ListSnapshots_FullMethodName:  forFiles,
 	pb.SnapshotDiff_DiffSnapshots_FullMethodName:   forFiles,
 
+	pb.SnapshotAccess_SetSnapshotAccess_FullMethodName: forManagers,
+
+	pb.Restores_CheckQuotas_FullMethodName: forFiles,
+	pb.Restores_CopyPolicy_FullMethodName:  forFiles,
+
 	pb.Mirrors_SetMirror_FullMethodName:    forManagers,
 	pb.Mirrors_UpdateMirror_FullMethodName: forFiles,
 	pb.Mirrors_GetMirrors_FullMethodName:   forFiles,

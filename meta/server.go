@@ -55,6 +55,8 @@ func newServer(m *Master, d door, peers pb.PeersServer) *grpc.Server {
 	pb.RegisterCreditServer(server, creditServer{master: m})
 	pb.RegisterSnapshotAdminServer(server, snapshotAdminServer{master: m})
 	pb.RegisterSnapshotDiffServer(server, snapshotDiffServer{master: m})
+	pb.RegisterSnapshotAccessServer(server, snapshotAccessServer{master: m})
+	pb.RegisterRestoresServer(server, restoreServer{master: m})
 	pb.RegisterMirrorsServer(server, mirrorServer{master: m})
 	pb.RegisterTrashServer(server, trashServer{master: m})
 	pb.RegisterTreesServer(server, treeServer{master: m})

@@ -19,6 +19,9 @@ import (
 // maxLocated bounds the paths in a reply of LocatePaths.
 const maxLocated = 4096
 
+// maxWriters bounds the clients that a reply of GetMirrors names.
+const maxWriters = 3
+
 // mirrorServer implements pb.MirrorsServer.
 type mirrorServer struct {
 	pb.UnimplementedMirrorsServer
@@ -78,7 +81,7 @@ func (t *term) mirroredVolume(ctx context.Context, r *request, path []byte) (uin
 }
 
 func (t *term) getMirrors(ctx context.Context, r *request, req *pb.GetMirrorsRequest) (*pb.GetMirrorsReply, error) {
-	if req.Manage {
+	if req.Manage || req.Writers {
 		if err := t.mayMirror(r); err != nil {
 			return nil, err
 		}
@@ -96,8 +99,34 @@ func (t *term) getMirrors(ctx context.Context, r *request, req *pb.GetMirrorsReq
 		target := st.TargetAround(v.ID)
 		reply.InTarget = target != nil && !(isRoot && target.Volume == v.ID)
 	})
+	if req.Writers {
+		if reply.Writers, err = t.writersIn(ctx, v.ID, r.SessionID()); err != nil {
+			return nil, r.Fail(proto.Unavailable, proto.ToFailure(err).Detail)
+		}
+	}
 	reply.Mirrors = t.adminService.describeMirrors(func(m *state.Mirror) bool { return isRoot && m.Volume == v.ID })
+	reply.NowNs = t.adminService.now().UnixNano()
 	return reply, nil
+}
+
+// writersIn names some clients, other than one, that have a file of a volume open for writing. It stops
+// none of them. A client with an exclusive lease reports a close only when that is recalled.
+func (t *term) writersIn(ctx context.Context, volume uint32, except proto.SessionID) (clients []string, err error) {
+	volumes := state.VolumeSet{volume: true}
+	if err := t.leases.FlushWrites(ctx, volumes); err != nil {
+		return nil, err
+	}
+	for id, files := range t.sessions.Writing() {
+		var writes bool
+		t.store.Read(func(st *state.State) {
+			writes = slices.ContainsFunc(files, func(ino proto.InodeID) bool { return st.InVolumes(ino, volumes) && !st.Reserved(ino) })
+		})
+		if name, _ := t.sessions.ClientOf(id); writes && id != except {
+			clients = append(clients, strings.ToValidUTF8(name, "\uFFFD"))
+		}
+	}
+	slices.Sort(clients)
+	return clients[:min(len(clients), maxWriters)], nil
 }
 
 func (s *adminService) describeMirrors(wanted func(*state.Mirror) bool) (list []*pb.Mirror) {

@@ -110,11 +110,19 @@ func (t *term) deleteSnapshot(ctx context.Context, r *request, req *pb.DeleteSna
 
 func (t *term) listSnapshots(ctx context.Context, r *request, req *pb.ListSnapshotsRequest) (*pb.ListSnapshotsReply, error) {
 	v, isRoot, err := t.findVolume(ctx, r, string(req.Path))
-	if err != nil || !isRoot {
-		return &pb.ListSnapshotsReply{}, err
+	if err != nil {
+		return nil, err
+	}
+	var closed, above bool
+	if t.store.Read(func(st *state.State) { closed, above = st.SnapshotAccess(v.ID) }); !isRoot {
+		return &pb.ListSnapshotsReply{ClosedAbove: closed || above}, nil
 	}
 	reply, err := t.snapshots.List(ctx, v.ID, req)
-	return reply, r.named(err)
+	if err != nil {
+		return nil, r.named(err)
+	}
+	reply.Closed, reply.ClosedAbove = closed, above
+	return reply, nil
 }
 
 func (t *term) setSchedule(ctx context.Context, r *request, req *pb.SetScheduleRequest) (*pb.SetScheduleReply, error) {

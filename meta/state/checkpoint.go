@@ -70,6 +70,7 @@ import (
 //	29 to 55       see level10.go
 //	56 mirrors     see mirrors.go
 //	57 trash gaps  see trashgaps.go
+//	60 closed      see snapshotaccess.go
 //	255 end        u64 XXH64 of all payloads before, in order: the state's hash
 //
 // stamp is u64: 34 bits of seconds since -2^31, shifted by 30, and nanoseconds below 1e9; time
@@ -324,6 +325,7 @@ func (w *checkpointWriter) contents(t *tables) {
 	}
 	w.mirrors(t)
 	w.trashGaps(t)
+	w.closedVolumes(t)
 	w.cloneTags(t)
 	w.comparison(t) // sections 66 and 67
 }

@@ -279,6 +279,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add(checkpointOf(f, withQuotas(&t).State))
 	f.Add(checkpointOf(f, withSchedules(&t).State))
 	f.Add(checkpointOf(f, withMirrors(&t).State))
+	f.Add(checkpointOf(f, withClosedVolume(&t).State))
 	f.Add(checkpointOf(f, withFootprints(&t).State))
 	f.Add(checkpointOf(f, withSnapshots(&t).State))
 	f.Fuzz(func(t *testing.T, image []byte) {

@@ -70,6 +70,7 @@ import (
 //	72               see footprints.go
 //	80 to 127        see level10.go
 //	128              see mirrors.go
+//	136              see snapshotaccess.go
 //
 // An answer that a session's slot keeps:
 //
@@ -654,6 +655,9 @@ func decodeOfClient(op Op, t *take) Command {
 		return t.setDivergence()
 	case OpMakeUnnamed:
 		return &MakeUnnamed{Header: t.header(), Parent: t.inode(), Mode: t.u32(), Umask: t.u32(), Chain: take32s[proto.NodeID](t)}
+	}
+	if op == OpSetSnapshotAccess {
+		return &SetSnapshotAccess{t.u32(), t.flag()}
 	}
 	if op == OpSetMirror {
 		return &SetMirror{proto.SessionID(t.u64()), t.mirror()}

@@ -71,6 +71,7 @@ func Load(r io.Reader) (*State, error) {
 	}
 	if l.level >= proto.FeatureLevel12 {
 		l.each(sectionTrashGaps, l.loadTrashGap)
+		l.each(sectionClosedVolumes, l.loadClosedVolume)
 		l.loadCloneTags()
 		l.loadComparison()
 	}

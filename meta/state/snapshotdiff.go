@@ -32,6 +32,7 @@ type Change struct {
 	Old, New Attr          // of the inode in each snapshot; zero where it does not exist
 
 	Data, Xattrs     bool          // Modified: these differ
+	OwnPolicy        bool          // Added: it has another policy than it would inherit
 	Live, LiveParent proto.InodeID // in the live tree; 0 if it has no name there
 }
 
@@ -240,7 +241,10 @@ func (f *differ) describe(kind ChangeKind, slot uint32, was, is view) Change {
 func (f *differ) emitEntry(kind ChangeKind, dir view, e []byte) {
 	if e != nil {
 		slot := entryInode(e)
-		f.emitAt(f.describe(kind, slot, f.find(f.from, slot), f.find(f.to, slot)), dir, e)
+		is := f.find(f.to, slot)
+		c := f.describe(kind, slot, f.find(f.from, slot), is)
+		c.OwnPolicy = kind == Added && f.hasOwnPolicy(is, dir)
+		f.emitAt(c, dir, e)
 	}
 }
 

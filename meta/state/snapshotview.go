@@ -102,8 +102,8 @@ func (t *tables) isSnapshotDir(ino proto.InodeID) bool {
 	return ino.IsSnapshotDir() && t.hasSnapshotDir(ino.Generation())
 }
 
-// snapshotDirAttr describes a directory that everybody may read. Each snapshot's root has its own
-// permissions.
+// snapshotDirAttr describes a directory that everybody may read, unless the volume is closed. Each
+// snapshot's root has its own permissions.
 func (s *State) snapshotDirAttr(volume uint32) (Attr, proto.Kind) {
 	a := Attr{Inode: proto.SnapshotDirInode(volume), Mode: typeDir | 0o555, Nlink: 2, Plain: true, Volume: volume}
 	for _, info := range s.SnapshotsOf(volume) {
@@ -114,6 +114,9 @@ func (s *State) snapshotDirAttr(volume uint32) (Attr, proto.Kind) {
 	}
 	if a.Size == 0 {
 		return Attr{}, proto.Stale
+	}
+	if s.isClosedVolume(volume) {
+		a.Mode = typeDir | 0o500
 	}
 	a.Change = s.applied + 1 // no counter of its own would survive a deletion
 	return a, proto.OK
@@ -153,7 +156,10 @@ func (s *State) snapshotAccess(ino proto.InodeID, cred *Cred, mask uint32) proto
 		return proto.Stale
 	case mask&posix.Write != 0:
 		return proto.ReadOnly
-	case ok && !s.may(v.data, cred, mask):
+	case s.isClosedTo(ino, cred), ok && !s.may(v.data, cred, mask):
+		return proto.Access
+	case ok && mask&posix.Exec != 0 && s.isPrivilegedProgram(v):
+		// It may have been withdrawn. Root is refused too, because a mount opens programs as root.
 		return proto.Access
 	}
 	return proto.OK
@@ -213,6 +219,9 @@ func (s *State) snapshotLookup(parent proto.InodeID, name []byte, cred *Cred) (A
 	dir, kind := s.dirView(parent, cred)
 	if kind != proto.OK && !s.isSnapshotDir(parent) {
 		return Attr{}, kind
+	}
+	if s.isClosedTo(parent, cred) {
+		return Attr{}, proto.Access
 	}
 	if kind := posix.CheckName(name); kind != proto.OK {
 		return Attr{}, kind

@@ -32,6 +32,8 @@ type tables struct {
 	snapshots   snapshotTable
 	tags        cloneTags
 
+	closedVolumes []uint32 // in order; replaced by a change
+
 	// A change replaces the first three, so a frozen copy can share them. It does not read claims.
 	sites      map[proto.NodeID]proto.Site
 	policies   []proto.Policy // by number from 1

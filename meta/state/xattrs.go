@@ -193,6 +193,9 @@ func (s *State) GetXattr(ino proto.InodeID, name []byte, cred Cred) ([]byte, pro
 	if !ok {
 		return nil, proto.Stale
 	}
+	if s.isClosedTo(ino, &cred) && !bytes.Equal(name, []byte(acl.AccessXattr)) { // the kernel's checks read that
+		return nil, proto.Access
+	}
 	if kind := s.checkXattr(slot, name, &cred, posix.Read); kind != proto.OK {
 		return nil, kind
 	}

@@ -154,15 +154,18 @@ func (x *Failure) GetDetail() string {
 // the last answer of each slot, so a repeated request is answered, not repeated.
 // Requests that only read leave slot and sequence 0.
 type Caller struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	Slot          uint32                 `protobuf:"varint,2,opt,name=slot,proto3" json:"slot,omitempty"`         // 0 <= slot < Welcome.slots
-	Sequence      uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"` // starts at 1 in each slot; 0: not a change
-	Uid           uint32                 `protobuf:"varint,4,opt,name=uid,proto3" json:"uid,omitempty"`
-	Gid           uint32                 `protobuf:"varint,5,opt,name=gid,proto3" json:"gid,omitempty"`
-	Groups        []uint32               `protobuf:"varint,6,rep,packed,name=groups,proto3" json:"groups,omitempty"`
-	Umask         uint32                 `protobuf:"varint,7,opt,name=umask,proto3" json:"umask,omitempty"`
-	Privileges    uint32                 `protobuf:"varint,8,opt,name=privileges,proto3" json:"privileges,omitempty"` // proto.Privileges: what the caller may do beyond its ids
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Session    uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Slot       uint32                 `protobuf:"varint,2,opt,name=slot,proto3" json:"slot,omitempty"`         // 0 <= slot < Welcome.slots
+	Sequence   uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"` // starts at 1 in each slot; 0: not a change
+	Uid        uint32                 `protobuf:"varint,4,opt,name=uid,proto3" json:"uid,omitempty"`
+	Gid        uint32                 `protobuf:"varint,5,opt,name=gid,proto3" json:"gid,omitempty"`
+	Groups     []uint32               `protobuf:"varint,6,rep,packed,name=groups,proto3" json:"groups,omitempty"`
+	Umask      uint32                 `protobuf:"varint,7,opt,name=umask,proto3" json:"umask,omitempty"`
+	Privileges uint32                 `protobuf:"varint,8,opt,name=privileges,proto3" json:"privileges,omitempty"` // proto.Privileges: what the caller may do beyond its ids
+	// The client has checked the outcome of its work with Restores.CheckQuotas. No quota then refuses
+	// it a step in a volume that its session has locked.
+	QuotasChecked bool `protobuf:"varint,9,opt,name=quotas_checked,json=quotasChecked,proto3" json:"quotas_checked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -251,6 +254,13 @@ func (x *Caller) GetPrivileges() uint32 {
 		return x.Privileges
 	}
 	return 0
+}
+
+func (x *Caller) GetQuotasChecked() bool {
+	if x != nil {
+		return x.QuotasChecked
+	}
+	return false
 }
 
 // Attr is what stat(2) tells. Times are split as in struct timespec.
@@ -996,7 +1006,7 @@ const file_common_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x18\n" +
 	"\asubject\x18\x03 \x01(\tR\asubject\x12\x16\n" +
-	"\x06detail\x18\x04 \x01(\tR\x06detail\"\xc4\x01\n" +
+	"\x06detail\x18\x04 \x01(\tR\x06detail\"\xeb\x01\n" +
 	"\x06Caller\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x1a\n" +
@@ -1007,7 +1017,8 @@ const file_common_proto_rawDesc = "" +
 	"\x05umask\x18\a \x01(\rR\x05umask\x12\x1e\n" +
 	"\n" +
 	"privileges\x18\b \x01(\rR\n" +
-	"privileges\"\xe6\x04\n" +
+	"privileges\x12%\n" +
+	"\x0equotas_checked\x18\t \x01(\bR\rquotasChecked\"\xe6\x04\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +

@@ -94,7 +94,7 @@ type Mirror struct {
 	EverySeconds uint32                 `protobuf:"varint,11,opt,name=every_seconds,json=everySeconds,proto3" json:"every_seconds,omitempty"` // 0: the last run was a single round
 	Keep         uint32                 `protobuf:"varint,12,opt,name=keep,proto3" json:"keep,omitempty"`                                     // how many rounds the volume keeps while it is the target
 	Fault        string                 `protobuf:"bytes,13,opt,name=fault,proto3" json:"fault,omitempty"`                                    // why the last round failed
-	Round        []byte                 `protobuf:"bytes,14,opt,name=round,proto3" json:"round,omitempty"`                                    // at the target: a MirrorRound, while the live tree may differ from base
+	Round        []byte                 `protobuf:"bytes,14,opt,name=round,proto3" json:"round,omitempty"`                                    // a MirrorRound; at a target only while the live tree may differ from base
 	// Only in replies.
 	Path            string `protobuf:"bytes,15,opt,name=path,proto3" json:"path,omitempty"`                                                 // of the volume in its cluster
 	LagMs           uint64 `protobuf:"varint,16,opt,name=lag_ms,json=lagMs,proto3" json:"lag_ms,omitempty"`                                 // the age of unix_ns
@@ -262,15 +262,17 @@ func (x *Mirror) GetHolderRenewedNs() int64 {
 
 // MirrorRound is the stored position of a round. The master does not read it.
 type MirrorRound struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`                                                                                         // of the snapshot that will end it
-	SourceUuid    string                 `protobuf:"bytes,2,opt,name=source_uuid,json=sourceUuid,proto3" json:"source_uuid,omitempty"`                                                           // of the snapshot that it copies; empty: it can only be rolled back
-	UnixNs        int64                  `protobuf:"varint,3,opt,name=unix_ns,json=unixNs,proto3" json:"unix_ns,omitempty"`                                                                      // the instant that this shows
-	Salt          string                 `protobuf:"bytes,4,opt,name=salt,proto3" json:"salt,omitempty"`                                                                                         // random, for temporary names
-	Steps         uint64                 `protobuf:"varint,5,opt,name=steps,proto3" json:"steps,omitempty"`                                                                                      // so many files are durable, in the order of the diff, except those below
-	Unfinished    map[uint64]uint64      `protobuf:"bytes,6,rep,name=unfinished,proto3" json:"unfinished,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // the durable bytes of these steps
-	Abandoned     bool                   `protobuf:"varint,7,opt,name=abandoned,proto3" json:"abandoned,omitempty"`                                                                              // it cannot be resumed
-	Restored      bool                   `protobuf:"varint,15,opt,name=restored,proto3" json:"restored,omitempty"`                                                                               // at either end: its master has been restored from a backup, and set this
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Name       string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`                                                                                         // of the snapshot that will end it
+	SourceUuid string                 `protobuf:"bytes,2,opt,name=source_uuid,json=sourceUuid,proto3" json:"source_uuid,omitempty"`                                                           // of the snapshot that it copies; empty: it can only be rolled back
+	UnixNs     int64                  `protobuf:"varint,3,opt,name=unix_ns,json=unixNs,proto3" json:"unix_ns,omitempty"`                                                                      // the instant that this shows
+	Salt       string                 `protobuf:"bytes,4,opt,name=salt,proto3" json:"salt,omitempty"`                                                                                         // random, for temporary names
+	Steps      uint64                 `protobuf:"varint,5,opt,name=steps,proto3" json:"steps,omitempty"`                                                                                      // so many files are durable, in the order of the diff, except those below
+	Unfinished map[uint64]uint64      `protobuf:"bytes,6,rep,name=unfinished,proto3" json:"unfinished,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // the durable bytes of these steps
+	Abandoned  bool                   `protobuf:"varint,7,opt,name=abandoned,proto3" json:"abandoned,omitempty"`                                                                              // it cannot be resumed
+	Restored   bool                   `protobuf:"varint,15,opt,name=restored,proto3" json:"restored,omitempty"`                                                                               // at either end: its master has been restored from a backup, and set this
+	// Alone in the record of a promoted volume: when it became writable, by its master's clock.
+	PromotedNs    int64 `protobuf:"varint,8,opt,name=promoted_ns,json=promotedNs,proto3" json:"promoted_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -361,11 +363,19 @@ func (x *MirrorRound) GetRestored() bool {
 	return false
 }
 
+func (x *MirrorRound) GetPromotedNs() int64 {
+	if x != nil {
+		return x.PromotedNs
+	}
+	return 0
+}
+
 type GetMirrorsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
-	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`      // of any directory
-	Manage        bool                   `protobuf:"varint,3,opt,name=manage,proto3" json:"manage,omitempty"` // fail unless the caller could use the other calls
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`        // of any directory
+	Manage        bool                   `protobuf:"varint,3,opt,name=manage,proto3" json:"manage,omitempty"`   // fail unless the caller could use the other calls
+	Writers       bool                   `protobuf:"varint,4,opt,name=writers,proto3" json:"writers,omitempty"` // fill in the reply's writers; this implies manage
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -421,6 +431,13 @@ func (x *GetMirrorsRequest) GetManage() bool {
 	return false
 }
 
+func (x *GetMirrorsRequest) GetWriters() bool {
+	if x != nil {
+		return x.Writers
+	}
+	return false
+}
+
 type GetMirrorsReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volume        uint32                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
@@ -428,6 +445,8 @@ type GetMirrorsReply struct {
 	Mirrors       []*Mirror              `protobuf:"bytes,3,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
 	LeaseMs       uint64                 `protobuf:"varint,4,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`    // how long the lock of a dead client lasts
 	InTarget      bool                   `protobuf:"varint,5,opt,name=in_target,json=inTarget,proto3" json:"in_target,omitempty"` // it is below the root of a target
+	NowNs         int64                  `protobuf:"varint,6,opt,name=now_ns,json=nowNs,proto3" json:"now_ns,omitempty"`          // by the master's clock
+	Writers       []string               `protobuf:"bytes,7,rep,name=writers,proto3" json:"writers,omitempty"`                    // some other clients that have a file in the volume open for writing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -495,6 +514,20 @@ func (x *GetMirrorsReply) GetInTarget() bool {
 		return x.InTarget
 	}
 	return false
+}
+
+func (x *GetMirrorsReply) GetNowNs() int64 {
+	if x != nil {
+		return x.NowNs
+	}
+	return 0
+}
+
+func (x *GetMirrorsReply) GetWriters() []string {
+	if x != nil {
+		return x.Writers
+	}
+	return nil
 }
 
 type SetMirrorRequest struct {
@@ -1015,7 +1048,7 @@ const file_mirror_proto_rawDesc = "" +
 	"\n" +
 	"\x06TARGET\x10\x02\x12\r\n" +
 	"\tPROMOTING\x10\x03\x12\f\n" +
-	"\bPROMOTED\x10\x04\"\xc5\x02\n" +
+	"\bPROMOTED\x10\x04\"\xe6\x02\n" +
 	"\vMirrorRound\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\vsource_uuid\x18\x02 \x01(\tR\n" +
@@ -1027,20 +1060,25 @@ const file_mirror_proto_rawDesc = "" +
 	"unfinished\x18\x06 \x03(\v2%.distrifs.MirrorRound.UnfinishedEntryR\n" +
 	"unfinished\x12\x1c\n" +
 	"\tabandoned\x18\a \x01(\bR\tabandoned\x12\x1a\n" +
-	"\brestored\x18\x0f \x01(\bR\brestored\x1a=\n" +
+	"\brestored\x18\x0f \x01(\bR\brestored\x12\x1f\n" +
+	"\vpromoted_ns\x18\b \x01(\x03R\n" +
+	"promotedNs\x1a=\n" +
 	"\x0fUnfinishedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"i\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x83\x01\n" +
 	"\x11GetMirrorsRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x16\n" +
-	"\x06manage\x18\x03 \x01(\bR\x06manage\"\xa6\x01\n" +
+	"\x06manage\x18\x03 \x01(\bR\x06manage\x12\x18\n" +
+	"\awriters\x18\x04 \x01(\bR\awriters\"\xd7\x01\n" +
 	"\x0fGetMirrorsReply\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\rR\x06volume\x12\x17\n" +
 	"\ais_root\x18\x02 \x01(\bR\x06isRoot\x12*\n" +
 	"\amirrors\x18\x03 \x03(\v2\x10.distrifs.MirrorR\amirrors\x12\x19\n" +
 	"\blease_ms\x18\x04 \x01(\x04R\aleaseMs\x12\x1b\n" +
-	"\tin_target\x18\x05 \x01(\bR\binTarget\"z\n" +
+	"\tin_target\x18\x05 \x01(\bR\binTarget\x12\x15\n" +
+	"\x06now_ns\x18\x06 \x01(\x03R\x05nowNs\x12\x18\n" +
+	"\awriters\x18\a \x03(\tR\awriters\"z\n" +
 	"\x10SetMirrorRequest\x12(\n" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12(\n" +

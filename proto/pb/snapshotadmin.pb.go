@@ -23,6 +23,110 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type SetSnapshotAccessRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Caller        *Caller                `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Closed        bool                   `protobuf:"varint,3,opt,name=closed,proto3" json:"closed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetSnapshotAccessRequest) Reset() {
+	*x = SetSnapshotAccessRequest{}
+	mi := &file_snapshotadmin_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetSnapshotAccessRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetSnapshotAccessRequest) ProtoMessage() {}
+
+func (x *SetSnapshotAccessRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshotadmin_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetSnapshotAccessRequest.ProtoReflect.Descriptor instead.
+func (*SetSnapshotAccessRequest) Descriptor() ([]byte, []int) {
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *SetSnapshotAccessRequest) GetCaller() *Caller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *SetSnapshotAccessRequest) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *SetSnapshotAccessRequest) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
+}
+
+type SetSnapshotAccessReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Made          bool                   `protobuf:"varint,1,opt,name=made,proto3" json:"made,omitempty"` // this call made the directory a volume
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetSnapshotAccessReply) Reset() {
+	*x = SetSnapshotAccessReply{}
+	mi := &file_snapshotadmin_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetSnapshotAccessReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetSnapshotAccessReply) ProtoMessage() {}
+
+func (x *SetSnapshotAccessReply) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshotadmin_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetSnapshotAccessReply.ProtoReflect.Descriptor instead.
+func (*SetSnapshotAccessReply) Descriptor() ([]byte, []int) {
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *SetSnapshotAccessReply) GetMade() bool {
+	if x != nil {
+		return x.Made
+	}
+	return false
+}
+
 type SnapshotEntry struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Id             uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -37,7 +141,7 @@ type SnapshotEntry struct {
 
 func (x *SnapshotEntry) Reset() {
 	*x = SnapshotEntry{}
-	mi := &file_snapshotadmin_proto_msgTypes[0]
+	mi := &file_snapshotadmin_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -49,7 +153,7 @@ func (x *SnapshotEntry) String() string {
 func (*SnapshotEntry) ProtoMessage() {}
 
 func (x *SnapshotEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[0]
+	mi := &file_snapshotadmin_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -62,7 +166,7 @@ func (x *SnapshotEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEntry.ProtoReflect.Descriptor instead.
 func (*SnapshotEntry) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{0}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *SnapshotEntry) GetId() uint32 {
@@ -119,7 +223,7 @@ type CreateSnapshotRequest struct {
 
 func (x *CreateSnapshotRequest) Reset() {
 	*x = CreateSnapshotRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[1]
+	mi := &file_snapshotadmin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -131,7 +235,7 @@ func (x *CreateSnapshotRequest) String() string {
 func (*CreateSnapshotRequest) ProtoMessage() {}
 
 func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[1]
+	mi := &file_snapshotadmin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -144,7 +248,7 @@ func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{1}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *CreateSnapshotRequest) GetCaller() *Caller {
@@ -186,7 +290,7 @@ type CreateSnapshotReply struct {
 
 func (x *CreateSnapshotReply) Reset() {
 	*x = CreateSnapshotReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[2]
+	mi := &file_snapshotadmin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -198,7 +302,7 @@ func (x *CreateSnapshotReply) String() string {
 func (*CreateSnapshotReply) ProtoMessage() {}
 
 func (x *CreateSnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[2]
+	mi := &file_snapshotadmin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -211,7 +315,7 @@ func (x *CreateSnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotReply.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{2}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CreateSnapshotReply) GetSnapshot() *SnapshotEntry {
@@ -246,7 +350,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[3]
+	mi := &file_snapshotadmin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -258,7 +362,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[3]
+	mi := &file_snapshotadmin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -271,7 +375,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{3}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DeleteSnapshotRequest) GetCaller() *Caller {
@@ -303,7 +407,7 @@ type DeleteSnapshotReply struct {
 
 func (x *DeleteSnapshotReply) Reset() {
 	*x = DeleteSnapshotReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[4]
+	mi := &file_snapshotadmin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -315,7 +419,7 @@ func (x *DeleteSnapshotReply) String() string {
 func (*DeleteSnapshotReply) ProtoMessage() {}
 
 func (x *DeleteSnapshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[4]
+	mi := &file_snapshotadmin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -328,7 +432,7 @@ func (x *DeleteSnapshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotReply.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{4}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{6}
 }
 
 type ListSnapshotsRequest struct {
@@ -343,7 +447,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[5]
+	mi := &file_snapshotadmin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -355,7 +459,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[5]
+	mi := &file_snapshotadmin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -368,7 +472,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{5}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListSnapshotsRequest) GetCaller() *Caller {
@@ -404,13 +508,15 @@ type ListSnapshotsReply struct {
 	Snapshots     []*SnapshotEntry       `protobuf:"bytes,1,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"` // ask again, after the last id
 	Schedules     []*SnapshotSchedule    `protobuf:"bytes,3,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	Closed        bool                   `protobuf:"varint,4,opt,name=closed,proto3" json:"closed,omitempty"`                              // the volume's snapshots are closed to users
+	ClosedAbove   bool                   `protobuf:"varint,5,opt,name=closed_above,json=closedAbove,proto3" json:"closed_above,omitempty"` // those of a volume around the directory are, which includes it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListSnapshotsReply) Reset() {
 	*x = ListSnapshotsReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[6]
+	mi := &file_snapshotadmin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -422,7 +528,7 @@ func (x *ListSnapshotsReply) String() string {
 func (*ListSnapshotsReply) ProtoMessage() {}
 
 func (x *ListSnapshotsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[6]
+	mi := &file_snapshotadmin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -435,7 +541,7 @@ func (x *ListSnapshotsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsReply.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{6}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListSnapshotsReply) GetSnapshots() []*SnapshotEntry {
@@ -459,6 +565,20 @@ func (x *ListSnapshotsReply) GetSchedules() []*SnapshotSchedule {
 	return nil
 }
 
+func (x *ListSnapshotsReply) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
+}
+
+func (x *ListSnapshotsReply) GetClosedAbove() bool {
+	if x != nil {
+		return x.ClosedAbove
+	}
+	return false
+}
+
 // SnapshotSchedule is a rule that takes a snapshot in each interval since 1970, in UTC.
 type SnapshotSchedule struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -472,7 +592,7 @@ type SnapshotSchedule struct {
 
 func (x *SnapshotSchedule) Reset() {
 	*x = SnapshotSchedule{}
-	mi := &file_snapshotadmin_proto_msgTypes[7]
+	mi := &file_snapshotadmin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -484,7 +604,7 @@ func (x *SnapshotSchedule) String() string {
 func (*SnapshotSchedule) ProtoMessage() {}
 
 func (x *SnapshotSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[7]
+	mi := &file_snapshotadmin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -497,7 +617,7 @@ func (x *SnapshotSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSchedule.ProtoReflect.Descriptor instead.
 func (*SnapshotSchedule) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{7}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SnapshotSchedule) GetEverySeconds() uint32 {
@@ -540,7 +660,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[8]
+	mi := &file_snapshotadmin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -552,7 +672,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[8]
+	mi := &file_snapshotadmin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -565,7 +685,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{8}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SetScheduleRequest) GetCaller() *Caller {
@@ -605,7 +725,7 @@ type SetScheduleReply struct {
 
 func (x *SetScheduleReply) Reset() {
 	*x = SetScheduleReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[9]
+	mi := &file_snapshotadmin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -617,7 +737,7 @@ func (x *SetScheduleReply) String() string {
 func (*SetScheduleReply) ProtoMessage() {}
 
 func (x *SetScheduleReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[9]
+	mi := &file_snapshotadmin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -630,7 +750,7 @@ func (x *SetScheduleReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleReply.ProtoReflect.Descriptor instead.
 func (*SetScheduleReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{9}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SetScheduleReply) GetMade() bool {
@@ -651,7 +771,7 @@ type LockVolumeRequest struct {
 
 func (x *LockVolumeRequest) Reset() {
 	*x = LockVolumeRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[10]
+	mi := &file_snapshotadmin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -663,7 +783,7 @@ func (x *LockVolumeRequest) String() string {
 func (*LockVolumeRequest) ProtoMessage() {}
 
 func (x *LockVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[10]
+	mi := &file_snapshotadmin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -676,7 +796,7 @@ func (x *LockVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockVolumeRequest.ProtoReflect.Descriptor instead.
 func (*LockVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{10}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LockVolumeRequest) GetCaller() *Caller {
@@ -709,7 +829,7 @@ type LockVolumeReply struct {
 
 func (x *LockVolumeReply) Reset() {
 	*x = LockVolumeReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[11]
+	mi := &file_snapshotadmin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -721,7 +841,7 @@ func (x *LockVolumeReply) String() string {
 func (*LockVolumeReply) ProtoMessage() {}
 
 func (x *LockVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[11]
+	mi := &file_snapshotadmin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -734,7 +854,7 @@ func (x *LockVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockVolumeReply.ProtoReflect.Descriptor instead.
 func (*LockVolumeReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{11}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LockVolumeReply) GetVolume() uint32 {
@@ -754,7 +874,7 @@ type UnlockVolumeRequest struct {
 
 func (x *UnlockVolumeRequest) Reset() {
 	*x = UnlockVolumeRequest{}
-	mi := &file_snapshotadmin_proto_msgTypes[12]
+	mi := &file_snapshotadmin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -766,7 +886,7 @@ func (x *UnlockVolumeRequest) String() string {
 func (*UnlockVolumeRequest) ProtoMessage() {}
 
 func (x *UnlockVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[12]
+	mi := &file_snapshotadmin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -779,7 +899,7 @@ func (x *UnlockVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UnlockVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{12}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UnlockVolumeRequest) GetCaller() *Caller {
@@ -804,7 +924,7 @@ type UnlockVolumeReply struct {
 
 func (x *UnlockVolumeReply) Reset() {
 	*x = UnlockVolumeReply{}
-	mi := &file_snapshotadmin_proto_msgTypes[13]
+	mi := &file_snapshotadmin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -816,7 +936,7 @@ func (x *UnlockVolumeReply) String() string {
 func (*UnlockVolumeReply) ProtoMessage() {}
 
 func (x *UnlockVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshotadmin_proto_msgTypes[13]
+	mi := &file_snapshotadmin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -829,14 +949,20 @@ func (x *UnlockVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnlockVolumeReply.ProtoReflect.Descriptor instead.
 func (*UnlockVolumeReply) Descriptor() ([]byte, []int) {
-	return file_snapshotadmin_proto_rawDescGZIP(), []int{13}
+	return file_snapshotadmin_proto_rawDescGZIP(), []int{15}
 }
 
 var File_snapshotadmin_proto protoreflect.FileDescriptor
 
 const file_snapshotadmin_proto_rawDesc = "" +
 	"\n" +
-	"\x13snapshotadmin.proto\x12\bdistrifs\x1a\fcommon.proto\"\xa5\x01\n" +
+	"\x13snapshotadmin.proto\x12\bdistrifs\x1a\fcommon.proto\"p\n" +
+	"\x18SetSnapshotAccessRequest\x12(\n" +
+	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\x12\x16\n" +
+	"\x06closed\x18\x03 \x01(\bR\x06closed\",\n" +
+	"\x16SetSnapshotAccessReply\x12\x12\n" +
+	"\x04made\x18\x01 \x01(\bR\x04made\"\xa5\x01\n" +
 	"\rSnapshotEntry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x17\n" +
@@ -862,11 +988,13 @@ const file_snapshotadmin_proto_rawDesc = "" +
 	"\x06caller\x18\x01 \x01(\v2\x10.distrifs.CallerR\x06caller\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x14\n" +
 	"\x05after\x18\x03 \x01(\rR\x05after\x12\x14\n" +
-	"\x05space\x18\x04 \x01(\bR\x05space\"\x99\x01\n" +
+	"\x05space\x18\x04 \x01(\bR\x05space\"\xd4\x01\n" +
 	"\x12ListSnapshotsReply\x125\n" +
 	"\tsnapshots\x18\x01 \x03(\v2\x17.distrifs.SnapshotEntryR\tsnapshots\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x128\n" +
-	"\tschedules\x18\x03 \x03(\v2\x1a.distrifs.SnapshotScheduleR\tschedules\"u\n" +
+	"\tschedules\x18\x03 \x03(\v2\x1a.distrifs.SnapshotScheduleR\tschedules\x12\x16\n" +
+	"\x06closed\x18\x04 \x01(\bR\x06closed\x12!\n" +
+	"\fclosed_above\x18\x05 \x01(\bR\vclosedAbove\"u\n" +
 	"\x10SnapshotSchedule\x12#\n" +
 	"\revery_seconds\x18\x01 \x01(\rR\feverySeconds\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\rR\x04keep\x12\x14\n" +
@@ -896,7 +1024,9 @@ const file_snapshotadmin_proto_rawDesc = "" +
 	"\vSetSchedule\x12\x1c.distrifs.SetScheduleRequest\x1a\x1a.distrifs.SetScheduleReply\x12D\n" +
 	"\n" +
 	"LockVolume\x12\x1b.distrifs.LockVolumeRequest\x1a\x19.distrifs.LockVolumeReply\x12J\n" +
-	"\fUnlockVolume\x12\x1d.distrifs.UnlockVolumeRequest\x1a\x1b.distrifs.UnlockVolumeReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
+	"\fUnlockVolume\x12\x1d.distrifs.UnlockVolumeRequest\x1a\x1b.distrifs.UnlockVolumeReply2k\n" +
+	"\x0eSnapshotAccess\x12Y\n" +
+	"\x11SetSnapshotAccess\x12\".distrifs.SetSnapshotAccessRequest\x1a .distrifs.SetSnapshotAccessReplyB'Z%github.com/distrifs/distrifs/proto/pbb\x06proto3"
 
 var (
 	file_snapshotadmin_proto_rawDescOnce sync.Once
@@ -910,51 +1040,56 @@ func file_snapshotadmin_proto_rawDescGZIP() []byte {
 	return file_snapshotadmin_proto_rawDescData
 }
 
-var file_snapshotadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_snapshotadmin_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_snapshotadmin_proto_goTypes = []any{
-	(*SnapshotEntry)(nil),         // 0: distrifs.SnapshotEntry
-	(*CreateSnapshotRequest)(nil), // 1: distrifs.CreateSnapshotRequest
-	(*CreateSnapshotReply)(nil),   // 2: distrifs.CreateSnapshotReply
-	(*DeleteSnapshotRequest)(nil), // 3: distrifs.DeleteSnapshotRequest
-	(*DeleteSnapshotReply)(nil),   // 4: distrifs.DeleteSnapshotReply
-	(*ListSnapshotsRequest)(nil),  // 5: distrifs.ListSnapshotsRequest
-	(*ListSnapshotsReply)(nil),    // 6: distrifs.ListSnapshotsReply
-	(*SnapshotSchedule)(nil),      // 7: distrifs.SnapshotSchedule
-	(*SetScheduleRequest)(nil),    // 8: distrifs.SetScheduleRequest
-	(*SetScheduleReply)(nil),      // 9: distrifs.SetScheduleReply
-	(*LockVolumeRequest)(nil),     // 10: distrifs.LockVolumeRequest
-	(*LockVolumeReply)(nil),       // 11: distrifs.LockVolumeReply
-	(*UnlockVolumeRequest)(nil),   // 12: distrifs.UnlockVolumeRequest
-	(*UnlockVolumeReply)(nil),     // 13: distrifs.UnlockVolumeReply
-	(*Caller)(nil),                // 14: distrifs.Caller
+	(*SetSnapshotAccessRequest)(nil), // 0: distrifs.SetSnapshotAccessRequest
+	(*SetSnapshotAccessReply)(nil),   // 1: distrifs.SetSnapshotAccessReply
+	(*SnapshotEntry)(nil),            // 2: distrifs.SnapshotEntry
+	(*CreateSnapshotRequest)(nil),    // 3: distrifs.CreateSnapshotRequest
+	(*CreateSnapshotReply)(nil),      // 4: distrifs.CreateSnapshotReply
+	(*DeleteSnapshotRequest)(nil),    // 5: distrifs.DeleteSnapshotRequest
+	(*DeleteSnapshotReply)(nil),      // 6: distrifs.DeleteSnapshotReply
+	(*ListSnapshotsRequest)(nil),     // 7: distrifs.ListSnapshotsRequest
+	(*ListSnapshotsReply)(nil),       // 8: distrifs.ListSnapshotsReply
+	(*SnapshotSchedule)(nil),         // 9: distrifs.SnapshotSchedule
+	(*SetScheduleRequest)(nil),       // 10: distrifs.SetScheduleRequest
+	(*SetScheduleReply)(nil),         // 11: distrifs.SetScheduleReply
+	(*LockVolumeRequest)(nil),        // 12: distrifs.LockVolumeRequest
+	(*LockVolumeReply)(nil),          // 13: distrifs.LockVolumeReply
+	(*UnlockVolumeRequest)(nil),      // 14: distrifs.UnlockVolumeRequest
+	(*UnlockVolumeReply)(nil),        // 15: distrifs.UnlockVolumeReply
+	(*Caller)(nil),                   // 16: distrifs.Caller
 }
 var file_snapshotadmin_proto_depIdxs = []int32{
-	14, // 0: distrifs.CreateSnapshotRequest.caller:type_name -> distrifs.Caller
-	0,  // 1: distrifs.CreateSnapshotReply.snapshot:type_name -> distrifs.SnapshotEntry
-	14, // 2: distrifs.DeleteSnapshotRequest.caller:type_name -> distrifs.Caller
-	14, // 3: distrifs.ListSnapshotsRequest.caller:type_name -> distrifs.Caller
-	0,  // 4: distrifs.ListSnapshotsReply.snapshots:type_name -> distrifs.SnapshotEntry
-	7,  // 5: distrifs.ListSnapshotsReply.schedules:type_name -> distrifs.SnapshotSchedule
-	14, // 6: distrifs.SetScheduleRequest.caller:type_name -> distrifs.Caller
-	14, // 7: distrifs.LockVolumeRequest.caller:type_name -> distrifs.Caller
-	14, // 8: distrifs.UnlockVolumeRequest.caller:type_name -> distrifs.Caller
-	1,  // 9: distrifs.SnapshotAdmin.CreateSnapshot:input_type -> distrifs.CreateSnapshotRequest
-	3,  // 10: distrifs.SnapshotAdmin.DeleteSnapshot:input_type -> distrifs.DeleteSnapshotRequest
-	5,  // 11: distrifs.SnapshotAdmin.ListSnapshots:input_type -> distrifs.ListSnapshotsRequest
-	8,  // 12: distrifs.SnapshotAdmin.SetSchedule:input_type -> distrifs.SetScheduleRequest
-	10, // 13: distrifs.SnapshotAdmin.LockVolume:input_type -> distrifs.LockVolumeRequest
-	12, // 14: distrifs.SnapshotAdmin.UnlockVolume:input_type -> distrifs.UnlockVolumeRequest
-	2,  // 15: distrifs.SnapshotAdmin.CreateSnapshot:output_type -> distrifs.CreateSnapshotReply
-	4,  // 16: distrifs.SnapshotAdmin.DeleteSnapshot:output_type -> distrifs.DeleteSnapshotReply
-	6,  // 17: distrifs.SnapshotAdmin.ListSnapshots:output_type -> distrifs.ListSnapshotsReply
-	9,  // 18: distrifs.SnapshotAdmin.SetSchedule:output_type -> distrifs.SetScheduleReply
-	11, // 19: distrifs.SnapshotAdmin.LockVolume:output_type -> distrifs.LockVolumeReply
-	13, // 20: distrifs.SnapshotAdmin.UnlockVolume:output_type -> distrifs.UnlockVolumeReply
-	15, // [15:21] is the sub-list for method output_type
-	9,  // [9:15] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	16, // 0: distrifs.SetSnapshotAccessRequest.caller:type_name -> distrifs.Caller
+	16, // 1: distrifs.CreateSnapshotRequest.caller:type_name -> distrifs.Caller
+	2,  // 2: distrifs.CreateSnapshotReply.snapshot:type_name -> distrifs.SnapshotEntry
+	16, // 3: distrifs.DeleteSnapshotRequest.caller:type_name -> distrifs.Caller
+	16, // 4: distrifs.ListSnapshotsRequest.caller:type_name -> distrifs.Caller
+	2,  // 5: distrifs.ListSnapshotsReply.snapshots:type_name -> distrifs.SnapshotEntry
+	9,  // 6: distrifs.ListSnapshotsReply.schedules:type_name -> distrifs.SnapshotSchedule
+	16, // 7: distrifs.SetScheduleRequest.caller:type_name -> distrifs.Caller
+	16, // 8: distrifs.LockVolumeRequest.caller:type_name -> distrifs.Caller
+	16, // 9: distrifs.UnlockVolumeRequest.caller:type_name -> distrifs.Caller
+	3,  // 10: distrifs.SnapshotAdmin.CreateSnapshot:input_type -> distrifs.CreateSnapshotRequest
+	5,  // 11: distrifs.SnapshotAdmin.DeleteSnapshot:input_type -> distrifs.DeleteSnapshotRequest
+	7,  // 12: distrifs.SnapshotAdmin.ListSnapshots:input_type -> distrifs.ListSnapshotsRequest
+	10, // 13: distrifs.SnapshotAdmin.SetSchedule:input_type -> distrifs.SetScheduleRequest
+	12, // 14: distrifs.SnapshotAdmin.LockVolume:input_type -> distrifs.LockVolumeRequest
+	14, // 15: distrifs.SnapshotAdmin.UnlockVolume:input_type -> distrifs.UnlockVolumeRequest
+	0,  // 16: distrifs.SnapshotAccess.SetSnapshotAccess:input_type -> distrifs.SetSnapshotAccessRequest
+	4,  // 17: distrifs.SnapshotAdmin.CreateSnapshot:output_type -> distrifs.CreateSnapshotReply
+	6,  // 18: distrifs.SnapshotAdmin.DeleteSnapshot:output_type -> distrifs.DeleteSnapshotReply
+	8,  // 19: distrifs.SnapshotAdmin.ListSnapshots:output_type -> distrifs.ListSnapshotsReply
+	11, // 20: distrifs.SnapshotAdmin.SetSchedule:output_type -> distrifs.SetScheduleReply
+	13, // 21: distrifs.SnapshotAdmin.LockVolume:output_type -> distrifs.LockVolumeReply
+	15, // 22: distrifs.SnapshotAdmin.UnlockVolume:output_type -> distrifs.UnlockVolumeReply
+	1,  // 23: distrifs.SnapshotAccess.SetSnapshotAccess:output_type -> distrifs.SetSnapshotAccessReply
+	17, // [17:24] is the sub-list for method output_type
+	10, // [10:17] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_snapshotadmin_proto_init() }
@@ -969,9 +1104,9 @@ func file_snapshotadmin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshotadmin_proto_rawDesc), len(file_snapshotadmin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_snapshotadmin_proto_goTypes,
 		DependencyIndexes: file_snapshotadmin_proto_depIdxs,

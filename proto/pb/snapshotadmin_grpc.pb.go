@@ -333,3 +333,115 @@ var SnapshotAdmin_ServiceDesc = grpc.ServiceDesc{
 	Streams:  []grpc.StreamDesc{},
 	Metadata: "snapshotadmin.proto",
 }
+
+const (
+	SnapshotAccess_SetSnapshotAccess_FullMethodName = "/distrifs.SnapshotAccess/SetSnapshotAccess"
+)
+
+// SnapshotAccessClient is the client API for SnapshotAccess service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// The call needs feature level 12 and the right to manage volumes, and makes a plain directory a
+// volume if it closes it.
+type SnapshotAccessClient interface {
+	// SetSnapshotAccess decides whether users other than root may read a volume's files in snapshots.
+	// It returns when no client has a lease that would let them.
+	SetSnapshotAccess(ctx context.Context, in *SetSnapshotAccessRequest, opts ...grpc.CallOption) (*SetSnapshotAccessReply, error)
+}
+
+type snapshotAccessClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewSnapshotAccessClient(cc grpc.ClientConnInterface) SnapshotAccessClient {
+	return &snapshotAccessClient{cc}
+}
+
+func (c *snapshotAccessClient) SetSnapshotAccess(ctx context.Context, in *SetSnapshotAccessRequest, opts ...grpc.CallOption) (*SetSnapshotAccessReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetSnapshotAccessReply)
+	err := c.cc.Invoke(ctx, SnapshotAccess_SetSnapshotAccess_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// SnapshotAccessServer is the server API for SnapshotAccess service.
+// All implementations must embed UnimplementedSnapshotAccessServer
+// for forward compatibility.
+//
+// The call needs feature level 12 and the right to manage volumes, and makes a plain directory a
+// volume if it closes it.
+type SnapshotAccessServer interface {
+	// SetSnapshotAccess decides whether users other than root may read a volume's files in snapshots.
+	// It returns when no client has a lease that would let them.
+	SetSnapshotAccess(context.Context, *SetSnapshotAccessRequest) (*SetSnapshotAccessReply, error)
+	mustEmbedUnimplementedSnapshotAccessServer()
+}
+
+// UnimplementedSnapshotAccessServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedSnapshotAccessServer struct{}
+
+func (UnimplementedSnapshotAccessServer) SetSnapshotAccess(context.Context, *SetSnapshotAccessRequest) (*SetSnapshotAccessReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetSnapshotAccess not implemented")
+}
+func (UnimplementedSnapshotAccessServer) mustEmbedUnimplementedSnapshotAccessServer() {}
+func (UnimplementedSnapshotAccessServer) testEmbeddedByValue()                        {}
+
+// UnsafeSnapshotAccessServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to SnapshotAccessServer will
+// result in compilation errors.
+type UnsafeSnapshotAccessServer interface {
+	mustEmbedUnimplementedSnapshotAccessServer()
+}
+
+func RegisterSnapshotAccessServer(s grpc.ServiceRegistrar, srv SnapshotAccessServer) {
+	// If the following call panics, it indicates UnimplementedSnapshotAccessServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&SnapshotAccess_ServiceDesc, srv)
+}
+
+func _SnapshotAccess_SetSnapshotAccess_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetSnapshotAccessRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SnapshotAccessServer).SetSnapshotAccess(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SnapshotAccess_SetSnapshotAccess_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SnapshotAccessServer).SetSnapshotAccess(ctx, req.(*SetSnapshotAccessRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// SnapshotAccess_ServiceDesc is the grpc.ServiceDesc for SnapshotAccess service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var SnapshotAccess_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "distrifs.SnapshotAccess",
+	HandlerType: (*SnapshotAccessServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "SetSnapshotAccess",
+			Handler:    _SnapshotAccess_SetSnapshotAccess_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "snapshotadmin.proto",
+}

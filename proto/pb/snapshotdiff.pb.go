@@ -308,6 +308,7 @@ type DiffChange struct {
 	Xattrs        bool                   `protobuf:"varint,7,opt,name=xattrs,proto3" json:"xattrs,omitempty"`
 	Live          uint64                 `protobuf:"varint,8,opt,name=live,proto3" json:"live,omitempty"`
 	LiveParent    uint64                 `protobuf:"varint,9,opt,name=live_parent,json=liveParent,proto3" json:"live_parent,omitempty"`
+	OwnPolicy     bool                   `protobuf:"varint,10,opt,name=own_policy,json=ownPolicy,proto3" json:"own_policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -405,6 +406,13 @@ func (x *DiffChange) GetLiveParent() uint64 {
 	return 0
 }
 
+func (x *DiffChange) GetOwnPolicy() bool {
+	if x != nil {
+		return x.OwnPolicy
+	}
+	return false
+}
+
 var File_snapshotdiff_proto protoreflect.FileDescriptor
 
 const file_snapshotdiff_proto_rawDesc = "" +
@@ -427,7 +435,7 @@ const file_snapshotdiff_proto_rawDesc = "" +
 	"\awalking\x18\x03 \x01(\bR\awalking\x12\x12\n" +
 	"\x04slot\x18\x04 \x01(\rR\x04slot\x12\x16\n" +
 	"\x06cookie\x18\x05 \x01(\x04R\x06cookie\x12\x18\n" +
-	"\aunnamed\x18\x06 \x01(\x04R\aunnamed\"\xc7\x02\n" +
+	"\aunnamed\x18\x06 \x01(\x04R\aunnamed\"\xe6\x02\n" +
 	"\n" +
 	"DiffChange\x12-\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x19.distrifs.DiffChange.KindR\x04kind\x12\x12\n" +
@@ -439,7 +447,10 @@ const file_snapshotdiff_proto_rawDesc = "" +
 	"\x06xattrs\x18\a \x01(\bR\x06xattrs\x12\x12\n" +
 	"\x04live\x18\b \x01(\x04R\x04live\x12\x1f\n" +
 	"\vlive_parent\x18\t \x01(\x04R\n" +
-	"liveParent\"9\n" +
+	"liveParent\x12\x1d\n" +
+	"\n" +
+	"own_policy\x18\n" +
+	" \x01(\bR\townPolicy\"9\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\v\n" +
 	"\aREMOVED\x10\x01\x12\t\n" +

@@ -44,6 +44,7 @@ var rpcTable = map[string]string{
 		Backups/Backup Backups/WriteOff Backups/PurgeQuarantine Monitor/EndSession
 		Volumes/MakeVolume Trash/SetTrash Trash/PurgeTrash SnapshotDiff/DiffSnapshots
 		SnapshotAdmin/CreateSnapshot SnapshotAdmin/DeleteSnapshot SnapshotAdmin/SetSchedule
+		SnapshotAccess/SetSnapshotAccess Restores/CheckQuotas Restores/CopyPolicy
 		Mirrors/LocatePaths Mirrors/DiffChunks`,
 	"admin master": `Security/CreateToken Security/ListTokens Security/RevokeToken Security/ListIdentities
 		Security/RevokeIdentity Security/RotateCA Security/ContinueSecuring`,

@@ -42,7 +42,7 @@ func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject
 		}
 		rerouted := m.Rerouted()
 		attempt := late.WithTimeout(budget.Context(), AttemptTimeout)
-		reply, err := send(attempt, s.caller(cred))
+		reply, err := send(attempt, m.caller(s, cred))
 		attempt.End()
 		if err == nil {
 			return reply, nil
@@ -90,7 +90,7 @@ func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subje
 				return none, s, err
 			}
 		}
-		who := s.caller(cred)
+		who := m.caller(s, cred)
 		who.Slot, who.Sequence = sl.index, sl.sequence
 		rerouted := m.Rerouted()
 		reply, err := attemptMutation(budget.Context(), who, send)

@@ -63,9 +63,18 @@ func (s *Session) caller(cred fstypes.Cred) *pb.Caller {
 	}
 }
 
+// caller is that of a call that a quota may refuse.
+func (m *Manager) caller(s *Session, cred fstypes.Cred) *pb.Caller {
+	who := s.caller(cred)
+	who.QuotasChecked = m.QuotasChecked.Load() > 0
+	return who
+}
+
 // Manager keeps the successive sessions of one client, at most one at a time.
 type Manager struct {
 	Traffic Traffic
+	// QuotasChecked counts the running jobs whose requests set the field of that name in pb.Caller.
+	QuotasChecked atomic.Int32
 
 	cfg    Config
 	master pb.MasterClient

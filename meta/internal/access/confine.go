@@ -198,7 +198,10 @@ func (s *scope) confineWrite(req any) (known bool) {
 		s.inode(&req.To)
 	case *pb.ReserveRequest, *pb.SetPolicyRequest:
 	case *pb.CreateSnapshotRequest, *pb.DeleteSnapshotRequest, *pb.SetScheduleRequest, *pb.LockVolumeRequest, *pb.UnlockVolumeRequest:
-	case *pb.SetMirrorRequest, *pb.PinSnapshotRequest:
+	case *pb.SetMirrorRequest, *pb.PinSnapshotRequest, *pb.SetSnapshotAccessRequest, *pb.CheckQuotasRequest:
+	case *pb.CopyPolicyRequest:
+		s.inode(&req.From)
+		s.inode(&req.To)
 	case *pb.ReportChainFailureRequest:
 		if s.inode(&req.Inode); !s.holds(proto.InodeID(req.Inode), proto.ChunkID(req.Chunk)) {
 			req.Chunk = nowhere

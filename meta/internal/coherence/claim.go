@@ -327,7 +327,7 @@ func (c *Claim) tryAcquire(t *leases.Table, want leases.Want) (ready bool) {
 	case !ready || c.growing[0]: // the length is recovered first, and admit tries again
 	case c.WillWrite && !owns && c.leases.cfg.Tombstones.Reclaimable(c.st, ino):
 		c.unannounced = true
-	case ino.IsSnapshotDir():
+	case !c.leasable(ino):
 	case c.queued.Covers(ino, want):
 		t.Acquire(&c.queued)
 		c.grant(t)
@@ -345,7 +345,7 @@ func (c *Claim) grant(t *leases.Table) {
 		return t.Free(id, ino, leases.Shared) && !c.leases.absentConflict(id, ino, leases.Read)
 	}
 	grantable := func(ino proto.InodeID) bool {
-		return c.leases.granting() && !ino.IsSnapshotDir() && !c.leases.absentConflict(id, ino, leases.Share) &&
+		return c.leases.granting() && c.leasable(ino) && !c.leases.absentConflict(id, ino, leases.Share) &&
 			(!c.leases.orphans[ino] || sessions.HasOpen(c.call.Session, ino))
 	}
 	add := func(ino proto.InodeID, mode leases.Mode) (got leases.Mode) {

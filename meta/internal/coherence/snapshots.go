@@ -14,6 +14,9 @@ import (
 // The inodes of a snapshot never change, so their leases are recalled only when it is deleted. A
 // proto.SnapshotDir is never leased, so that taking a snapshot waits for no reader.
 
+// leasable runs inside store.Read. Without a lease, every lookup and open goes to the master.
+func (c *Claim) leasable(ino proto.InodeID) bool { return !ino.IsSnapshotDir() && !c.st.Guarded(ino) }
+
 // revokePoll is how often RevokeSnapshot looks whether the recalls have been answered.
 const revokePoll = 5 * time.Millisecond
 

@@ -125,6 +125,25 @@ func (s *Service) Set(ctx context.Context, by state.Cred, target Target, req *pb
 	return reply, nil
 }
 
+// Copy gives a live inode the policy of one in a snapshot. Unlike Set it accepts a policy that the
+// cluster cannot place now, because the data exists already.
+func (s *Service) Copy(ctx context.Context, from, to proto.InodeID) error {
+	var c *state.SetPolicy
+	var kind proto.Kind
+	if s.cfg.Store.Read(func(st *state.State) { c, kind = st.PolicyCopy(from, to) }); kind != proto.OK {
+		return kind
+	}
+	if c == nil {
+		return nil
+	}
+	result, err := s.propose(ctx, c)
+	if result.Kind == proto.Busy {
+		return refuse(proto.Unavailable, "another policy is still being applied to this tree")
+	}
+	syncx.Notify(s.cfg.RepairWake)
+	return err
+}
+
 // poll calls done until it returns true, for at most jobWait.
 func poll(ctx context.Context, done func() bool) {
 	ctx, cancel := context.WithTimeout(ctx, jobWait)

@@ -144,7 +144,7 @@ func (l *Lender) Admit(ctx context.Context, call *session.Call, costs func(*stat
 	}
 	var held needs
 	err = l.obtain(ctx, call, func(st *state.State) *shortage {
-		held = needsOf(st, costs(st))
+		held = needsOf(st, slices.DeleteFunc(costs(st), func(c state.Cost) bool { return call.IsExempt(st, c.Volume) }))
 		short := l.findShortage(st, held)
 		if short == nil {
 			for a, need := range held {
@@ -199,7 +199,7 @@ func (l *Lender) Borrow(ctx context.Context, call *session.Call, req *pb.BorrowR
 			kind = proto.SessionExpired
 		}
 		if kind == proto.OK {
-			reply, short = l.lend(st, h, payer, req)
+			reply, short = l.lend(st, h, payer, req, call.IsExempt(st, payer.Volume))
 		}
 		return short
 	})
@@ -218,7 +218,7 @@ func payerOf(st *state.State, req *pb.BorrowRequest) (state.Payer, proto.Kind) {
 }
 
 // lend needs mu.
-func (l *Lender) lend(st *state.State, h *holder, payer state.Payer, req *pb.BorrowRequest) (*pb.BorrowReply, *shortage) {
+func (l *Lender) lend(st *state.State, h *holder, payer state.Payer, req *pb.BorrowRequest, exempt bool) (*pb.BorrowReply, *shortage) {
 	accounts, byOwner := st.Limited(payer)
 	limited := func(u state.Usage) (masked state.Usage) { // a loan leaves out what has no limit
 		for _, a := range accounts {
@@ -239,7 +239,7 @@ func (l *Lender) lend(st *state.State, h *holder, payer state.Payer, req *pb.Bor
 		return &pb.BorrowReply{Again: true}, nil
 	}
 	short := l.findShortage(st, sameFor(accounts, need))
-	if short != nil { // only a holder of the whole file's lease knows for sure which blocks are new
+	if short != nil && !exempt { // only a holder of the whole file's lease knows for sure which blocks are new
 		blocks := blockset.Run{Start: req.FirstBlock, End: req.EndBlock}
 		if st.BlocksWithin(proto.InodeID(req.Inode), blocks).Count() < blocks.End-blocks.Start {
 			return nil, short

@@ -10,7 +10,8 @@
 //
 // # Invariants
 //
-//   - A grant keeps usage, loans and holds within the limit of every account that it concerns.
+//   - A grant keeps usage, loans and holds within the limit of every account that it concerns. The
+//     exception is a restore, whose net change CheckChanges has allowed (session.Call.IsExempt).
 //   - QuotaExceeded is the answer only if the usage alone leaves no room, after deleted files are
 //     freed.
 //   - A session holds at most MaxCredit. Loans are not logged: one whose loans are unknown, after a

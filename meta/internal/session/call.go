@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"slices"
 
 	"github.com/distrifs/distrifs/meta/internal/access"
 	"github.com/distrifs/distrifs/meta/internal/store"
@@ -45,6 +46,8 @@ type Call struct {
 	Session     *Session        // nil for a call without a session, which may only read
 	PartOf      proto.SessionID // without a session: the one whose request this serves, for volume locks
 
+	quotasChecked bool // see pb.Caller
+
 	origin state.Origin
 	slot   *slot // held; nil without a sequence
 	opened proto.InodeID
@@ -56,6 +59,7 @@ func (t *Table) Begin(who *access.Caller, caller *pb.Caller, op, subject string)
 	c := Call{Op: op, Subject: subject, Peer: who, Cred: who.Cred(wire.Cred(caller)), origin: state.Origin{
 		Session: proto.SessionID(caller.GetSession()), Slot: caller.GetSlot(), Sequence: caller.GetSequence(),
 	}}
+	c.quotasChecked = caller.GetQuotasChecked()
 	if len(c.Cred.Groups) > proto.MaxGroups {
 		return c, c.Fail(proto.Invalid, "too many groups")
 	}
@@ -81,6 +85,15 @@ func (c *Call) SessionID() proto.SessionID {
 		return 0
 	}
 	return c.Session.ID
+}
+
+// IsExempt reports whether no quota refuses the call in a volume. That is so for a restore that has
+// checked its outcome and holds the volume's lock. Whoever may lock a volume could as well keep any
+// amount of data in its snapshots.
+func (c *Call) IsExempt(st *state.State, volume uint32) bool {
+	return c.quotasChecked && slices.ContainsFunc(st.VolumeLocks(), func(l state.SetVolumeLock) bool {
+		return l.Session == c.SessionID() && st.Encloses(l.Volume, volume)
+	})
 }
 
 // Opened returns the inode that the call has passed to AddOpen, or 0.

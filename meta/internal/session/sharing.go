@@ -77,3 +77,18 @@ func (t *Table) WriteShared(s *Session, ino proto.InodeID, writes bool) bool {
 	}
 	return others.writers > 0 || writes && others.all > 0
 }
+
+// Writing lists the inodes for which each session has a writable descriptor, as far as it has said.
+func (t *Table) Writing() map[proto.SessionID][]proto.InodeID {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	files := map[proto.SessionID][]proto.InodeID{}
+	for id, s := range t.byID {
+		for ino, o := range s.opens {
+			if o.use == writing {
+				files[id] = append(files[id], ino)
+			}
+		}
+	}
+	return files
+}

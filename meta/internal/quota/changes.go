@@ -1,0 +1,63 @@
+package quota
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/distrifs/distrifs/meta/internal/session"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// CheckChanges fails if the sum of some changes would grow an account beyond its limit. An account
+// that does not grow passes, even if it is over its limit. The volumes must exist, and export, which
+// may be nil, is the caller's.
+func (l *Lender) CheckChanges(ctx context.Context, call *session.Call, changes []*pb.UsageChange, export *pb.Export) error {
+	if !l.Enabled() {
+		return nil
+	}
+	return l.obtain(ctx, call, func(st *state.State) *shortage {
+		all := growthOf(st, changes)
+		for _, a := range slices.SortedFunc(maps.Keys(all), state.Account.Compare) {
+			if !fits(all[a], room(st.Limit(a), st.Usage(a))) {
+				return &shortage{a, describeGrowth(st, a, all[a], export)}
+			}
+		}
+		return l.findShortage(st, all)
+	})
+}
+
+func growthOf(st *state.State, changes []*pb.UsageChange) needs {
+	type net struct{ inodes, bytes int64 }
+	sums := map[state.Account]net{}
+	for _, c := range changes {
+		accounts, _ := st.Limited(state.Payer{Volume: c.Volume, UID: c.Uid, GID: c.Gid})
+		for _, a := range accounts {
+			sums[a] = net{sums[a].inodes + c.Inodes, sums[a].bytes + c.Bytes}
+		}
+	}
+	all := needs{}
+	for a, n := range sums {
+		if n.inodes > 0 || n.bytes > 0 {
+			all[a] = state.Usage{Inodes: uint64(max(n.inodes, 0)), Bytes: uint64(max(n.bytes, 0))}
+		}
+	}
+	return all
+}
+
+func describeGrowth(st *state.State, a state.Account, need state.Usage, export *pb.Export) string {
+	where := "a volume around the export"
+	if path := pathOf(st, a.Volume, export); path != "" {
+		where = fmt.Sprintf("the volume %.300q", path)
+	}
+	who := [...]string{"", fmt.Sprintf("user %d in ", a.ID), fmt.Sprintf("group %d in ", a.ID)}[a.Scope] + where
+	limit, used := st.Limit(a), st.Usage(a)
+	if need.Inodes > room(limit, used).Inodes {
+		return fmt.Sprintf("%s uses %d of %d inodes, and would need %d more", who, used.Inodes, limit.Inodes, need.Inodes)
+	}
+	return fmt.Sprintf("%s uses %s of %s, and would need %s more", who, humanize.IBytes(used.Bytes), humanize.IBytes(limit.Bytes), humanize.IBytes(need.Bytes))
+}

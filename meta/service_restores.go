@@ -1,0 +1,58 @@
+package meta
+
+import (
+	"context"
+	"slices"
+
+	"github.com/distrifs/distrifs/meta/internal/wire"
+	"github.com/distrifs/distrifs/meta/state"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// restoreServer implements pb.RestoresServer.
+type restoreServer struct {
+	pb.UnimplementedRestoresServer
+	master *Master
+}
+
+// CheckQuotas decides whether the quotas have room for the outcome of a restore or a clone.
+func (s restoreServer) CheckQuotas(ctx context.Context, req *pb.CheckQuotasRequest) (*pb.CheckQuotasReply, error) {
+	return serve(ctx, s.master, req, anonymous, "check the quotas of", pathSubject(ctx, req), (*term).checkQuotas)
+}
+
+// CopyPolicy gives a live inode the storage policy of one in a snapshot.
+func (s restoreServer) CopyPolicy(ctx context.Context, req *pb.CopyPolicyRequest) (*pb.CopyPolicyReply, error) {
+	return serve(ctx, s.master, req, anonymous, "copy a policy to", wire.InodeName(req.To), (*term).copyPolicy)
+}
+
+func (t *term) checkQuotas(ctx context.Context, r *request, req *pb.CheckQuotasRequest) (*pb.CheckQuotasReply, error) {
+	if err := t.mayManage(r); err != nil {
+		return nil, err
+	}
+	v, _, err := t.findVolume(ctx, r, string(req.Path))
+	if err != nil {
+		return nil, err
+	}
+	var outside bool
+	t.store.Read(func(st *state.State) {
+		outside = slices.ContainsFunc(req.Changes, func(c *pb.UsageChange) bool {
+			_, exists := st.Volume(c.Volume)
+			return !exists || !st.Encloses(v.ID, c.Volume)
+		})
+	})
+	if outside {
+		return nil, r.Fail(proto.Invalid, "a change is not in its volume")
+	}
+	return &pb.CheckQuotasReply{}, t.quotas.CheckChanges(ctx, &r.Call, req.Changes, r.Peer.Export)
+}
+
+func (t *term) copyPolicy(ctx context.Context, r *request, req *pb.CopyPolicyRequest) (*pb.CopyPolicyReply, error) {
+	if err := t.mayManage(r); err != nil {
+		return nil, err
+	}
+	if r.Peer.Squashed() {
+		return nil, r.Fail(proto.NotPermitted, "these credentials squash root")
+	}
+	return &pb.CopyPolicyReply{}, r.named(t.policies.Copy(ctx, proto.InodeID(req.From), proto.InodeID(req.To)))
+}
