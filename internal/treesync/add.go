@@ -54,11 +54,11 @@ func (s *syncer) add(ctx context.Context, change *client.SnapshotChange) error {
 	}
 	if single {
 		return s.start(ctx, change.Path, func() error {
-			_, err := s.place(ctx, to, left, want, st)
+			_, err := s.place(ctx, to, left, change, st)
 			return err
 		})
 	}
-	made, err := s.place(ctx, to, left, want, st)
+	made, err := s.place(ctx, to, left, change, st)
 	if err != nil {
 		return about(change.Path, err)
 	}
@@ -89,11 +89,12 @@ func (s *syncer) checkLinks(ctx context.Context) error {
 	return nil
 }
 
-// place creates a copy of want, or completes the one that an earlier attempt has left.
-func (s *syncer) place(ctx context.Context, to entry, left proto.InodeID, want *client.Attr, st *step) (made proto.InodeID, err error) {
+// place creates a copy of an added inode, or completes the one that an earlier attempt has left.
+func (s *syncer) place(ctx context.Context, to entry, left proto.InodeID, change *client.SnapshotChange, st *step) (made proto.InodeID, err error) {
+	want := change.New
 	switch made = left; {
 	case left == 0:
-		made, err = s.create(ctx, to, want, st)
+		made, err = s.create(ctx, to, want, change.OwnPolicy, st)
 	case want.IsDir():
 		err = clearFlags(ctx, s.c, left)
 	case st.done:
@@ -162,7 +163,7 @@ func (s *syncer) carryOver(ctx context.Context, old proto.InodeID, dir *client.S
 		if s.inodes[e.Inode.FileNumber()] == 0 { // else another of its names has been handled
 			s.locate(e.Inode, live.Inode)
 		}
-		return s.add(ctx, &client.SnapshotChange{Path: name, Parent: dir.New.Inode, New: &want})
+		return s.add(ctx, &client.SnapshotChange{Path: name, Parent: dir.New.Inode, New: &want, OwnPolicy: true}) // it may have
 	})
 }
 

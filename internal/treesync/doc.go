@@ -6,6 +6,10 @@
 //   - Names are added in order of depth. A directory's new parent is then already in its final place,
 //     so no order of renames can form a cycle, and no staging directory is needed.
 //   - A file that both trees have keeps its inode, unless it must cross the boundary of a volume.
+//   - A file's data is replaced in place, so it is never emptied on the way.
+//   - A new inode gets its owner and, within a cluster, its storage policy before any data or entry.
+//     One that exists keeps its policy.
+//   - A restore checks the net change of usage against the quotas first. They do not apply to its steps.
 //   - After an interruption the tree is valid but mixed. Within a cluster, the diff from a new
 //     snapshot of it completes the work.
 //   - A Transfer is planned from snapshots alone, so every attempt has the same steps. The live tree
@@ -13,5 +17,5 @@
 //     times are never taken for that.
 //
 // One goroutine owns all maps and changes existing names. Workers only create or rewrite single
-// files. The mutexes of the ledger and the flags are leaves.
+// files. The mutexes of the plan, the ledger and the flags are leaves.
 package treesync

@@ -14,48 +14,69 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
-// create makes a copy of a snapshot's inode. A directory stays empty and private.
-func (s *syncer) create(ctx context.Context, at entry, want *client.Attr, st *step) (proto.InodeID, error) {
-	c := s.c
-	var have client.Attr
-	var err error
-	switch {
-	case want.IsDir():
-		have, err = c.Mkdir(ctx, root, at.dir, at.name, 0o700)
+// create makes a copy of a snapshot's inode. A directory stays empty and without permissions.
+func (s *syncer) create(ctx context.Context, at entry, want *client.Attr, ownPolicy bool, st *step) (proto.InodeID, error) {
+	have, f, err := s.makeInode(ctx, at, want)
+	if err != nil {
+		return 0, err
+	}
+	// The data must count in its owner's quota, and come under its policy, from the start.
+	err = s.copyOwner(ctx, &have, want)
+	if err == nil && ownPolicy {
+		err = s.copyPolicy(ctx, want, at.dir, have.Inode)
+	}
+	if f != nil {
+		if err == nil {
+			err = s.copyData(ctx, f, nil, want, st)
+		}
+		err = cmp.Or(err, f.Close())
+	}
+	if err != nil || want.IsDir() {
 		return have.Inode, err
+	}
+	return have.Inode, s.copyMetadata(ctx, &have, want)
+}
+
+// makeInode creates an empty inode of the type of want, and opens it if it is to have data.
+func (s *syncer) makeInode(ctx context.Context, at entry, want *client.Attr) (have client.Attr, f *client.File, err error) {
+	switch c := s.c; {
+	case want.IsDir():
+		have, err = c.Mkdir(ctx, root, at.dir, at.name, 0)
 	case want.IsSymlink():
 		var target string
 		if target, err = s.from.ReadLink(ctx, want.Inode); err == nil {
 			have, err = c.Symlink(ctx, root, at.dir, at.name, target)
 		}
 	case want.IsRegular() && want.Size > 0:
-		var f *client.File
-		if f, err = c.CreateInode(ctx, root, at.dir, at.name, 0o600, uint32(os.O_WRONLY|os.O_EXCL)); err == nil {
-			have, err = f.Attr(), cmp.Or(s.copyData(ctx, f, nil, want, st), f.Close())
+		if f, err = c.CreateInode(ctx, root, at.dir, at.name, 0, uint32(os.O_RDWR|os.O_EXCL)); err == nil {
+			have = f.Attr()
 		}
 	default:
 		have, err = c.Mknod(ctx, root, at.dir, at.name, want.Mode&syscall.S_IFMT, want.Rdev)
 	}
-	if err != nil {
-		return 0, err
+	return have, f, err
+}
+
+// copyPolicy does nothing between clusters, which may differ in what they can store. A master of 0.3.0
+// cannot copy policies, and must still be able to undo a round of a mirror.
+func (s *syncer) copyPolicy(ctx context.Context, from *client.Attr, parent, to proto.InodeID) error {
+	if s.remote != nil {
+		return nil
 	}
-	return have.Inode, s.copyMetadata(ctx, &have, want)
+	if err := s.c.CopyPolicy(ctx, from.Inode, parent, to); proto.KindOf(err) != proto.NotSupported {
+		return err
+	}
+	return nil
 }
 
 // update makes a live inode equal to want. old, if not nil, is the snapshot's inode that it equals.
 func (s *syncer) update(ctx context.Context, ino proto.InodeID, old, want *client.Attr, withData bool, st *step) error {
 	if withData {
-		f, err := s.c.OpenInode(ctx, root, ino, uint32(os.O_WRONLY))
+		f, err := s.c.OpenInode(ctx, root, ino, uint32(os.O_RDWR))
 		if err != nil {
 			return err
 		}
-		if s.remote == nil {
-			err = f.Truncate(ctx, 0)
-		}
-		if err == nil {
-			err = s.copyData(ctx, f, old, want, st)
-		}
-		if err := cmp.Or(err, f.Close()); err != nil {
+		if err := cmp.Or(s.copyData(ctx, f, old, want, st), f.Close()); err != nil {
 			return err
 		}
 	}
@@ -77,22 +98,30 @@ func (s *syncer) copyData(ctx context.Context, to *client.File, old, want *clien
 	return reflink(ctx, s.c, to, want)
 }
 
-// reflink fills an empty file.
+// reflink replaces the chunks of a file where they are, so that no failure leaves it emptied.
 func reflink(ctx context.Context, c *client.Client, to *client.File, want *client.Attr) (err error) {
 	from, err := c.OpenInode(ctx, root, want.Inode, uint32(os.O_RDONLY))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, from.Close()) }()
-	size, sparse := int64(want.Size), want.Blocks*512 < want.Size
-	for off := int64(0); off < size; {
-		if sparse { // CopyRange writes zeros where it cannot reflink
-			data, err := from.SeekData(ctx, off)
-			if proto.KindOf(err) == proto.NoData {
-				return to.Truncate(ctx, size)
+	size, had := int64(want.Size), int64(to.Attr().Size)
+	if had > size { // a last chunk can be shared only with a file that ends there too
+		if err := to.Truncate(ctx, size); err != nil {
+			return err
+		}
+	}
+	for off, sparse := int64(0), want.Blocks*512 < want.Size; off < size; {
+		if sparse { // skip what is a hole in both; CopyRange writes zeros where it cannot reflink
+			data, err := nextData(ctx, from, off, size)
+			if err == nil && off < had {
+				data, err = nextData(ctx, to, off, data)
 			}
 			if err != nil {
 				return err
+			}
+			if data == size {
+				return to.Truncate(ctx, size)
 			}
 			off = max(off, data-data%c.ChunkSize())
 		}
@@ -108,14 +137,30 @@ func reflink(ctx context.Context, c *client.Client, to *client.File, want *clien
 	return nil
 }
 
+// nextData returns the first offset from off on that is in no hole, or limit if that is lower.
+func nextData(ctx context.Context, f *client.File, off, limit int64) (int64, error) {
+	data, err := f.SeekData(ctx, off)
+	if proto.KindOf(err) == proto.NoData {
+		return limit, nil
+	}
+	return min(data, limit), err
+}
+
+func (s *syncer) copyOwner(ctx context.Context, have, want *client.Attr) error {
+	if have.UID == want.UID && have.GID == want.GID {
+		return nil
+	}
+	_, err := s.c.SetAttr(ctx, root, have.Inode, client.SetAttr{UID: &want.UID, GID: &want.GID})
+	have.UID, have.GID = want.UID, want.GID
+	return err
+}
+
 // copyMetadata sets the owner first, because that clears set-ID bits and capabilities, and the mode
 // last, because an ACL changes it.
 func (s *syncer) copyMetadata(ctx context.Context, have, want *client.Attr) error {
 	c := s.c
-	if have.UID != want.UID || have.GID != want.GID {
-		if _, err := c.SetAttr(ctx, root, have.Inode, client.SetAttr{UID: &want.UID, GID: &want.GID}); err != nil {
-			return err
-		}
+	if err := s.copyOwner(ctx, have, want); err != nil {
+		return err
 	}
 	if have.Inode != want.Inode && !(have.Plain && want.Plain) {
 		if err := s.copyXattrs(ctx, have.Inode, want); err != nil {

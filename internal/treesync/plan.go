@@ -6,6 +6,7 @@ import (
 	"errors"
 	"path"
 	"slices"
+	"sync"
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/proto"
@@ -16,12 +17,15 @@ type plan struct {
 	*syncer
 	additions []*client.SnapshotChange // by depth
 	rewrites  []*client.SnapshotChange // one for each modified file
+
+	mu   sync.Mutex               // while newPlan's workers run
+	live map[proto.InodeID]charge // of the affected inodes; only within one cluster
 }
 
 // newPlan reads a diff whose first snapshot equals the live tree, and checks that it can be applied. It
 // changes nothing. Memory grows with the number of changes.
 func newPlan(ctx context.Context, s *syncer, changes Changes) (*plan, error) {
-	p, described := &plan{syncer: s}, map[proto.InodeID]bool{}
+	p, described := &plan{syncer: s, live: map[proto.InodeID]charge{}}, map[proto.InodeID]bool{}
 	affected, rewritten := map[proto.InodeID]string{}, map[proto.InodeID]bool{}
 	for change, err := range changes {
 		if err != nil {
@@ -60,7 +64,7 @@ func newPlan(ctx context.Context, s *syncer, changes Changes) (*plan, error) {
 	return p, p.phase(ctx, func(ctx context.Context) error {
 		for ino, name := range affected {
 			if ctx.Err() == nil {
-				p.workers.Go(func() error { return about(name, p.checkFlags(ctx, ino, described[ino])) })
+				p.workers.Go(func() error { return about(name, p.inspect(ctx, ino, described[ino])) })
 			}
 		}
 		for _, n := range p.stale.all {
@@ -72,9 +76,9 @@ func newPlan(ctx context.Context, s *syncer, changes Changes) (*plan, error) {
 	})
 }
 
-// checkFlags notes the flags of an inode that will be changed. They come back at the end, unless the
-// diff describes the inode.
-func (p *plan) checkFlags(ctx context.Context, ino proto.InodeID, described bool) error {
+// inspect notes what an inode that will be changed is like now. Its flags come back at the end, unless
+// the diff describes the inode.
+func (p *plan) inspect(ctx context.Context, ino proto.InodeID, described bool) error {
 	attr, err := p.c.GetAttr(ctx, ino)
 	switch {
 	case err != nil:
@@ -86,6 +90,11 @@ func (p *plan) checkFlags(ctx context.Context, ino proto.InodeID, described bool
 	}
 	if !described {
 		p.flags.want(ino, cmp.Or(p.before[ino], &attr).Flags)
+	}
+	if p.remote == nil {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.live[ino] = chargeOf(&attr, attr.Volume)
 	}
 	return nil
 }

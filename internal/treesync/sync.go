@@ -55,18 +55,17 @@ type directory struct {
 }
 
 func newSyncer(c *client.Client, progress func()) *syncer {
+	if progress == nil {
+		progress = func() {}
+	}
 	return &syncer{
 		c: c, from: c, salt: uuid.New(), progress: progress, stale: newStaleNames(), fresh: map[proto.InodeID]bool{},
 		inodes: map[uint32]proto.InodeID{}, dirs: map[proto.InodeID]directory{}, added: map[entry]bool{},
 	}
 }
 
-// Clone fills the empty directory dest with the snapshot whose root is top. changes is the diff from
-// the empty tree. Memory grows only with the directories and the files that have several names.
-func Clone(ctx context.Context, c *client.Client, top client.Attr, changes Changes, dest proto.InodeID, progress func()) error {
-	return newSyncer(c, progress).fill(ctx, top, changes, dest)
-}
-
+// fill copies the snapshot whose root is top into the empty directory dest. changes is the diff from
+// the empty tree.
 func (s *syncer) fill(ctx context.Context, top client.Attr, changes Changes, dest proto.InodeID) error {
 	s.flags.want(dest, top.Flags)
 	s.inodes[top.Inode.FileNumber()], s.dirs[dest] = dest, directory{".", &top}

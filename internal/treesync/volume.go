@@ -22,7 +22,8 @@ type Progress interface {
 }
 
 // Restore returns the volume at dir to a snapshot, and the name of a new snapshot that undoes that.
-// It locks the volume meanwhile. progress may be nil.
+// It locks the volume meanwhile, and changes nothing unless the quotas have room for the outcome.
+// progress may be nil.
 func Restore(ctx context.Context, c *client.Client, dir, name string, progress Progress) (safety string, err error) {
 	if progress == nil {
 		progress = silent{}
@@ -36,8 +37,12 @@ func Restore(ctx context.Context, c *client.Client, dir, name string, progress P
 	if err == nil {
 		p, err = newPlan(ctx, newSyncer(c, progress.Advance), c.DiffSnapshots(ctx, dir, safety, name))
 	}
+	if err == nil {
+		err = checkQuotas(ctx, p, dir)
+	}
 	var runErr error
 	if err == nil {
+		defer c.WaiveQuotas()()
 		progress.Expect(p.names())
 		runErr = p.run(ctx)
 	}
@@ -52,11 +57,7 @@ func Restore(ctx context.Context, c *client.Client, dir, name string, progress P
 		return safety, fmt.Errorf("%w; all else is restored: to join them, move that volume away and restore again; the snapshot %s has the previous state", runErr, safety)
 	}
 	if runErr != nil {
-		advice := "run it again"
-		if proto.KindOf(runErr) == proto.QuotaExceeded {
-			advice = "raise the quota and " + advice
-		}
-		return safety, fmt.Errorf("%w; the restore is incomplete: %s, or restore the snapshot %s to undo it", runErr, advice, safety)
+		return safety, fmt.Errorf("%w; the restore is incomplete: run it again, or restore the snapshot %s to undo it", runErr, safety)
 	}
 	if err = fmt.Errorf("nothing was restored: %w", err); safety != "" {
 		err = errors.Join(err, c.DeleteSnapshot(ctx, dir, safety))
@@ -64,12 +65,23 @@ func Restore(ctx context.Context, c *client.Client, dir, name string, progress P
 	return "", err
 }
 
+func checkQuotas(ctx context.Context, p *plan, dir string) error {
+	u, err := p.usage(ctx)
+	if err == nil {
+		err = u.check(ctx, p.c, dir)
+	}
+	if proto.KindOf(err) == proto.QuotaExceeded {
+		return fmt.Errorf("%w; raise the quota and run it again", err)
+	}
+	return err
+}
+
 // RollBack returns the target of a mirror to the snapshot named base, with its flags. The caller has
 // its lock, and the live tree equals the snapshot named current. begin is called with the number of
-// changes, after all checks and before the first change. ErrSplitLinks goes to warn, because a target
-// that cannot be rolled back could never be promoted.
+// changes, after all checks and before the first change. A target that cannot be rolled back could
+// never be promoted, so no quota stops this, and ErrSplitLinks only goes to warn.
 func RollBack(ctx context.Context, c *client.Client, dir, current, base string, warn func(string), begin func(changes int) error) error {
-	s := newSyncer(c, func() {})
+	s := newSyncer(c, nil)
 	s.flags = newFlagSet()
 	p, err := newPlan(ctx, s, c.MirrorEnd(dir).Diff(ctx, current, base))
 	if err == nil {
@@ -78,6 +90,7 @@ func RollBack(ctx context.Context, c *client.Client, dir, current, base string, 
 	if err != nil {
 		return err
 	}
+	defer c.WaiveQuotas()()
 	if err = p.run(ctx); errors.Is(err, ErrSplitLinks) {
 		warn(err.Error())
 		return nil

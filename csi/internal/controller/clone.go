@@ -39,9 +39,6 @@ func clone(ctx context.Context, c *client.Client, o *order) (err error) {
 	if err := unlessGone(c.RemoveTree(ctx, draft, nil)); err != nil {
 		return err
 	}
-	if err := c.MkdirAll(ctx, draft, 0o700); err != nil {
-		return err
-	}
 	from, err := fill(ctx, c, o, draft)
 	if proto.KindOf(err) == proto.QuotaExceeded {
 		return status.Errorf(codes.OutOfRange, "the source does not fit into the new volume: %v", err)
@@ -61,14 +58,14 @@ func clone(ctx context.Context, c *client.Client, o *order) (err error) {
 	return rename(ctx, c, parent.Inode, path.Base(content), root.Inode, dataName)
 }
 
-// fill copies the root of the source into draft, and returns the source's volume.
+// fill makes draft a copy of the root of the source, and returns the source's volume.
 func fill(ctx context.Context, c *client.Client, o *order, draft string) (volume, error) {
 	if id := o.source.GetSnapshot().GetSnapshotId(); id != "" {
 		from, name, err := locateSnapshot(ctx, c, id)
 		if err != nil {
 			return from, err
 		}
-		return from, copySnapshot(ctx, c, from, name, draft)
+		return from, copySnapshot(ctx, c, o, from, name, draft)
 	}
 	from, _, err := findVolume(ctx, c, o.source.GetVolume().GetVolumeId())
 	if err != nil {
@@ -79,31 +76,32 @@ func fill(ctx context.Context, c *client.Client, o *order, draft string) (volume
 		return from, err
 	}
 	if _, err = c.CreateSnapshot(ctx, from.root, name, nil); err == nil {
-		err = copySnapshot(ctx, c, from, name, draft)
+		err = copySnapshot(ctx, c, o, from, name, draft)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), treesync.CleanupTime)
 	defer cancel()
 	return from, cmp.Or(err, deleteSnapshot(ctx, c, from, name))
 }
 
-func copySnapshot(ctx context.Context, c *client.Client, from volume, name, draft string) error {
+// copySnapshot lets the policy of a StorageClass replace that of the source's root.
+func copySnapshot(ctx context.Context, c *client.Client, o *order, from volume, name, draft string) error {
 	entry, err := findSnapshot(ctx, c, from, name)
 	if err != nil {
 		return err
 	}
-	live, err := c.Lstat(ctx, from.root)
+	clone := &treesync.Clone{Client: c, Path: from.root, Snapshot: entry, InheritPolicy: o.class.policy != proto.Policy{}}
+	if err := clone.Check(ctx, o.root); err != nil {
+		return err
+	}
+	parent, err := c.Lstat(ctx, o.root)
 	if err != nil {
 		return err
 	}
-	top, err := c.GetAttr(ctx, proto.SnapshotInode(live.Inode, proto.SnapshotID(entry.Id)))
+	dest, err := c.Mkdir(ctx, client.Cred{}, parent.Inode, path.Base(draft), 0o700)
 	if err != nil {
 		return err
 	}
-	dest, err := c.Lstat(ctx, draft)
-	if err != nil {
-		return err
-	}
-	return treesync.Clone(ctx, c, top, c.DiffSnapshots(ctx, from.root, "", name), dest.Inode, func() {})
+	return clone.Fill(ctx, parent.Inode, dest.Inode)
 }
 
 func rename(ctx context.Context, c *client.Client, fromDir proto.InodeID, from string, toDir proto.InodeID, to string) error {

@@ -16,6 +16,8 @@ import (
 	"github.com/distrifs/distrifs/proto"
 )
 
+var errConcurrent = errors.New("another clone to it has begun")
+
 // draft is a locked volume beside DEST, which gets that name when the clone is complete.
 type draft struct {
 	c          *client.Client
@@ -34,26 +36,18 @@ func clone(ctx context.Context, v *invocation) error {
 	if err != nil {
 		return err
 	}
-	live, err := c.Stat(ctx, v.at.Path)
-	if err != nil {
-		return err
-	}
-	top, err := c.GetAttr(ctx, proto.SnapshotInode(live.Inode, proto.SnapshotID(s.Id)))
-	if err != nil {
-		return err
-	}
 	dest, err := destination(ctx, v)
 	if err != nil {
 		return err
 	}
-	d, err := newDraft(ctx, c, dest.Path)
+	clone := &treesync.Clone{Client: c, Path: v.at.Path, Snapshot: s}
+	d, err := newDraft(ctx, c, dest.Path, clone.Check)
 	if err != nil {
 		return fmt.Errorf("cannot create %s: %w", volumepath.Name(dest), err)
 	}
 	progress := newProgress("cloned")
-	if err = copyPolicy(ctx, c, v.at.Path, d.path); err == nil {
-		err = treesync.Clone(ctx, c, top, c.DiffSnapshots(ctx, v.at.Path, "", s.Name), d.inode, progress.Advance)
-	}
+	clone.Progress = progress.Advance
+	err = clone.Fill(ctx, d.parent, d.inode)
 	progress.line.End()
 	if err == nil { // under the lock, or another clone could take the draft for a leftover
 		_, err = c.Rename(ctx, client.Cred{}, d.parent, d.name, d.parent, path.Base(dest.Path), hostflags.RenameNoReplace)
@@ -96,22 +90,9 @@ func destination(ctx context.Context, v *invocation) (dest remote.Location, err 
 	return dest, nil
 }
 
-// copyPolicy keeps a clone from converting the chunks that it shares to the policy of its parent.
-func copyPolicy(ctx context.Context, c *client.Client, from, to string) error {
-	reply, err := c.Policy(ctx, from)
-	if err != nil {
-		return err
-	}
-	var policy *proto.Policy
-	if !reply.IsDefault {
-		policy = new(proto.PolicyOf(reply.Policy))
-	}
-	_, err = c.SetPolicy(ctx, to, policy, false)
-	return err
-}
-
 // newDraft derives the draft's name from dest, so that it finds what an interrupted clone has left.
-func newDraft(ctx context.Context, c *client.Client, dest string) (*draft, error) {
+// check runs when that is gone, and before anything is made.
+func newDraft(ctx context.Context, c *client.Client, dest string, check func(ctx context.Context, parent string) error) (*draft, error) {
 	parent, err := c.Stat(ctx, remote.DisplayPath(remote.Parent(dest)))
 	if err != nil {
 		return nil, err
@@ -119,14 +100,21 @@ func newDraft(ctx context.Context, c *client.Client, dest string) (*draft, error
 	sum := sha256.Sum256([]byte(path.Base(dest)))
 	d := &draft{c: c, parent: parent.Inode, name: fmt.Sprintf(".distrifs-clone-%x", sum[:8])}
 	d.path = remote.Join(remote.Parent(dest), d.name)
-	_, err = c.Mkdir(ctx, remote.OwnCred(), d.parent, d.name, 0o700)
-	if proto.KindOf(err) == proto.Exists {
+	if _, err = c.Lstat(ctx, d.path); err == nil {
 		if err = d.lock(ctx); err == nil {
 			err = d.remove(ctx)
 		}
-		if err == nil {
-			_, err = c.Mkdir(ctx, remote.OwnCred(), d.parent, d.name, 0o700)
-		}
+	} else if proto.KindOf(err) == proto.NotFound {
+		err = nil
+	}
+	if err == nil {
+		err = check(ctx, remote.DisplayPath(remote.Parent(dest)))
+	}
+	if err == nil {
+		_, err = c.Mkdir(ctx, remote.OwnCred(), d.parent, d.name, 0o700)
+	}
+	if proto.KindOf(err) == proto.Exists {
+		return nil, errConcurrent
 	}
 	if kind := proto.KindOf(err); kind == proto.ReadOnly || kind == proto.Access || kind == proto.NotDir {
 		return nil, kind // without the draft's name
@@ -159,7 +147,7 @@ func (d *draft) lock(ctx context.Context) error {
 	}
 	locked, err := d.c.Lstat(ctx, d.path)
 	if d.inode = locked.Inode; err == nil && locked.Inode != found.Inode {
-		return errors.New("another clone to it has begun")
+		return errConcurrent
 	}
 	return err
 }

@@ -34,6 +34,7 @@ var actions = []action{
 	{name: "clone", operands: []string{"NAME", "DEST"}, use: remote.Inspect, run: clone},
 	{name: "restore", operands: []string{"NAME"}, use: remote.Modify, run: restore},
 	{name: "schedule", use: remote.Modify, flags: []string{"every", "keep", "remove"}, check: checkSchedule, run: schedule},
+	{name: "access", use: remote.Modify, flags: []string{"users"}, check: checkAccess, run: access},
 }
 
 // invocation is one run of an action.
@@ -44,6 +45,7 @@ type invocation struct {
 	out    io.Writer
 	asJSON bool
 	rule   ruleFlags
+	users  string
 
 	client *client.Client // this and the next are not set during a check
 	at     remote.Location
@@ -71,17 +73,23 @@ the volume changes. A plain directory becomes a volume with its first snapshot o
                          meanwhile PATH is read-only
   schedule PATH          shows the rules for automatic snapshots; --every and --keep set the
                          rule for one interval, and --every with --remove removes it
+  access PATH            shows whether users can read the snapshots; --users=none closes them
+                         to all but root, and --users=read opens them again
 
+A snapshot keeps the permissions that its files had, but runs no set-ID program.
 A rule deletes only its own snapshots, and skips the runs that it has missed. After the first
 snapshot of a cluster, clients of releases without snapshots can only read.`,
 		Example: `distrifs snapshot create :/projects before-upgrade
 distrifs snapshot list /mnt/distrifs/projects
 distrifs snapshot schedule :/projects --every 1h --keep 24
+distrifs snapshot access :/projects --users=none
 distrifs snapshot restore :/projects before-upgrade`,
 	}
 	v := &invocation{flags: c.Flags()}
 	asJSON := output.JSONFlag(c)
 	v.rule.add(c.Flags())
+	c.Flags().StringVar(&v.users, "users", "", "with access: what users other than root may do in snapshots, `none|read`")
+	cli.CommandLineOnly(c.Flags().Lookup("users"))
 	var chosen action
 	c.Args = func(c *cobra.Command, args []string) (err error) {
 		if len(args) == 0 {
@@ -102,7 +110,7 @@ distrifs snapshot restore :/projects before-upgrade`,
 			}
 		}
 		use := chosen.use
-		if chosen.name == "schedule" && v.rule.every == "" {
+		if chosen.name == "schedule" && v.rule.every == "" || chosen.name == "access" && v.users == "" {
 			use = remote.Inspect
 		}
 		return volumepath.With(ctx, "snapshot", args[1], *master, use, func(c *client.Client, at remote.Location) error {

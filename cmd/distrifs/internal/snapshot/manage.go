@@ -79,6 +79,7 @@ func list(ctx context.Context, v *invocation) error {
 		rows := []map[string]any{}
 		for _, s := range reply.Snapshots {
 			rows = append(rows, row(v.at, s))
+			rows[len(rows)-1]["users"] = usersOf(reply)
 		}
 		return output.WriteJSON(v.out, rows)
 	}
@@ -96,6 +97,9 @@ func list(ctx context.Context, v *invocation) error {
 			by = "every " + output.Printable(s.Schedule)
 		}
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", output.Printable(s.Name), time.Unix(0, s.UnixNs).Format(time.DateTime), humanize.IBytes(s.ExclusiveBytes), by)
+	}
+	if usersOf(reply) == usersNone {
+		fmt.Fprintln(table, v.describeAccess(reply))
 	}
 	return table.Flush()
 }
