@@ -30,6 +30,9 @@ func attach(ctx context.Context, source, target End, opts *Options) (*link, erro
 	l := &link{Options: opts, source: side{End: source}, target: side{End: target}}
 	err := l.survey(ctx)
 	if err == nil {
+		err = l.checkBeforeLock(ctx)
+	}
+	if err == nil {
 		err = l.makeVolumes(ctx)
 	}
 	if err == nil {
@@ -259,6 +262,9 @@ func (l *link) takeOver(ctx context.Context, settings func(*pb.Mirror)) error {
 	}
 	diverged := false
 	err = treesync.RollBack(ctx, target.Client, target.Path, safety.Name, common.Name, l.Note, func(changes int) error {
+		if err := l.checkUnused(ctx, safety, common); err != nil {
+			return err
+		}
 		if diverged = changes > 0; diverged {
 			l.Note(fmt.Sprintf("%s has changes that %s never got; its snapshot %s keeps them", target.Name, source.Name, safety.Name))
 		}

@@ -17,6 +17,7 @@
 //     snapshots are deleted. One is added only by a completed round.
 //   - A volume with data becomes a target only if the two records say that it was the source, and that
 //     the other has been promoted since. Failing back changes both, so it is not repeated.
+//     It is refused while the former source is in use (failback.go), unless Options.ForceFailback is set.
 //     Only Options.UndoPromotion makes a promoted volume the target of its old source.
 //
 // A link belongs to one goroutine, which lends the target's record to treesync during step 2.

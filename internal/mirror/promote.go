@@ -41,7 +41,7 @@ func Promote(ctx context.Context, target End, opts Options) (p Promotion, err er
 		p.Undone, err = s.finishPromotion(ctx, &opts)
 	}
 	if isFull(err) {
-		err = fmt.Errorf("%s has no room for its last round, and stays read-only; raise its quota or free some space, and promote again: %w", s.Name, err)
+		err = fmt.Errorf("%s has no room for its last round, and stays read-only; free some space, and promote again: %w", s.Name, err)
 	}
 	if err != nil && ctx.Err() == nil {
 		_ = s.update(ctx, func(m *pb.Mirror) { m.Fault = err.Error() }) // for status and health
@@ -86,7 +86,11 @@ func (s *side) finishPromotion(ctx context.Context, opts *Options) (undone bool,
 			return undone, err
 		}
 	}
-	return undone, s.update(ctx, func(m *pb.Mirror) { m.Role, m.Fault = pb.Mirror_PROMOTED, "" })
+	now, err := s.clock(ctx, opts.Now)
+	if err != nil {
+		return undone, err
+	}
+	return undone, s.update(ctx, func(m *pb.Mirror) { m.Role, m.Fault, m.Round = pb.Mirror_PROMOTED, "", promotedAt(now) })
 }
 
 // Forget removes the record of a mirror at one end, and the snapshots that it held there for its work.

@@ -28,6 +28,8 @@ type Options struct {
 	Rate  int64         // bytes of data per second; 0: no limit
 	// UndoPromotion lets a promoted target become one again. It applies only when Run begins.
 	UndoPromotion bool
+	// ForceFailback lets a former source become the target although it is in use. It applies likewise.
+	ForceFailback bool
 	SaveEvery     time.Duration // of a round's position
 
 	Meter   *treesync.Meter
@@ -79,7 +81,7 @@ func Run(ctx context.Context, connect Connect, opts Options) error {
 				return err
 			}
 			defer l.close(ctx)
-			opts.found, opts.UndoPromotion = cmp.Or(opts.found, new(l.target.record.UnixNs)), false
+			opts.found, opts.UndoPromotion, opts.ForceFailback = cmp.Or(opts.found, new(l.target.record.UnixNs)), false, false
 			return l.noteFault(ctx, l.rounds(ctx, delays.Reset))
 		})
 		if err == nil || opts.Every == 0 || opts.found == nil || IsRefusal(err) || ctx.Err() != nil {

@@ -39,7 +39,7 @@ var actions = []action{
 }
 
 // runFlags apply only to running the mirror.
-var runFlags = []string{"once", "every", "keep", "rate", "undo-promotion"}
+var runFlags = []string{"once", "every", "keep", "rate", "undo-promotion", "force-failback"}
 
 // The flags that name credentials.
 const sourceFlag, targetFlag = "source-credentials", "target-credentials"
@@ -57,6 +57,7 @@ type invocation struct {
 	keep  uint32
 	rate  *cli.Size
 	undo  bool
+	force bool
 	typed []string // the flags of the command line, which override the environment
 }
 
@@ -76,8 +77,9 @@ interrupted round is resumed. Only the mirror can change TARGET until it is prom
                            the snapshot that it holds there
 
 To fail back, mirror the promoted target to its former source, and then promote that.
-This undoes what the former source has got since the last round. The exit status is 2 if
-the two must not be mirrored.`,
+This undoes what the former source has got since the last round. Without --force-failback,
+it is refused if a file there is open for writing, or has changed since the promotion. The
+exit status is 2 if the two must not be mirrored.`,
 		Example: `distrifs mirror main:/projects offsite:/projects --every 5m --keep 30
 distrifs mirror status offsite:/projects
 distrifs mirror promote offsite:/projects`,
@@ -92,6 +94,8 @@ distrifs mirror promote offsite:/projects`,
 	c.Flags().String(targetFlag, "", "the `directory` with the credentials for TARGET (default: as --credentials)")
 	c.Flags().BoolVar(&v.undo, "undo-promotion", false, "make a promoted TARGET the target again; a snapshot keeps its changes")
 	cli.CommandLineOnly(c.Flags().Lookup("undo-promotion"))
+	c.Flags().BoolVar(&v.force, "force-failback", false, "roll back a former source that is in use; a snapshot keeps its changes")
+	cli.CommandLineOnly(c.Flags().Lookup("force-failback"))
 	var chosen action
 	c.Args = func(c *cobra.Command, args []string) error {
 		if len(args) == 0 {
@@ -131,7 +135,7 @@ func (v *invocation) options() (opts mirror.Options, err error) {
 	case *v.rate != 0 && *v.rate < 1<<10:
 		return opts, cli.Usagef("--rate is in bytes per second, and must be at least 1K")
 	}
-	if opts.Keep, opts.Rate, opts.UndoPromotion = v.keep, int64(*v.rate), v.undo; v.once {
+	if opts.Keep, opts.Rate, opts.UndoPromotion, opts.ForceFailback = v.keep, int64(*v.rate), v.undo, v.force; v.once {
 		return opts, nil
 	}
 	if opts.Every, err = cli.ParseDuration(v.every); err != nil {

@@ -67,7 +67,7 @@ func statusRows(at mirror.End, list []mirror.Status) (rows []map[string]any) {
 			"source": source, "target": target, "role": strings.ToLower(s.Role.String()), "snapshot": s.Snapshot,
 			"time": time.Unix(0, s.UnixNs).UTC(), "lag_seconds": float64(s.LagMs) / 1000, "late": verdict.MirrorIsLate(s.Mirror),
 			"every_seconds": s.EverySeconds, "keep": s.Keep, "snapshots": s.Rounds,
-			"in_round": len(s.Round) > 0 || s.Next != 0, "running_on": s.Holder, "fault": s.Fault,
+			"in_round": len(s.Round) > 0 && s.Role != pb.Mirror_PROMOTED || s.Next != 0, "running_on": s.Holder, "fault": s.Fault,
 		})
 	}
 	return rows
