@@ -68,12 +68,14 @@ var levelScripts = []struct {
 		mkdir tagged; echo old >tagged/file
 		distrifs snapshot create $HERE/tagged s; echo new >>tagged/file; sync tagged/file
 		until distrifs fsck --compare; do sleep 1; done
+		mkdir closed; distrifs snapshot create $HERE/closed s; distrifs snapshot access $HERE/closed --users=none
 		`, `
 		distrifs snapshot create $HERE/tagged t; echo newer >>tagged/file
 		test "$(cat tagged/.snapshots/{s,t}/file tagged/file | xargs)" = "old old new old new newer"
 		if [ "$(find removed-at -mtime -3649)" ]; then
 			refused 'gone for good' distrifs trash restore $HERE/parent/trashed; test $(<parent/trashed/file) = kept
 		fi
+		distrifs snapshot access $HERE/closed | grep 'closed to users'; test $(stat -c %a closed/.snapshots) = 500
 		`},
 }
 
