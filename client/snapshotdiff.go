@@ -42,6 +42,9 @@ type SnapshotChange struct {
 	// OwnPolicy says, for SnapshotAdded, that the inode has another storage policy than it would
 	// inherit from Parent. See [Client.CopyPolicy].
 	OwnPolicy bool
+	// Recovered says that the last change of the live file was the master's: it has recovered the
+	// length that a dead writer left, and may have set the file's times.
+	Recovered bool
 }
 
 // DiffSnapshots yields the changes from one snapshot of the volume at dir to another, older or newer,
@@ -92,7 +95,7 @@ func snapshotChange(c *pb.DiffChange) SnapshotChange {
 	}
 	return SnapshotChange{
 		Kind: SnapshotChangeKind(c.Kind), Path: string(c.Path), Parent: proto.InodeID(c.Parent), Old: attr(c.Old), New: attr(c.New),
-		Data: c.Data, Xattrs: c.Xattrs, OwnPolicy: c.OwnPolicy,
+		Data: c.Data, Xattrs: c.Xattrs, OwnPolicy: c.OwnPolicy, Recovered: c.Recovered,
 		Live: proto.InodeID(c.Live), LiveParent: proto.InodeID(c.LiveParent),
 	}
 }

@@ -90,7 +90,8 @@ func (t *term) diffPosition(r *request, volume uint32, req *pb.DiffSnapshotsRequ
 func wireChange(c *state.Change) *pb.DiffChange {
 	change := &pb.DiffChange{
 		Kind: pb.DiffChange_Kind(c.Kind), Path: []byte(c.Path), Parent: uint64(c.Parent),
-		Data: c.Data, Xattrs: c.Xattrs, OwnPolicy: c.OwnPolicy, Live: uint64(c.Live), LiveParent: uint64(c.LiveParent),
+		Data: c.Data, Xattrs: c.Xattrs, OwnPolicy: c.OwnPolicy, Recovered: c.Recovered,
+		Live: uint64(c.Live), LiveParent: uint64(c.LiveParent),
 	}
 	if c.Old.Inode != 0 {
 		change.Old = wire.Attr(c.Old)

@@ -98,7 +98,7 @@ func (s *side) changesBetween(ctx context.Context, older, newer *pb.SnapshotEntr
 		if kind.example == "" || at.After(kind.latest) {
 			kind.latest, kind.example = at, c.Path
 		}
-		if at.After(d.latest) {
+		if at.After(d.latest) && !c.Recovered { // that is dated when the cluster came back, not when it was written
 			d.latest = at
 		}
 		names[c.Path] = true

@@ -33,6 +33,7 @@ type Change struct {
 
 	Data, Xattrs     bool          // Modified: these differ
 	OwnPolicy        bool          // Added: it has another policy than it would inherit
+	Recovered        bool          // the live file's last change was a RecoverLength
 	Live, LiveParent proto.InodeID // in the live tree; 0 if it has no name there
 }
 
@@ -227,7 +228,7 @@ func (f *differ) meet(dir view, e []byte) {
 }
 
 func (f *differ) describe(kind ChangeKind, slot uint32, was, is view) Change {
-	c := Change{Kind: kind, Live: f.liveID(slot)}
+	c := Change{Kind: kind, Live: f.liveID(slot), Recovered: f.inSet(f.recovered, slot)}
 	if was.snapshot != nil {
 		c.Old = f.viewAttr(was)
 	}

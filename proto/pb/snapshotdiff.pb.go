@@ -309,6 +309,7 @@ type DiffChange struct {
 	Live          uint64                 `protobuf:"varint,8,opt,name=live,proto3" json:"live,omitempty"`
 	LiveParent    uint64                 `protobuf:"varint,9,opt,name=live_parent,json=liveParent,proto3" json:"live_parent,omitempty"`
 	OwnPolicy     bool                   `protobuf:"varint,10,opt,name=own_policy,json=ownPolicy,proto3" json:"own_policy,omitempty"`
+	Recovered     bool                   `protobuf:"varint,11,opt,name=recovered,proto3" json:"recovered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -413,6 +414,13 @@ func (x *DiffChange) GetOwnPolicy() bool {
 	return false
 }
 
+func (x *DiffChange) GetRecovered() bool {
+	if x != nil {
+		return x.Recovered
+	}
+	return false
+}
+
 var File_snapshotdiff_proto protoreflect.FileDescriptor
 
 const file_snapshotdiff_proto_rawDesc = "" +
@@ -435,7 +443,7 @@ const file_snapshotdiff_proto_rawDesc = "" +
 	"\awalking\x18\x03 \x01(\bR\awalking\x12\x12\n" +
 	"\x04slot\x18\x04 \x01(\rR\x04slot\x12\x16\n" +
 	"\x06cookie\x18\x05 \x01(\x04R\x06cookie\x12\x18\n" +
-	"\aunnamed\x18\x06 \x01(\x04R\aunnamed\"\xe6\x02\n" +
+	"\aunnamed\x18\x06 \x01(\x04R\aunnamed\"\x84\x03\n" +
 	"\n" +
 	"DiffChange\x12-\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x19.distrifs.DiffChange.KindR\x04kind\x12\x12\n" +
@@ -450,7 +458,8 @@ const file_snapshotdiff_proto_rawDesc = "" +
 	"liveParent\x12\x1d\n" +
 	"\n" +
 	"own_policy\x18\n" +
-	" \x01(\bR\townPolicy\"9\n" +
+	" \x01(\bR\townPolicy\x12\x1c\n" +
+	"\trecovered\x18\v \x01(\bR\trecovered\"9\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\v\n" +
 	"\aREMOVED\x10\x01\x12\t\n" +

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"testing"
 	"time"
@@ -87,5 +88,21 @@ func TestPromotionIgnoresTheTargetsQuota(t *testing.T) {
 		a.must(second(b.user.SetQuota(b.Context(), b.path, client.Quota{Bytes: new(uint64(4096))})))
 		a.must(startPromotion(b, mirror.Options{}).wait())
 		b.wantSameTree("the promoted target", b.tree(""), want)
+	})
+}
+
+func TestFailbackNeedsNoFlagAfterAWriterHasDied(t *testing.T) {
+	twoSites(t, func(a, b *site) {
+		catchUp(a, b)
+		writer := a.mount()
+		f, err := writer.client.OpenFile(a.Context(), "/v/log", unix.O_WRONLY|unix.O_CREAT|unix.O_APPEND, 0o644)
+		a.must(err)
+		for range 5 { // the master learns the last lengths only when it recovers the file
+			a.must(cmp.Or(second(f.Write([]byte("record\n"))), f.Sync(a.Context())))
+		}
+		writer.lose(a.c)
+		a.must(startPromotion(b, mirror.Options{}).wait())
+		time.Sleep(10 * time.Minute)
+		catchUp(b, a)
 	})
 }
