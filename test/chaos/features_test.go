@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -126,13 +127,14 @@ func (f *features) snapshots(ctx context.Context, n int) error {
 
 func (f *features) clone(ctx context.Context, snapshot string) error {
 	c, from := f.client, filepath.Join(workDir, ".snapshots", snapshot)
-	top, err := c.Stat(ctx, from)
+	list, err := c.Snapshots(ctx, workDir, false)
 	if err != nil {
 		return err
 	}
+	entry := list.Snapshots[slices.IndexFunc(list.Snapshots, func(s *pb.SnapshotEntry) bool { return s.Name == snapshot })]
 	dir, err := c.Mkdir(ctx, client.Cred{}, c.Root(), cloneDir, 0o755)
 	if err == nil {
-		err = treesync.Clone(ctx, c, top, c.DiffSnapshots(ctx, workDir, "", snapshot), dir.Inode, func() {})
+		err = (&treesync.Clone{Client: c, Path: workDir, Snapshot: entry}).Fill(ctx, c.Root(), dir.Inode)
 	}
 	if err != nil {
 		return fmt.Errorf("clone %s: %w", from, err)

@@ -20,6 +20,7 @@ import (
 	"github.com/distrifs/distrifs/internal/treesync"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
 )
 
 const (
@@ -123,10 +124,11 @@ func (f *features) readBySnapshot(file string) (name string, err error) {
 // clone copies a snapshot, compares the two, and removes the copy.
 func (f *features) clone(snapshot string) error {
 	ctx, c, from := context.Background(), f.operator.client, path.Join(workPath, ".snapshots", snapshot)
-	top, err := c.Stat(ctx, from)
+	list, err := c.Snapshots(ctx, workPath, false)
 	if err != nil {
 		return err
 	}
+	entry := list.Snapshots[slices.IndexFunc(list.Snapshots, func(s *pb.SnapshotEntry) bool { return s.Name == snapshot })]
 	var to string
 	if err := f.asOperator(func(*client.Client) error {
 		to = f.uniqueName("copy")
@@ -134,7 +136,7 @@ func (f *features) clone(snapshot string) error {
 		if err != nil {
 			return err
 		}
-		return treesync.Clone(ctx, c, top, c.DiffSnapshots(ctx, workPath, "", snapshot), dir.Inode, func() {})
+		return (&treesync.Clone{Client: c, Path: workPath, Snapshot: entry}).Fill(ctx, proto.RootInode, dir.Inode)
 	}); err != nil {
 		return fmt.Errorf("clone %s: %w", from, err)
 	}
