@@ -18,7 +18,7 @@ HELPERS  = mount.distrifs mount.fuse.distrifs umount.distrifs umount.fuse.distri
 # Only the race detector needs cgo. Without it, all targets share one build cache.
 export CGO_ENABLED = 0
 
-.PHONY: build up down test test-full test-short soak test-upgrade test-kernels test-automount test-gateways test-kubernetes fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-snapshots bench-mirror bench-restart bench-mount-restart bench-peers lint lint-source proto install install-helpers uninstall dist clean
+.PHONY: build up down test test-full test-short test-background soak test-upgrade test-kernels test-automount test-gateways test-kubernetes fuzz chaos chaos-databases bench bench-failover bench-secure bench-erasure bench-snapshots bench-mirror bench-restart bench-mount-restart bench-peers lint lint-source proto install install-helpers uninstall dist clean
 
 build:
 	$(GO) build -o bin/ ./cmd/...
@@ -45,6 +45,12 @@ test-full:
 # The unit tests, a few seeds of the simulation and the repository's rules. Needs neither root nor FUSE.
 test-short:
 	$(GO) test -short -vet=off $$($(GO) list ./... | grep -v /test/) ./test/sim ./test/lint ./test/api
+
+# The system tests of SUITES amid snapshots, mirror rounds and other activity, with PAUSE between commands.
+test-background:
+	test/deps full
+	DISTRIFS_TEST_BACKGROUND=$(or $(PAUSE),200ms) DISTRIFS_TEST_RACE=0 $(GO) test -count=1 -p 1 -parallel 1 -timeout 0 \
+		$(addprefix ./test/,$(or $(SUITES),posix programs coherence linearizable))
 
 # The randomized tests with new seeds, for 10 minutes each or as T=1h says, then the fuzz targets.
 soak:

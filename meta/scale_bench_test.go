@@ -39,7 +39,7 @@ func newLibrary(b *testing.B, fsys disk.FS, dir string, files int) (m *Master, f
 
 // newcomer opens a session that is granted leases.
 func newcomer(b *testing.B, m *Master) *session.Session {
-	one, err := m.term.establish(&access.Caller{}, &pb.Hello{Client: "host", Leases: true})
+	one, _, err := m.term.establish(&access.Caller{}, &pb.Hello{Client: "host", Leases: true})
 	if err != nil {
 		b.Fatal(err)
 	}
