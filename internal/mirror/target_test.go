@@ -20,7 +20,7 @@ func TestGoldenRound(t *testing.T) {
 	if got := hex.EncodeToString(data); got != want || !protobuf.Equal(decodeRound(data), sampleRound) {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	if r := decodeRound(append(data, 0x78, 1)); r == nil || r.SourceUuid != "" {
+	if r := decodeRound(append(data, 0xf8, 0x07, 1)); r == nil || r.SourceUuid != "" {
 		t.Errorf("the round of a newer program would be resumed as %v", r)
 	}
 }

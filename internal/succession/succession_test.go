@@ -116,13 +116,16 @@ func TestCellsOfThisLayoutOpen(t *testing.T) {
 func TestLayoutStays(t *testing.T) {
 	memory := make([]byte, Size)
 	s, text := Open(memory, 3), new(bytes.Buffer)
-	for _, table := range []*Table{s.Notifiers, s.Failed, s.Lost, s.Unsynced, s.Requests, s.Queued, s.Handles, s.Nodes} {
+	for _, table := range []*Table{s.Notifiers, s.Failed, s.Lost, s.Unsynced, s.Requests, s.Queued, s.Handles, s.Nodes, s.Locks, s.Owners} {
 		fmt.Fprintln(text, "table at", Size-cap(table.memory), "of", len(table.memory), "with records of", table.size)
 	}
+	fmt.Fprintln(text, "pages at", Size-cap(s.Bases.memory), "of", len(s.Bases.memory)) // their size varies
 	fmt.Fprintln(text, "cells at", Size-cap(s.Kernel.memory), Size-cap(s.Session.memory), Size-cap(HandoverMemory(memory)), "in", Size)
 	fmt.Fprintln(text, "first number", s.FirstNumber())
 	fmt.Fprintln(text, "words", NodeLookups, HandleNode, HandleFlags, HandleReplyFlags, HandleRequest, HandleMarks, RequestBytes,
 		QueuedSession, QueuedOffset, QueuedLength, QueuedBytes, UnsyncedIndex, UnsyncedChunk, UnsyncedVersion, UnsyncedShared, LostMapped)
+	fmt.Fprintln(text, "locks", LockOwner, LockStart, LockEnd, LockProcess, LockFlags, LockFlock, LockExclusive, LockLost,
+		OwnerID, OwnerFlock, BasePage, BaseBytes, MarkWALIndex, MarkProcessShift)
 	fmt.Fprintln(text, "marks", MarkDirectory, MarkWritten, MarkUnsaved, MarkBroken, MarkLocked, MarkFcntl, MarkLockLost, MarkBystander)
 	if want := golden(t, "layout", text.Bytes()); !bytes.Equal(text.Bytes(), want) {
 		t.Errorf("the layout has changed without a new Version:\n%s\nwant:\n%s", text, want)

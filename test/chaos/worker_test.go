@@ -297,26 +297,54 @@ func (w *worker) comparePath(name, path string) error {
 		flags |= unix.O_DIRECT
 	}
 	var got []byte
-	if err := w.call("read "+path, func() error {
-		f, err := os.OpenFile(path, flags, 0)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		got, err = io.ReadAll(f)
+	if err := w.call("read "+path, func() (err error) {
+		got, err = readWith(path, flags)
 		return err
 	}); err != nil {
 		return err
 	}
 	if want := w.files[name]; !bytes.Equal(got, want) {
-		at := 0
-		for at < min(len(got), len(want)) && got[at] == want[at] {
-			at++
-		}
-		return fmt.Errorf("WRONG: %s (flags %#x): %d bytes, which differ from the %d that were written, from byte %d on", path, flags, len(got), len(want), at)
+		return fmt.Errorf("WRONG: %s (flags %#x): %s%s", path, flags, difference(got, want), w.readAgain(name))
 	}
 	w.tell.verified(len(got))
 	return nil
+}
+
+// difference describes how data differs from what was written.
+func difference(got, want []byte) string {
+	from, to := 0, min(len(got), len(want))
+	for from < to && got[from] == want[from] {
+		from++
+	}
+	for from < to && got[to-1] == want[to-1] {
+		to--
+	}
+	return fmt.Sprintf("%d of %d bytes; %d from byte %d on differ, of which %d are zeros",
+		len(got), len(want), to-from, from, bytes.Count(got[from:to], []byte{0}))
+}
+
+// readAgain tells a stale cache from wrong data on the servers.
+func (w *worker) readAgain(name string) (report string) {
+	if w.journal != nil {
+		report = "\nopen for appending: " + w.journal.Name()
+	}
+	for _, folder := range w.folders {
+		for _, flags := range []int{0, unix.O_DIRECT} {
+			path := filepath.Join(folder, name)
+			got, err := readWith(path, flags)
+			report += fmt.Sprintf("\nagain %s (flags %#x): %s; error: %v", path, flags, difference(got, w.files[name]), err)
+		}
+	}
+	return report
+}
+
+func readWith(path string, flags int) ([]byte, error) {
+	f, err := os.OpenFile(path, flags, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(f)
 }
 
 // compareAll looks for every file on every mount, and for files that must not be there.

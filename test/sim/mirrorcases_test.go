@@ -96,8 +96,8 @@ func TestMirrorSendsOnlyWhatChanged(t *testing.T) {
 			}
 		}
 
-		a.must(startPromotion(b, mirror.Options{}).wait())
 		a.put("lost", 0, 100)
+		a.must(startPromotion(b, mirror.Options{}).wait())
 		b.put("link", 0, 4096)
 		a, b = b, a
 		wantSent("failing back", 4096)
@@ -280,11 +280,13 @@ func TestMirrorRefusesBadInput(t *testing.T) {
 		a.wantError(startPromotion(a, mirror.Options{}).wait(), "not the target of a mirror")
 		a.wantError(second(mirror.Forget(ctx, b.end(), "")), "promote it first")
 
+		a.must(cmp.Or(a.files().Mkdir("/v/volume", 0o755), second(a.user.MakeVolume(ctx, "/v/volume"))))
 		a.must(startPromotion(b, mirror.Options{}).wait())
 		refused(a, b, "has been promoted")
-		a.must(cmp.Or(a.files().Mkdir("/v/volume", 0o755), second(a.user.MakeVolume(ctx, "/v/volume"))))
 		refused(b, a, "this volume would be removed")
 		a.must(a.files().Remove("/v/volume"))
+		refused(b, a, "has changed since")
+		a.must(second(mirrorOnce(b, a, mirror.Options{ForceFailback: true})))
 		catchUp(b, a)
 		a.must(startPromotion(a, mirror.Options{}).wait())
 		refused(b, a, "has been promoted") // as a forgotten service would try
