@@ -2,7 +2,6 @@ package chunkmap
 
 import (
 	"log/slog"
-	"maps"
 	"math"
 	"sync"
 	"time"
@@ -60,7 +59,7 @@ type entry struct {
 func New(master Master, log *slog.Logger) *Map {
 	m := &Map{master: master, log: log}
 	m.files, _ = simplelru.NewLRU(maxFiles, func(_ proto.InodeID, f *file) { // the size is valid
-		m.total -= f.len()
+		m.total -= f.drop(0, End)
 		m.floor = max(m.floor, f.since)
 	})
 	return m
@@ -225,10 +224,7 @@ func (m *Map) fill(stamp Stamp, f *file, index uint64, loc Location) {
 		loc.Shared = loc.Shared || old.Shared && old.Version == loc.Version // unsealing raises the version
 		loc.Fresh = !loc.Committed && (loc.Fresh || old.Fresh)
 	}
-	e := entry{Location: loc, since: old.since}
-	if stamp == current {
-		e.since = m.clock
-	}
+	e := entry{Location: loc, since: max(old.since, min(stamp-1, m.clock))}
 	if !loc.Committed {
 		e.expires = time.Now().Add(uncommittedTTL)
 	}
@@ -241,6 +237,7 @@ func (m *Map) fill(stamp Stamp, f *file, index uint64, loc Location) {
 	}
 	if m.total > maxLocations {
 		for victim := range f.others {
+			f.since = max(f.since, f.others[victim].since)
 			delete(f.others, victim)
 			m.total--
 			break
@@ -278,13 +275,19 @@ func (f *file) len() int {
 	return len(f.others)
 }
 
-// drop removes the entries at first <= index < end and returns their number.
+// drop removes the entries at first <= index < end and returns their number. The replies that they
+// kept out stay out.
 func (f *file) drop(first, end uint64) int {
 	before := f.len()
 	if first == 0 && end > 0 {
-		f.first, f.hasFirst = entry{}, false
+		f.since, f.first, f.hasFirst = max(f.since, f.first.since), entry{}, false
 	}
-	maps.DeleteFunc(f.others, func(index uint64, _ entry) bool { return first <= index && index < end })
+	for index, e := range f.others {
+		if first <= index && index < end {
+			f.since = max(f.since, e.since)
+			delete(f.others, index)
+		}
+	}
 	if len(f.others) == 0 {
 		f.others = nil // an emptied map keeps its memory
 	}

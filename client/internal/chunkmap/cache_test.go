@@ -166,3 +166,30 @@ func TestTakeNeedsTheRightToWrite(t *testing.T) {
 		}
 	}
 }
+
+// A lookup's location waits in the lease until the file is opened, perhaps long after a write has
+// replaced the chunk by its clone.
+func TestReplacedChunkDoesNotComeBack(t *testing.T) {
+	shared, clone := Location{Chunk: 5, Committed: true, Shared: true}, Location{Chunk: 6, Committed: true}
+	for name, forget := range map[string]func(*Map){
+		"cached":  func(*Map) {},
+		"failed":  func(m *Map) { m.Drop(1, 0, clone) },
+		"changed": func(m *Map) { m.SetChange(1, 0) },
+		"evicted": func(m *Map) { m.files.RemoveOldest() },
+	} {
+		for how, learn := range map[string]func(*Map){
+			"assigned":  func(m *Map) { m.Fill(m.Stamp(), 1, 0, clone) },
+			"committed": func(m *Map) { m.Put(1, 0, clone) },
+		} {
+			m := New(nil, nil)
+			m.SetChange(1, 7)
+			old := First{Location: shared, Stamp: m.Stamp(), Change: 7}
+			learn(m)
+			forget(m)
+			m.FillFirst(1, old)
+			if loc, _ := m.Get(1, 0); loc.Chunk == shared.Chunk {
+				t.Errorf("the clone was %s and %s: got the original", how, name)
+			}
+		}
+	}
+}

@@ -10,8 +10,8 @@
 //     version.
 //   - A reply is cached only if it was requested after the file's last invalidation (see Stamp).
 //     Otherwise a slow reply could direct a write to a chunk that has been freed or shared since.
-//   - Nor does a reply replace a chunk that was committed after the request. It may name the
-//     shared chunk of which that is the copy.
+//   - Nor is it cached if a later request or a commit has named another chunk, even one that has left
+//     the cache since. The reply may name the shared chunk of which that is the copy.
 //   - Holes and uncommitted chunks are cached for a second only, because another client may commit
 //     a chunk in their place.
 //   - A fresh chunk is handed to one writer only.

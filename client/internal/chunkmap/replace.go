@@ -56,13 +56,14 @@ func (m *Map) Replace(budget *retry.Budget, f Failure) (Location, error) {
 		spent = retry.Sleep(ctx, replacementDelay.Delay(budget.Replacements-promptReplacements-1))
 	}
 	for ; spent == nil; spent = budget.Pause() {
+		stamp := m.Stamp()
 		loc, err := m.askForChain(ctx, f)
 		if err == nil && proto.KindOf(f.Cause) == proto.TokenRefused {
 			return loc, nil
 		}
 		if err == nil && loc.replaces(f.Location) {
 			if loc.Chunk != 0 {
-				m.Put(f.Inode, f.Index, loc)
+				m.Fill(stamp, f.Inode, f.Index, loc)
 			}
 			m.log.Info("chain replaced", "chunk", f.Chunk, "version", loc.Version, "was", f.Version, "took", time.Since(began), "cause", f.Cause)
 			return loc, nil

@@ -174,7 +174,7 @@ func (c *Cache) TakeFirst(ino proto.InodeID) (first chunkmap.First, ok bool) {
 
 // Prefetchable describes a regular file whose data stay valid as long as StableGeneration returns
 // the same generation. The location of its first chunk is zero if unknown.
-func (c *Cache) Prefetchable(ino proto.InodeID) (generation, size uint64, first chunkmap.Location, ok bool) {
+func (c *Cache) Prefetchable(ino proto.InodeID) (generation, size uint64, first chunkmap.First, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l := c.held[ino]
@@ -182,7 +182,7 @@ func (c *Cache) Prefetchable(ino proto.InodeID) (generation, size uint64, first 
 		return 0, 0, first, false
 	}
 	if f := l.firstChunk(); f != nil {
-		first = f.Location
+		first = *f
 	}
 	return l.generation, l.attr.Size, first, true
 }

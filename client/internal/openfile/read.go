@@ -342,10 +342,10 @@ func (t *Table) PrefetchAfter(opened proto.InodeID) {
 	var files []*readahead.File
 	var chunks []chunkmap.Location
 	for _, c := range t.predictor.Opened(opened) {
-		loc := c.First
-		if loc.Chunk == 0 {
-			loc, _ = t.cfg.Chunks.Get(c.Inode, 0)
+		if c.First.Chunk != 0 { // only the map knows whether a write has replaced that chunk
+			t.cfg.Chunks.FillFirst(c.Inode, c.First)
 		}
+		loc, _ := t.cfg.Chunks.Get(c.Inode, 0)
 		if !loc.Committed || len(loc.Chain) == 0 || loc.Incomplete() {
 			continue
 		}

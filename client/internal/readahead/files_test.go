@@ -22,8 +22,8 @@ type leases struct {
 
 func (l *leases) StableGeneration(proto.InodeID) (uint64, bool) { return l.generation, true }
 
-func (l *leases) Prefetchable(proto.InodeID) (uint64, uint64, chunkmap.Location, bool) {
-	return l.generation, 100, chunkmap.Location{}, true
+func (l *leases) Prefetchable(proto.InodeID) (uint64, uint64, chunkmap.First, bool) {
+	return l.generation, 100, chunkmap.First{}, true
 }
 
 func (l *leases) Entries(proto.InodeID, int) (map[string]proto.InodeID, bool) { return l.entries, true }

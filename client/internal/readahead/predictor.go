@@ -33,7 +33,7 @@ type Cache interface {
 	StableGeneration(proto.InodeID) (generation uint64, ok bool)
 	// Prefetchable describes a regular file whose attributes are cached under such a lease. first
 	// is a hole if the location of the first chunk did not come with them.
-	Prefetchable(proto.InodeID) (generation, size uint64, first chunkmap.Location, ok bool)
+	Prefetchable(proto.InodeID) (generation, size uint64, first chunkmap.First, ok bool)
 	// Entries returns all entries of a directory if they are cached and no more than limit.
 	Entries(dir proto.InodeID, limit int) (entries map[string]proto.InodeID, ok bool)
 }
@@ -43,7 +43,7 @@ type Candidate struct {
 	Inode      proto.InodeID
 	Generation uint64
 	Size       int64
-	First      chunkmap.Location
+	First      chunkmap.First
 }
 
 // Predictor detects files that are opened in the order of their directory's listing or of their
