@@ -2,16 +2,15 @@ package chaos
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"time"
 
-	"github.com/distrifs/distrifs/test/cluster"
+	"golang.org/x/sys/unix"
+
 	equal "github.com/distrifs/distrifs/test/internal/replicas"
 )
 
@@ -32,19 +31,10 @@ type image struct {
 	files      [imageFiles][]byte
 }
 
-func imageMountPoint(local string) string { return filepath.Join(local, "ext4") }
-
-// releaseImage unmounts what a job that has failed may have left.
-func releaseImage(local string) {
-	ctx, cancel := context.WithTimeout(context.Background(), cluster.StopLimit)
-	defer cancel()
-	_ = exec.CommandContext(ctx, "umount", "--lazy", imageMountPoint(local)).Run() // usually nothing is mounted
-}
-
-func startExt4(local string, dirs []string) (program, error) {
-	m := &image{dirs: dirs, mountPoint: imageMountPoint(local), content: rand.NewChaCha8([32]byte{})}
+func startExt4(_ string, dirs []string) (program, error) {
+	m := &image{dirs: dirs, content: rand.NewChaCha8([32]byte{})}
 	_, err := output("mkfs.ext4", "-q", "-b", fmt.Sprint(imageBlock), "-O", "metadata_csum", filepath.Join(dirs[0], "image"), imageSize)
-	return m, errors.Join(err, os.Mkdir(m.mountPoint, 0o755))
+	return m, err
 }
 
 func (m *image) step(n int) error {
@@ -87,15 +77,37 @@ func (m *image) use(dir string, change func() error) error {
 	if _, err := output("e2fsck", "-f", "-n", file); err != nil {
 		return err
 	}
-	if _, err := output("mount", "-t", "ext4", "-o", "loop", file, m.mountPoint); err != nil {
+	root, err := mountDetached(file)
+	if err != nil {
 		return err
 	}
-	err := m.compare()
-	if err == nil {
+	m.mountPoint = fmt.Sprint("/proc/self/fd/", root)
+	if err = m.compare(); err == nil {
 		err = change()
 	}
-	_, unmountErr := output("umount", m.mountPoint)
-	return errors.Join(err, unmountErr)
+	return errors.Join(err, unix.Close(root))
+}
+
+// mountDetached mounts an image until the descriptor is closed. An ordinary mount would be copied into
+// each mount namespace that another test creates meanwhile, and would stay mounted there.
+func mountDetached(file string) (root int, err error) {
+	device, err := output("losetup", "--find", "--show", file)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { // takes effect at the unmount
+		_, detachErr := output("losetup", "--detach", device)
+		err = errors.Join(err, detachErr)
+	}()
+	fs, err := unix.Fsopen("ext4", unix.FSOPEN_CLOEXEC)
+	if err != nil {
+		return 0, err
+	}
+	defer unix.Close(fs)
+	if err := errors.Join(unix.FsconfigSetString(fs, "source", device), unix.FsconfigCreate(fs)); err != nil {
+		return 0, fmt.Errorf("mount %s: %w", file, err)
+	}
+	return unix.Fsmount(fs, unix.FSMOUNT_CLOEXEC, 0)
 }
 
 func (m *image) compare() error {

@@ -87,7 +87,6 @@ func output(name string, args ...string) (string, error) {
 
 func (s *stage) startPrograms() {
 	s.programs = map[string]*cluster.Job{}
-	s.t.Cleanup(func() { releaseImage(s.dir) }) // after its job is killed, and before the mounts end
 	for _, p := range programs {
 		var lack error
 		for _, tool := range p.tools {
