@@ -98,9 +98,14 @@ func entriesOf(ctx context.Context, c *client.Client, dir proto.InodeID) (map[st
 			return nil, err
 		}
 		for _, e := range page.Entries {
-			if entries[e.Name], cookie = e.Attr, e.Cookie; e.Attr == nil { // the snapshot has been deleted
-				return nil, proto.Stale
+			if e.Attr == nil { // it is not leased, as a set-ID program in a snapshot never is
+				attr, err := c.GetAttr(ctx, e.Inode)
+				if err != nil {
+					return nil, err
+				}
+				e.Attr = &attr
 			}
+			entries[e.Name], cookie = e.Attr, e.Cookie
 		}
 		if page.End || len(page.Entries) == 0 {
 			return entries, nil
