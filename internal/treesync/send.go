@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math"
 	"os"
 	"sync"
 	"time"
@@ -113,7 +114,8 @@ func (r *reader) read(ctx context.Context, off, end int64) ([]byte, error) {
 	return nil, err
 }
 
-func pieceEnd(off int64) int64 { return off - off%pieceSize + pieceSize }
+// pieceEnd saturates, because a file can reach the largest offset.
+func pieceEnd(off int64) int64 { return off + min(pieceSize-off%pieceSize, math.MaxInt64-off) }
 
 // sending is the data of one file on its way to the target.
 type sending struct {
@@ -168,7 +170,7 @@ func (s *sending) patch(ctx context.Context, old, want *client.Attr, end int64) 
 	for index, err := range s.Source.End().ChangedChunks(ctx, old.Inode, want.Inode, uint64(s.step.offset/size)) {
 		start := int64(index) * size
 		if err == nil && start < end {
-			err = s.copy(ctx, max(start, s.step.offset), min(start+size, end), was, true)
+			err = s.copy(ctx, max(start, s.step.offset), start+min(size, end-start), was, true)
 		}
 		if err != nil || start >= end {
 			return err

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -103,6 +104,17 @@ func TestMirrorSendsOnlyWhatChanged(t *testing.T) {
 		wantSent("failing back", 4096)
 		kept := b.snapshots()[slices.IndexFunc(b.snapshots(), func(s *pb.SnapshotEntry) bool { return strings.HasPrefix(s.Name, "before-failback-") })]
 		a.must(second(b.user.Stat(a.Context(), "/v/.snapshots/"+kept.Name+"/lost")))
+	})
+}
+
+func TestMirrorReachesTheLargestOffset(t *testing.T) {
+	twoSites(t, func(a, b *site) {
+		for range 2 { // a new file, then a changed one
+			a.put("largest", math.MaxInt64-100, 100)
+			if sent := catchUpLarge(a, b); sent < 100 {
+				a.Errorf("%d bytes were sent", sent)
+			}
+		}
 	})
 }
 
