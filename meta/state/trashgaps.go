@@ -20,7 +20,7 @@ import (
 //	all        16 bytes likewise, of all lost names
 const (
 	sectionTrashGaps uint8 = 57
-	trashGapSize           = 40
+	trashGapSize     int   = 40
 
 	// gapPause separates two series of removals. It is a minute, as a difference of stamps.
 	gapPause stamp = 60 << stampNsecBits

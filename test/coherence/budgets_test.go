@@ -30,7 +30,7 @@ func measured(t *testing.T) (c *cluster.Cluster, a, b *cluster.Mount, addresses 
 	const listen = "--http=127.0.0.1:0"
 	cluster.NeedsLeases(t)
 	cluster.NeedsRoot(t, "to see the callers' system calls")
-	c = cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, MasterArgs: []string{listen}, Memory: true})
+	c = cluster.Start(t, cluster.Options{Background: -1, ChunkSize: 1 << 20, MasterArgs: []string{listen}, Memory: true})
 	a, b = c.Mount(listen), c.Mount(listen)
 	for _, p := range []*cluster.Process{a.Process, b.Process, c.Master} {
 		found := regexp.MustCompile(`http=(127\.0\.0\.1:\d+)`).FindStringSubmatch(p.Output())

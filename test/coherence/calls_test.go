@@ -68,7 +68,7 @@ func noError(t *testing.T) (must func(error)) {
 func TestNamesBehindCostNoCalls(t *testing.T) {
 	const names = 60
 	cluster.NeedsLeases(t)
-	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, Memory: true})
+	c := cluster.Start(t, cluster.Options{Background: -1, ChunkSize: 1 << 20, Memory: true})
 	own, count := countedClient(t, c, client.Options{NamesBehind: true})
 	defer own.Close()
 	ctx, cred := t.Context(), client.Cred{}
@@ -135,7 +135,7 @@ func TestNamesBehindCostNoCalls(t *testing.T) {
 func TestRemovingManyFilesWaitsForFew(t *testing.T) {
 	const files = 30_000
 	cluster.NeedsLeases(t)
-	c := cluster.Start(t, cluster.Options{Plain: true, Memory: true})
+	c := cluster.Start(t, cluster.Options{Background: -1, Plain: true, Memory: true})
 	ctx, cred := t.Context(), client.Cred{}
 	for _, order := range []string{"as listed", "as made", "as made, beside the maker"} {
 		t.Run(order, func(t *testing.T) {
@@ -184,7 +184,7 @@ func TestRemovingManyFilesWaitsForFew(t *testing.T) {
 func TestCommitsCostNoCalls(t *testing.T) {
 	const chunk, appends = 1 << 20, 400
 	cluster.NeedsLeases(t)
-	c := cluster.Start(t, cluster.Options{ChunkSize: chunk, Memory: true})
+	c := cluster.Start(t, cluster.Options{Background: -1, ChunkSize: chunk, Memory: true})
 	own, count := countedClient(t, c, client.Options{NamesBehind: true})
 	defer own.Close()
 	ctx, cred := t.Context(), client.Cred{}
@@ -241,7 +241,7 @@ func TestALongListingTakesFewCalls(t *testing.T) {
 	const names = 5000
 	for name, args := range map[string][]string{"leases": nil, "no leases": {"--lease-time", "0"}} {
 		t.Run(name, func(t *testing.T) {
-			c := cluster.Start(t, cluster.Options{Plain: true, Memory: true, MasterArgs: args})
+			c := cluster.Start(t, cluster.Options{Background: -1, Plain: true, Memory: true, MasterArgs: args})
 			c.Shell(c.Mount().Path, fmt.Sprintf("mkdir d; cd d; seq %d | xargs touch; sync", names))
 			own, count := countedClient(t, c, client.Options{})
 			defer own.Close()

@@ -9,7 +9,7 @@ import (
 // Whoever needs a lease of a dead mount waits for it to expire, so an unused mount must hold none
 // below the root.
 func TestUnusedMountLeasesNoTopLevelDirectory(t *testing.T) {
-	c := cluster.Start(t, cluster.Options{Memory: true})
+	c := cluster.Start(t, cluster.Options{Background: -1, Memory: true})
 	c.Tool("mkdir", ":/top").Must()
 	c.Shell(c.Mount().Path, "stat -f .")
 	c.Tool("mkdir", ":/top/new").Must()

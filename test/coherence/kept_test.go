@@ -177,7 +177,7 @@ func fenced(args []string) error {
 func TestNamesReadAlongCostFewCalls(t *testing.T) {
 	const names = 700
 	cluster.NeedsLeases(t)
-	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, Memory: true})
+	c := cluster.Start(t, cluster.Options{Background: -1, ChunkSize: 1 << 20, Memory: true})
 	ctx, cred := t.Context(), client.Cred{}
 	opts := client.Options{NamesBehind: true, PermissionsChecked: true}
 	each := func(what string, most int, fn func(own *client.Client, dir client.Attr, name string) error) {
@@ -291,7 +291,7 @@ func TestListingWhatAnotherHasJustMade(t *testing.T) {
 func TestRemovingATreeCostsFewCalls(t *testing.T) {
 	const folders, files = 40, 6
 	cluster.NeedsLeases(t)
-	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, Memory: true})
+	c := cluster.Start(t, cluster.Options{Background: -1, ChunkSize: 1 << 20, Memory: true})
 	ctx, cred := t.Context(), client.Cred{}
 	must := noError(t)
 	first := c.Client()
@@ -329,7 +329,7 @@ func TestRemovingATreeCostsFewCalls(t *testing.T) {
 func TestRemovingAListedTreeCostsFewerCalls(t *testing.T) {
 	const folders, subfolders, files = 8, 8, 6
 	cluster.NeedsLeases(t)
-	c := cluster.Start(t, cluster.Options{ChunkSize: 1 << 20, Memory: true})
+	c := cluster.Start(t, cluster.Options{Background: -1, ChunkSize: 1 << 20, Memory: true})
 	ctx, cred := t.Context(), client.Cred{}
 	must := noError(t)
 	first := c.Client()

@@ -28,7 +28,7 @@ type meteredMaster struct {
 func startMeteredMaster(t *testing.T) meteredMaster {
 	cluster.NeedsLeases(t)
 	address := fmt.Sprint("127.0.0.1:", cluster.FreePort(t))
-	o := cluster.Options{Chunkservers: 1, Plain: true, Memory: true, Open: true, MasterArgs: []string{"--http", address}}
+	o := cluster.Options{Background: -1, Chunkservers: 1, Plain: true, Memory: true, Open: true, MasterArgs: []string{"--http", address}}
 	return meteredMaster{cluster.Start(t, o), t, address}
 }
 

@@ -23,7 +23,7 @@ func init() {
 func TestUnsharedFileKeepsItsPages(t *testing.T) {
 	t.Parallel()
 	cluster.NeedsLeases(t)
-	c := cluster.Start(t, oneReplica)
+	c := cluster.Start(t, undisturbed(oneReplica))
 	c.Job("pages of one mount", c.Mount().Path).Must()
 }
 
@@ -56,7 +56,7 @@ func pagesOfOneMount(mounts []string) error {
 func TestReadSharedFileKeepsItsPages(t *testing.T) {
 	t.Parallel()
 	cluster.NeedsLeases(t)
-	c := cluster.Start(t, oneReplica)
+	c := cluster.Start(t, undisturbed(oneReplica))
 	writer := c.Mount()
 	c.Shell(writer.Path, fmt.Sprintf(`head -c %d /dev/zero | tr '\0' x >file`, readSharedSize))
 	writer.Stop()
@@ -106,4 +106,10 @@ func checkResident(fd, size int) error {
 		return fmt.Errorf("only %d of %d pages are cached", resident, len(pages))
 	}
 	return nil
+}
+
+// undisturbed turns the background activity off, because a mount's restart empties the page cache.
+func undisturbed(o cluster.Options) cluster.Options {
+	o.Background = -1
+	return o
 }

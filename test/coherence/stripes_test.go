@@ -24,6 +24,7 @@ func TestStripesCostFewCalls(t *testing.T) {
 	cluster.NeedsLeases(t)
 	address := fmt.Sprint("127.0.0.1:", cluster.FreePort(t))
 	c := cluster.Start(t, cluster.Options{
+		Background:   -1,
 		Chunkservers: 1, Memory: true, Plain: true, Open: true, MasterArgs: []string{"--http", address},
 	})
 	mounts := []string{c.Mount().Path, c.Mount().Path, c.Mount().Path}
