@@ -155,7 +155,6 @@ func (p *Process) ProcessorTime() time.Duration {
 // Kill ends the process as a crash would (SIGKILL), and returns when it is gone.
 func (p *Process) Kill() {
 	p.t.Helper()
-	p.stopRestarts()
 	worker := p.Worker()
 	p.Signal(syscall.SIGKILL)
 	defer Until(p.t, StopLimit, p.Name+" is gone", func() error { return hasEnded(worker) })
@@ -284,7 +283,7 @@ func (p *Process) cleanUp() {
 // dumpStacks has the Go runtime print all goroutines to the log, and end.
 func (p *Process) dumpStacks() {
 	if p.Running() {
-		if worker := p.Worker(); worker != p.Pid() {
+		if worker := p.worker(); worker != p.Pid() {
 			_ = syscall.Kill(worker, syscall.SIGQUIT)
 			_ = poll(10*time.Second, func() error { return hasEnded(worker) })
 		}

@@ -14,8 +14,14 @@ import (
 )
 
 // Worker returns the process that does the work: of a mount, the keeper's child. It does not ask the
-// mount, which may not answer. Between two workers it returns the keeper.
+// mount, which may not answer. Between two workers it returns the keeper. It ends a mount's restarts
+// in the background, which would outdate the result.
 func (p *Process) Worker() int {
+	p.stopRestarts()
+	return p.worker()
+}
+
+func (p *Process) worker() int {
 	pid := p.Pid()
 	if filepath.Base(p.program) != "distrifs-mount" {
 		return pid
