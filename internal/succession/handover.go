@@ -12,6 +12,15 @@ type Handover struct {
 
 	Files  []File            // the open ones. The kernel caches no attributes or entries.
 	Decoys map[uint64]uint64 // the inodes that decoy nodes stand for
+
+	Dentries map[uint64]Dentry // of directories, by node; 0.3.0 hands over none
+}
+
+// Dentry is where the kernel knows a directory, and where it may still know one that has moved.
+type Dentry struct {
+	Dir, FormerDir   uint64
+	Name, FormerName string
+	Retries          int
 }
 
 // Owner is an owner of locks.

@@ -8,6 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/internal/succession"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
@@ -31,6 +32,9 @@ func (s *Tracker) Keep(store *succession.Store, from *succession.Handover) {
 		n := &nodeState{record: r, inherited: true, oldPages: true}
 		if t.nodes[id] = n; from != nil {
 			n.lookups = t.records.Get(r, succession.NodeLookups)
+			if d, ok := from.Dentries[id]; ok {
+				n.dentry = inheritDentry(d)
+			}
 		}
 	}
 	s.decoys.last = uint32(store.Generation) << 22
@@ -38,6 +42,19 @@ func (s *Tracker) Keep(store *succession.Store, from *succession.Handover) {
 		for node, ino := range from.Decoys {
 			s.decoys.byNode[node] = decoy{inode: proto.InodeID(ino)}
 		}
+	}
+}
+
+// The kernel keeps its expired dentries through a restart, so they can still be in the way of a move.
+
+func (d *lastDentry) handOver() succession.Dentry {
+	return succession.Dentry{Dir: uint64(d.at.Dir), Name: d.at.Name, FormerDir: uint64(d.former.Dir), FormerName: d.former.Name, Retries: d.retries}
+}
+
+func inheritDentry(d succession.Dentry) *lastDentry {
+	return &lastDentry{
+		at:     backend.Entry{Dir: proto.InodeID(d.Dir), Name: d.Name},
+		former: backend.Entry{Dir: proto.InodeID(d.FormerDir), Name: d.FormerName}, retries: d.Retries,
 	}
 }
 
@@ -142,7 +159,11 @@ func (s *Tracker) HandOver(to *succession.Handover) error {
 	t := &s.nodes
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	to.Dentries = map[uint64]succession.Dentry{}
 	for id, n := range t.nodes {
+		if n.dentry != nil {
+			to.Dentries[id] = n.dentry.handOver()
+		}
 		if t.records.Set(n.record, succession.NodeLookups, n.lookups); n.isOpen() {
 			to.Files = append(to.Files, succession.File{
 				Node: id, Size: n.size, MaxSize: n.maxSize, Change: n.change, Mode: n.access.mode, UID: n.access.uid, GID: n.access.gid,
