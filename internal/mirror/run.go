@@ -84,7 +84,12 @@ func Run(ctx context.Context, connect Connect, opts Options) error {
 			opts.found, opts.UndoPromotion, opts.ForceFailback = cmp.Or(opts.found, new(l.target.record.UnixNs)), false, false
 			return l.noteFault(ctx, l.rounds(ctx, delays.Reset))
 		})
-		if err == nil || opts.Every == 0 || opts.found == nil || IsRefusal(err) || ctx.Err() != nil {
+		switch {
+		case err == nil || IsRefusal(err):
+			return err
+		case ctx.Err() != nil: // which call it interrupted is of no interest
+			return context.Cause(ctx)
+		case opts.Every == 0 || opts.found == nil:
 			return err
 		}
 		delay := delays.Next()
