@@ -24,7 +24,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/leader"
-	"github.com/distrifs/distrifs/internal/onejob"
+	"github.com/distrifs/distrifs/internal/pathcache"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -80,7 +80,7 @@ func Dial(ctx context.Context, master string, opts Options) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	if onejob.IsMarked(ctx) {
+	if pathcache.IsMarked(ctx) {
 		c.passed = newPassedDirs()
 	}
 	if err := c.connect(ctx, master); err != nil {

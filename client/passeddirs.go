@@ -12,7 +12,7 @@ import (
 // maxPassedDirs has room for several paths of the greatest depth that PATH_MAX allows.
 const maxPassedDirs = 1 << 14
 
-// passedDirs holds the directories that paths have passed through; see package onejob. A nil pointer
+// passedDirs holds the directories that paths have passed through; see package pathcache. A nil pointer
 // remembers nothing.
 type passedDirs struct {
 	mu    sync.Mutex

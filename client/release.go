@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/internal/atime"
-	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/session"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -30,7 +30,7 @@ func (c *Client) releaseLoop() {
 		var done chan struct{}
 		select {
 		case <-c.sessions.ReleaseDue():
-			_ = retry.Sleep(c.background, releaseDelay) // release notices the end
+			_ = syncx.Sleep(c.background, releaseDelay) // release notices the end
 		case done = <-c.releaseNow:
 		case <-ticker.C:
 		case <-c.background.Done():

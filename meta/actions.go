@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/distrifs/distrifs/internal/auth"
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -54,7 +54,7 @@ func (m *Master) describe(ctx context.Context, method string, req, reply any) ac
 	case *pb.VolumeRequest:
 		return action{"create", "created", fmt.Sprintf("the volume %.300s", clusterPath(ctx, req))}
 	case *pb.SetQuotaRequest:
-		return action{"change", "changed", fmt.Sprintf("the quota of %.300s (%s)", clusterPath(ctx, req), verdict.QuotaSubject(&pb.Account{Scope: req.Scope, Id: req.Id}))}
+		return action{"change", "changed", fmt.Sprintf("the quota of %.300s (%s)", clusterPath(ctx, req), diagnosis.QuotaSubject(&pb.Account{Scope: req.Scope, Id: req.Id}))}
 	case *pb.SetTrashRequest:
 		return action{"change", "changed", fmt.Sprintf("the trash of %.300s", clusterPath(ctx, req))}
 	case *pb.SetPolicyRequest:

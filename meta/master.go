@@ -19,6 +19,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/auth"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/internal/webpage"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/activity"
@@ -27,7 +28,6 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/peer"
 	"github.com/distrifs/distrifs/meta/internal/security"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/internal/watch"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/meta/wal"
@@ -58,7 +58,7 @@ type Master struct {
 	logins   webpage.Logins
 	page     atomic.Pointer[servedPage] // nil: there is none
 
-	tasks    *task.Group     // canceled when Close has handed over
+	tasks    *syncx.Group    // canceled when Close has handed over
 	failed   context.Context // its cause is why the master cannot continue
 	fail     context.CancelCauseFunc
 	closing  sync.Once
@@ -98,7 +98,7 @@ func OpenContext(ctx context.Context, cfg Config) (*Master, error) {
 	if err := prepareMember(ctx, &cfg, source); err != nil {
 		return nil, err
 	}
-	m := &Master{cfg: cfg, source: source, metrics: newInstruments(cfg.Metrics), tasks: task.NewGroup(), termChanged: make(chan struct{})}
+	m := &Master{cfg: cfg, source: source, metrics: newInstruments(cfg.Metrics), tasks: syncx.NewGroup(), termChanged: make(chan struct{})}
 	cfg.Logger = m.events.Logger(cfg.Logger)
 	m.cfg.Logger = cfg.Logger
 	m.failed, m.fail = context.WithCancelCause(context.Background())

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/internal/metrics"
-	"github.com/distrifs/distrifs/internal/verdict"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -18,7 +18,7 @@ func (t *term) collect(s metrics.Scrape, addOwn func(*pb.StatusReply) *pb.Status
 	t.store.Read(func(st *state.State) { stats = st.Stats() })
 	census, _ := t.repairs.Census()
 	status := addOwn(t.completeStatus(t.admin.Summary(census)))
-	collectVerdict(s, verdict.Of(status, time.Now()))
+	collectVerdict(s, diagnosis.Of(status, time.Now()))
 	for kind, count := range map[string]uint64{"file": status.Files, "directory": status.Directories, "other": status.OtherInodes} {
 		s.With("type", kind).Gauge("distrifs_cluster_inodes", "Files, directories and other inodes.", float64(count))
 	}
@@ -52,7 +52,7 @@ func (t *term) collect(s metrics.Scrape, addOwn func(*pb.StatusReply) *pb.Status
 }
 
 // collectVerdict exports what 'distrifs health' says, so that no problem can lack an alert.
-func collectVerdict(s metrics.Scrape, v verdict.Verdict) {
+func collectVerdict(s metrics.Scrape, v diagnosis.Verdict) {
 	s.Gauge("distrifs_cluster_health", "The exit status of 'distrifs health'.", float64(v.Severity))
 	seen := map[string]bool{}
 	for _, p := range v.Problems { // the worst first
@@ -95,7 +95,7 @@ func collectQuotas(s metrics.Scrape, q *pb.QuotaStatus) {
 	s.Gauge("distrifs_cluster_quotas", "Volumes, users and groups that have a quota.", float64(q.Quotas))
 	s.Gauge("distrifs_cluster_quotas_near_limit", "Quotas that are at least 90% used.", float64(q.NearLimit))
 	for _, use := range q.Fullest {
-		s.With("volume", strconv.Itoa(int(use.Volume))).With("of", verdict.QuotaSubject(use.Account)).
+		s.With("volume", strconv.Itoa(int(use.Volume))).With("of", diagnosis.QuotaSubject(use.Account)).
 			Gauge("distrifs_cluster_quota_used_ratio", "The used share of the tighter limit, for the 100 fullest quotas.", proto.QuotaFill(use.Account))
 	}
 }
@@ -103,13 +103,13 @@ func collectQuotas(s metrics.Scrape, q *pb.QuotaStatus) {
 func collectMirrors(s metrics.Scrape, mirrors []*pb.Mirror) {
 	failing, late := 0.0, 0.0
 	for _, m := range mirrors {
-		if !verdict.MirrorIsActive(m) {
+		if !diagnosis.MirrorIsActive(m) {
 			continue
 		}
 		if m.Fault != "" {
 			failing++
 		}
-		if verdict.MirrorIsLate(m) {
+		if diagnosis.MirrorIsLate(m) {
 			late++
 		}
 		s.With("volume", strconv.Itoa(int(m.Volume))).With("role", strings.ToLower(m.Role.String())).

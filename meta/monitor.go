@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/activity"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/meta/state"
@@ -65,7 +65,7 @@ func (s *sessionService) endEvicted(limit state.Timeouts) {
 }
 
 func (t *term) sampleLoad(ctx context.Context) {
-	task.Every(ctx, activity.Interval, nil, t.meter.Sample)
+	syncx.Every(ctx, activity.Interval, nil, t.meter.Sample)
 }
 
 // countRequest meters a call that began at the given time, if it is a client's.

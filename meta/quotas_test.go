@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -142,8 +142,8 @@ func TestAClientThatSkipsCreditGetsNoBlockBeyondAQuota(t *testing.T) {
 		_, err := one.api().Commit(c.t.Context(), &pb.CommitRequest{Caller: one.changes(), Inode: g.Attr.Inode, Size: 1, Chunks: []uint64{g.Chunk.Chunk}})
 		wantKind(c.t, err, proto.QuotaExceeded)
 		one.write(f) // an overwrite
-		v := verdict.Of(c.status(), time.Now())
-		if text := fmt.Sprint(v); v.Severity != verdict.Warning || !strings.Contains(text, `"/" (all files) at 100%`) {
+		v := diagnosis.Of(c.status(), time.Now())
+		if text := fmt.Sprint(v); v.Severity != diagnosis.Warning || !strings.Contains(text, `"/" (all files) at 100%`) {
 			c.t.Errorf("health says %s", text)
 		}
 	})

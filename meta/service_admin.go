@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/admin"
 	"github.com/distrifs/distrifs/meta/internal/datanode"
@@ -13,7 +14,6 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/quota"
 	"github.com/distrifs/distrifs/meta/internal/reconcile"
 	"github.com/distrifs/distrifs/meta/internal/snapshot"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/internal/timeouts"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
@@ -23,7 +23,7 @@ import (
 // adminService answers operators.
 type adminService struct {
 	*requests
-	tasks      *task.Group
+	tasks      *syncx.Group
 	admin      *admin.Service
 	freshness  *freshness.Guard
 	levels     *feature.Levels

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/footprint"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -28,7 +28,7 @@ var goodbye = endReason{text: "goodbye"}
 // expireSessions ends the sessions that have timed out, or whose leases have run out while others
 // wait for them.
 func (s *sessionService) expireSessions(ctx context.Context) {
-	task.Every(ctx, min(time.Second, s.cfg.SessionTimeout/4), nil, func() {
+	syncx.Every(ctx, min(time.Second, s.cfg.SessionTimeout/4), nil, func() {
 		limit := s.timeouts.Current()
 		for _, client := range s.sessions.Idle(limit.Session) {
 			s.endSession(client, endReason{text: "silent", idle: limit.Session})

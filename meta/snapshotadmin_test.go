@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -117,7 +117,7 @@ func TestSnapshotWaitsForTheLeaseOfASilentChunkserver(t *testing.T) {
 func TestScheduleReportsFailuresAndKeepsItsNewestSnapshots(t *testing.T) {
 	inFencingCluster(t, func(c *cluster) {
 		failing := func() bool {
-			return slices.ContainsFunc(verdict.Of(c.status(), time.Now()).Problems, func(p verdict.Problem) bool { return p.Code == "schedule_failed" })
+			return slices.ContainsFunc(diagnosis.Of(c.status(), time.Now()).Problems, func(p diagnosis.Problem) bool { return p.Code == "schedule_failed" })
 		}
 		must[*pb.SnapshotEntry](c.t)(c.takeSnapshot("manual", uuid.NewString()))
 		c.nodes[0].failSyncs(true)
@@ -125,14 +125,14 @@ func TestScheduleReportsFailuresAndKeepsItsNewestSnapshots(t *testing.T) {
 		must[*pb.SetScheduleReply](c.t)(pb.NewSnapshotAdminClient(c.conn).SetSchedule(c.t.Context(), rule))
 		time.Sleep(2 * time.Minute)
 		if names := c.snapshotNames(); !failing() || len(names) != 1 {
-			t.Errorf("while a chunkserver cannot sync: %v, health %v", names, verdict.Of(c.status(), time.Now()))
+			t.Errorf("while a chunkserver cannot sync: %v, health %v", names, diagnosis.Of(c.status(), time.Now()))
 		}
 
 		c.nodes[0].failSyncs(false)
 		time.Sleep(3*time.Minute + 30*time.Second) // fake time began at midnight
 		want := []string{"manual", "auto-1m-2000-01-01-000400", "auto-1m-2000-01-01-000500"}
 		if names := c.snapshotNames(); failing() || !slices.Equal(names, want) {
-			t.Errorf("got %v, want %v; health %v", names, want, verdict.Of(c.status(), time.Now()))
+			t.Errorf("got %v, want %v; health %v", names, want, diagnosis.Of(c.status(), time.Now()))
 		}
 		if ready, deleting := c.master.term.snapshots.Count(); ready != len(want) || deleting != 0 {
 			t.Errorf("%d snapshots are ready, and %d are not freed", ready, deleting)

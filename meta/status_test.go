@@ -9,14 +9,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
 // wantProblems checks the codes of the verdict, and returns all its text.
 func wantProblems(t *testing.T, s *pb.StatusReply, want ...string) string {
 	t.Helper()
-	v := verdict.Of(s, time.Now())
+	v := diagnosis.Of(s, time.Now())
 	var codes []string
 	for _, p := range v.Problems {
 		codes = append(codes, p.Code)

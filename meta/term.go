@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/meta/internal/activity"
 	"github.com/distrifs/distrifs/meta/internal/admin"
@@ -30,7 +31,6 @@ import (
 	"github.com/distrifs/distrifs/meta/internal/session"
 	"github.com/distrifs/distrifs/meta/internal/snapshot"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/internal/timeouts"
 	"github.com/distrifs/distrifs/meta/internal/writeback"
 	"github.com/distrifs/distrifs/meta/registry"
@@ -58,7 +58,7 @@ const (
 type term struct {
 	store *store.Store // bound to the leadership
 	epoch proto.Epoch
-	tasks *task.Group    // background goroutines; canceled when the term begins to close
+	tasks *syncx.Group   // background goroutines; canceled when the term begins to close
 	calls sync.WaitGroup // running RPC handlers
 
 	freshness  *freshness.Guard
@@ -119,7 +119,7 @@ type process struct {
 
 // newTerm logs a new epoch, rebuilds the soft state and starts the background loops.
 func newTerm(st *store.Store, cfg *Config, p process) (*term, error) {
-	t := &term{store: st, tasks: task.NewGroup(), repairWake: make(chan struct{}, 1)}
+	t := &term{store: st, tasks: syncx.NewGroup(), repairWake: make(chan struct{}, 1)}
 	wait := chunkserverWait
 	if len(st.Group().Node().View().Membership.Voters()) > 1 {
 		wait = failoverWait

@@ -12,7 +12,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/distrifs/distrifs/internal/late"
+	"github.com/distrifs/distrifs/internal/lazyctx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -501,7 +501,7 @@ func (c *call) awaitCalmly(ctx context.Context) (over bool) {
 		return true
 	default:
 	}
-	calm, ok := ctx.(late.Hinter)
+	calm, ok := ctx.(lazyctx.Hinter)
 	if !ok {
 		return false
 	}

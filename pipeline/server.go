@@ -15,7 +15,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/dataauth"
-	"github.com/distrifs/distrifs/internal/overseer"
+	"github.com/distrifs/distrifs/internal/watchdog"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -78,7 +78,7 @@ type Server struct {
 	options  ServerOptions
 	ctx      context.Context // ends when the server has stopped
 	stop     context.CancelFunc
-	overseer *overseer.Overseer
+	watchdog *watchdog.Watchdog
 	budget   [classCount]*semaphore.Weighted // bytes
 	shards   [shardCount]shard
 	inflight atomic.Int64 // requests without reply
@@ -99,7 +99,7 @@ func NewServer(store Store, client *Client, options ServerOptions) *Server {
 		store:     store,
 		client:    client,
 		options:   options.withDefaults(),
-		overseer:  overseer.New(),
+		watchdog:  watchdog.New(),
 		listeners: map[net.Listener]struct{}{},
 		conns:     map[*serverConn]struct{}{},
 	}
@@ -110,7 +110,7 @@ func NewServer(store Store, client *Client, options ServerOptions) *Server {
 	for i := range s.shards {
 		s.shards[i].orders = map[uuid.UUID]*order{}
 	}
-	go s.overseer.Run(s.ctx.Done(), s.takeOver)
+	go s.watchdog.Run(s.ctx.Done(), s.takeOver)
 	go s.watch()
 	return s
 }

@@ -24,7 +24,7 @@ var errDraining = errors.New("the server is shutting down")
 // One goroutine at a time has the reading role: it receives a request and, because
 // waking another goroutine costs more than most requests, serves it itself. Should
 // that take long, the role passes on: at once where the length is foreseeable, else
-// when the overseer finds the role held up; the goroutine then ends after its request.
+// when the watchdog finds the role held up; the goroutine then ends after its request.
 // So a request that blocks delays the others of its connection, by ten milliseconds at first.
 type serverConn struct {
 	server   *Server
@@ -45,7 +45,7 @@ type serverConn struct {
 
 	incompatible error // why the handshake failed; belongs to the reading role
 
-	// Of the overseer and the watch.
+	// Of the watchdog and the watch.
 	lastSeen          uint64
 	received, written int64
 	stillIn, stillOut int64 // ticks without progress
@@ -143,7 +143,7 @@ func (c *serverConn) serve(r *request, ticket uint64) bool {
 		return false
 	}
 	c.serving.Store(ticket)
-	c.server.overseer.Touch()
+	c.server.watchdog.Touch()
 	start := time.Now()
 	c.server.serve(r)
 	took := time.Since(start)
@@ -163,7 +163,7 @@ func (c *serverConn) passOn(ticket uint64) {
 	}
 }
 
-// takeOver is the overseer's look at the connection: if the role is held up by the
+// takeOver is the watchdog's look at the connection: if the role is held up by the
 // same request as at the last look, another goroutine goes on reading. It returns
 // true if a request is being served.
 func (c *serverConn) takeOver() bool {

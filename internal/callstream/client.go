@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	protobuf "google.golang.org/protobuf/proto"
 
-	"github.com/distrifs/distrifs/internal/late"
+	"github.com/distrifs/distrifs/internal/lazyctx"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -53,7 +53,7 @@ func (c *Client) Invoke(ctx context.Context, method string, request, reply proto
 	if !s.add(call) {
 		return false, nil
 	}
-	if err := late.Wait(ctx, call.done); err != nil {
+	if err := lazyctx.Wait(ctx, call.done); err != nil {
 		s.cancel(call)
 		return true, status.FromContextError(err).Err()
 	}

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/auth"
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -104,9 +104,9 @@ func bearer(r *http.Request) string {
 
 // state is the reply of api/state. See the typedefs in static/types.js.
 type state struct {
-	Verdict   *verdict.Verdict `json:"verdict,omitempty"`
-	LeaderURL string           `json:"leader_url,omitempty"`
-	Cluster   *clusterView     `json:"cluster,omitempty"` // only from the leader
+	Verdict   *diagnosis.Verdict `json:"verdict,omitempty"`
+	LeaderURL string             `json:"leader_url,omitempty"`
+	Cluster   *clusterView       `json:"cluster,omitempty"` // only from the leader
 }
 
 func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
@@ -134,21 +134,21 @@ func (p *Page) serveState(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	writeJSON(w, r, state{Verdict: new(verdict.Of(status, time.Now())), Cluster: view})
+	writeJSON(w, r, state{Verdict: new(diagnosis.Of(status, time.Now())), Cluster: view})
 }
 
 // notLeading needs no login. It tells no more than /readyz and the leader's address.
 func (p *Page) notLeading(why error) state {
 	leader := p.cluster.Leader()
 	if leader == nil {
-		return state{Verdict: new(verdict.NoLeader(why.Error()))}
+		return state{Verdict: new(diagnosis.NoLeader(why.Error()))}
 	}
-	pointer := verdict.Problem{Code: "follower", Summary: "The leader is " + leader.Address + ".", Remedy: "Its page shows the cluster."}
+	pointer := diagnosis.Problem{Code: "follower", Summary: "The leader is " + leader.Address + ".", Remedy: "Its page shows the cluster."}
 	link := URL("http", leader.WebAddress, leader.Address)
 	if link == "" {
 		pointer.Remedy = "It serves no page: start it with --http, or run 'distrifs health'."
 	}
-	return state{Verdict: &verdict.Verdict{Headline: "This master is a follower.", Problems: []verdict.Problem{pointer}}, LeaderURL: link}
+	return state{Verdict: &diagnosis.Verdict{Headline: "This master is a follower.", Problems: []diagnosis.Problem{pointer}}, LeaderURL: link}
 }
 
 // URL returns the link to a page that listens on address, or "" if there is none. If that stands

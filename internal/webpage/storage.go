@@ -9,7 +9,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -29,26 +29,26 @@ type rackView struct {
 }
 
 type hostView struct {
-	Name     string           `json:"name"`
-	Rack     string           `json:"rack,omitempty"`
-	Severity verdict.Severity `json:"severity"`
-	Used     int              `json:"used"` // percent
-	Servers  []serverView     `json:"servers,omitempty"`
+	Name     string             `json:"name"`
+	Rack     string             `json:"rack,omitempty"`
+	Severity diagnosis.Severity `json:"severity"`
+	Used     int                `json:"used"` // percent
+	Servers  []serverView       `json:"servers,omitempty"`
 }
 
 type serverView struct {
-	Name     string           `json:"name"`
-	State    string           `json:"state"`
-	Severity verdict.Severity `json:"severity"`
-	Note     string           `json:"note"`
-	Disks    []diskView       `json:"disks"`
+	Name     string             `json:"name"`
+	State    string             `json:"state"`
+	Severity diagnosis.Severity `json:"severity"`
+	Note     string             `json:"note"`
+	Disks    []diskView         `json:"disks"`
 }
 
 type diskView struct {
-	Path     string           `json:"path"`
-	Severity verdict.Severity `json:"severity"`
-	Used     int              `json:"used"` // percent
-	Note     string           `json:"note"`
+	Path     string             `json:"path"`
+	Severity diagnosis.Severity `json:"severity"`
+	Used     int                `json:"used"` // percent
+	Note     string             `json:"note"`
 }
 
 type host struct {
@@ -105,10 +105,10 @@ func storage(nodes []*pb.NodeStatus, filter string) storageView {
 func hostsOf(nodes []*pb.NodeStatus) (hosts []*host) {
 	byName := map[[2]string]*host{}
 	for _, n := range nodes {
-		if !n.Alive && verdict.Emptied(n) {
+		if !n.Alive && diagnosis.Emptied(n) {
 			continue
 		}
-		name := verdict.Host(n)
+		name := diagnosis.Host(n)
 		key := [2]string{n.Rack, name}
 		if byName[key] == nil {
 			byName[key] = &host{hostView: hostView{Name: name, Rack: n.Rack}}
@@ -140,21 +140,21 @@ func usedPercent(total, free uint64) int {
 	return int(100 * float64(total-min(free, total)) / float64(max(total, 1)))
 }
 
-func severityOf(n *pb.NodeStatus) verdict.Severity {
+func severityOf(n *pb.NodeStatus) diagnosis.Severity {
 	switch {
-	case verdict.Dead(n), verdict.Unreachable(n):
-		return verdict.Critical
+	case diagnosis.Dead(n), diagnosis.Unreachable(n):
+		return diagnosis.Critical
 	case !n.Alive || slices.ContainsFunc(n.Disks, func(d *pb.DiskStatus) bool { return d.Fault != "" || d.Sick }):
-		return verdict.Warning
+		return diagnosis.Warning
 	}
-	return verdict.OK
+	return diagnosis.OK
 }
 
 func stateOf(n *pb.NodeStatus) string {
 	switch {
 	case n.Maintenance != 0 && !n.Alive:
 		return "down for maintenance"
-	case verdict.Awaited(n):
+	case diagnosis.Awaited(n):
 		return "awaited"
 	case !n.Alive:
 		return "down"
@@ -162,11 +162,11 @@ func stateOf(n *pb.NodeStatus) string {
 		return "unreachable"
 	case n.Maintenance != 0:
 		return "in maintenance"
-	case verdict.Emptied(n):
+	case diagnosis.Emptied(n):
 		return "safe to remove"
 	case n.Decommissioned:
 		return "decommissioning"
-	case severityOf(n) != verdict.OK:
+	case severityOf(n) != diagnosis.OK:
 		return "disk problem"
 	case n.Reporting:
 		return "reporting"
@@ -193,11 +193,11 @@ func server(n *pb.NodeStatus) serverView {
 		disk := diskView{Path: d.Path, Used: usedPercent(d.TotalBytes, d.FreeBytes), Note: humanize.IBytes(d.FreeBytes) + " free"}
 		switch {
 		case d.Fault == proto.DiskFull:
-			disk.Severity, disk.Note = verdict.Warning, "full"
+			disk.Severity, disk.Note = diagnosis.Warning, "full"
 		case d.Fault != "":
-			disk.Severity, disk.Note = verdict.Critical, d.Fault
+			disk.Severity, disk.Note = diagnosis.Critical, d.Fault
 		case d.Sick:
-			disk.Severity, disk.Note = verdict.Warning, "slow or failing"
+			disk.Severity, disk.Note = diagnosis.Warning, "slow or failing"
 		}
 		v.Disks = append(v.Disks, disk)
 	}

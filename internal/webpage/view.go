@@ -8,7 +8,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -46,9 +46,9 @@ type table struct {
 }
 
 type row struct {
-	Severity verdict.Severity `json:"severity"`
-	Cells    []string         `json:"cells"`
-	Link     string           `json:"link,omitempty"` // of the first cell
+	Severity diagnosis.Severity `json:"severity"`
+	Cells    []string           `json:"cells"`
+	Link     string             `json:"link,omitempty"` // of the first cell
 }
 
 type repairView struct {
@@ -87,7 +87,7 @@ func facts(s *pb.StatusReply) []fact {
 		if n.Alive {
 			up++
 		}
-		if n.Alive || !verdict.Emptied(n) {
+		if n.Alive || !diagnosis.Emptied(n) {
 			expected++
 		}
 	}
@@ -101,16 +101,16 @@ func facts(s *pb.StatusReply) []fact {
 	}
 	return []fact{
 		space,
-		{"Chunkservers up", count(up) + " of " + count(expected), count(verdict.Writable(s)) + " taking new chunks"},
+		{"Chunkservers up", count(up) + " of " + count(expected), count(diagnosis.Writable(s)) + " taking new chunks"},
 		{"Files", count(s.Files), "directories: " + count(s.Directories)},
-		{"Chunks", count(verdict.Chunks(s)), chunks},
+		{"Chunks", count(diagnosis.Chunks(s)), chunks},
 		{"Clients", count(len(s.Sessions)), "leases: " + count(s.Leases)},
 		newestBackup(s),
 	}
 }
 
 func newestBackup(s *pb.StatusReply) fact {
-	takers := verdict.Backups(s)
+	takers := diagnosis.Backups(s)
 	if len(takers) == 0 {
 		return fact{"Last backup", "none", "none is scheduled"}
 	}
@@ -123,21 +123,21 @@ func newestBackup(s *pb.StatusReply) fact {
 	if newest == nil {
 		return fact{"Last backup", "none yet", "of the metadata"}
 	}
-	return fact{"Last backup", verdict.BackupAge(newest) + " ago", "of the metadata"}
+	return fact{"Last backup", diagnosis.BackupAge(newest) + " ago", "of the metadata"}
 }
 
-func backupCell(b *pb.BackupStatus) (text string, severity verdict.Severity) {
+func backupCell(b *pb.BackupStatus) (text string, severity diagnosis.Severity) {
 	switch {
 	case b.GetDir() == "":
-		return "-", verdict.OK
+		return "-", diagnosis.OK
 	case b.Fault != "":
-		return "failing", verdict.Warning
+		return "failing", diagnosis.Warning
 	case b.Overdue:
-		return "overdue", verdict.Warning
+		return "overdue", diagnosis.Warning
 	case b.File == "":
-		return "none yet", verdict.OK
+		return "none yet", diagnosis.OK
 	}
-	return verdict.BackupAge(b) + " ago", verdict.OK
+	return diagnosis.BackupAge(b) + " ago", diagnosis.OK
 }
 
 func policies(s *pb.StatusReply) table {
@@ -148,7 +148,7 @@ func policies(s *pb.StatusReply) table {
 		if use.Usable != nil {
 			free = humanize.IBytes(use.Usable.FreeBytes)
 		}
-		state, severity := verdict.PolicyState(s, use)
+		state, severity := diagnosis.PolicyState(s, use)
 		t.Rows = append(t.Rows, row{Severity: severity, Cells: []string{
 			cmp.Or(strings.Join(use.Paths, ", "), "-"), proto.PolicyOf(use.Policy).String(), count(use.Chunks), free, state,
 		}})
@@ -169,9 +169,9 @@ func quotas(s *pb.QuotaStatus) table {
 	}
 	for _, use := range s.GetFullest()[:min(len(s.GetFullest()), maxQuotas)] {
 		a := use.Account
-		percent, severity := verdict.QuotaFill(a)
+		percent, severity := diagnosis.QuotaFill(a)
 		t.Rows = append(t.Rows, row{Severity: severity, Cells: []string{
-			use.Path, verdict.QuotaSubject(a), of(a.Bytes, a.MaxBytes, humanize.IBytes), of(a.Inodes, a.MaxInodes, count), percent,
+			use.Path, diagnosis.QuotaSubject(a), of(a.Bytes, a.MaxBytes, humanize.IBytes), of(a.Inodes, a.MaxInodes, count), percent,
 		}})
 	}
 	if more := int(s.GetQuotas()) - len(t.Rows); more > 0 {
@@ -184,13 +184,13 @@ func quotas(s *pb.QuotaStatus) table {
 func mirrors(list []*pb.Mirror) table {
 	t := table{Columns: []string{"Volume", "Role", "Other end", "Lag", "State"}, Rows: []row{}}
 	for _, m := range list {
-		state, severity := verdict.MirrorState(m)
+		state, severity := diagnosis.MirrorState(m)
 		role, lag := "target", "-"
 		if m.Role == pb.Mirror_SOURCE {
 			role = "source"
 		}
-		if verdict.MirrorIsActive(m) {
-			lag = verdict.MirrorLag(m)
+		if diagnosis.MirrorIsActive(m) {
+			lag = diagnosis.MirrorLag(m)
 		}
 		t.Rows = append(t.Rows, row{Severity: severity, Cells: []string{m.Path, role, m.Peer, lag, state}})
 	}
@@ -203,7 +203,7 @@ func mirrors(list []*pb.Mirror) table {
 
 func repair(s *pb.StatusReply) repairView {
 	r := s.Repair
-	v := repairView{Left: verdict.ChunksToCopy(s), Text: verdict.RepairText(s), Conversions: append([]string{}, verdict.Conversions(s)...)}
+	v := repairView{Left: diagnosis.ChunksToCopy(s), Text: diagnosis.RepairText(s), Conversions: append([]string{}, diagnosis.Conversions(s)...)}
 	if v.Left = max(v.Left, r.GetWaiting()+r.GetActive()); r.GetRepaired() > 0 {
 		v.Repaired = "Chunks copied under this leader: " + count(r.Repaired)
 	}
@@ -221,7 +221,7 @@ func masters(s *pb.StatusReply) table {
 			r.Link = URL("http", m.WebAddress, m.Address)
 		}
 		if !m.Reachable || m.Fault != "" {
-			r.Severity = verdict.Warning
+			r.Severity = diagnosis.Warning
 		}
 		t.Rows = append(t.Rows, r)
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/internal/treesync"
+	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/cluster"
 )

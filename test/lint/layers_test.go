@@ -10,7 +10,7 @@ import (
 // may import only packages of earlier rows, and never the package that wires them together.
 var layers = map[string][][]string{
 	"client": {
-		{"wire", "window", "retry", "stride", "commit", "kernelcache", "undelete"},
+		{"budget", "expiring", "wire", "window", "retry", "stride", "commit", "kernelcache", "undelete"},
 		{"session", "chunkmap", "atime"},
 		{"credit", "writeback", "filelock", "replica", "readahead", "datacache", "unsynced"},
 		{"metacache", "openfile"},
@@ -19,7 +19,7 @@ var layers = map[string][][]string{
 		{"cost"},
 	},
 	"chunk": {
-		{"chunkfile", "lease", "pause"},
+		{"chunkfile", "lease"},
 		{"datadir"},
 		{"identity", "index"},
 		{"replica"},
@@ -41,7 +41,7 @@ var layers = map[string][][]string{
 	},
 	"meta": {
 		{"consensus"},
-		{"activity", "task", "wire", "store", "peer", "health", "chunklock", "command", "watch"},
+		{"activity", "wire", "store", "peer", "health", "chunklock", "command", "watch"},
 		{"access"},
 		{"security", "membership", "session", "feature", "timeouts", "freshness", "chain", "gc", "datanode", "reconcile", "reach", "nodetest"},
 		{"coding", "quota", "fence", "scrub"},

@@ -20,7 +20,8 @@ const maxLines = 800
 
 // rules says what each part may import of ours, without tests; the longest
 // matching folder decides. "x/..." allows x and everything below it.
-// Every part may import internal/..., which imports nothing but proto.
+// Every part may import the helpers in internal/, which import nothing but proto. internal/tools is
+// a layer of its own, between the client and the commands.
 var rules = []struct {
 	folder  string
 	allowed []string
@@ -28,7 +29,7 @@ var rules = []struct {
 	{"cmd/distrifs-master", []string{"meta/...", "proto/...", "cmd/internal/..."}},
 	{"cmd/distrifs-chunkd", []string{"chunk/...", "proto/...", "cmd/internal/..."}},
 	{"cmd/distrifs-mount", []string{"fusefs", "client", "proto/...", "cmd/internal/..."}},
-	{"cmd/distrifs", []string{"cmd/distrifs/...", "client", "meta/backup", "proto/...", "cmd/internal/..."}},
+	{"cmd/distrifs", []string{"cmd/distrifs/...", "internal/tools/...", "client", "meta/backup", "proto/...", "cmd/internal/..."}},
 	{"cmd/internal", []string{"cmd/internal/...", "proto/..."}},
 	{"fusefs", []string{"fusefs/...", "client", "proto/..."}},
 	{"client", []string{"client/...", "pipeline/...", "proto/..."}},
@@ -36,8 +37,7 @@ var rules = []struct {
 	{"pipeline", []string{"pipeline/...", "proto/..."}},
 	{"meta", []string{"meta/...", "proto/..."}},
 	{"internal", []string{"proto/..."}},
-	{"internal/treesync", []string{"client", "proto/..."}}, // for the command line and the simulation
-	{"internal/mirror", []string{"client", "proto/..."}},
+	{"internal/tools", []string{"internal/tools/...", "client", "proto/..."}},
 	{"proto", []string{"proto/..."}},
 	{"test", []string{"..."}},
 }
@@ -96,7 +96,7 @@ func allowedFor(folder string) (allowed []string, ok bool) {
 }
 
 func mayImport(allowed []string, imported string) bool {
-	if within(imported, "internal") {
+	if within(imported, "internal") && !within(imported, "internal/tools") {
 		return true
 	}
 	for _, pattern := range allowed {

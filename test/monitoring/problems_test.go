@@ -40,7 +40,7 @@ func documentedProblems(t *testing.T) (codes [3][]string) {
 
 func TestManualListsEveryProblem(t *testing.T) {
 	t.Parallel()
-	files, err := filepath.Glob("../../internal/verdict/*.go")
+	files, err := filepath.Glob("../../internal/diagnosis/*.go")
 	must(t, err)
 	documented := documentedProblems(t)
 	all, found := slices.Concat(documented[:]...), 0

@@ -6,7 +6,7 @@ import (
 
 	"github.com/go-analyze/charts"
 
-	"github.com/distrifs/distrifs/internal/workload"
+	"github.com/distrifs/distrifs/internal/tools/workload"
 )
 
 // chart draws each system's mean ratio for each group of workloads, as SVG.

@@ -1,7 +1,7 @@
 // Command peers measures DistriFS beside MooseFS, GlusterFS and CephFS, and writes the tables and
 // the chart that README.md, docs/PERFORMANCE.md and docs/bench/README.md show. `make bench-peers`
 // runs it as root; see "Running the benchmarks" in docs/PERFORMANCE.md. The workloads are in
-// internal/workload.
+// internal/tools/workload.
 //
 // # Method
 //

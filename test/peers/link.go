@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/distrifs/distrifs/internal/workload"
+	"github.com/distrifs/distrifs/internal/tools/workload"
 )
 
 // fullLink is the share of a link's capacity from which the manual says that a workload fills it.

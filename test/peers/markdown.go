@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/distrifs/distrifs/internal/workload"
+	"github.com/distrifs/distrifs/internal/tools/workload"
 )
 
 // markdown returns the section of a run, without the scaling table.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/distrifs/distrifs/internal/workload"
+	"github.com/distrifs/distrifs/internal/tools/workload"
 )
 
 // task is a workload with the options of its mounts.

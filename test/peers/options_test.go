@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/distrifs/distrifs/internal/workload"
+	"github.com/distrifs/distrifs/internal/tools/workload"
 )
 
 func parse(args string) (*options, error) { return parseOptions(strings.Fields(args), io.Discard) }

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/distrifs/distrifs/internal/workload"
+	"github.com/distrifs/distrifs/internal/tools/workload"
 )
 
 // Paths relative to the repository.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/distrifs/distrifs/internal/workload"
+	"github.com/distrifs/distrifs/internal/tools/workload"
 )
 
 func exampleResults() *results {

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/internal/workload"
+	"github.com/distrifs/distrifs/internal/tools/workload"
 )
 
 // Rows of samples that are not workloads.

@@ -4,7 +4,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/distrifs/distrifs/internal/workload"
+	"github.com/distrifs/distrifs/internal/tools/workload"
 )
 
 func median(values []float64) float64 {

@@ -16,8 +16,8 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/internal/mirror"
-	"github.com/distrifs/distrifs/internal/treesync"
+	"github.com/distrifs/distrifs/internal/tools/mirror"
+	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/meta/backup"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"

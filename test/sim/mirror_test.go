@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/internal/mirror"
-	"github.com/distrifs/distrifs/internal/treesync"
+	"github.com/distrifs/distrifs/internal/tools/mirror"
+	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

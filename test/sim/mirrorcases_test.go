@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/internal/mirror"
-	"github.com/distrifs/distrifs/internal/treesync"
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
+	"github.com/distrifs/distrifs/internal/tools/mirror"
+	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -44,7 +44,7 @@ func (s *site) wantError(err error, text string) {
 func (s *site) problems() (codes []string) {
 	status, err := s.user.Status(s.Context())
 	s.must(err)
-	for _, p := range verdict.Of(status, time.Now()).Problems {
+	for _, p := range diagnosis.Of(status, time.Now()).Problems {
 		if strings.HasPrefix(p.Code, "mirror") {
 			codes = append(codes, p.Code)
 		}

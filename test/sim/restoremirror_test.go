@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/distrifs/distrifs/internal/mirror"
+	"github.com/distrifs/distrifs/internal/tools/mirror"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 

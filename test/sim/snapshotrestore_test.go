@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/internal/treesync"
+	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
@@ -41,8 +41,8 @@ func (c *cluster) leaderStatus() *pb.StatusReply {
 	return status
 }
 
-func problem(v verdict.Verdict, code string) string {
-	if i := slices.IndexFunc(v.Problems, func(p verdict.Problem) bool { return p.Code == code }); i >= 0 {
+func problem(v diagnosis.Verdict, code string) string {
+	if i := slices.IndexFunc(v.Problems, func(p diagnosis.Problem) bool { return p.Code == code }); i >= 0 {
 		return v.Problems[i].Summary
 	}
 	return ""
@@ -80,14 +80,14 @@ func (r *round) runJudged() {
 }
 
 func (r *round) judge(status *pb.StatusReply, ran map[*machine]time.Time) error {
-	v := verdict.Of(status, time.Now())
+	v := diagnosis.Of(status, time.Now())
 	r.history.count("verdicts during faults")
 	spared := !slices.ContainsFunc(r.faults, func(f fault) bool { return !slices.Contains(sparing, f) })
 	for _, m := range r.chunks {
 		switch accused := strings.Contains(problem(v, "dead_chunkservers"), "("+address(m.name)+")"); {
 		case accused && spared && !slices.Contains(r.victims, m):
 			return fmt.Errorf("nothing has happened to %s, but health says %v", m.name, v)
-		case v.Severity == verdict.OK && time.Since(ran[m]) > noticeTime && !slices.Contains(r.faults, rebalances) && !slices.Contains(r.faults, clones):
+		case v.Severity == diagnosis.OK && time.Since(ran[m]) > noticeTime && !slices.Contains(r.faults, rebalances) && !slices.Contains(r.faults, clones):
 			return fmt.Errorf("%s has been down for %v, but health says %v", m.name, time.Since(ran[m]), v)
 		}
 	}
@@ -101,7 +101,7 @@ func (c *cluster) checkVerdict() error {
 	if status == nil {
 		return nil
 	}
-	v := verdict.Of(status, time.Now())
+	v := diagnosis.Of(status, time.Now())
 	c.history.count("verdicts after a round")
 	for code, holds := range map[string]bool{
 		"dead_chunkservers": false, "missing_chunks": false, "writes_blocked": false, "policy_unwritable": false,

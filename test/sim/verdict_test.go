@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 )
 
 // A new leader knows no chunkserver at first. That is neither an outage nor a reason to call the
@@ -25,17 +25,17 @@ func TestVerdictThroughAFailover(t *testing.T) {
 		lost.kill()
 		defer old.start()
 		defer lost.start()
-		var v verdict.Verdict
+		var v diagnosis.Verdict
 		for began := time.Now(); time.Since(began) < noticeTime; time.Sleep(time.Millisecond + time.Since(began)/50) {
 			status := c.leaderStatus()
 			if status == nil {
 				continue
 			}
-			if v = verdict.Of(status, time.Now()); v.Severity != verdict.Warning {
+			if v = diagnosis.Of(status, time.Now()); v.Severity != diagnosis.Warning {
 				t.Fatalf("after %v health says %v", time.Since(began), v)
 			}
 			for _, n := range status.Nodes {
-				if verdict.Dead(n) && n.Address != address(lost.name) {
+				if diagnosis.Dead(n) && n.Address != address(lost.name) {
 					t.Fatalf("after %v health says %v", time.Since(began), v)
 				}
 			}

@@ -11,7 +11,6 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/identity"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/internal/wordfile"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -97,7 +96,7 @@ func TestStartsAreListedUntilRegistration(t *testing.T) {
 				t.Errorf("registered with %v, want %v", got, want)
 			}
 		})
-		left, err := wordfile.Decode("DFSSTRT1", identity.MaxStarts, ContentOf(t, mem, "/data/"+datadir.StartsName))
+		left, err := disk.DecodeWords("DFSSTRT1", identity.MaxStarts, ContentOf(t, mem, "/data/"+datadir.StartsName))
 		if err != nil || left[0][0] != 0 {
 			t.Errorf("after the registration: %v, %v", left, err)
 		}

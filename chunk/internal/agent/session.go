@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 
-	"github.com/distrifs/distrifs/chunk/internal/pause"
 	"github.com/distrifs/distrifs/internal/boottime"
 	"github.com/distrifs/distrifs/internal/leader"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -224,7 +224,7 @@ const advanceEvery = 5 * time.Second
 // cut off must not overtake a copy of itself that was admitted meanwhile.
 func (s *session) advance(ctx context.Context) {
 	var announced uint64 // heartbeats to be acknowledged before the next step
-	for pause.Until(ctx, time.Now().Add(advanceEvery)) {
+	for syncx.SleepUntil(ctx, time.Now().Add(advanceEvery)) {
 		if s.acks.Load() >= announced && s.identity.Advance() {
 			announced = s.beats.Load() + 1
 			s.changes.Wake()

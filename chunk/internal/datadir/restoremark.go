@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/internal/wordfile"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -30,7 +29,7 @@ type RestoreMark struct{ Epoch, Generation uint64 }
 func ClusterWord(cluster proto.ClusterID) uint64 { return binary.LittleEndian.Uint64(cluster[:]) }
 
 func (m RestoreMark) encode(cluster proto.ClusterID) []byte {
-	return wordfile.Encode(markMagic, ClusterWord(cluster), m.Epoch, m.Generation)
+	return disk.EncodeWords(markMagic, ClusterWord(cluster), m.Epoch, m.Generation)
 }
 
 // RestoreMark returns the directory's mark, which is zero if it has none.
@@ -45,9 +44,9 @@ func (d *Dir) RestoreMark() RestoreMark {
 // server has until it joins, matches none.
 func (d *Dir) LoadMark(cluster proto.ClusterID) {
 	var records [][]uint64
-	data, err := disk.ReadFile(d.fs, filepath.Join(d.path, markName), wordfile.Size(markMagic, markWidth))
+	data, err := disk.ReadFile(d.fs, filepath.Join(d.path, markName), disk.WordFileSize(markMagic, markWidth))
 	if err == nil {
-		records, err = wordfile.Decode(markMagic, markWidth, data)
+		records, err = disk.DecodeWords(markMagic, markWidth, data)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		d.log.Warn("ignoring the unreadable restore mark", "error", err)

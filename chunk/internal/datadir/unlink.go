@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/distrifs/distrifs/chunk/internal/pause"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -96,7 +96,7 @@ func (d *Dir) RunUnlinks(ctx context.Context, requests Load) {
 			share = unlinkBusyShare
 		}
 		if !d.IsFull() {
-			pause.Until(ctx, now.Add(took*(share-1)))
+			syncx.SleepUntil(ctx, now.Add(took*(share-1)))
 		}
 	}
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/internal/wordfile"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -32,7 +31,7 @@ const (
 type logPosition struct{ epoch, index uint64 }
 
 func (p logPosition) encode(cluster proto.ClusterID) []byte {
-	return wordfile.Encode(positionMagic, datadir.ClusterWord(cluster), p.epoch, p.index)
+	return disk.EncodeWords(positionMagic, datadir.ClusterWord(cluster), p.epoch, p.index)
 }
 
 // positionTracker holds the newest known position. The zero value is ready for use.
@@ -72,9 +71,9 @@ func (s *Identity) LoadPosition() {
 	}
 	for _, d := range s.dirs {
 		var records [][]uint64
-		data, err := disk.ReadFile(d.FS(), filepath.Join(d.Path(), datadir.PositionName), wordfile.Size(positionMagic, positionWidth))
+		data, err := disk.ReadFile(d.FS(), filepath.Join(d.Path(), datadir.PositionName), disk.WordFileSize(positionMagic, positionWidth))
 		if err == nil {
-			records, err = wordfile.Decode(positionMagic, positionWidth, data)
+			records, err = disk.DecodeWords(positionMagic, positionWidth, data)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			d.Log().Warn("ignoring the unreadable log position", "error", err)

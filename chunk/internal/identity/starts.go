@@ -8,7 +8,6 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/internal/wordfile"
 )
 
 // Starts that do not reach the master still raise the incarnation, so an old copy of the
@@ -26,7 +25,7 @@ const (
 func encodeStarts(starts []uint64) []byte {
 	var words [MaxStarts]uint64
 	copy(words[:], starts)
-	return wordfile.Encode(startsMagic, words[:]...)
+	return disk.EncodeWords(startsMagic, words[:]...)
 }
 
 // startsUpTo returns the starts that led to an incarnation, or none if it is not listed.
@@ -38,11 +37,11 @@ func startsUpTo(starts []uint64, incarnation uint64) []uint64 {
 }
 
 func readStarts(d *datadir.Dir) ([]uint64, error) {
-	data, err := disk.ReadFile(d.FS(), filepath.Join(d.Path(), datadir.StartsName), wordfile.Size(startsMagic, MaxStarts))
+	data, err := disk.ReadFile(d.FS(), filepath.Join(d.Path(), datadir.StartsName), disk.WordFileSize(startsMagic, MaxStarts))
 	if err != nil {
 		return nil, err
 	}
-	records, err := wordfile.Decode(startsMagic, MaxStarts, data)
+	records, err := disk.DecodeWords(startsMagic, MaxStarts, data)
 	return slices.Concat(records...), err
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
-	"github.com/distrifs/distrifs/internal/wordfile"
+	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -59,7 +59,7 @@ func (h *header) encode() []byte {
 	if h.closed {
 		closed = 1
 	}
-	return wordfile.Encode(magic, binary.LittleEndian.Uint64(h.dir[:]), binary.LittleEndian.Uint64(h.dir[8:]),
+	return disk.EncodeWords(magic, binary.LittleEndian.Uint64(h.dir[:]), binary.LittleEndian.Uint64(h.dir[8:]),
 		h.birth, h.incarnations[0], h.incarnations[1], closed, uint64(h.records), uint64(h.sum))
 }
 
@@ -83,7 +83,7 @@ func readHeader(file io.ReaderAt, size int64) (header, error) {
 	if n, err := file.ReadAt(raw, 0); n < len(raw) {
 		return header{}, fmt.Errorf("read the header: %w", err)
 	}
-	records, err := wordfile.Decode(magic, headerWords, raw)
+	records, err := disk.DecodeWords(magic, headerWords, raw)
 	if err != nil {
 		return header{}, chunkfile.Damaged("%v", err)
 	}

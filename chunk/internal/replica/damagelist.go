@@ -12,7 +12,6 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/internal/disk"
 	"github.com/distrifs/distrifs/internal/syncx"
-	"github.com/distrifs/distrifs/internal/wordfile"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -67,7 +66,7 @@ func (d *damageList) encode() []byte {
 	for _, id := range slices.Sorted(maps.Keys(d.blocks)) {
 		words = append(words, uint64(id), uint64(d.blocks[id]))
 	}
-	return wordfile.Encode(damageMagic, words...)
+	return disk.EncodeWords(damageMagic, words...)
 }
 
 // PersistDamage stores the list after each addition, until ctx ends.
@@ -111,10 +110,10 @@ type BadBlock struct {
 
 // ListedDamage returns the blocks that an earlier process found corrupt.
 func (vol *Volume) ListedDamage() (list []BadBlock) {
-	data, err := disk.ReadFile(vol.FS(), filepath.Join(vol.Path(), datadir.DamageName), wordfile.Size(damageMagic, 2*maxDamage))
+	data, err := disk.ReadFile(vol.FS(), filepath.Join(vol.Path(), datadir.DamageName), disk.WordFileSize(damageMagic, 2*maxDamage))
 	var records [][]uint64
 	if err == nil {
-		records, err = wordfile.Decode(damageMagic, 2, data)
+		records, err = disk.DecodeWords(damageMagic, 2, data)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		vol.Log().Warn("ignoring the unreadable list of corrupt replicas", "error", err)

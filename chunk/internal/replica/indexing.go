@@ -10,7 +10,7 @@ import (
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/index"
-	"github.com/distrifs/distrifs/chunk/internal/pause"
+	"github.com/distrifs/distrifs/internal/syncx"
 )
 
 // A replica gets an index entry in the background, once it has been idle for a while. New and busy
@@ -97,7 +97,7 @@ func (vol *Volume) MaintainIndex(ctx context.Context, after time.Duration) {
 	if after <= 0 {
 		after = defaultIndexAfter
 	}
-	for check := 1; pause.Until(ctx, time.Now().Add(after/indexChecks)); check++ {
+	for check := 1; syncx.SleepUntil(ctx, time.Now().Add(after/indexChecks)); check++ {
 		switch {
 		case vol.set.identity.Membership() == nil: // the master has not answered yet
 			continue

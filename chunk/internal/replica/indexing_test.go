@@ -21,11 +21,10 @@ import (
 	. "github.com/distrifs/distrifs/chunk/internal/chunktest"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
 	"github.com/distrifs/distrifs/chunk/internal/index"
-	"github.com/distrifs/distrifs/chunk/internal/pause"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/chunk/internal/store"
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/internal/wordfile"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -162,10 +161,10 @@ func TestUnusableIndexIsRebuilt(t *testing.T) {
 		},
 		"foreign": func(t *testing.T, mem *disk.Mem) {
 			raw := ContentOf(t, mem, testIndex)
-			header, err := wordfile.Decode(indexMagic, indexWords, raw[:indexHeaderSize])
+			header, err := disk.DecodeWords(indexMagic, indexWords, raw[:indexHeaderSize])
 			Must(t, err)
 			header[0][0]++ // in the directory's UUID
-			PutFile(t, mem, testIndex, string(wordfile.Encode(indexMagic, header[0]...))+string(raw[indexHeaderSize:]))
+			PutFile(t, mem, testIndex, string(disk.EncodeWords(indexMagic, header[0]...))+string(raw[indexHeaderSize:]))
 		},
 		"from before the stop": func(t *testing.T, mem *disk.Mem) {
 			s := OpenJoined(t, indexOptions(mem, "/data"))
@@ -353,7 +352,7 @@ func TestIndexUnderLoad(t *testing.T) {
 		for n := range 8 {
 			group.Go(func() {
 				random := rand.New(rand.NewPCG(uint64(n), 1))
-				for v := proto.Version(1); pause.Until(ctx, time.Now().Add(time.Duration(1+random.IntN(20))*time.Second)); v++ {
+				for v := proto.Version(1); syncx.SleepUntil(ctx, time.Now().Add(time.Duration(1+random.IntN(20))*time.Second)); v++ {
 					if err := s.SetVersion(proto.ChunkID(n), v, true); err != nil {
 						t.Error(err)
 					}

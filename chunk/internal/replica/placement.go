@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
-	"github.com/distrifs/distrifs/chunk/internal/pause"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -48,7 +48,7 @@ func (s *Set) acquireVolume(ctx context.Context, old *Replica) (vol *Volume, err
 		if vol.TryCopySlot() {
 			return vol, nil
 		}
-		if !pause.Until(ctx, time.Now().Add(copySlotPoll)) {
+		if !syncx.SleepUntil(ctx, time.Now().Add(copySlotPoll)) {
 			return nil, context.Cause(ctx)
 		}
 	}

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
-	"github.com/distrifs/distrifs/chunk/internal/pause"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/syncx"
 )
 
 // The scrub reads the replicas of a volume in order of chunk ids, and compares each with its footer
@@ -74,7 +74,7 @@ func (sc *scrubber) rest(ctx context.Context) bool {
 	if sc.progress.After != 0 {
 		return ctx.Err() == nil
 	}
-	return pause.Until(ctx, sc.progress.Began.Add(sc.period/passesPerPeriod))
+	return syncx.SleepUntil(ctx, sc.progress.Began.Add(sc.period/passesPerPeriod))
 }
 
 // pass verifies all replicas after progress.After.
@@ -118,7 +118,7 @@ func (sc *scrubber) verify(ctx context.Context, item replica.Item) bool {
 	}
 	pace := func(n int) bool { return sc.pace(ctx, n) }
 	found, err := r.Verify(sc.buffer, pace)
-	for !found && disk.IsExhausted(err) && pause.Until(ctx, time.Now().Add(datadir.ShortageRetry)) {
+	for !found && disk.IsExhausted(err) && syncx.SleepUntil(ctx, time.Now().Add(datadir.ShortageRetry)) {
 		found, err = r.Verify(sc.buffer, pace)
 	}
 	if found {
@@ -130,12 +130,12 @@ func (sc *scrubber) verify(ctx context.Context, item replica.Item) bool {
 
 // pace waits until n more bytes may be read. It returns false if ctx has ended.
 func (sc *scrubber) pace(ctx context.Context, n int) bool {
-	if !pause.Until(ctx, sc.due) {
+	if !syncx.SleepUntil(ctx, sc.due) {
 		return false
 	}
 	now := time.Now()
 	for limit := now.Add(maxYield); sc.store.InFlight() > 0 && now.Before(limit); now = time.Now() {
-		if !pause.Until(ctx, now.Add(yieldStep)) {
+		if !syncx.SleepUntil(ctx, now.Add(yieldStep)) {
 			return false
 		}
 	}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/distrifs/distrifs/chunk/internal/chunkfile"
 	"github.com/distrifs/distrifs/chunk/internal/datadir"
-	"github.com/distrifs/distrifs/chunk/internal/pause"
 	"github.com/distrifs/distrifs/chunk/internal/replica"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -84,7 +84,7 @@ func (s *Store) evenOut(ctx context.Context, from, to diskUse, rate uint64) (mov
 		moved, left = moved+1, left-space
 		if rate > 0 {
 			next = next.Add(time.Duration(float64(item.Bytes) / float64(rate) * float64(time.Second)))
-			pause.Until(ctx, next)
+			syncx.SleepUntil(ctx, next)
 		}
 	}
 	return moved, nil

@@ -9,6 +9,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -53,7 +54,7 @@ func (m *Map) Replace(budget *retry.Budget, f Failure) (Location, error) {
 		if budget.Replacements == warnAtReplacement && proto.KindOf(f.Cause) == proto.ChainBroken {
 			m.log.Warn("every new chain fails: "+retry.UnreachableHint, "chunk", f.Chunk, "error", f.Cause)
 		}
-		spent = retry.Sleep(ctx, replacementDelay.Delay(budget.Replacements-promptReplacements-1))
+		spent = syncx.Sleep(ctx, replacementDelay.Delay(budget.Replacements-promptReplacements-1))
 	}
 	for ; spent == nil; spent = budget.Pause() {
 		stamp := m.Stamp()

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/internal/onejob"
+	"github.com/distrifs/distrifs/internal/pathcache"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -16,7 +16,7 @@ import (
 func (c *cluster) command() *client.Client {
 	opts := c.options()
 	opts.NoLeases, opts.NamesBehind = true, false
-	command, err := client.Dial(onejob.Mark(c.t.Context()), masterAddress, opts)
+	command, err := client.Dial(pathcache.Mark(c.t.Context()), masterAddress, opts)
 	must(c.t, err)
 	c.t.Cleanup(func() { must(c.t, command.Close()) })
 	return command

@@ -9,7 +9,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/window"
 	"github.com/distrifs/distrifs/client/internal/wire"
-	"github.com/distrifs/distrifs/internal/late"
+	"github.com/distrifs/distrifs/internal/lazyctx"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -440,7 +440,7 @@ func (b *Book) wait(ctx context.Context) error {
 	changed := b.changed
 	b.mu.Unlock()
 	defer b.mu.Lock()
-	if late.Wait(ctx, changed) != nil {
+	if lazyctx.Wait(ctx, changed) != nil {
 		return wire.Interrupted(ctx, "wait for a share of the quota")
 	}
 	return nil

@@ -10,17 +10,18 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/credit"
+	"github.com/distrifs/distrifs/client/internal/expiring"
 	"github.com/distrifs/distrifs/client/internal/kernelcache"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/boottime"
-	"github.com/distrifs/distrifs/internal/expiring"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
-	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
 const (

@@ -9,13 +9,13 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/budget"
 	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/readahead"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/client/internal/writeback"
 	"github.com/distrifs/distrifs/internal/blockset"
-	"github.com/distrifs/distrifs/internal/budget"
-	"github.com/distrifs/distrifs/internal/late"
+	"github.com/distrifs/distrifs/internal/lazyctx"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -260,7 +260,7 @@ func (i *Inode) sleep(ctx context.Context) error {
 	changed := i.changed
 	i.mu.Unlock()
 	defer i.mu.Lock()
-	return late.Wait(ctx, changed)
+	return lazyctx.Wait(ctx, changed)
 }
 
 // unlocked runs fn, which may block, with i.mu released.

@@ -16,6 +16,7 @@ import (
 	"github.com/distrifs/distrifs/client/internal/replica"
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/wire"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -308,7 +309,7 @@ func (i *Inode) pauseRead(budget *retry.Budget) error {
 	if err := budget.Pause(); err != nil || crowding == 0 {
 		return err
 	}
-	return retry.Sleep(budget.Context(), min(crowding*crowdDelay, maxCrowdDelay, i.IOTimeout/4))
+	return syncx.Sleep(budget.Context(), min(crowding*crowdDelay, maxCrowdDelay, i.IOTimeout/4))
 }
 
 // locateError adds the error of the previous attempt, if there was one, to that of the master.

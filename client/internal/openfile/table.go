@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/internal/budget"
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/client/internal/commit"
 	"github.com/distrifs/distrifs/client/internal/datacache"
@@ -18,7 +19,6 @@ import (
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/unsynced"
 	"github.com/distrifs/distrifs/client/internal/writeback"
-	"github.com/distrifs/distrifs/internal/budget"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -302,7 +302,7 @@ func (t *Table) CloseAll() (failed error) {
 // CommitPeriodically commits the files that have been dirty for a whole interval, until the
 // background context ends.
 func (t *Table) CommitPeriodically() {
-	for retry.Sleep(t.cfg.Background, commitInterval) == nil {
+	for syncx.Sleep(t.cfg.Background, commitInterval) == nil {
 		t.commitDue()
 	}
 }

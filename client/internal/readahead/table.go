@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
-	"github.com/distrifs/distrifs/internal/late"
+	"github.com/distrifs/distrifs/internal/lazyctx"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -151,9 +151,9 @@ func (f *File) Read(ctx context.Context, p []byte, off int64) (ok, more bool) {
 	if end > f.cost {
 		return false, false
 	}
-	limited := late.WithTimeout(ctx, fileWait)
+	limited := lazyctx.WithTimeout(ctx, fileWait)
 	defer limited.End()
-	if late.Wait(limited, f.ready) != nil || !f.ok {
+	if lazyctx.Wait(limited, f.ready) != nil || !f.ok {
 		return false, false
 	}
 	copy(p, f.data[off:])

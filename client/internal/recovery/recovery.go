@@ -56,7 +56,7 @@ func (r *recovery) run(ctx context.Context) bool {
 	for replayed := false; !replayed; {
 		var err error
 		r.session, err = r.Sessions.Latest(ctx)
-		if proto.KindOf(err) == proto.Unauthenticated && retry.Sleep(ctx, retry.MaxDelay) == nil {
+		if proto.KindOf(err) == proto.Unauthenticated && syncx.Sleep(ctx, retry.MaxDelay) == nil {
 			continue // credentials may still appear
 		}
 		if err != nil {

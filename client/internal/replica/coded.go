@@ -11,7 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
 	"github.com/distrifs/distrifs/internal/erasure"
-	"github.com/distrifs/distrifs/internal/late"
+	"github.com/distrifs/distrifs/internal/lazyctx"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -49,7 +49,7 @@ func (s *shardSource) Read(ctx context.Context, shard int, buffers [][]byte, off
 	if hop.Address == "" {
 		return proto.E(proto.NoReplica, "read", "shard "+loc.Chunk.String(), "the master knows no chunkserver that has it")
 	}
-	start, limited := time.Now(), late.WithTimeout(ctx, readTimeout)
+	start, limited := time.Now(), lazyctx.WithTimeout(ctx, readTimeout)
 	defer limited.End()
 	r.health.begin(hop.Node)
 	request := r.request(loc, hop, off)

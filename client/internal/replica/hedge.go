@@ -6,16 +6,16 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/client/internal/chunkmap"
-	"github.com/distrifs/distrifs/internal/late"
+	"github.com/distrifs/distrifs/internal/lazyctx"
 	"github.com/distrifs/distrifs/pipeline"
 	"github.com/distrifs/distrifs/proto"
 )
 
-// attempt is the context of a read from one replica. Like late.Context it costs nothing while the
+// attempt is the context of a read from one replica. Like lazyctx.Context it costs nothing while the
 // reply comes in time, but it can be canceled from the time wake on: the transport watches Done
 // only once the deadline has passed, so wake is reported as the deadline.
 type attempt struct {
-	*late.Context
+	*lazyctx.Context
 	wake time.Time
 }
 
@@ -52,7 +52,7 @@ type hedge struct {
 // errors of the replicas that it asked, in order. The read succeeded if one of them is nil.
 func (r *Reader) readHedged(ctx context.Context, loc chunkmap.Location, order []pipeline.Hop, p []byte, off int64) (n int, errs []error) {
 	start, delay := time.Now(), r.health.hedgeDelay(order, len(p))
-	h := &hedge{primary: attempt{late.WithTimeout(ctx, readTimeout), start.Add(delay)}}
+	h := &hedge{primary: attempt{lazyctx.WithTimeout(ctx, readTimeout), start.Add(delay)}}
 	defer h.primary.End()
 	var timer *time.Timer
 	if len(order) > 1 && len(p) <= pipeline.MaxPayload {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/backoff"
-	"github.com/distrifs/distrifs/internal/late"
+	"github.com/distrifs/distrifs/internal/lazyctx"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -29,14 +29,14 @@ type Budget struct {
 	// Replacements counts the chains that were replaced under this budget.
 	Replacements int
 
-	ctx     *late.Context
+	ctx     *lazyctx.Context
 	caller  context.Context
 	backoff backoff.Backoff
 }
 
 // Start returns a budget that ends with ctx or after timeout. The caller must call End.
 func Start(ctx context.Context, timeout time.Duration) *Budget {
-	return &Budget{ctx: late.WithTimeout(ctx, timeout), caller: ctx, backoff: Backoff()}
+	return &Budget{ctx: lazyctx.WithTimeout(ctx, timeout), caller: ctx, backoff: Backoff()}
 }
 
 // Context ends when the budget is exhausted.
@@ -78,16 +78,4 @@ func (b *Budget) Exhausted(op, subject string, last error) error {
 		e.Detail = "gave up after io-timeout; check that the servers are running"
 	}
 	return e
-}
-
-// Sleep waits for d. It returns the context's error if that ends first.
-func Sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/retry"
 	"github.com/distrifs/distrifs/client/internal/wire"
-	"github.com/distrifs/distrifs/internal/late"
+	"github.com/distrifs/distrifs/internal/lazyctx"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -41,7 +41,7 @@ func Call[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subject
 			return none, budget.Exhausted(op, subject, errors.Join(last, err))
 		}
 		rerouted := m.Rerouted()
-		attempt := late.WithTimeout(budget.Context(), AttemptTimeout)
+		attempt := lazyctx.WithTimeout(budget.Context(), AttemptTimeout)
 		reply, err := send(attempt, m.caller(s, cred))
 		attempt.End()
 		if err == nil {
@@ -131,7 +131,7 @@ func mutate[R any](ctx context.Context, m *Manager, cred fstypes.Cred, op, subje
 // attemptMutation sends a mutation once. It outlives ctx by InterruptGrace, so that a mutation that
 // was applied is usually reported as successful.
 func attemptMutation[R any](ctx context.Context, who *pb.Caller, send func(context.Context, *pb.Caller) (R, error)) (R, error) {
-	attempt := late.WithGrace(ctx, AttemptTimeout, InterruptGrace)
+	attempt := lazyctx.WithGrace(ctx, AttemptTimeout, InterruptGrace)
 	defer attempt.End()
 	return send(attempt, who)
 }
@@ -226,8 +226,8 @@ type boundContext struct {
 	session *Session
 }
 
-// Hint implements late.Hinter.
-func (b *boundContext) Hint() <-chan struct{} { return late.HintOf(b.Context) }
+// Hint implements lazyctx.Hinter.
+func (b *boundContext) Hint() <-chan struct{} { return lazyctx.HintOf(b.Context) }
 
 // Value implements context.Context.
 func (b *boundContext) Value(key any) any {

@@ -52,7 +52,7 @@ func (m *Manager) AwaitReplaced(ctx context.Context) {
 		if proto.KindOf(err) != proto.Unauthenticated { // credentials may still appear
 			return
 		}
-		_ = retry.Sleep(ctx, retry.MaxDelay)
+		_ = syncx.Sleep(ctx, retry.MaxDelay)
 	}
 }
 

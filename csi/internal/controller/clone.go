@@ -11,7 +11,7 @@ import (
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/csi/internal/backend"
 	"github.com/distrifs/distrifs/internal/hostflags"
-	"github.com/distrifs/distrifs/internal/treesync"
+	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
 )
 

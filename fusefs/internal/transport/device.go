@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/internal/overseer"
 	"github.com/distrifs/distrifs/internal/succession"
+	"github.com/distrifs/distrifs/internal/watchdog"
 )
 
 // Device is the connection to the kernel. It reads requests with a pool of readers, and sends
@@ -30,7 +30,7 @@ type Device struct {
 	log      *slog.Logger
 	metrics  *instruments
 	arrivals arrivals
-	watchdog *overseer.Overseer
+	watchdog *watchdog.Watchdog
 	gate     gate
 
 	// For a successor; see succession.go. The tables may be nil.
@@ -68,7 +68,7 @@ func New(fd int, fs fuse.RawFileSystem, opts *fuse.MountOptions, registry promet
 	}
 	d := &Device{
 		fd: fd, file: os.NewFile(uintptr(fd), "/dev/fuse"), protocol: fuse.NewProtocolServer(fs, opts), log: log,
-		ended: make(chan struct{}), watchdog: overseer.New(), metrics: newInstruments(registry),
+		ended: make(chan struct{}), watchdog: watchdog.New(), metrics: newInstruments(registry),
 	}
 	var err error
 	if d.conn, err = d.file.SyscallConn(); err != nil {

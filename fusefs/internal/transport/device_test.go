@@ -18,7 +18,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/mountpoint"
-	"github.com/distrifs/distrifs/internal/overseer"
+	"github.com/distrifs/distrifs/internal/watchdog"
 )
 
 // patient is a filesystem in which a name is looked up for as long as a test wants. Interrupts are for
@@ -173,11 +173,11 @@ func TestHandlersKeepWhatTheKernelBrought(t *testing.T) {
 	}
 }
 
-// The overseer sleeps when nothing is to be done, and wakes up.
+// The watchdog sleeps when nothing is to be done, and wakes up.
 func TestRequestsAreReadAfterAPause(t *testing.T) {
 	p, dir, _ := mountPatient(t)
 	for i := range 3 {
-		time.Sleep(2 * overseer.FirstLook)
+		time.Sleep(2 * watchdog.FirstLook)
 		done := make(chan error)
 		go func() { _, err := os.Stat(filepath.Join(dir, "silent"+strconv.Itoa(i))); done <- err }()
 		<-p.arrived

@@ -12,11 +12,11 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/distrifs/distrifs/internal/footprint"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/health"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -50,7 +50,7 @@ type Reclaimer interface {
 // Config holds the dependencies and settings of a Manager. All but Expose are required.
 type Config struct {
 	Store      *store.Store
-	Tasks      *task.Group
+	Tasks      *syncx.Group
 	Nodes      *registry.Registry
 	Commands   *command.Sender
 	Locks      *chunklock.Table

@@ -11,7 +11,6 @@ import (
 	"github.com/distrifs/distrifs/internal/backoff"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/health"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -184,7 +183,7 @@ func (m *Manager) Unfenced() []proto.ChunkID {
 
 // Run fences the queued chunks until ctx ends.
 func (m *Manager) Run(ctx context.Context) {
-	task.Every(ctx, m.cfg.RetryEvery, m.fencing.wake, func() {
+	syncx.Every(ctx, m.cfg.RetryEvery, m.fencing.wake, func() {
 		syncx.Each(m.fencing.list(), parallelFences, func(_ int, id proto.ChunkID) { m.fenceQueued(ctx, id) })
 	})
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/distrifs/distrifs/internal/footprint"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/session"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/leases"
 	"github.com/distrifs/distrifs/meta/locks"
@@ -281,7 +280,7 @@ func (f *Footprints) Recalled(s *session.Session) {
 
 // Run trims footprints until ctx ends.
 func (f *Footprints) Run(ctx context.Context) {
-	task.Every(ctx, trimEvery, f.wake, func() {
+	syncx.Every(ctx, trimEvery, f.wake, func() {
 		if st := f.leases.cfg.Store; st.FeatureLevel() < proto.FeatureLevel9 || st.Full() {
 			return
 		}

@@ -16,7 +16,6 @@ import (
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
@@ -53,7 +52,7 @@ type Levels interface {
 // Config holds the dependencies and settings of a Service. All fields are required.
 type Config struct {
 	Store      *store.Store
-	Tasks      *task.Group
+	Tasks      *syncx.Group
 	Nodes      *registry.Registry
 	Commands   *command.Sender
 	Capacity   *Capacity
@@ -91,7 +90,7 @@ func New(cfg Config) *Service {
 
 // Run declares silent chunkservers dead and refreshes the capacity until ctx ends.
 func (s *Service) Run(ctx context.Context) {
-	task.Every(ctx, min(time.Second, s.cfg.DeadAfter/4), nil, func() {
+	syncx.Every(ctx, min(time.Second, s.cfg.DeadAfter/4), nil, func() {
 		s.cfg.Capacity.Update()
 		for _, id := range s.cfg.Nodes.Tick() {
 			s.cfg.Log.Warn("chunkserver is dead", "node", id, "silent", s.cfg.DeadAfter)

@@ -9,7 +9,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/distrifs/distrifs/internal/disk"
-	"github.com/distrifs/distrifs/internal/wordfile"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -49,14 +48,14 @@ func (h epochHistory) encode() []byte {
 	for _, start := range h {
 		words = append(words, uint64(start.epoch), start.index, 0)
 	}
-	return wordfile.Encode(epochsMagic, words...)
+	return disk.EncodeWords(epochsMagic, words...)
 }
 
 func (g *Guard) loadHistory(path string) (history epochHistory) {
 	var records [][]uint64
-	data, err := disk.ReadFile(g.cfg.FS, path, wordfile.Size(epochsMagic, epochsWidth*state.MaxEpochs))
+	data, err := disk.ReadFile(g.cfg.FS, path, disk.WordFileSize(epochsMagic, epochsWidth*state.MaxEpochs))
 	if err == nil {
-		records, err = wordfile.Decode(epochsMagic, epochsWidth, data)
+		records, err = disk.DecodeWords(epochsMagic, epochsWidth, data)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		g.cfg.Logger.Warn("ignoring the unreadable epoch history", "file", path, "error", err)

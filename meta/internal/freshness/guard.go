@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/internal/wire"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -51,7 +51,7 @@ type Guard struct {
 }
 
 // Begin logs a new epoch and returns its guard, whose goroutines run in tasks.
-func Begin(st *store.Store, tasks *task.Group, cfg Config) (*Guard, error) {
+func Begin(st *store.Store, tasks *syncx.Group, cfg Config) (*Guard, error) {
 	g := &Guard{
 		cfg: cfg, store: st, stopping: tasks.Done(), announcer: newAnnouncer(), restored: st.LastRestore().Epoch,
 		ready: make(chan struct{}), voters: map[proto.NodeID]bool{},

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/disk"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -33,7 +33,7 @@ func withCluster(t *testing.T, test func(c *cluster)) {
 }
 
 func (c *cluster) begin() *Guard {
-	tasks := task.NewGroup()
+	tasks := syncx.NewGroup()
 	c.t.Cleanup(tasks.Stop)
 	g, err := Begin(c.store, tasks, c.cfg)
 	if err != nil {

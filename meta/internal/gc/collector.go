@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/distrifs/distrifs/internal/footprint"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -78,8 +78,8 @@ func (g *Collector) AwaitsOrphans() <-chan struct{} { return g.reapNow }
 func (g *Collector) Run(ctx context.Context) {
 	var surplus sync.WaitGroup
 	defer surplus.Wait()
-	surplus.Go(func() { task.Every(ctx, g.cfg.SurplusEvery, nil, func() { g.surplusRound(ctx) }) })
-	task.Every(ctx, deleteEvery, g.queue.wake, func() {
+	surplus.Go(func() { syncx.Every(ctx, g.cfg.SurplusEvery, nil, func() { g.surplusRound(ctx) }) })
+	syncx.Every(ctx, deleteEvery, g.queue.wake, func() {
 		if f := g.queue.takeFlush(); f != nil {
 			f.complete = g.flush(ctx, f.unlink)
 			close(f.done)

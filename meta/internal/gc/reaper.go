@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/internal/footprint"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -84,7 +84,7 @@ func (r *Reaper) Run(ctx context.Context) {
 	var orphans map[proto.InodeID]time.Time
 	var unused map[proto.ChunkID]time.Time
 	var lastDrop time.Time
-	task.Every(ctx, reapEvery, r.Hurry, func() {
+	syncx.Every(ctx, reapEvery, r.Hurry, func() {
 		now := r.Now()
 		orphans = r.reapRound(orphans)
 		due := now.Sub(lastDrop) >= r.Grace/4 // less often, because it scans every chunk

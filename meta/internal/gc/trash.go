@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/state"
 )
 
@@ -36,7 +36,7 @@ func (y *yielding) round() uint64 {
 
 // ExpireTrash drops the entries that are due, until ctx ends.
 func (r *Reaper) ExpireTrash(ctx context.Context) {
-	task.Every(ctx, expireEvery, nil, func() {
+	syncx.Every(ctx, expireEvery, nil, func() {
 		for ctx.Err() == nil {
 			c, now := &state.DropTrash{}, r.Now()
 			if r.Store.Read(func(st *state.State) { c.Entries = st.DueTrash(now) }); len(c.Entries) == 0 {

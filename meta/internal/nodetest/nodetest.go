@@ -10,11 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/chunklock"
 	"github.com/distrifs/distrifs/meta/internal/command"
 	"github.com/distrifs/distrifs/meta/internal/store"
 	"github.com/distrifs/distrifs/meta/internal/store/storetest"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/registry"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
@@ -31,7 +31,7 @@ const (
 // host. A replica's length stands for its contents.
 type Cluster struct {
 	Store    *store.Store
-	Tasks    *task.Group
+	Tasks    *syncx.Group
 	Nodes    *registry.Registry
 	Commands *command.Sender
 	Locks    *chunklock.Table
@@ -55,7 +55,7 @@ type server struct {
 // New starts a cluster of n chunkservers that stops when the test ends.
 func New(t *testing.T, n int) *Cluster {
 	c := &Cluster{
-		Store: storetest.New(t), Tasks: task.NewGroup(), Locks: &chunklock.Table{}, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		Store: storetest.New(t), Tasks: syncx.NewGroup(), Locks: &chunklock.Table{}, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		t: t, servers: map[proto.NodeID]*server{},
 	}
 	t.Cleanup(c.Tasks.Stop)
@@ -85,7 +85,7 @@ func (c *Cluster) connect(info state.NodeInfo) {
 	defer c.mu.Unlock()
 	c.servers[node] = &server{stream: stream, disks: disks, replicas: map[uint64]*pb.ReplicaState{}}
 	c.Tasks.Go(func(ctx context.Context) {
-		task.Every(ctx, time.Second/2, nil, func() { c.beat(node, func(*server, *pb.HeartbeatRequest) {}) })
+		syncx.Every(ctx, time.Second/2, nil, func() { c.beat(node, func(*server, *pb.HeartbeatRequest) {}) })
 	})
 	c.Tasks.Go(func(ctx context.Context) {
 		for {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -32,7 +31,7 @@ const (
 
 // Run compares chunks in the background until ctx ends.
 func (s *Service) Run(ctx context.Context) {
-	task.Every(ctx, stepEvery, nil, func() {
+	syncx.Every(ctx, stepEvery, nil, func() {
 		select {
 		case s.passing <- struct{}{}:
 			defer func() { <-s.passing }()

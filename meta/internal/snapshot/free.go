@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -14,7 +14,7 @@ const freeEvery = time.Second
 
 // Free deletes abandoned snapshots and frees the deleted ones, until ctx ends.
 func (s *Service) Free(ctx context.Context) {
-	task.Every(ctx, freeEvery, s.deleted, func() {
+	syncx.Every(ctx, freeEvery, s.deleted, func() {
 		if s.cfg.MayChange(ctx) != nil {
 			return
 		}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/distrifs/distrifs/meta/internal/task"
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -57,7 +57,7 @@ func (s *Service) SetSchedule(rule state.SetSchedule) error {
 
 // Schedule takes the snapshots that are due and deletes the surplus, until ctx ends.
 func (s *Service) Schedule(ctx context.Context) {
-	task.Every(ctx, scheduleEvery, nil, func() {
+	syncx.Every(ctx, scheduleEvery, nil, func() {
 		var logged []state.SetSchedule
 		s.cfg.Store.Read(func(st *state.State) { logged = st.Schedules() })
 		if len(logged) > 0 && s.cfg.MayChange(ctx) != nil {

@@ -12,7 +12,6 @@ import (
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/fence"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
@@ -34,7 +33,7 @@ type Leases interface {
 // Config holds the dependencies of a Service. All are required.
 type Config struct {
 	Store  *store.Store
-	Tasks  *task.Group
+	Tasks  *syncx.Group
 	Leases Leases
 	Fence  *fence.Fence
 	// Unfenced lists the chunks that expired sessions may have left with different replicas.

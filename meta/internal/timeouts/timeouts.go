@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/meta/internal/store"
-	"github.com/distrifs/distrifs/meta/internal/task"
 	"github.com/distrifs/distrifs/meta/state"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -53,7 +53,7 @@ func (k *Keeper) Sync() error { return k.update(func(*state.Timeouts) {}) }
 // Run lowers the logged timeouts to the master's own as they run out, until ctx ends. leased
 // reports whether any session may hold a lease.
 func (k *Keeper) Run(ctx context.Context, leased func() bool) {
-	task.Every(ctx, syncEvery, nil, func() {
+	syncx.Every(ctx, syncEvery, nil, func() {
 		_ = k.update(func(t *state.Timeouts) { // the next round tries again
 			age := k.now().Sub(k.started)
 			if age >= t.Lease && (k.own.Lease > 0 || t.Lease > 0 && !leased()) {

@@ -13,7 +13,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -157,7 +157,7 @@ func writesWarning(s *pb.StatusReply, req *pb.OperateRequest) string {
 	if req.Move == pb.Move_MOVE_DECOMMISSION {
 		undo = fmt.Sprintf("distrifs decommission %d --cancel", req.Node)
 	}
-	left := verdict.Writable(s)
+	left := diagnosis.Writable(s)
 	remain := output.Counted(uint64(left), "chunkserver") + " left for new chunks"
 	switch {
 	case left < s.MinReplicas:

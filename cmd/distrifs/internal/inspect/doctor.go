@@ -18,8 +18,8 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/render"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/cmd/internal/version"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/internal/leader"
-	"github.com/distrifs/distrifs/internal/verdict"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -43,7 +43,7 @@ problem. It changes nothing. The exit status is 0, 1 for warnings, or 2 if somet
 	cli.MarkAsCheck(c)
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
-		var d diagnosis
+		var d findings
 		d.checkMachine()
 		err := control.WithLeader(ctx, *master, func(conn *leader.Conn) error { return d.checkCluster(ctx, conn) })
 		if ctx.Err() != nil {
@@ -58,20 +58,20 @@ problem. It changes nothing. The exit status is 0, 1 for warnings, or 2 if somet
 	return c
 }
 
-// diagnosis lists the results of the checks, including those that passed.
-type diagnosis []verdict.Problem
+// findings lists the results of the checks, including those that passed.
+type findings []diagnosis.Problem
 
-func (d *diagnosis) pass(code, summary string) { d.fail(verdict.OK, code, summary, "") }
+func (d *findings) pass(code, summary string) { d.fail(diagnosis.OK, code, summary, "") }
 
-func (d *diagnosis) fail(severity verdict.Severity, code, summary, remedy string) {
-	*d = append(*d, verdict.Problem{Code: code, Severity: severity, Summary: summary, Remedy: remedy})
+func (d *findings) fail(severity diagnosis.Severity, code, summary, remedy string) {
+	*d = append(*d, diagnosis.Problem{Code: code, Severity: severity, Summary: summary, Remedy: remedy})
 }
 
-func (d diagnosis) verdict() verdict.Verdict {
-	v := verdict.Verdict{Headline: "This machine can use the cluster.", Problems: d}
+func (d findings) verdict() diagnosis.Verdict {
+	v := diagnosis.Verdict{Headline: "This machine can use the cluster.", Problems: d}
 	var failed uint64
 	for _, p := range d {
-		if v.Severity = max(v.Severity, p.Severity); p.Severity != verdict.OK {
+		if v.Severity = max(v.Severity, p.Severity); p.Severity != diagnosis.OK {
 			failed++
 			v.Headline = output.Counted(failed, "check") + " failed."
 		}
@@ -79,7 +79,7 @@ func (d diagnosis) verdict() verdict.Verdict {
 	return v
 }
 
-func (d *diagnosis) checkCluster(ctx context.Context, conn *leader.Conn) error {
+func (d *findings) checkCluster(ctx context.Context, conn *leader.Conn) error {
 	status, err := control.Status(ctx, conn)
 	if proto.KindOf(err) == proto.NotPermitted {
 		return d.checkMasters(ctx, conn)
@@ -87,14 +87,14 @@ func (d *diagnosis) checkCluster(ctx context.Context, conn *leader.Conn) error {
 		return err
 	}
 	d.checkReach(ctx, status)
-	for _, p := range verdict.Of(status, time.Now()).Problems {
-		if p.Severity != verdict.OK {
+	for _, p := range diagnosis.Of(status, time.Now()).Problems {
+		if p.Severity != diagnosis.OK {
 			d.fail(p.Severity, "health", p.Summary, p.Remedy)
 		}
 	}
 	sent := time.Now()
 	if activity, err := control.Activity(ctx, conn); err != nil {
-		d.fail(verdict.Warning, "clocks", "The clocks could not be compared: "+cli.OneLine(err.Error()), "Compare them with date(1).")
+		d.fail(diagnosis.Warning, "clocks", "The clocks could not be compared: "+cli.OneLine(err.Error()), "Compare them with date(1).")
 	} else {
 		d.checkClocks(status, activity, sent, time.Now())
 	}
@@ -103,7 +103,7 @@ func (d *diagnosis) checkCluster(ctx context.Context, conn *leader.Conn) error {
 }
 
 // checkMasters checks what credentials other than an administrator's may see.
-func (d *diagnosis) checkMasters(ctx context.Context, conn *leader.Conn) error {
+func (d *findings) checkMasters(ctx context.Context, conn *leader.Conn) error {
 	group, err := control.Query(ctx, conn, dialLimit, func(ctx context.Context) (*pb.ListMastersReply, error) {
 		return pb.NewMastersClient(conn).List(ctx, &pb.ListMastersRequest{})
 	})
@@ -118,7 +118,7 @@ func (d *diagnosis) checkMasters(ctx context.Context, conn *leader.Conn) error {
 }
 
 // checkReach connects to the address of each server that the leader takes to be running.
-func (d *diagnosis) checkReach(ctx context.Context, s *pb.StatusReply) {
+func (d *findings) checkReach(ctx context.Context, s *pb.StatusReply) {
 	type server struct {
 		role, address string
 		err           error
@@ -150,19 +150,19 @@ func (d *diagnosis) checkReach(ctx context.Context, s *pb.StatusReply) {
 	}
 	for _, one := range servers {
 		if one.err != nil {
-			d.fail(verdict.Critical, "reachable", fmt.Sprintf("The %s at %s runs, but cannot be reached from here: %v", one.role, one.address, one.err),
+			d.fail(diagnosis.Critical, "reachable", fmt.Sprintf("The %s at %s runs, but cannot be reached from here: %v", one.role, one.address, one.err),
 				"Open its port in the firewall, or give it an address that clients can reach with --advertise.")
 		}
 	}
 }
 
 // checkClocks compares all clocks with the leader's, which was read between sent and received.
-func (d *diagnosis) checkClocks(s *pb.StatusReply, a *pb.ActivityReply, sent, received time.Time) {
+func (d *findings) checkClocks(s *pb.StatusReply, a *pb.ActivityReply, sent, received time.Time) {
 	before := len(*d)
 	check := func(who string, aheadMs int64) {
 		if ahead := time.Duration(aheadMs) * time.Millisecond; ahead.Abs() > maxSkew {
 			direction := map[bool]string{true: "ahead of", false: "behind"}[ahead > 0]
-			d.fail(verdict.Warning, "clocks", fmt.Sprintf("The clock of %s is %v %s the leader's.", who, ahead.Abs().Round(time.Second), direction),
+			d.fail(diagnosis.Warning, "clocks", fmt.Sprintf("The clock of %s is %v %s the leader's.", who, ahead.Abs().Round(time.Second), direction),
 				"Run NTP on every host. Skew confuses tools that compare file times, and the validity of certificates.")
 		}
 	}
@@ -180,7 +180,7 @@ func (d *diagnosis) checkClocks(s *pb.StatusReply, a *pb.ActivityReply, sent, re
 	}
 }
 
-func (d *diagnosis) checkVersions(s *pb.StatusReply, own string) {
+func (d *findings) checkVersions(s *pb.StatusReply, own string) {
 	versions := map[string]string{own: "this program"}
 	note := func(id, who string) {
 		if id != "" && versions[id] == "" {
@@ -202,9 +202,9 @@ func (d *diagnosis) checkVersions(s *pb.StatusReply, own string) {
 	}
 	switch level := max(proto.FeatureLevel(s.FeatureLevel), proto.FeatureLevel1); {
 	case !proto.SupportedLevels().Contains(level):
-		d.fail(verdict.Critical, "versions", fmt.Sprintf("This program does not support the cluster's feature level %d.", level), "Upgrade this machine.")
+		d.fail(diagnosis.Critical, "versions", fmt.Sprintf("This program does not support the cluster's feature level %d.", level), "Upgrade this machine.")
 	case len(versions) > 1:
-		d.fail(verdict.Warning, "versions", "Versions differ: "+strings.Join(examples, ", ")+".", "That works during an upgrade; finish it.")
+		d.fail(diagnosis.Warning, "versions", "Versions differ: "+strings.Join(examples, ", ")+".", "That works during an upgrade; finish it.")
 	default:
 		d.pass("versions", fmt.Sprintf("All servers run version %s, at feature level %s.", own, render.FeatureLevel(s)))
 	}

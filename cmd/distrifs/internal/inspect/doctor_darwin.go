@@ -1,5 +1,5 @@
 package inspect
 
-func (d *diagnosis) checkMachine() {
+func (d *findings) checkMachine() {
 	d.pass("kernel", "Mounts need Linux; the file commands and the SDK work here.")
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
 	"github.com/distrifs/distrifs/internal/backoff"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/internal/leader"
-	"github.com/distrifs/distrifs/internal/verdict"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -36,11 +36,11 @@ distrifs health --json`,
 	cli.MarkAsCheck(c)
 	asJSON := output.JSONFlag(c)
 	c.RunE = cli.Run(func(ctx context.Context, _ []string) error {
-		var v verdict.Verdict
+		var v diagnosis.Verdict
 		err := control.WithLeader(ctx, *master, func(conn *leader.Conn) error {
 			status, err := settledStatus(ctx, func() (*pb.StatusReply, error) { return control.Status(ctx, conn) })
 			if err == nil {
-				v = verdict.Of(status, time.Now())
+				v = diagnosis.Of(status, time.Now())
 			}
 			return err
 		})
@@ -62,26 +62,26 @@ func settledStatus(ctx context.Context, ask func() (*pb.StatusReply, error)) (*p
 	ctx, cancel := context.WithTimeout(ctx, settleLimit)
 	defer cancel()
 	for delays := backoff.Reconnect.Start(); ; {
-		if status, err := ask(); err != nil || !verdict.Settling(status) || delays.Wait(ctx) != nil {
+		if status, err := ask(); err != nil || !diagnosis.Settling(status) || delays.Wait(ctx) != nil {
 			return status, err
 		}
 	}
 }
 
 // unreadable is the verdict on a cluster whose status could not be read.
-func unreadable(err error) verdict.Verdict {
+func unreadable(err error) diagnosis.Verdict {
 	reason := cli.OneLine(err.Error())
 	if kind := proto.KindOf(err); kind == proto.Unavailable || kind == proto.Timeout {
-		return verdict.NoLeader(reason)
+		return diagnosis.NoLeader(reason)
 	}
-	return verdict.Verdict{Severity: verdict.Critical, Headline: "The state of the cluster is unknown.", Problems: []verdict.Problem{{
-		Code: "no_status", Severity: verdict.Critical, Summary: reason,
+	return diagnosis.Verdict{Severity: diagnosis.Critical, Headline: "The state of the cluster is unknown.", Problems: []diagnosis.Problem{{
+		Code: "no_status", Severity: diagnosis.Critical, Summary: reason,
 		Remedy: "Check --master. A secure cluster needs an administrator's credentials.",
 	}}}
 }
 
 // printVerdict returns the exit status that goes with the verdict.
-func printVerdict(w io.Writer, v verdict.Verdict, asJSON bool) (err error) {
+func printVerdict(w io.Writer, v diagnosis.Verdict, asJSON bool) (err error) {
 	if asJSON {
 		err = output.WriteJSON(w, v)
 	} else {
@@ -95,7 +95,7 @@ func printVerdict(w io.Writer, v verdict.Verdict, asJSON bool) (err error) {
 		}
 		_, err = io.WriteString(w, text.String())
 	}
-	if err == nil && v.Severity != verdict.OK {
+	if err == nil && v.Severity != diagnosis.OK {
 		return cli.ExitStatus(v.Severity)
 	}
 	return err

@@ -9,14 +9,14 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 
 func TestReportsKeepControlCharactersFromTheTerminal(t *testing.T) {
 	const hostile = "x\x1b[2J\ny"
 	var out bytes.Buffer
-	if err := printVerdict(&out, verdict.NoLeader(hostile), false); err != cli.ExitStatus(2) {
+	if err := printVerdict(&out, diagnosis.NoLeader(hostile), false); err != cli.ExitStatus(2) {
 		t.Errorf("a critical verdict gave %v", err)
 	}
 	printLoad(&out, &pb.ActivityReply{Sessions: []*pb.SessionLoad{{Client: hostile}}})
@@ -37,9 +37,9 @@ func TestDoctorFindsSkewVersionsAndClosedPorts(t *testing.T) {
 	}
 	now := time.Now()
 	a := &pb.ActivityReply{UnixMs: now.UnixMilli(), Clocks: []*pb.ClockOffset{{Node: 1}, {Node: 2, AheadMs: 1e6}}}
-	var d diagnosis
+	var d findings
 	d.checkClocks(s, a, now.Add(-time.Minute), now.Add(time.Second)) // a slow answer is not skew
-	if v := d.verdict(); v.Severity != verdict.OK {
+	if v := d.verdict(); v.Severity != diagnosis.OK {
 		t.Errorf("without skew: %+v", v)
 	}
 	a.Clocks[0].AheadMs = -5000
@@ -47,7 +47,7 @@ func TestDoctorFindsSkewVersionsAndClosedPorts(t *testing.T) {
 	d.checkVersions(s, "1")
 	d.checkReach(t.Context(), s)
 	for _, want := range []string{"this machine is 1h0m0s ahead", "is 5s behind", "Versions differ", "cannot be reached from here"} {
-		if v := d.verdict(); v.Severity != verdict.Critical || !strings.Contains(fmt.Sprint(v), want) {
+		if v := d.verdict(); v.Severity != diagnosis.Critical || !strings.Contains(fmt.Sprint(v), want) {
 			t.Errorf("no %q in %+v", want, v)
 		}
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/internal/mirror"
+	"github.com/distrifs/distrifs/internal/tools/mirror"
 )
 
 // action is a subcommand. The one without a name runs the mirror.

@@ -1,2 +1,2 @@
-// Package mirror implements 'distrifs mirror' on top of internal/mirror.
+// Package mirror implements 'distrifs mirror' on top of internal/tools/mirror.
 package mirror

@@ -11,8 +11,8 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/internal/mirror"
-	"github.com/distrifs/distrifs/internal/treesync"
+	"github.com/distrifs/distrifs/internal/tools/mirror"
+	"github.com/distrifs/distrifs/internal/tools/treesync"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/internal/mirror"
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
+	"github.com/distrifs/distrifs/internal/tools/mirror"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -65,7 +65,7 @@ func statusRows(at mirror.End, list []mirror.Status) (rows []map[string]any) {
 		source, target := ends(at, s)
 		rows = append(rows, map[string]any{
 			"source": source, "target": target, "role": strings.ToLower(s.Role.String()), "snapshot": s.Snapshot,
-			"time": time.Unix(0, s.UnixNs).UTC(), "lag_seconds": float64(s.LagMs) / 1000, "late": verdict.MirrorIsLate(s.Mirror),
+			"time": time.Unix(0, s.UnixNs).UTC(), "lag_seconds": float64(s.LagMs) / 1000, "late": diagnosis.MirrorIsLate(s.Mirror),
 			"every_seconds": s.EverySeconds, "keep": s.Keep, "snapshots": s.Rounds,
 			"in_round": len(s.Round) > 0 && s.Role != pb.Mirror_PROMOTED || s.Next != 0, "running_on": s.Holder, "fault": s.Fault,
 		})
@@ -75,7 +75,7 @@ func statusRows(at mirror.End, list []mirror.Status) (rows []map[string]any) {
 
 func statusLines(at mirror.End, s mirror.Status) [][2]string {
 	source, target := ends(at, s)
-	state, _ := verdict.MirrorState(s.Mirror)
+	state, _ := diagnosis.MirrorState(s.Mirror)
 	lines := [][2]string{{"source", source}, {"target", target}, {"state", state}}
 	add := func(wanted bool, name, value string) {
 		if wanted {
@@ -83,7 +83,7 @@ func statusLines(at mirror.End, s mirror.Status) [][2]string {
 		}
 	}
 	active := s.Role == pb.Mirror_SOURCE || s.Role == pb.Mirror_TARGET
-	add(active, "lag", verdict.MirrorLag(s.Mirror))
+	add(active, "lag", diagnosis.MirrorLag(s.Mirror))
 	add(s.Snapshot != "", "last round", fmt.Sprintf("%s, as of %s", s.Snapshot, time.Unix(0, s.UnixNs).Format(timeFormat)))
 	add(active && s.EverySeconds > 0, "interval", proto.FormatDuration(time.Duration(s.EverySeconds)*time.Second))
 	add(s.Role == pb.Mirror_TARGET, "rounds kept", fmt.Sprintf("%d of at most %d", s.Rounds, s.Keep))

@@ -10,7 +10,7 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/internal/mirror"
+	"github.com/distrifs/distrifs/internal/tools/mirror"
 )
 
 // refused is the exit status after which a service manager need not try again.

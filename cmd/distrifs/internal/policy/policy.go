@@ -17,7 +17,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/render"
 	"github.com/distrifs/distrifs/cmd/internal/cli"
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -199,7 +199,7 @@ func printPolicy(w io.Writer, name string, reply *pb.GetPolicyReply) error {
 		row("CANNOT BE PLACED", output.Printable(reply.Unplaceable), "  <---")
 	}
 	if reply.Job != nil {
-		row("in progress", verdict.JobText(reply.Job))
+		row("in progress", diagnosis.JobText(reply.Job))
 	}
 	row("data", amountText(u.GetTotal()), " of ", output.Counted(u.GetFiles(), "file"))
 	row("  meets the policy", render.ShareMet(u), ", ", amountText(u.GetMeeting()))

@@ -12,7 +12,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/control"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/login"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
-	"github.com/distrifs/distrifs/internal/onejob"
+	"github.com/distrifs/distrifs/internal/pathcache"
 )
 
 // Connections holds a command's clients, one per master. One goroutine opens and closes them.
@@ -101,7 +101,7 @@ func (c *Connections) dial(ctx context.Context, master string) (*client.Client, 
 		NoLeases: true,
 	}
 	if c.tune == nil {
-		return client.Dial(onejob.Mark(ctx), master, opts)
+		return client.Dial(pathcache.Mark(ctx), master, opts)
 	}
 	c.tune(&opts)
 	return client.Dial(ctx, master, opts)

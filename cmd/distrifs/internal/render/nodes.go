@@ -11,7 +11,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -23,7 +23,7 @@ func printNodes(w io.Writer, nodes []*pb.NodeStatus) error {
 		used := n.TotalBytes - min(n.FreeBytes, n.TotalBytes)
 		fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", n.Node, n.Address, nodeState(n), output.Ago(n.LastHeardMs),
 			humanize.IBytes(n.TotalBytes), output.Percent(used, n.TotalBytes), humanize.IBytes(n.FreeBytes), output.Count(n.Chunks), n.Version,
-			output.Printable(verdict.Host(n)), output.Printable(cmp.Or(n.Rack, "-")), output.Printable(cmp.Or(strings.Join(n.Labels, ","), "-")))
+			output.Printable(diagnosis.Host(n)), output.Printable(cmp.Or(n.Rack, "-")), output.Printable(cmp.Or(strings.Join(n.Labels, ","), "-")))
 	}
 	if err := table.Flush(); err != nil {
 		return err
@@ -39,9 +39,9 @@ func printNodes(w io.Writer, nodes []*pb.NodeStatus) error {
 func nodeState(n *pb.NodeStatus) string {
 	states := []string{"alive"}
 	switch {
-	case verdict.Dead(n):
+	case diagnosis.Dead(n):
 		states[0] = "DEAD"
-	case verdict.Awaited(n):
+	case diagnosis.Awaited(n):
 		states[0] = "awaited"
 	case !n.Alive:
 		states[0] = "offline"
@@ -51,7 +51,7 @@ func nodeState(n *pb.NodeStatus) string {
 		states = append(states, "reporting chunks")
 	}
 	switch {
-	case verdict.Emptied(n):
+	case diagnosis.Emptied(n):
 		states = append(states, "decommissioned: safe to remove")
 	case n.Decommissioned:
 		states = append(states, fmt.Sprintf("decommissioning: %s left", output.Chunks(n.ToMove)))

@@ -10,7 +10,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -23,9 +23,9 @@ func Status(w io.Writer, s *pb.StatusReply) error {
 	}
 	dead, awaited := 0, 0
 	for _, n := range s.Nodes {
-		if verdict.Dead(n) {
+		if diagnosis.Dead(n) {
 			dead++
-		} else if verdict.Awaited(n) {
+		} else if diagnosis.Awaited(n) {
 			awaited++
 		}
 	}
@@ -49,7 +49,7 @@ func Status(w io.Writer, s *pb.StatusReply) error {
 	if s.LogFault != "" {
 		row("log", "NOT ACCEPTING CHANGES: %s", s.LogFault)
 	}
-	for _, m := range verdict.Backups(s) {
+	for _, m := range diagnosis.Backups(s) {
 		if len(s.Masters) > 1 {
 			row("backup", "on %s: %s", output.Printable(m.Address), backupText(m.Backup))
 		} else {
@@ -62,7 +62,7 @@ func Status(w io.Writer, s *pb.StatusReply) error {
 	row("chunkservers", "%d, %s", len(s.Nodes), output.Highlight(dead, "dead"))
 	if awaited > 0 {
 		row("  awaited", "%d yet to reach the new leader, so the figures below are incomplete", awaited)
-	} else if n := verdict.InService(s); n < s.MinReplicas {
+	} else if n := diagnosis.InService(s); n < s.MinReplicas {
 		row("writes", "BLOCKED: chunkservers in service: %d, but a write needs %d  <---", n, s.MinReplicas)
 	}
 	if s.Usable != nil {
@@ -74,12 +74,12 @@ func Status(w io.Writer, s *pb.StatusReply) error {
 	if chunks == nil {
 		chunks = &pb.ChunkStatus{}
 	}
-	row("chunks", "%s (chunk size %s, replicas %d, minimum %d)", output.Count(verdict.Chunks(s)), humanize.IBytes(s.ChunkSize), s.Replicas, s.MinReplicas)
+	row("chunks", "%s (chunk size %s, replicas %d, minimum %d)", output.Count(diagnosis.Chunks(s)), humanize.IBytes(s.ChunkSize), s.Replicas, s.MinReplicas)
 	if p := proto.PolicyOf(s.Policies.GetDefaultPolicy()); !IsPlain(p) {
 		row("  default policy", "%v", p)
 	}
-	for _, use := range verdict.OtherPolicies(s) {
-		row("  other policy", "%s: %s", output.Printable(verdict.PolicyName(use)), output.Chunks(use.Chunks))
+	for _, use := range diagnosis.OtherPolicies(s) {
+		row("  other policy", "%s: %s", output.Printable(diagnosis.PolicyName(use)), output.Chunks(use.Chunks))
 	}
 	few, none := "with too few replicas", "with no valid replica"
 	if c := chunks.Coding; c.GetCoded() > 0 {
@@ -88,10 +88,10 @@ func Status(w io.Writer, s *pb.StatusReply) error {
 	}
 	row("  under-replicated", "%s", output.Highlight(int(chunks.UnderReplicated), few))
 	row("  missing", "%s", output.Highlight(int(chunks.Missing), none))
-	row("  misplaced", "%s", output.Highlight(int(chunks.Misplaced), verdict.Misplacement(s)))
+	row("  misplaced", "%s", output.Highlight(int(chunks.Misplaced), diagnosis.Misplacement(s)))
 	row("  corrupt replicas", "%s", output.Highlight(int(chunks.CorruptReplicas), "awaiting replacement"))
-	row("  repair", "%s", output.Printable(verdict.RepairText(s)))
-	for _, line := range verdict.Conversions(s) {
+	row("  repair", "%s", output.Printable(diagnosis.RepairText(s)))
+	for _, line := range diagnosis.Conversions(s) {
 		row("  converting", "%s", output.Printable(line))
 	}
 	if s.Rebalancing {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
-	"github.com/distrifs/distrifs/internal/verdict"
+	"github.com/distrifs/distrifs/internal/diagnosis"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/proto/pb"
 )
@@ -94,16 +94,16 @@ func TestRepairText(t *testing.T) {
 			Waiting: 3, Moving: 1, Active: 2, BytesLeft: 5 << 20, BytesPerSecond: 1 << 20, Limit: 2 << 20, SecondsLeft: 5},
 		"0 chunks queued, 1 being copied, 1 B left": {Active: 1, BytesLeft: 1},
 	} {
-		if got := verdict.RepairText(&pb.StatusReply{Repair: r}); got != want {
+		if got := diagnosis.RepairText(&pb.StatusReply{Repair: r}); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
 	for _, s := range []*pb.StatusReply{{Chunks: &pb.ChunkStatus{UnderReplicated: 1}}, {Nodes: []*pb.NodeStatus{{Decommissioned: true, ToMove: 5}}}} {
-		if got := verdict.RepairText(s); !strings.HasPrefix(got, "waiting: for recently used chunks") {
+		if got := diagnosis.RepairText(s); !strings.HasPrefix(got, "waiting: for recently used chunks") {
 			t.Errorf("%v: %q", s, got)
 		}
 		s.Nodes = append(s.Nodes, &pb.NodeStatus{Maintenance: 1})
-		if got := verdict.RepairText(s); !strings.HasPrefix(got, "waiting: chunks on chunkservers in maintenance") {
+		if got := diagnosis.RepairText(s); !strings.HasPrefix(got, "waiting: chunks on chunkservers in maintenance") {
 			t.Errorf("%v: %q", s, got)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/remote"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
 	"github.com/distrifs/distrifs/internal/hostflags"
-	"github.com/distrifs/distrifs/internal/treesync"
+	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto"
 )
 

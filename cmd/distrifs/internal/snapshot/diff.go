@@ -9,7 +9,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
-	"github.com/distrifs/distrifs/internal/treesync"
+	"github.com/distrifs/distrifs/internal/tools/treesync"
 )
 
 // difference is a line of 'snapshot diff'.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/output"
 	"github.com/distrifs/distrifs/cmd/distrifs/internal/volumepath"
-	"github.com/distrifs/distrifs/internal/treesync"
+	"github.com/distrifs/distrifs/internal/tools/treesync"
 	"github.com/distrifs/distrifs/proto/pb"
 )
 

@@ -1,0 +1,65 @@
+package diagnosis
+
+import (
+	"slices"
+
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// Dead reports whether a chunkserver is down that is expected to run.
+func Dead(n *pb.NodeStatus) bool { return absent(n) && !n.Awaited }
+
+// Awaited reports whether a new leader cannot tell yet if such a chunkserver runs.
+func Awaited(n *pb.NodeStatus) bool { return absent(n) && n.Awaited }
+
+func absent(n *pb.NodeStatus) bool { return !n.Alive && n.Maintenance == 0 && !Emptied(n) }
+
+// Settling reports whether a new leader is still learning the state of the chunkservers.
+func Settling(s *pb.StatusReply) bool {
+	return s.SafeMode || slices.ContainsFunc(s.Nodes, func(n *pb.NodeStatus) bool { return n.Awaited && !Emptied(n) })
+}
+
+// Unreachable reports whether a chunkserver that is expected to serve is alive, but out of reach of
+// the others.
+func Unreachable(n *pb.NodeStatus) bool { return n.Unreachable && n.Maintenance == 0 && !Emptied(n) }
+
+// Emptied reports whether a decommissioned chunkserver has given up all its chunks.
+func Emptied(n *pb.NodeStatus) bool { return n.Decommissioned && n.ToMove == 0 }
+
+func staying(n *pb.NodeStatus) bool { return n.Alive && !n.Decommissioned && n.Maintenance == 0 }
+
+// Writable counts the chunkservers that can be given new chunks under the default policy.
+func Writable(s *pb.StatusReply) uint32 { return writable(s, s.Policies.GetDefaultPolicy().GetLabel()) }
+
+func offering(nodes []*pb.NodeStatus, label string) []*pb.NodeStatus {
+	return filter(nodes, func(n *pb.NodeStatus) bool { return proto.Site{Labels: n.Labels}.Offers(label) })
+}
+
+func writable(s *pb.StatusReply, label string) uint32 {
+	return uint32(len(filter(offering(s.Nodes, label), func(n *pb.NodeStatus) bool {
+		return staying(n) && !n.Unreachable && slices.ContainsFunc(n.Disks, func(d *pb.DiskStatus) bool { return d.Fault == "" })
+	})))
+}
+
+func hasFullDisk(n *pb.NodeStatus) bool {
+	return slices.ContainsFunc(n.Disks, func(d *pb.DiskStatus) bool { return d.Fault == proto.DiskFull })
+}
+
+// canRebalance reports whether a disk has room for replicas of a chunkserver. Another server's
+// counts only if there are more servers than replicas, or it would have those chunks already.
+func canRebalance(s *pb.StatusReply, from *pb.NodeStatus) bool {
+	hasRoom := func(d *pb.DiskStatus) bool { return d.Fault == "" && !d.Sick && d.FreeBytes > d.TotalBytes/lowSpace }
+	return slices.ContainsFunc(s.Nodes, func(n *pb.NodeStatus) bool {
+		return (n == from || InService(s) > s.Replicas) && staying(n) && !n.Unreachable && slices.ContainsFunc(n.Disks, hasRoom)
+	})
+}
+
+func filter[T any](all []T, keep func(T) bool) (kept []T) {
+	for _, v := range all {
+		if keep(v) {
+			kept = append(kept, v)
+		}
+	}
+	return kept
+}

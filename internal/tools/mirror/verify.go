@@ -1,0 +1,120 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/distrifs/distrifs/internal/tools/treesync"
+	"github.com/distrifs/distrifs/proto"
+	"github.com/distrifs/distrifs/proto/pb"
+)
+
+// pinEvery is how soon a new leader learns that a snapshot is being verified.
+const pinEvery = 2 * time.Second
+
+// loadPair reads the two ends of an existing mirror.
+func loadPair(ctx context.Context, from, to End, manage bool) (source, target *side, err error) {
+	source, target = &side{End: from}, &side{End: to}
+	if err := cmp.Or(source.load(ctx, manage), target.load(ctx, manage)); err != nil {
+		return nil, nil, err
+	}
+	source.record, target.record = source.recordOf(target), target.recordOf(source)
+	switch {
+	case target.record == nil:
+		return nil, nil, refuse("%s is no mirror of %s", target.Name, source.Name)
+	case target.record.Role == pb.Mirror_SOURCE:
+		return nil, nil, refuse("source and target are swapped: %s is the source of a mirror to %s", target.Name, source.Name)
+	}
+	return source, target, nil
+}
+
+// Status is a record with the snapshots of its volume.
+type Status struct {
+	*pb.Mirror
+	Snapshot string // the newest round at a target, or the common snapshot at a source; empty: none
+	Rounds   int    // that a target has
+}
+
+// StatusOf describes all mirrors of a volume.
+func StatusOf(ctx context.Context, at End) ([]Status, error) {
+	s := &side{End: at}
+	if err := s.load(ctx, false); err != nil {
+		return nil, err
+	}
+	if len(s.info.Mirrors) == 0 {
+		return nil, refuse("%s has no mirror", s.Name)
+	}
+	return s.describe(ctx, s.info.Mirrors...)
+}
+
+// PairStatus describes one mirror, as its target knows it.
+func PairStatus(ctx context.Context, from, to End) ([]Status, error) {
+	_, target, err := loadPair(ctx, from, to, false)
+	if err != nil {
+		return nil, err
+	}
+	return target.describe(ctx, target.record)
+}
+
+func (s *side) describe(ctx context.Context, records ...*pb.Mirror) (all []Status, err error) {
+	list, err := s.snapshots(ctx)
+	for _, m := range records {
+		status := Status{Mirror: m, Snapshot: byID(list, m.Base).GetName()}
+		for _, entry := range list {
+			if isRound(entry) && m.Role != pb.Mirror_SOURCE {
+				status.Snapshot, status.Rounds = entry.Name, status.Rounds+1
+			}
+		}
+		all = append(all, status)
+	}
+	return all, err
+}
+
+// Verify reads the common snapshot at both ends, and returns its name at the target. It calls differs,
+// one call at a time, for each path that is not equal. The mirror may go on meanwhile.
+func Verify(ctx context.Context, from, to End, meter *treesync.Meter, differs func(path, how string)) (snapshot string, err error) {
+	var source, target *side
+	var theirs, ours *pb.SnapshotEntry
+	pin := func(ctx context.Context) error {
+		return cmp.Or(source.calls().Pin(ctx, proto.SnapshotID(theirs.Id)), target.calls().Pin(ctx, proto.SnapshotID(ours.Id)))
+	}
+	for range attempts {
+		if source, target, err = loadPair(ctx, from, to, true); err != nil {
+			return "", err
+		}
+		if target.record.Base == 0 {
+			return "", refuse("no round of the mirror to %s has completed", target.Name)
+		}
+		atSource, errA := source.snapshots(ctx)
+		atTarget, errB := target.snapshots(ctx)
+		if err := cmp.Or(errA, errB); err != nil {
+			return "", err
+		}
+		if theirs, ours = byUUID(atSource, target.record.SourceUuid), byID(atTarget, target.record.Base); theirs == nil || ours == nil {
+			err = refuse("%s and %s have no snapshot in common any more", source.Name, target.Name)
+		} else if err = pin(ctx); proto.KindOf(err) != proto.NotFound {
+			break
+		}
+	}
+	if err != nil {
+		return "", err
+	}
+	var pinning sync.WaitGroup
+	defer pinning.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	pinning.Go(func() {
+		for sleep(ctx, pinEvery) == nil {
+			_ = pin(ctx) // the reads fail if a snapshot is gone
+		}
+	})
+	var mu sync.Mutex
+	c := treesync.Comparison{Source: source.volume(), Target: target.volume(), Meter: meter, Differs: func(path, how string) {
+		mu.Lock()
+		defer mu.Unlock()
+		differs(path, how)
+	}}
+	return ours.Name, c.Run(ctx, theirs, ours)
+}
