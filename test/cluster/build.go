@@ -21,12 +21,19 @@ const raceVariable = "DISTRIFS_TEST_RACE"
 
 // binaries is where the programs under test are, built at the first need.
 var binaries struct {
-	once  sync.Once
-	main  bool   // Main runs, and will remove the folder
-	plain bool   // without the race detector in any case
-	dir   string // set by once
-	made  bool   // the folder was made here
-	err   error
+	main       bool     // Main runs, and will remove the folders
+	plain      bool     // set by WithoutRaceDetector
+	exceptions sync.Map // the names of the tests that called WithRaceDetector
+
+	withRace, withoutRace programs
+}
+
+// programs is a directory with one build of all programs.
+type programs struct {
+	once sync.Once
+	dir  string // set by once
+	made bool   // the directory was made here
+	err  error
 }
 
 // Main is the TestMain of a package that uses the harness: it runs a registered
@@ -36,8 +43,10 @@ func Main(m *testing.M) {
 	hideDefaultCredentials()
 	binaries.main = true
 	code := m.Run()
-	if binaries.made {
-		os.RemoveAll(binaries.dir)
+	for _, p := range []*programs{&binaries.withRace, &binaries.withoutRace} {
+		if p.made {
+			os.RemoveAll(p.dir)
+		}
 	}
 	os.Exit(code)
 }
@@ -45,6 +54,17 @@ func Main(m *testing.M) {
 // WithoutRaceDetector selects programs built without the race detector, which makes them several
 // times faster. A package that tests semantics rather than concurrency calls it from init.
 func WithoutRaceDetector() { binaries.plain = true }
+
+// WithRaceDetector exempts a test and its subtests from WithoutRaceDetector. The top-level test calls
+// it before it starts a program.
+func WithRaceDetector(t testing.TB) { binaries.exceptions.Store(t.Name(), true) }
+
+// wantsPlain reports whether WithoutRaceDetector applies to a test.
+func wantsPlain(t testing.TB) bool {
+	topLevel, _, _ := strings.Cut(t.Name(), "/")
+	_, exempt := binaries.exceptions.Load(topLevel)
+	return binaries.plain && !exempt
+}
 
 // raceEvery is set by RaceEvery; 0 means all tests.
 var raceEvery uint32
@@ -80,11 +100,17 @@ func Binary(t testing.TB, name string) string {
 	if !binaries.main {
 		t.Fatal("the package needs: func TestMain(m *testing.M) { cluster.Main(m) }")
 	}
-	binaries.once.Do(find)
-	if binaries.err != nil {
-		t.Fatal(binaries.err)
+	built := os.Getenv(binariesVariable)
+	race := !wantsPlain(t) && os.Getenv(raceVariable) != "0" && (built != "" || raceEnabled)
+	p := &binaries.withoutRace
+	if race {
+		p = &binaries.withRace
 	}
-	path := filepath.Join(binaries.dir, name)
+	p.once.Do(func() { p.find(built, race) })
+	if p.err != nil {
+		t.Fatal(p.err)
+	}
+	path := filepath.Join(p.dir, name)
 	// Looking at it also tells go test that a cached result is not that of another program.
 	if _, err := os.Stat(path); err != nil {
 		t.Fatalf("%v: built by make test, or by the test itself if %s is not set", err, binariesVariable)
@@ -92,18 +118,17 @@ func Binary(t testing.TB, name string) string {
 	return path
 }
 
-func find() {
-	plain := binaries.plain || os.Getenv(raceVariable) == "0"
-	if built := os.Getenv(binariesVariable); built != "" {
-		binaries.dir = filepath.Join(built, map[bool]string{true: "plain", false: "race"}[plain])
+// find takes the programs from the directory built, or builds them if that is empty.
+func (p *programs) find(built string, race bool) {
+	if built != "" {
+		p.dir = filepath.Join(built, map[bool]string{false: "plain", true: "race"}[race])
 		return
 	}
-	race := raceEnabled && !plain
-	if binaries.dir, binaries.err = os.MkdirTemp("", "distrifs-binaries-"); binaries.err != nil {
+	if p.dir, p.err = os.MkdirTemp("", "distrifs-binaries-"); p.err != nil {
 		return
 	}
-	binaries.made = true
-	binaries.err = build(binaries.dir, race)
+	p.made = true
+	p.err = build(p.dir, race)
 }
 
 func build(dir string, race bool) error {

@@ -74,7 +74,7 @@ func Start(t testing.TB, o Options) *Cluster {
 		o.MinReplicas = min(2, o.Replicas)
 	}
 	o.Plain = o.Plain || !raceByDefault(t)
-	if (o.Plain || binaries.plain) && os.Getenv(raceVariable) == "only" {
+	if (o.Plain || wantsPlain(t)) && os.Getenv(raceVariable) == "only" {
 		t.Skip("runs without the race detector")
 	}
 	o.Secure = o.Secure || !o.Open && secureByDefault(t)

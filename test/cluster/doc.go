@@ -26,8 +26,8 @@
 // that only a fault reaches.
 //
 // test/run builds the programs under test once for all packages. They have the race detector in
-// make test-full, unless a package wants none (WithoutRaceDetector). Without test/run a test
-// binary builds its own, with the race detector if it has that itself.
+// make test-full, unless a package wants none (WithoutRaceDetector, WithRaceDetector). Without
+// test/run a test binary builds its own, with the race detector if it has that itself.
 // A data race or a panic in any log fails the test. Every process is ended at the end of
 // its test, by its own pid; if the test binary itself is killed they die with it.
 //

@@ -18,7 +18,7 @@ import (
 const proseWidth = 100
 
 // testMap is the page that names the tests for the promises on the users' pages.
-const testMap = "test/README.md"
+const testMap = "test/PROMISES.md"
 
 var (
 	testFunc  = regexp.MustCompile(`(?m)^func (Test\w+)\(`)

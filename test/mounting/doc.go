@@ -1,7 +1,13 @@
-// Package mounting tests mounts as the system makes and ends them: by mount(8) and
-// umount(8) with our helpers, from fstab, remounted, detached while in use, and
-// opened by file handle.
+// Package mounting tests the life of a mount: how the system makes and ends it, how it survives
+// upgrades and crashes of its processes, and how it runs under a memory limit.
 //
-// mount(8) looks for helpers in /sbin alone. The tests install them elsewhere, and lay
-// that over /sbin in a mount namespace of their own: nothing of the machine changes.
+// mount(8) looks for helpers only in /sbin. The tests of type system install them elsewhere, and lay
+// that over /sbin in a mount namespace of their own, so nothing on the machine changes.
+//
+// The tests of type scene hold files open in the test process. They must not run in parallel, because
+// starting any program would close, and so flush, those files.
+//
+// The memory limit is a real cgroup below the test's own if the host lets it make one: with cgroup v1,
+// or with v2 where the memory controller is enabled for children, as in make test-kernels. Otherwise
+// the mount is told the limit. Either way its peak resident size must stay below it.
 package mounting

@@ -14,10 +14,6 @@ import (
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
-func TestMain(m *testing.M) { cluster.Main(m) }
-
-func init() { cluster.WithoutRaceDetector() }
-
 // system is a machine on which our helpers are installed: a mount namespace that jobs
 // enter, each with $master and $dir, an empty folder to mount upon.
 type system struct {

@@ -5,6 +5,8 @@ package packages
 import (
 	"os/exec"
 	"testing"
+
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // gateway returns a host with the cluster at /mnt/distrifs, and the shell blocks of the recipes.
@@ -20,9 +22,9 @@ func gateway(t *testing.T) (h *host, blocks []string) {
 
 func TestGatewayS3(t *testing.T) {
 	program, err := exec.LookPath("versitygw")
-	check(t, err)
+	expect.NoError(t, err)
 	h, blocks := gateway(t)
-	check(t, exec.Command("install", program, h.dir+"/root/root/").Run())
+	expect.NoError(t, exec.Command("install", program, h.dir+"/root/root/").Run())
 	h.run(t, "install versitygw /usr/local/bin\n"+blocks[0])
 	h.await(t, "curl -s http://gateway:7070")
 	h.run(t, blocks[1])

@@ -19,6 +19,7 @@ import (
 
 	"github.com/distrifs/distrifs/internal/mounts"
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // patience bounds every wait; the machine may be busy with other tests.
@@ -37,10 +38,10 @@ type host struct {
 // newHosts boots hosts that know each other by name and have the files of dist in /root.
 func newHosts(t *testing.T, dist string, names ...string) (hosts []*host) {
 	network, err := cluster.NewNetwork(t)
-	check(t, err)
+	expect.NoError(t, err)
 	dir := t.TempDir()
-	check(t, unix.Mount("tmpfs", dir, "tmpfs", 0, "")) // an overlay cannot write below its own lower layer
-	t.Cleanup(func() { check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+	expect.NoError(t, unix.Mount("tmpfs", dir, "tmpfs", 0, "")) // an overlay cannot write below its own lower layer
+	t.Cleanup(func() { expect.NoError(t, unix.Unmount(dir, unix.MNT_DETACH)) })
 	for _, name := range names {
 		hosts = append(hosts, &host{Host: network.Host(t, name), dir: filepath.Join(dir, name), cgroup: newCgroup(t)})
 	}
@@ -53,8 +54,8 @@ func newHosts(t *testing.T, dist string, names ...string) (hosts []*host) {
 			}
 			table += address + " " + other.Name + "\n"
 		}
-		check(t, os.CopyFS(filepath.Join(h.dir, "root/root"), os.DirFS(dist)))
-		check(t, os.WriteFile(filepath.Join(h.dir, "hosts"), []byte(table), 0o644))
+		expect.NoError(t, os.CopyFS(filepath.Join(h.dir, "root/root"), os.DirFS(dist)))
+		expect.NoError(t, os.WriteFile(filepath.Join(h.dir, "hosts"), []byte(table), 0o644))
 		t.Cleanup(func() { h.destroy(t) })
 		h.boot(t)
 	}
@@ -64,18 +65,18 @@ func newHosts(t *testing.T, dist string, names ...string) (hosts []*host) {
 // newCgroup makes a cgroup below the test's own, for a host's systemd to manage.
 func newCgroup(t *testing.T) string {
 	table, err := mounts.Read()
-	check(t, err)
+	expect.NoError(t, err)
 	i := slices.IndexFunc(table, func(m mounts.Mount) bool { return m.Type == "cgroup2" })
 	own, err := os.ReadFile("/proc/self/cgroup")
-	check(t, err)
+	expect.NoError(t, err)
 	_, path, found := strings.Cut(string(own), "0::")
 	if i < 0 || !found {
 		t.Fatal("systemd needs a mounted cgroup2 hierarchy")
 	}
 	path, _, _ = strings.Cut(path, "\n")
 	dir, err := os.MkdirTemp(filepath.Join(table[i].Path, path), "distrifs-test-")
-	check(t, err)
-	check(t, os.Chmod(dir, 0o755))
+	expect.NoError(t, err)
+	expect.NoError(t, os.Chmod(dir, 0o755))
 	_ = os.WriteFile(dir+"/cgroup.subtree_control", []byte("+memory"), 0) // where it is available
 	t.Cleanup(func() { cluster.Until(t, patience, "the cgroup is removed", func() error { return removeCgroup(dir) }) })
 	return dir
@@ -94,13 +95,13 @@ func (h *host) boot(t *testing.T) {
 	t.Helper()
 	// A cgroup that systemd has used may not hold processes itself, so each boot gets a new one.
 	dir, err := os.MkdirTemp(h.cgroup, "boot-")
-	check(t, err)
-	check(t, os.Chmod(dir, 0o755))
+	expect.NoError(t, err)
+	expect.NoError(t, os.Chmod(dir, 0o755))
 	cgroup, err := os.Open(dir)
-	check(t, err)
+	expect.NoError(t, err)
 	defer cgroup.Close()
 	console, err := os.Create(filepath.Join(h.dir, "console"))
-	check(t, err)
+	expect.NoError(t, err)
 	defer console.Close()
 
 	cmd := exec.Command("nsenter", "--net="+h.NamespacePath(), "unshare", "--cgroup", "setpriv", "--pdeathsig", "KILL", "./boot", h.dir, h.Name)
@@ -118,7 +119,7 @@ func (h *host) boot(t *testing.T) {
 		}
 		close(exited)
 	}()
-	check(t, <-started)
+	expect.NoError(t, <-started)
 	h.init, h.exited = cmd.Process, exited
 	cluster.Until(t, patience, h.Name+" has booted", func() error {
 		if !h.running() {
@@ -154,7 +155,7 @@ func (h *host) running() bool {
 func (h *host) powerOff(t *testing.T) {
 	t.Helper()
 	const poweroff = syscall.Signal(34 + 4) // SIGRTMIN+4
-	check(t, h.init.Signal(poweroff))
+	expect.NoError(t, h.init.Signal(poweroff))
 	select {
 	case <-h.exited:
 	case <-time.After(patience):
@@ -170,7 +171,7 @@ func (h *host) destroy(t *testing.T) {
 		log, _ := h.try("journalctl --no-pager --no-hostname -n 60")
 		t.Logf("journal of %s:\n%s", h.Name, log)
 	}
-	check(t, h.init.Kill())
+	expect.NoError(t, h.init.Kill())
 	<-h.exited
 }
 
@@ -192,7 +193,7 @@ func (h *host) try(script string) (string, error) {
 func (h *host) run(t *testing.T, script string) string {
 	t.Helper()
 	out, err := h.try(script)
-	check(t, err)
+	expect.NoError(t, err)
 	return out
 }
 
@@ -214,11 +215,4 @@ func (h *host) await(t *testing.T, script string) {
 		}
 		return err
 	})
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

@@ -4,13 +4,15 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 // checkMirrorService sets the unit up as docs/MIRRORING.md says. Two exports of one cluster stand for
 // its two clusters.
 func checkMirrorService(t *testing.T, hosts []*host) {
 	page, err := os.ReadFile("../../docs/MIRRORING.md")
-	check(t, err)
+	expect.NoError(t, err)
 	_, settings, _ := strings.Cut(string(page), "```ini\n")
 	settings, _, _ = strings.Cut(settings, "```")
 	h := hosts[0]

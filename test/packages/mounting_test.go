@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/test/cluster"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 func checkClientPackage(t *testing.T, admin, h *host) {
@@ -110,7 +111,7 @@ func checkOrder(t *testing.T, hosts []*host) {
 // generate runs a systemd generator on an fstab, and returns the directory with its units.
 func generate(t *testing.T, program, fstab string, env ...string) (dir string) {
 	dir = t.TempDir()
-	check(t, os.WriteFile(filepath.Join(dir, "fstab"), []byte(fstab+"\n"), 0o644))
+	expect.NoError(t, os.WriteFile(filepath.Join(dir, "fstab"), []byte(fstab+"\n"), 0o644))
 	cmd := exec.Command(program, dir, dir, dir)
 	cmd.Env = append(env, "PATH=/usr/bin:/bin", "SYSTEMD_FSTAB="+dir+"/fstab", "SYSTEMD_LOG_TARGET=console")
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -124,7 +125,7 @@ func TestTheManualsMountsComeBeforeServices(t *testing.T) {
 	cluster.NeedsProgram(t, generator)
 	for _, name := range []string{"GETTING-STARTED.md", "MOUNTING.md"} {
 		page, err := os.ReadFile("../../docs/" + name)
-		check(t, err)
+		expect.NoError(t, err)
 		line := regexp.MustCompile(`[\w,]+ /mnt/distrifs distrifs .* 0 0`).Find(page)
 		unit, err := os.ReadFile(generate(t, generator, string(line)) + "/mnt-distrifs.mount")
 		if !regexp.MustCompile(`(?m)^Before=.*remote-fs.target`).Match(unit) {
@@ -141,7 +142,7 @@ func TestGeneratorOrdersTheServers(t *testing.T) {
 		"native.mount": "[Mount]\nType=fuse.distrifs\nOptions=ro,_netdev\n",
 		"local.mount":  "[Mount]\nType=distrifs\n",
 	} {
-		check(t, os.WriteFile(filepath.Join(etc, name), []byte(text), 0o644))
+		expect.NoError(t, os.WriteFile(filepath.Join(etc, name), []byte(text), 0o644))
 	}
 	dir := generate(t, "../../packaging/scripts/generator", `m1,m2 /mnt/a\040ü distrifs ro,_netdev,nofail 0 0
 m1:/sub /mnt/b fuse.distrifs _netdev 0 0

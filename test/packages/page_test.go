@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/test/internal/expect"
 )
 
 var (
@@ -17,7 +18,7 @@ var (
 // codeBlocks returns a manual page's blocks in one language.
 func codeBlocks(t *testing.T, name, language string) (blocks []string) {
 	page, err := os.ReadFile("../../docs/" + name)
-	check(t, err)
+	expect.NoError(t, err)
 	for _, match := range codeBlock.FindAllStringSubmatch(string(page), -1) {
 		if match[1] == language {
 			blocks = append(blocks, match[2])

@@ -1,0 +1,12 @@
+package operators
+
+import (
+	"testing"
+
+	"github.com/distrifs/distrifs/test/cluster"
+)
+
+func TestMain(m *testing.M) {
+	cluster.WithoutRaceDetector()
+	cluster.Main(m)
+}

@@ -1,0 +1,229 @@
+package operators
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http/httptest"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/internal/auth"
+	"github.com/distrifs/distrifs/internal/webpage"
+	"github.com/distrifs/distrifs/proto/pb"
+	"github.com/distrifs/distrifs/test/cluster"
+)
+
+const (
+	markup  = `<img src=x onerror=alert(1)></script><b id=injected>&amp;`
+	hostile = markup + "\x1b[2J\u202e"
+)
+
+var withPage = []string{"--http", "127.0.0.1:0"}
+
+// tool runs distrifs and checks its exit status and output.
+func tool(t *testing.T, c *cluster.Cluster, status int, want string, args ...string) string {
+	t.Helper()
+	out, err := c.Tool(args...).Wait(webLimit)
+	got := 0
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		got = exit.ExitCode()
+	} else if err != nil {
+		t.Fatal(err)
+	}
+	if got != status || !strings.Contains(out, want) || strings.ContainsAny(out, "\x1b") {
+		t.Errorf("distrifs %v: status %d, want %d and %q in:\n%s", args, got, status, want, out)
+	}
+	return out
+}
+
+func dial(t *testing.T, c *cluster.Cluster, name string) *client.Client {
+	one, err := client.Dial(t.Context(), c.MasterList(), client.Options{Name: name})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { one.Close() })
+	return one
+}
+
+func write(t *testing.T, one *client.Client, name string, size int) {
+	t.Helper()
+	if err := one.OS(t.Context()).WriteFile(name, []byte(strings.Repeat("x", size)), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// keepBusy writes and reads until stop is called.
+func keepBusy(t *testing.T, one *client.Client) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for files := one.OS(t.Context()); ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
+			err := files.WriteFile("/busy", make([]byte, 64<<10), 0o644)
+			if _, readErr := files.ReadFile("/busy"); errors.Join(err, readErr) != nil && ctx.Err() == nil {
+				t.Error(errors.Join(err, readErr))
+				return
+			}
+		}
+	}()
+	stop = func() { cancel(); <-done }
+	t.Cleanup(stop)
+	return stop
+}
+
+func (b *browser) checkNamesStayText() {
+	b.t.Helper()
+	if made := b.eval("$$('#injected, img[src=x], main script').length"); made != "0" {
+		b.t.Errorf("names became %s elements", made)
+	}
+	if b.eval(`/[\x1b\u202e]/.test(document.body.textContent)`) != "false" {
+		b.t.Error("the page has control characters")
+	}
+}
+
+func TestPageFollowsAFailureAndItsRepair(t *testing.T) {
+	t.Parallel()
+	c := cluster.Start(t, cluster.Options{
+		Chunkservers: 4, ChunkSize: 1 << 20, Memory: true,
+		MasterArgs: append(withPage, "--repair-rate", "1MiB", "--backup-dir", t.TempDir()),
+	})
+	one := dial(t, c, hostile)
+	write(t, one, "/data", 16<<20)
+	stop := keepBusy(t, one)
+
+	b := newBrowser(t)
+	b.open(strings.Fields(tool(t, c, 0, "needs no login", "web", "login"))[0])
+	b.sees("h1", "Your data is safe.")
+	b.sees("#clients", markup)
+	b.until("/read [1-9].*written [1-9]/s.test($('#charts').innerText)", "true")
+	b.sees("#clients", "Commit")
+	b.sees("#masters", " ago")
+	b.sees("#policies", "replicas 3")
+	b.checkNamesStayText()
+	b.check("healthy")
+	tool(t, c, 0, "OK: Your data is safe.", "health")
+	tool(t, c, 0, "onerror", "top")
+	stop()
+
+	// With two of four down, no chunk can get all its replicas, so this state lasts.
+	c.Chunkservers[0].Kill()
+	c.Chunkservers[1].Kill()
+	b.sees("#verdict", "2 chunkservers are down")
+	b.sees("h1", "too few replicas")
+	b.sees("#hosts .critical .critical", "down")
+	b.sees("#repair", "chunks copied")
+	b.sees("#events", "chunkserver is dead")
+	tool(t, c, 1, "Start each one again", "health")
+	tool(t, c, 0, "chunkserver is dead", "events")
+	b.check("degraded")
+
+	c.Chunkservers[1].Launch()
+	b.sees("h1", "Your data is safe, but the cluster needs attention.")
+	b.sees("#verdict", "1 chunkserver is down")
+	b.sees("#repair", "Chunks copied under this leader")
+	b.emulate(375, true)
+	b.check("repaired-phone-dark")
+
+	for _, p := range c.Chunkservers[1:] {
+		p.Kill()
+	}
+	b.sees("h1", "Some data is unavailable.")
+	tool(t, c, 2, `"code": "missing_chunks"`, "health", "--json")
+	one.Close()
+	c.Master.Kill()
+	b.sees("h1", "This master does not answer.")
+}
+
+// On a busy machine the leadership may move at any time, so this follows links until it arrives.
+func TestFollowerLinksToTheLeader(t *testing.T) {
+	t.Parallel()
+	b := newBrowser(t)
+	c := cluster.Start(t, cluster.Options{Masters: 3, Chunkservers: 1, Memory: true, MasterArgs: withPage})
+	cluster.Until(t, webLimit, "a follower's page links to the leader", func() error {
+		status, err := c.Status()
+		for _, m := range status.GetMasters() {
+			if m.Role == "follower" && m.WebAddress != "" {
+				b.open("http://" + m.WebAddress)
+				if b.sees("#verdict", "."); b.eval("$('#verdict a') && $('h1').innerText") == "This master is a follower." {
+					return nil
+				}
+			}
+		}
+		return errors.Join(err, errors.New("none does"))
+	})
+	b.check("follower")
+	b.until("($('#verdict a')?.click(), $('#masters')?.innerText)", "leader")
+}
+
+// large is a cluster of 1,000 chunkservers with 12 disks each, in racks.
+type large struct{ name string }
+
+func (large) Leader() *pb.MasterStatus { return nil }
+func (large) IsOpen() bool             { return true }
+func (large) Check(auth.Peer) error    { return nil }
+
+func (l large) Status() (*pb.StatusReply, error) {
+	s := &pb.StatusReply{
+		Replicas: 3, MinReplicas: 2, Version: l.name, Files: 1e8, Chunks: &pb.ChunkStatus{Total: 2e8, UnderReplicated: 5e5},
+		Repair:  &pb.RepairStatus{Waiting: 5e5, Active: 900, BytesLeft: 3e13, BytesPerSecond: 2e10, SecondsLeft: 1500},
+		Masters: []*pb.MasterStatus{{Address: l.name, Role: "leader", Reachable: true}, {Address: "m2:9420", Role: "follower"}},
+	}
+	for i := range 1000 {
+		n := &pb.NodeStatus{Node: uint32(i + 1), Address: fmt.Sprintf("node%d:9421", i+1), Alive: i%400 != 77, Rack: fmt.Sprint("rack", i/40), Chunks: 6e5}
+		for disk := range 12 {
+			d := &pb.DiskStatus{Path: fmt.Sprint("/data/", disk), TotalBytes: 16 << 40, FreeBytes: uint64(3+i*7%9) << 40}
+			if i == 500 && disk == 3 {
+				d.Path, d.Fault = l.name+strings.Repeat("/long", 100), l.name
+			}
+			n.Disks, n.TotalBytes, n.FreeBytes = append(n.Disks, d), n.TotalBytes+d.TotalBytes, n.FreeBytes+d.FreeBytes
+		}
+		s.Nodes, s.TotalBytes, s.FreeBytes = append(s.Nodes, n), s.TotalBytes+n.TotalBytes, s.FreeBytes+n.FreeBytes
+		s.Sessions = append(s.Sessions, &pb.SessionStatus{Session: uint64(i), Client: l.name})
+	}
+	s.Usable = &pb.UsableSpace{TotalBytes: s.TotalBytes / 3, FreeBytes: s.FreeBytes / 3}
+	s.Masters[0].Backup = &pb.BackupStatus{Dir: l.name, File: l.name, AgeSeconds: 1500}
+	s.Policies = &pb.PolicyStatus{InUse: []*pb.PolicyInUse{
+		{Policy: &pb.Policy{Replicas: 3, MinReplicas: 2}, Paths: []string{"/"}, Chunks: 2e8, Usable: s.Usable},
+		{Policy: &pb.Policy{Replicas: 2, MinReplicas: 1, Label: "ssd"}, Paths: []string{l.name}, Usable: &pb.UsableSpace{}},
+	}}
+	s.Nodes[999].Rack, s.Nodes[999].Address = l.name, l.name
+	return s, nil
+}
+
+func (l large) Activity() (webpage.Activity, error) {
+	a := webpage.Activity{Step: 2 * time.Second, Length: 151}
+	for i := range a.Length {
+		wave := 2 + math.Sin(float64(i)/9)
+		a.History = append(a.History, &pb.Load{Operations: 9e3 * wave, ReadBytes: 8e9 * wave, WrittenBytes: 9e9 / wave, MedianSeconds: 2e-4, P99Seconds: 2e-3 * wave})
+	}
+	a.Latest = &pb.ActivityReply{Load: a.History[a.Length-1], Events: []*pb.Event{{Level: "error", Message: l.name, Detail: l.name, Count: 2}}}
+	return a, nil
+}
+
+func TestPageOfAThousandChunkservers(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(webpage.New(large{hostile}))
+	t.Cleanup(server.Close)
+	b := newBrowser(t)
+	b.emulate(1200, true)
+	b.open(server.URL)
+	b.until("$$('.tiles button').length + ' hosts in ' + $$('.rack').length", "1000 hosts in 26")
+	b.sees(".host", "node78")
+	b.sees("#hosts", markup)
+	b.sees("#facts", "25 min ago")
+	b.sees("#policies .critical", markup)
+	b.checkNamesStayText()
+	if b.eval("$$('*').length < 4000 && performance.getEntriesByType('resource').every((r) => r.name.startsWith(origin) && r.transferSize < 50000)") != "true" {
+		t.Error("the page is too large, or loads something from elsewhere")
+	}
+	b.check("large-dark")
+	b.eval("$('.tiles button[value=node9]').click()")
+	b.until("'<' + $$('.host h3').map((h) => h.innerText) + '>'", "<node9>")
+	b.emulate(375, false)
+	b.check("large-phone")
+}

@@ -1,2 +1,0 @@
-// Package snapshots tests snapshots with real processes and mounts.
-package snapshots
