@@ -88,10 +88,11 @@ func keepAdding(t *testing.T, c *client.Client, dir string, atMost int64) (added
 	return added, func() { cancel(); <-done }
 }
 
-// The creator still has exclusive leases on the files, and the directory is contended.
+// The creator still has exclusive leases on the files, and the directory is contended. Each stat
+// checks the directory's permissions with one GetAttr, and needs no other call.
 func TestListingABusyDirectoryTakesFewCalls(t *testing.T) {
 	t.Parallel()
-	cluster.NeedsRoot(t, "to tell a permission check from stat")
+	cluster.NeedsRoot(t, "to see the callers' system calls")
 	const files = 1500
 	c := startMeteredMaster(t)
 	creator, lister := c.Mount(), c.Mount()
@@ -111,10 +112,14 @@ func TestListingABusyDirectoryTakesFewCalls(t *testing.T) {
 				return nil
 			})
 		}
-		if got := strings.TrimSpace(c.shellCosts(100, lister.Path, script, "Mknod")); got != fmt.Sprint(files) {
+		before := c.served()["GetAttr"]
+		if got := strings.TrimSpace(c.shellCosts(100, lister.Path, script, "Mknod", "GetAttr")); got != fmt.Sprint(files) {
 			t.Errorf("%s: %s files", script, got)
 		}
 		stop()
+		if checks, names := c.served()["GetAttr"]-before, files+int(added.Load()); checks > names+100 {
+			t.Errorf("%s: %d calls of GetAttr for %d names", script, checks, names)
+		}
 	}
 }
 

@@ -58,12 +58,11 @@ func (f *callFile) read(thread uint32, text []byte) int {
 	return max(n, 0)
 }
 
-// inPathCall reports whether a thread is known to be blocked in one of pathCalls, or in a permission
-// check. Reading that takes the right to trace the thread; see proc_pid_syscall(5).
+// inPathCall reports whether a thread is known to be blocked in one of pathCalls. Reading that takes
+// the right to trace the thread; see proc_pid_syscall(5).
 func (c *callFiles) inPathCall(thread uint32) bool {
 	var buffer [256]byte
-	text := c.blockedIn(thread, buffer[:])
-	return isPathCall(text) || len(text) > 0 && inPermissionCheck(thread)
+	return isPathCall(c.blockedIn(thread, buffer[:]))
 }
 
 // inClose reports whether a thread is known to be blocked in close(2).

@@ -36,7 +36,7 @@ func (Threads) Status(thread uint32) (Status, error) { return readStatus(thread)
 func (Threads) Dying(thread uint32) bool { return dying(thread) }
 
 // InPathCall reports whether a thread is known to be in a system call that walks a path and returns
-// no attributes, or in the permission check of any call.
+// no attributes.
 func (t Threads) InPathCall(thread uint32) bool { return t.calls.inPathCall(thread) }
 
 // InClose reports whether a thread is known to be in close(2).
