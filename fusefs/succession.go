@@ -118,7 +118,7 @@ func (k *Succession) saveMappings() {
 	go func() {
 		defer done()
 		syncx.Each(slices.Collect(maps.Keys(mappable)), parallelWriteBacks, func(_ int, node uint64) {
-			s.caches.DropPages(s.inode(node))
+			s.caches.DropInherited(node)
 			if err := errors.Join(s.backend.WriteBack(context.Background(), s.inode(node)), s.repairIndex(node)); err != nil {
 				s.log.Error("cannot write back mapped pages of the previous worker", "inode", s.inode(node), "error", err)
 			}

@@ -48,6 +48,7 @@ type File struct {
 	Change         uint64
 	Mode, UID, GID uint32
 	Mapped         bool
+	NoPages        bool // the kernel caches none; 0.3.0 never says so
 	Bases          Bases
 }
 

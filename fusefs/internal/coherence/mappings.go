@@ -66,9 +66,12 @@ func (s *Tracker) beginDrop(node uint64) (completed func()) {
 	freeBases, began := s.bases.BeginDrop(node), s.nodes.clock.Load()
 	return func() {
 		freeBases()
-		s.nodes.with(node, func(*nodeState) {
+		s.nodes.with(node, func(n *nodeState) {
 			if s.nodes.unowned[node] <= began {
 				delete(s.nodes.unowned, node)
+			}
+			if n.pages != nil {
+				n.pages.emptiedAt = max(n.pages.emptiedAt, began)
 			}
 		})
 	}

@@ -37,7 +37,13 @@ type pageState struct {
 
 	// Pages without a lease may exist while dropped is less than stale.
 	stale, dropped uint64
+
+	// The clock when a request last brought pages, and when the last complete drop began.
+	filledAt, emptiedAt uint64
 }
+
+// isEmpty reports whether the kernel has no pages, apart from those of requests in progress.
+func (p *pageState) isEmpty() bool { return p.filledAt <= p.emptiedAt }
 
 func (n *nodeState) inPageCache() bool {
 	return n.pages != nil && (n.pages.used || n.pages.readers > 0)
@@ -123,6 +129,9 @@ func (t *nodeTable) endPages(r *pageRequest) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r.pages.requests = slices.DeleteFunc(r.pages.requests, func(other *pageRequest) bool { return other == r })
+	if r.end > r.start {
+		r.pages.filledAt = t.clock.Add(1)
+	}
 	if r.pages.short.endedBy(r) {
 		r.pages.short = nil
 	}

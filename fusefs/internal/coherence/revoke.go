@@ -161,12 +161,12 @@ func (v revocation) blockedReads() []*pageRequest {
 
 // pass drops all pages but those of blocked requests. It gives up when another request blocks.
 func (v revocation) pass(ctx context.Context) (complete bool) {
+	dropped := v.beginDrop(v.id) // first, so that all skipped requests end after it
 	writes := v.blockedWrites()
 	skipped := append(v.blockedReads(), writes...)
 	slices.SortFunc(skipped, func(a, b *pageRequest) int { return cmp.Compare(a.start, b.start) })
 	var abandoned atomic.Bool
 	defer abandoned.Store(true)
-	dropped := v.beginDrop(v.id)
 	done := make(chan fuse.Status, 1)
 	go func() { done <- v.dropAround(skipped, &abandoned) }()
 	ticker := time.NewTicker(passCheck)

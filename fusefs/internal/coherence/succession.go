@@ -18,6 +18,10 @@ import (
 // after a lost session. It drops the pages of open files before it greets the master, and those of any
 // other file before the next open returns. A predecessor that hands over has left no attributes.
 //
+// It also names the files that have no pages, and these get no notification. That would make the kernel
+// ignore the replies to all requests that waited during the restart, so SEEK_END would miss another
+// mount's truncation (filesize.go).
+//
 // After a crash the lookup counts are unknown. They start at zero, because one that is too high would
 // make recalls wait for a reply that never comes.
 
@@ -96,7 +100,9 @@ func (s *Tracker) InheritFiles(from *succession.Handover) (invalidate func(conte
 		if s.bases.Import(id, f.Bases); s.bases.Writable(id) {
 			t.unowned[id] = t.clock.Add(1)
 		}
-		open = append(open, id)
+		if !f.NoPages {
+			n.pages.filledAt, open = t.clock.Add(1), append(open, id)
+		}
 	}
 	return func(ctx context.Context) {
 		for _, node := range others {
@@ -108,12 +114,20 @@ func (s *Tracker) InheritFiles(from *succession.Handover) (invalidate func(conte
 	}
 }
 
+// DropInherited writes back and drops the pages that a predecessor may have left.
+func (s *Tracker) DropInherited(node uint64) {
+	empty := false
+	if s.nodes.with(node, func(*nodeState) { empty = s.nodes.pagesOf(node).isEmpty() }); !empty {
+		s.dropAll(node)
+	}
+}
+
 // noteOldPages precedes an open, and marks the pages of a predecessor as stale.
 func (t *nodeTable) noteOldPages(id uint64) {
 	t.with(id, func(n *nodeState) {
 		if n.oldPages {
 			p := t.pagesOf(id)
-			n.oldPages, p.used, p.stale = false, true, p.stale+1
+			n.oldPages, p.used, p.stale, p.filledAt = false, true, p.stale+1, t.clock.Add(1)
 		}
 	})
 }
@@ -124,7 +138,7 @@ func (s *Tracker) DropOpenFiles(ctx context.Context) {
 	var open []uint64
 	s.nodes.mu.Lock()
 	for id, n := range s.nodes.nodes {
-		if n.isOpen() && n.inPageCache() {
+		if n.isOpen() && !n.pages.isEmpty() {
 			open = append(open, id)
 		}
 	}
@@ -132,7 +146,10 @@ func (s *Tracker) DropOpenFiles(ctx context.Context) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		syncx.Each(open, parallelDiscards, func(_ int, node uint64) { s.dropAll(node) })
+		syncx.Each(open, parallelDiscards, func(_ int, node uint64) {
+			s.awaitUnapplied(ctx, node)
+			s.dropAll(node)
+		})
 	}()
 	waitFor(ctx, done, time.Second)
 }
@@ -167,7 +184,7 @@ func (s *Tracker) HandOver(to *succession.Handover) error {
 		if t.records.Set(n.record, succession.NodeLookups, n.lookups); n.isOpen() {
 			to.Files = append(to.Files, succession.File{
 				Node: id, Size: n.size, MaxSize: n.maxSize, Change: n.change, Mode: n.access.mode, UID: n.access.uid, GID: n.access.gid,
-				Mapped: n.pages.mapped, Bases: s.bases.Export(id),
+				Mapped: n.pages.mapped, NoPages: n.pages.isEmpty(), Bases: s.bases.Export(id),
 			})
 		}
 	}

@@ -3,7 +3,10 @@ package coherence
 import (
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/internal/succession"
 )
 
 func TestSuccessorKnowsTheFormerDentryOfADirectory(t *testing.T) {
@@ -13,4 +16,41 @@ func TestSuccessorKnowsTheFormerDentryOfADirectory(t *testing.T) {
 	if former := inheritDentry(d.handOver()).found(to); former != from {
 		t.Errorf("the kernel's retry finds %v in the way, want %v", former, from)
 	}
+}
+
+// A notification cancels the GETATTR of a SEEK_END that has waited for the successor.
+func TestSuccessorNotifiesOnlyFilesWithPages(t *testing.T) {
+	for name, c := range map[string]struct {
+		before func(*fixture)
+		pages  bool
+	}{
+		"written":                 {func(f *fixture) { f.write(0, "y", 0, 0) }, true},
+		"dropped":                 {func(f *fixture) { f.DropOpenFiles(f.t.Context()) }, false},
+		"recalled":                {func(f *fixture) { f.Revoke(f.t.Context(), 2, nil)() }, false},
+		"read after the drop":     {func(f *fixture) { f.DropPages(2); f.readPage(0, 0) }, true},
+		"written during the drop": {func(f *fixture) { f.writeDuringDrop() }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSharedFile(t, func(f *fixture, _ uint64) {
+				c.before(f)
+				var handover succession.Handover
+				if err := f.HandOver(&handover); err != nil {
+					t.Fatal(err)
+				}
+				notified := false
+				next := New(Config{Kernel: &fakeKernel{before: func(int64) { notified = true }}, Threads: f, Leases: f.file, Now: f.now, Log: f.log})
+				next.InheritHandle(f.id, f.file, unix.O_RDWR, 0)
+				next.InheritFiles(&handover)(t.Context())
+				if next.DropInherited(f.id); notified != c.pages {
+					t.Errorf("notified: %v, want %v", notified, c.pages)
+				}
+			})
+		})
+	}
+}
+
+func (f *fixture) writeDuringDrop() {
+	completed := f.beginDrop(f.id)
+	f.write(0, "y", 0, 0)
+	completed()
 }
